@@ -6,6 +6,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { Prng } from "../sim/prng.ts";
+import type { Code, Expected } from "./check/errors.ts";
 import type { Api } from "./fronts.ts";
 import type { Incarnation } from "./machine.ts";
 import type { World } from "./world.ts";
@@ -24,7 +25,7 @@ export type Reply<T> =
   /** `outcome` of the call: `none` if it certainly had no effect. */
   | (Times & {
     readonly ok: false;
-    readonly code: string;
+    readonly code: Code;
     readonly outcome: "none" | "unknown";
     readonly error: CarillonError | null;
   });
@@ -119,19 +120,21 @@ export class Client {
     return incarnation && { api: incarnation.local!, incarnation };
   }
 
-  /** Calls the current node. After a failure, the client switches to a random one. */
-  ask<T>(call: (api: Api) => Promise<T>): Promise<Reply<T>> {
-    return this.#isEmbedded ? this.askEmbedded(call) : this.askAs(this.#world.fronts.token, call);
+  /** Calls the current node. After a failure, the client switches to a random one. `expects` needs no fault. */
+  ask<T>(call: (api: Api) => Promise<T>, expects?: Expected): Promise<Reply<T>> {
+    return this.#isEmbedded
+      ? this.askEmbedded(call, expects)
+      : this.askAs(this.#world.fronts.token, call, expects);
   }
 
   /** For what only a node's own process can do or see. */
-  askEmbedded<T>(call: (node: LocalNode) => Promise<T>): Promise<Reply<T>> {
-    return this.#ask("embedded", (node) => this.#callEmbedded(call, node));
+  askEmbedded<T>(call: (node: LocalNode) => Promise<T>, expects?: Expected): Promise<Reply<T>> {
+    return this.#ask("embedded", expects, (node) => this.#callEmbedded(call, node));
   }
 
   /** Calls through the real client, with this token. */
-  askAs<T>(token: string | undefined, call: (api: Api) => Promise<T>): Promise<Reply<T>> {
-    return this.#ask(this.#world.plan.fronts.batch ? "batching client" : "client", async (node) => {
+  askAs<T>(token: string | undefined, call: (api: Api) => Promise<T>, expects?: Expected): Promise<Reply<T>> {
+    return this.#ask(this.#world.plan.fronts.batch ? "batching client" : "client", expects, async (node) => {
       const calledAt = this.now;
       try {
         const value = await call(this.#remote(token));
@@ -160,13 +163,27 @@ export class Client {
     return fronts.client(plan.fronts.failsOver && !this.pinned ? "all" : this.#node, token);
   }
 
-  async #ask<T>(front: string, call: (node: NodeId) => Promise<Reply<T>>): Promise<Reply<T>> {
+  async #ask<T>(
+    front: string,
+    expects: Expected | undefined,
+    call: (node: NodeId) => Promise<Reply<T>>,
+  ): Promise<Reply<T>> {
     if (!this.#world.reachable().includes(this.#node)) this.moveOn();
     const reply = await call(this.#node);
     this.#world.answered(this, front, reply.ok ? "ok" : reply.code);
     if (reply.ok) return reply;
     this.#world.say(() =>
       `${this.name} at n${reply.node} is told ${reply.outcome}: ${reply.error?.message ?? reply.code}`
+    );
+    const { node, calledAt, code, error } = reply;
+    this.#world.errors.judge(
+      {
+        who: `${this.name} at n${node}`,
+        calledAt,
+        expects,
+        embeddedIn: front === "embedded" ? node : undefined,
+      },
+      error ?? { code, message: "no response" },
     );
     this.moveOn();
     return reply;
@@ -178,7 +195,7 @@ export class Client {
     const calledAt = queue.now;
     return new Promise((resolve) => {
       let done = false;
-      const fail = (code: string, outcome: "none" | "unknown", error: CarillonError | null = null): void => {
+      const fail = (code: Code, outcome: "none" | "unknown", error: CarillonError | null = null): void => {
         if (done) return;
         done = true;
         queue.cancel(timeout);

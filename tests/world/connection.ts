@@ -157,7 +157,9 @@ export class Connection implements Socket {
         this.#events.onAnswer?.(response.status, (name) => response.headers.get(name));
         if (response.status !== 200) this.#tell(`the peer answered ${response.status}`);
         else this.#events.onOpen();
-        if (this.#open && this.#network.buggify.strikes("stillborn-stream") !== null) this.reset();
+        if (!this.#open || this.#network.buggify.strikes("stillborn-stream") === null) return;
+        this.#network.breaks++;
+        this.reset();
       }));
     if (response.status === 200) void this.#awaitEnd(response.body!.getReader());
   }

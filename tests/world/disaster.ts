@@ -4,7 +4,6 @@
  * other groups must not diverge. Where divergence is unavoidable, the nodes must repair it: every run ends with equal
  * states.
  */
-import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import { metaId, parseTopology, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
@@ -16,6 +15,7 @@ import { drawFaults } from "./fault.ts";
 import type { Incarnation } from "./machine.ts";
 import { addressOf } from "./network.ts";
 import type { Plan } from "./plan.ts";
+import { earlyRecovery } from "./operator.ts";
 import type { World } from "./world.ts";
 
 export interface Loss {
@@ -198,6 +198,11 @@ export class Disaster {
       : [];
     const control = this.#controlOf(node);
     if (control === null) return;
+    const attempt = {
+      who: `an operator who recovers at n${node}`,
+      calledAt: loop.queue.now,
+      expects: earlyRecovery,
+    };
     try {
       this.#weighLoss();
       for (const by of new Set(control.losses().map(({ by }) => by))) {
@@ -209,9 +214,9 @@ export class Disaster {
       this.counts.recoveries++;
       this.#world.say(() => `an operator has recovered without ${names}`);
     } catch (error) {
-      if (!(error instanceof CarillonError)) throw error;
+      const { message } = this.#world.errors.caught(attempt, error);
       this.counts.refusedRecoveries++;
-      this.#world.say(() => `an operator is told: ${error.message}`);
+      this.#world.say(() => `an operator is told: ${message}`);
     }
   }
 

@@ -66,6 +66,8 @@ export async function order(
     incarnation?.up && incarnation.member ? [incarnation.member] : []
   );
   const member = members[Math.floor(queue.now) % Math.max(1, members.length)];
+  // Orders are drawn blindly. For example, one move cannot take keys from several groups.
+  const attempt = { who: `an operator (${what})`, calledAt: queue.now, expects: ["bad-request"] } as const;
   try {
     if (member !== undefined) {
       const pending = await give(member.control);
@@ -73,7 +75,7 @@ export async function order(
     }
   } catch (error) {
     if (!(error instanceof CarillonError)) return world.loop.fail(error);
-    // For example, one move cannot take keys from several groups.
+    world.errors.judge(attempt, error);
     if (error.code === "bad-request") return;
   }
   if (queue.now < world.plan.safetyMs) queue.after(retryMs, () => void order(world, what, give));
@@ -137,11 +139,11 @@ export async function checkCleanedUp(world: World): Promise<void> {
  */
 export async function retried<T>(world: World, read: () => Promise<T>): Promise<T> {
   for (;;) {
+    const attempt = { who: "a check", calledAt: world.loop.queue.now, kind: "final read" } as const;
     try {
       return await read();
     } catch (error) {
-      if (!(error instanceof CarillonError) || !error.retryable) throw error;
-      if (!["unreachable", "no-quorum", "disk-full"].includes(error.code)) throw error;
+      if (!world.errors.caught(attempt, error).retryable) throw error;
       await world.loop.sleep(retryMs);
     }
   }

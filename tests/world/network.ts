@@ -54,6 +54,8 @@ type Locate = (host: string, port: number) => NodeId | null;
 
 export class Network {
   faults: NetworkFaults;
+  /** How often a fault has cut a path or reset connections. */
+  breaks = 0;
   readonly buggify: Buggify;
   readonly datagrams: Datagrams;
   readonly #loop: Loop;
@@ -130,6 +132,7 @@ export class Network {
   }
 
   cut(from: NodeId, to: NodeId): void {
+    this.breaks++;
     const path = `${from} ${to}`;
     this.#cuts.set(path, (this.#cuts.get(path) ?? 0) + 1);
   }
@@ -159,6 +162,7 @@ export class Network {
 
   /** Resets the connections between two machines. Bytes in flight are lost. */
   breakBetween(a: NodeId, b: NodeId): void {
+    this.breaks++;
     for (const connection of [...this.#connections]) {
       if (connection.joins(a, b)) connection.reset();
     }
@@ -195,6 +199,15 @@ export class Network {
 
   isCut(from: NodeId, to: NodeId): boolean {
     return this.#cuts.has(`${from} ${to}`);
+  }
+
+  get hasCuts(): boolean {
+    return this.#cuts.size > 0;
+  }
+
+  /** The delay that has been added to the slowest path. */
+  get extraMsMax(): Millis {
+    return Math.max(0, ...this.#extraMs.values());
   }
 
   powered(node: NodeId): boolean {

@@ -14,12 +14,16 @@ import { readNodes, readRegions } from "../../edge/config/tables.ts";
 import { parseToml } from "../../edge/config/toml.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { Prng } from "../sim/prng.ts";
+import type { Expected } from "./check/errors.ts";
 import { urlOf } from "./fronts.ts";
 import { outsideClock } from "./runtime.ts";
 import { type BackupFile, chunksOf } from "./work/saved.ts";
 import type { World } from "./world.ts";
 
 export type Flags = Readonly<Record<string, string | boolean>>;
+
+/** The operator tries to recover without waiting until the nodes can tell who is lost. */
+export const earlyRecovery: Expected = [/^Cannot recover: .*Nothing was changed/];
 
 export const pollMs: Millis = 100;
 
@@ -35,15 +39,16 @@ export class Operator {
   }
 
   /** Repeats `act` while it fails or returns false. */
-  async until<T>(stage: string, act: () => Promise<T | false> | T | false): Promise<T> {
+  async until<T>(stage: string, act: () => Promise<T | false> | T | false, expects?: Expected): Promise<T> {
     for (this.stage = stage;; await this.#world.loop.sleep(pollMs)) {
+      const attempt = { who: `an operator (${stage})`, calledAt: this.#world.loop.queue.now, expects };
       try {
         const result = await act();
         if (result !== false) return result;
       } catch (error) {
-        if (!(error instanceof CarillonError)) throw error;
-        this.stage = `${stage}: ${error.message}`;
-        this.#world.say(() => `an operator is told: ${error.message}`);
+        const { message } = this.#world.errors.caught(attempt, error);
+        this.stage = `${stage}: ${message}`;
+        this.#world.say(() => `an operator is told: ${message}`);
       }
     }
   }

@@ -3,7 +3,6 @@
  * ones, at first perhaps cut off. No node may deny an acknowledged key before the operator has given up its group, and
  * the operator may be needed only if a quorum was wiped.
  */
-import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { groupById, groupName, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
@@ -16,7 +15,7 @@ import { demand } from "../sim/oracle/violation.ts";
 import { checkNoFailedMoves } from "./check/cluster.ts";
 import { ownerOf } from "./check/residency.ts";
 import { pathsOf } from "./fault.ts";
-import { type Flags, pollMs } from "./operator.ts";
+import { earlyRecovery, type Flags, pollMs } from "./operator.ts";
 import { type BackupFile, read, save } from "./work/saved.ts";
 import { Survivals } from "./work/survivals.ts";
 import type { World } from "./world.ts";
@@ -155,7 +154,7 @@ export class Wipes {
     await operator.until("the recovery", async () => {
       await this.#recover();
       return this.#areSettled;
-    });
+    }, earlyRecovery);
     if (!this.#world.faults.dataLoss.mayLoseWrites) this.counts.rejoinedUnaided++;
     if (this.#isGivingUp && this.#backup !== null) await this.#restore(this.#backup);
     await this.#readEverywhere();
@@ -294,10 +293,13 @@ export class Wipes {
   }
 
   async #keepReading(node: NodeId): Promise<void> {
-    const { loop } = this.#world;
+    const { loop, errors } = this.#world;
     while (!this.#isOver) {
+      const attempt = { who: `a reader at n${node}`, calledAt: loop.queue.now, embeddedIn: node };
       for (const consistency of ["local", "linearizable"] as const) {
-        this.#read(node, consistency).catch((error) => error instanceof CarillonError || loop.fail(error));
+        this.#read(node, consistency).catch((error) => errors.caught(attempt, error)).catch((error) =>
+          loop.fail(error)
+        );
       }
       await loop.sleep(2 * pollMs);
     }
@@ -369,6 +371,7 @@ export class Wipes {
           else if (error.message.includes("nothing is lost")) return;
           throw error;
         }),
+      [...earlyRecovery, /recover --repair/],
     );
   }
 

@@ -17,6 +17,7 @@ import { Buggify } from "./buggify.ts";
 import type { Client } from "./client.ts";
 import { checkBackupMatches, checkCluster, checkNoFailedMoves } from "./check/cluster.ts";
 import { Acknowledged } from "./check/durable.ts";
+import { Errors } from "./check/errors.ts";
 import { Promises } from "./check/promises.ts";
 import { Residency } from "./check/residency.ts";
 import { Retention } from "./check/retention.ts";
@@ -62,6 +63,7 @@ export class World {
   readonly network: Network;
   readonly fronts: Fronts;
   readonly coverage = new Coverage(this);
+  readonly errors = new Errors(this);
   readonly retention = new Retention(this);
   readonly faults: Faults;
   readonly acknowledged: Acknowledged;
@@ -143,8 +145,8 @@ export class World {
   /** Once acknowledged writes may be lost, earlier responses no longer prove a later one wrong. */
   #ignores(error: unknown): boolean {
     if (!this.faults.dataLoss.mayLoseWrites) return false;
-    return error instanceof CarillonError ||
-      error instanceof Violation && !["fatal", "bounds", "promises", "recovery"].includes(error.oracle);
+    return error instanceof Violation &&
+      !["errors", "fatal", "bounds", "promises", "recovery"].includes(error.oracle);
   }
 
   /** Runs to the end. Throws what a check, a node or a client throws. */
@@ -157,6 +159,7 @@ export class World {
         if (machine.incarnations === 0) this.start(machine);
       });
     }
+    this.errors.causes.begin();
     this.work.begin();
     this.samples.begin();
     this.faults.begin();
@@ -305,7 +308,10 @@ export class World {
         checkpoints: plan.checkpoints,
         readyWithinMs: 0,
         ...this.fronts.optionsOf(id),
-        onNotice: (sentence) => this.say(() => `n${id} says: ${sentence}`),
+        onNotice: (sentence) => {
+          this.say(() => `n${id} says: ${sentence}`);
+          this.errors.noticed(id, sentence);
+        },
         onEvent: (event) => this.samples.told(incarnation, event),
         onCrash: (error) => this.#fatal(incarnation, error),
       },

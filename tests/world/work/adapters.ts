@@ -12,6 +12,7 @@ import {
   type RegisterRequest,
 } from "../../harness/register.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import type { Code } from "../check/errors.ts";
 import type { Client } from "../client.ts";
 import { urlOf } from "../fronts.ts";
 import type { Kit, Users } from "./kit.ts";
@@ -39,11 +40,21 @@ export interface Protocol {
   isWritten(response: Uint8Array): boolean;
   /** Whether a write that has failed with this response may have been applied. */
   isUnknown(status: number, response: Uint8Array): boolean;
+  /** `internal` for an error that these clients should never get. */
+  codeOf(status: number, response: Uint8Array): Code;
 }
 
 const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
 const etcdKey = btoa("register");
 const denoKey = new TextEncoder().encode("\x02register\0");
+
+const etcdCodes: Readonly<Record<string, Code>> = {
+  "etcdserver: request timed out": "unavailable",
+  "etcdserver: no leader": "unavailable",
+  "etcdserver: server stopped": "closed",
+  "etcdserver: too many requests": "overloaded",
+  "etcdserver: mvcc: database space exceeded": "disk-full",
+};
 
 export const protocols: Readonly<Record<"etcd" | "deno", Protocol>> = {
   etcd: {
@@ -61,6 +72,7 @@ export const protocols: Readonly<Record<"etcd" | "deno", Protocol>> = {
     },
     isWritten: (response) => JSON.parse(textOf(response)).succeeded === true,
     isUnknown: (_, response) => JSON.parse(textOf(response)).message === "etcdserver: request timed out",
+    codeOf: (_, response) => etcdCodes[JSON.parse(textOf(response)).message] ?? "internal",
   },
   deno: {
     port: "http",
@@ -88,6 +100,7 @@ export const protocols: Readonly<Record<"etcd" | "deno", Protocol>> = {
     }),
     isWritten: (response) => pb.decode(deno.AtomicWriteOutput, response).status === deno.success,
     isUnknown: (status) => status === 409,
+    codeOf: (status) => status === 409 || status === 503 ? "unavailable" : "internal",
   },
 };
 
@@ -174,18 +187,25 @@ export class Adapter implements Users {
       body,
       signal: timeout.signal,
     };
+    const attempt = { who: `${client.name} at n${client.node}`, calledAt: client.now };
     let [status, bytes] = [0, new Uint8Array()];
     try {
       const response = await this.#pass(urlOf(client.node, this.#protocol.port) + path, outgoing);
       [status, bytes] = [response.status, new Uint8Array(await response.arrayBuffer())];
     } catch (error) {
-      world.answered(client, this.#name, timeout.signal.aborted ? "timeout" : "unreachable");
+      const code = timeout.signal.aborted ? "timeout" : "unreachable";
+      world.answered(client, this.#name, code);
+      world.errors.judge(attempt, { code, message: String(error) });
       return neverSent(error) ? "none" : "unknown";
     } finally {
       world.loop.queue.cancel(alarm);
     }
     world.answered(client, this.#name, status === 200 ? "ok" : `status ${status}`);
     if (status === 200) return bytes;
+    world.errors.judge(attempt, {
+      code: this.#protocol.codeOf(status, bytes),
+      message: `${status} ${textOf(bytes)}`,
+    });
     return this.#protocol.isUnknown(status, bytes) ? "unknown" : "none";
   }
 }

@@ -6,6 +6,7 @@
 import type { Millis } from "../../../core/ids.ts";
 import type { CallOptions, LogInfo } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import type { Expected } from "../check/errors.ts";
 import type { Client, Reply } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import type { Kit, Users } from "./kit.ts";
@@ -113,6 +114,7 @@ export class CatalogUsers implements Users {
     const reply = await this.#ask(
       client,
       (api, options) => api.log(name).create({ group, ...options }),
+      ["exists-differently"],
     );
     if (!reply.ok) return;
     const { generation = 0, created } = reply.value;
@@ -241,7 +243,11 @@ export class CatalogUsers implements Users {
     }
   }
 
-  #ask<T>(client: Client, call: (api: Api, options: CallOptions) => Promise<T>): Promise<Reply<T>> {
-    return client.ask((api) => call(api, { timeoutMs: client.timeoutMs }));
+  #ask<T>(
+    client: Client,
+    call: (api: Api, options: CallOptions) => Promise<T>,
+    expects?: Expected,
+  ): Promise<Reply<T>> {
+    return client.ask((api) => call(api, { timeoutMs: client.timeoutMs }), expects);
   }
 }

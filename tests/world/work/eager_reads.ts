@@ -10,6 +10,7 @@ import { demand } from "../../sim/oracle/violation.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { demandAcyclic, type Transaction } from "../check/cycles.ts";
 import { type Horizon, Levels, numberLevel } from "../check/levels.ts";
+import type { Expected } from "../check/errors.ts";
 import type { Loop } from "../loop.ts";
 
 export type Api = Pick<Carillon, "kv" | "txn" | "log">;
@@ -21,7 +22,7 @@ export interface Stage {
   isClosing(): boolean;
   nodes(): readonly NodeId[];
   /** Resolves to null if the call fails. */
-  ask<T>(node: NodeId, call: (api: Api) => Promise<T>): Promise<T | null>;
+  ask<T>(node: NodeId, call: (api: Api) => Promise<T>, expects?: Expected): Promise<T | null>;
 }
 
 /** A brief key is written once, and is then deleted or expires. A pile is a prefix whose keys are only added. */
@@ -180,7 +181,7 @@ export class EagerReads {
         this.counts.expired++;
         return this.#learn(new Map([[name, gone]]), `a watch at n${node}`);
       }
-    });
+    }, ["cancelled", "patience"]);
   }
 
   #pile(area: string, node: NodeId): Promise<boolean> {

@@ -18,9 +18,9 @@ export class EagerUsers implements Users {
       areas: eagerAreas,
       isClosing: () => world.closing,
       nodes: () => world.reachable(),
-      async ask(node, call) {
+      async ask(node, call, expects) {
         const client = new Client(world, "eager", prng.split(`${++calls}`), world.plan.work.timeoutMs, node);
-        const reply = await client.ask(call);
+        const reply = await client.ask(call, expects);
         return reply.ok ? reply.value : null;
       },
     }, prng);

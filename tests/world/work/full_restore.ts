@@ -31,7 +31,7 @@ export class FullRestore implements Users {
     const odd = [...expected, ...found].find((line) => expected.includes(line) !== found.includes(line));
     demand(odd === undefined, "restore", () => `only one of the two clusters has ${odd}`);
     const at = new Date(timeOfMajor(parsePosition(source.head.position)!.major)).toISOString();
-    const past = await client.ask(({ kv }) => kv.count({ at }));
+    const past = await client.ask(({ kv }) => kv.count({ at }), ["compacted"]);
     demand(
       !past.ok && past.code === "compacted",
       "restore",

@@ -11,7 +11,7 @@ import type { Lookback } from "../check/retention.ts";
 import { type Event, type Span, Timeline } from "../check/timeline.ts";
 import type { Client } from "../client.ts";
 import type { Api } from "../fronts.ts";
-import { follow, type Kit, newValue, openAt, type Users } from "./kit.ts";
+import { follow, type Kit, newValue, type Users } from "./kit.ts";
 
 /** The plans split keys at "m" or later. */
 const keys = ["a", "z"].flatMap((side) => [0, 1, 2, 3].map((index) => `${side}-h${index}`));
@@ -152,10 +152,11 @@ export class History implements Users {
     const aborter = new AbortController();
     const alarm = world.loop.queue.after(forMs, () => aborter.abort());
     const options = { after: moment.position, signal: aborter.signal };
-    const stream = openAt(world, source, ({ kv }) => kv.watch(boundsOf(range), options));
+    const open = ({ kv }: Api) => kv.watch(boundsOf(range), options);
+    const stream = { who: span.who, open, options, expects: ["compacted"] } as const;
     const part: Event[] = [];
     const isSlow = upTo !== null && !client.pinned && client.prng.chance(0.2);
-    const error = stream && await follow(source.incarnation, stream, async (change) => {
+    const error = await follow(world, source, stream, async (change) => {
       this.#take(span, part, change);
       if (isSlow) await client.pause(5);
       return upTo === null ? !client.closing : span.upTo < upTo;
@@ -202,7 +203,7 @@ export class History implements Users {
       if (kind === "count") return (await kv.count(options)).count;
       if (kind === "get") return [await kv.get(key, { at, timeoutMs }) ?? []].flat();
       return await Array.fromAsync(kv.list({ ...options, reverse: prng.chance(0.3) }));
-    });
+    }, ["compacted"]);
     if (!reply.ok) {
       if (reply.code !== "compacted") return;
       if (kind === "get") return retention.compacted(this.#lookback(who, at), reply.error!);

@@ -1,11 +1,11 @@
 /** Helpers shared by all kinds of simulated clients. */
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import type { Prng } from "../../sim/prng.ts";
+import type { Attempt, Expected } from "../check/errors.ts";
 import type { Destination } from "../check/residency.ts";
 import type { Client, Source } from "../client.ts";
 import type { Api } from "../fronts.ts";
-import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
 import type { Keys } from "./keys.ts";
 
@@ -43,55 +43,48 @@ export function groupOfKey(world: World, key: string): GroupId {
   return group!.id;
 }
 
-/**
- * Opens a stream at a node. Returns null if the node is stopping, or lacks the replicas for it in a plan where that can
- * happen. The reader then retries, possibly at another node.
- */
-export function openAt<T>(
-  world: World,
-  { api, incarnation }: Source,
-  open: (api: Api) => AsyncIterable<T>,
-): AsyncIterable<T> | null {
-  try {
-    return open(api);
-  } catch (error) {
-    const isClosed = error instanceof CarillonError && error.code === "closed" && incarnation?.leaving;
-    if (isClosed || mayHaveLeft(world, error)) return null;
-    throw error;
-  }
-}
-
-/** Whether a node has ended a stream because it lacks a group and reaches no replica, or withholds one after a loss. */
-export function mayHaveLeft({ plan: { learnerChanges = [] }, faults }: World, error: unknown): boolean {
-  if (!(error instanceof CarillonError)) return false;
-  return learnerChanges.length > 0 && ["unreachable", "no-quorum"].includes(error.code) ||
-    faults.dataLoss.mayLoseWrites && error.code === "joining";
+export interface Stream<T> {
+  readonly who: string;
+  readonly open: (api: Api) => AsyncIterable<T>;
+  /** The options that `open` uses. Without `after`, a stream begins with a read, which can fail like any call. */
+  readonly options?: { readonly after?: string; readonly signal?: AbortSignal };
+  readonly expects?: Expected;
 }
 
 /**
- * Passes the items of a node's stream to `take`, until the stream fails, the process ends or `take` returns
- * false. Resolves to the error if the stream failed. The real client has no `incarnation`.
+ * Opens a stream and passes its items to `take`, until the stream fails, the process ends or `take` returns false.
+ * Resolves to the error if the stream failed.
  */
 export function follow<T>(
-  incarnation: Incarnation | null,
-  stream: AsyncIterable<T>,
+  { errors, loop }: World,
+  { api, incarnation }: Source,
+  { who, open, options = {}, expects = [] }: Stream<T>,
   take: (item: T) => Promise<boolean> | boolean,
 ): Promise<CarillonError | null> {
-  const iterator = stream[Symbol.asyncIterator]();
+  let calledAt = loop.queue.now;
+  // Opening waits for nothing, so no outage explains an error of `open` either.
+  let isEstablished = true;
+  const attempt = (): Attempt => ({
+    who,
+    calledAt,
+    kind: incarnation !== null && isEstablished ? "established stream" : "call",
+    embeddedIn: incarnation?.machine.id,
+    expects: options.signal?.aborted ? [...expects, "cancelled"] : expects,
+  });
+  const listen = async (): Promise<null> => {
+    const stream = open(api);
+    isEstablished = options.after !== undefined;
+    for await (const item of stream) {
+      // What the stream has survived does not explain its end.
+      calledAt = loop.queue.now;
+      isEstablished ||= (item as { readonly kind?: string }).kind === "caught-up";
+      if (!await take(item) || incarnation?.alive === false) return null;
+    }
+    errors.judge(attempt(), { code: "ended", message: "the stream has ended without an error" });
+    return null;
+  };
   return new Promise((resolve, reject) => {
     const forget = incarnation?.onEnd(() => resolve(null));
-    const listen = async (): Promise<void> => {
-      for (;;) {
-        const result = await iterator.next();
-        if (result.done === true) return;
-        if (await take(result.value) && incarnation?.alive !== false) continue;
-        await iterator.return?.();
-        return;
-      }
-    };
-    listen().then(
-      () => resolve(null),
-      (error) => error instanceof CarillonError ? resolve(error) : reject(error),
-    ).finally(forget);
+    listen().catch((error) => errors.caught(attempt(), error)).then(resolve, reject).finally(forget);
   });
 }

@@ -52,23 +52,26 @@ export class LogDeletions implements Users {
 
   async #create(client: Client): Promise<boolean> {
     const group = client.prng.pick(this.#groups);
-    const { ok } = await client.ask((api) =>
-      api.log(log).create({ group, timeoutMs: client.timeoutMs })
-        .catch((error) => error.code === "exists-differently" ? null : Promise.reject(error))
-    );
-    return ok;
+    const reply = await client.ask((api) => api.log(log).create({ group, timeoutMs: client.timeoutMs }), [
+      "exists-differently",
+    ]);
+    return reply.ok || reply.code === "exists-differently";
   }
 
   async #append(client: Client): Promise<void> {
     const value = newValue(this.#kit.world, { groups: this.#groups });
-    const reply = await client.ask((api) => api.log(log).append(value, { timeoutMs: client.timeoutMs }));
+    const reply = await client.ask((api) => api.log(log).append(value, { timeoutMs: client.timeoutMs }), [
+      "not-found",
+    ]);
     if (reply.ok) this.#written.add(value);
   }
 
   /** Also true if there is no such log at the moment. */
   async #read(client: Client): Promise<boolean> {
     const gone = new Set(this.#deleted);
-    const reply = await client.ask((api) => api.log(log).read({ timeoutMs: client.timeoutMs }));
+    const reply = await client.ask((api) => api.log(log).read({ timeoutMs: client.timeoutMs }), [
+      "not-found",
+    ]);
     if (!reply.ok) return reply.code === "not-found";
     reply.value.records.forEach((record, index) => {
       demand(record.offset === index, "log-deletion", () => `offset ${record.offset} is at index ${index}`);

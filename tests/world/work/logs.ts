@@ -2,14 +2,13 @@
  * Clients that append to one or several logs, and read them. Offsets are dense, records never change, and acknowledged
  * records are readable at every node. An append to several logs is applied once, in all of them or in none.
  */
-import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import { spanningGroup } from "../../../core/topology.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { demandAcyclic, type Transaction } from "../check/cycles.ts";
+import type { Expected } from "../check/errors.ts";
 import type { Client } from "../client.ts";
-import type { Api } from "../fronts.ts";
-import { type Kit, newValue, type Users } from "./kit.ts";
+import { follow, type Kit, newValue, type Users } from "./kit.ts";
 
 const triesMax = 4;
 
@@ -48,6 +47,7 @@ interface Final {
 export class Logs implements Users {
   appended = 0;
   readonly #kit: Kit;
+  readonly #created = new Set<string>();
   readonly #names: readonly { readonly name: string; readonly group: string; readonly id: GroupId }[];
   readonly #appends: Append[] = [];
   readonly #reads: Read[] = [];
@@ -131,8 +131,14 @@ export class Logs implements Users {
         [] as string[],
         `${client.name} at n${client.node}`,
       ];
-      const tail = async (api: Api): Promise<void> => {
-        for await (const record of api.log(log).tail({ from, signal: stop.signal })) {
+      const [source, options] = [client.source(), { from, signal: stop.signal }];
+      const begin = (): void =>
+        void follow(world, source!, {
+          who,
+          open: (api) => api.log(log).tail(options),
+          options,
+          expects: this.#absence(log),
+        }, (record) => {
           const due = from + values.length;
           demand(
             record.offset === due,
@@ -140,13 +146,8 @@ export class Logs implements Users {
             () => `${who} tailed ${log} and got ${record.offset} instead of ${due}`,
           );
           values.push(record.text());
-        }
-      };
-      const source = client.source();
-      const begin = (): void =>
-        void tail(source!.api).catch((error: unknown) => {
-          if (!(error instanceof CarillonError) || error.code === "past-tail") world.loop.fail(error);
-        });
+          return true;
+        }).catch((error) => world.loop.fail(error));
       if (source?.incarnation === null) begin();
       else source?.incarnation.now(begin);
       await world.loop.sleep(1_000);
@@ -167,6 +168,7 @@ export class Logs implements Users {
   async #create(client: Client, name: string, group: string): Promise<void> {
     for (;;) {
       const reply = await client.ask((api) => api.log(name).create({ group, timeoutMs: client.timeoutMs }));
+      if (reply.ok) this.#created.add(name);
       if (reply.ok || client.closing && !client.pinned) return;
       await client.pause(20);
     }
@@ -225,6 +227,10 @@ export class Logs implements Users {
     }
   }
 
+  #absence(log: string): Expected {
+    return this.#created.has(log) ? [] : ["not-found"];
+  }
+
   #guess(log: string): number {
     for (let index = this.#appends.length - 1; index >= 0; index--) {
       const { logs, firsts, values } = this.#appends[index]!;
@@ -239,17 +245,11 @@ export class Logs implements Users {
   }
 
   async #read(client: Client, log: string, from: number, clamp: boolean): Promise<Read | null> {
-    const reply = await client.ask(async (api) => {
-      try {
-        return await api.log(log).read({ from, clamp, limit: 200, timeoutMs: client.timeoutMs });
-      } catch (error) {
-        const harmless = error instanceof CarillonError &&
-          (error.code === "past-tail" || error.code === "trimmed" || error.code === "not-found");
-        if (harmless) return null;
-        throw error;
-      }
-    });
-    if (!reply.ok || reply.value === null) return null;
+    const reply = await client.ask(
+      (api) => api.log(log).read({ from, clamp, limit: 200, timeoutMs: client.timeoutMs }),
+      ["past-tail", "trimmed", ...this.#absence(log)],
+    );
+    if (!reply.ok) return null;
     const { records, next, tail } = reply.value;
     records.forEach(({ offset }, index) => {
       demand(

@@ -9,7 +9,7 @@ import type { DeliveryEvent } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
 import type { Incarnation } from "../machine.ts";
-import { follow, type Kit, mayHaveLeft, newValue, openAt, type Users } from "./kit.ts";
+import { follow, type Kit, newValue, type Users } from "./kit.ts";
 
 /** Delay before a listener subscribes again. */
 const againMs = 50;
@@ -165,11 +165,6 @@ export class Messages implements Users {
         if (told++ > 0) this.again++;
         client.moveOn();
       } else {
-        demand(
-          reply.code !== "key-reused",
-          "exactly-once",
-          () => `${client.name} is told that the key of ${mark} belongs to another request`,
-        );
         unknown ||= reply.outcome === "unknown";
         last = `${reply.code} at n${reply.node}`;
       }
@@ -200,23 +195,17 @@ export class Messages implements Users {
       void incarnation.after(againMs, () => {
         if (incarnation.up) this.#listen(incarnation, listener);
       });
-    const stream = openAt(
-      world,
-      { api: incarnation.local!, incarnation },
-      (api) => api.deliveries(listener.groups, after),
-    );
-    if (stream === null) return wait();
-    follow(incarnation, stream, (event) => {
+    follow(world, { api: incarnation.local!, incarnation }, {
+      who: listener.who,
+      open: (api) => api.deliveries(listener.groups, after),
+      options: after,
+      expects: ["compacted"],
+    }, (event) => {
       if (event.kind === "message") this.#reach(incarnation.local!, event.position);
       return this.#hear(listener, event);
     }).then((error) => {
       if (error?.code === "compacted") return this.#listenAnew(incarnation, listener);
-      if (mayHaveLeft(world, error)) return wait();
-      // Only a replica can tell where "now" is.
-      const isUnreached = error?.code === "unreachable" || error?.code === "no-quorum";
-      if (isUnreached && this.#chains && !("after" in after)) return wait();
-      // A node that closes ends its streams; nothing else may.
-      if (error !== null && error.code !== "closed") world.loop.fail(error);
+      if (error !== null) wait();
     }, (error) => world.loop.fail(error));
   }
 

@@ -5,7 +5,7 @@
 import type { Millis } from "../../../core/ids.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
-import { follow, type Kit, openAt, type Users } from "./kit.ts";
+import { follow, type Kit, type Users } from "./kit.ts";
 import { regions } from "./survivals.ts";
 
 const catchUpMs: Millis = 8_000;
@@ -83,8 +83,12 @@ export class Mirrors implements Users {
       const aborter = new AbortController();
       world.loop.queue.after(client.prng.range(500, sleeps ? 1_000 : 5_000), () => aborter.abort());
       const options = { signal: aborter.signal, ...after !== null && { after } };
-      const stream = openAt(world, source, ({ kv }) => kv.watch({ prefix }, options));
-      const error = stream && await follow(source.incarnation, stream, (change) => {
+      const error = await follow(world, source, {
+        who: client.name,
+        open: ({ kv }) => kv.watch({ prefix }, options),
+        options,
+        expects: ["compacted"],
+      }, (change) => {
         const position = change.kind === "put" ? change.entry.version : change.position;
         if (change.kind === "put") versions.set(change.entry.key, position);
         else if (change.kind === "delete") versions.delete(change.key);

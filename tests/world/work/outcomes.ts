@@ -232,7 +232,7 @@ export class Outcomes implements Users {
       const cancelling = new AbortController();
       (client.source()!.incarnation ?? this.#kit.world.loop.queue).after(shortMs, () => cancelling.abort());
       return write(api, names, { ...longTimeout, signal: cancelling.signal });
-    });
+    }, how === "cancelled" ? ["cancelled"] : []);
     const outcome = reply.ok ? "applied" : reply.error?.outcome ?? reply.outcome;
     if (outcome === "none") this.refused++;
     const told = reply.ok ? "that it succeeded" : `${outcome} (${reply.error?.message ?? reply.code})`;

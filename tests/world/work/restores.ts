@@ -54,8 +54,9 @@ export class Restores implements Users {
     const client = new Client(world, "restorer", prng.split("restorer"), timeoutMs);
     for (let interruptions = client.prng.between(0, 6);; await client.pause(100)) {
       const stopAfter = interruptions-- > 0 ? client.prng.between(1, 6) : Infinity;
-      const reply = await client.askEmbedded(({ components: { services } }) =>
-        this.#run(client, services, stopAfter)
+      const reply = await client.askEmbedded(
+        ({ components: { services } }) => this.#run(client, services, stopAfter),
+        [/the operator has interrupted it/],
       );
       if (reply.ok) return demand(reply.value.length === 0, "restore", () => reply.value.join("; "));
     }

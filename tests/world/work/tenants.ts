@@ -151,10 +151,14 @@ export class Tenants implements Users {
     const { world } = this.#kit;
     while (!client.closing) {
       const [number, stop] = [this.#current, new AbortController()];
-      const watch = world.fronts.client(client.node, tokenOf(number)).kv.watch({ key: watched }, {
-        signal: stop.signal,
-      });
-      const watching = follow(null, watch, (change) => {
+      const options = { signal: stop.signal };
+      const source = { api: world.fronts.client(client.node, tokenOf(number)), incarnation: null };
+      const watching = follow(world, source, {
+        who: client.name,
+        open: ({ kv }) => kv.watch({ key: watched }, options),
+        options,
+        expects: ["unauthenticated"],
+      }, (change) => {
         const isLater = change.kind === "put" && Number(change.entry.text()) > number;
         demand(!isLater, "access", () => "a watch has continued after its token was revoked");
         return true;
@@ -188,7 +192,13 @@ export class Tenants implements Users {
   }
 
   #ask(client: Client, token: string, name: string, prefix: string): Promise<Reply<unknown>> {
-    return client.askAs(token, (api) => attempts[name]![1](api, prefix, { timeoutMs: client.timeoutMs }));
+    // The callers compare these refusals with the grants.
+    const refusals = ["unauthenticated", "forbidden", "not-found"] as const;
+    return client.askAs(
+      token,
+      (api) => attempts[name]![1](api, prefix, { timeoutMs: client.timeoutMs }),
+      refusals,
+    );
   }
 }
 

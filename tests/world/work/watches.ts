@@ -6,7 +6,7 @@ import type { Change, WatchRange } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Versions } from "../check/versions.ts";
 import type { Client } from "../client.ts";
-import { follow, type Kit, openAt, type Users } from "./kit.ts";
+import { follow, type Kit, type Users } from "./kit.ts";
 
 interface WatchHistory {
   readonly who: string;
@@ -47,11 +47,11 @@ export class Watches implements Users {
     const history = this.#newHistory(client, {});
     while (history.from === "") {
       const source = client.source();
-      const stream = source && openAt(this.#kit.world, source, ({ kv }) => kv.watch({}));
-      if (stream !== null) {
+      if (source !== null) {
         await follow(
-          source!.incarnation,
-          stream,
+          this.#kit.world,
+          source,
+          { who: client.name, open: ({ kv }) => kv.watch({}) },
           (change) => this.#take(history, change, client) && history.from === "",
         );
       }
@@ -86,8 +86,12 @@ export class Watches implements Users {
       const aborter = new AbortController();
       const alarm = world.loop.queue.after(prng.range(200, 2_000), () => aborter.abort());
       const options = { signal: aborter.signal, ...(resume ? { after: history.upTo } : {}) };
-      const stream = openAt(world, source, (api) => api.kv.watch(history.range, options));
-      const error = stream && await follow(source.incarnation, stream, async (change) => {
+      const error = await follow(world, source, {
+        who: `${client.name} at n${client.node}`,
+        open: ({ kv }) => kv.watch(history.range, options),
+        options,
+        expects: ["compacted"],
+      }, async (change) => {
         const shouldContinue = this.#take(history, change, client);
         if (slow) await client.pause(10);
         return shouldContinue && ++taken < leaving && !client.closing;

@@ -1,0 +1,171 @@
+/**
+ * Every error needs an explanation: the caller has asked for it, or a cause that fits its code was in force during the call
+ * or shortly before. All failed calls and ended streams of clients, adapters and operators come here.
+ */
+import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
+import type { Millis, NodeId } from "../../../core/ids.ts";
+import { Violation } from "../../sim/oracle/violation.ts";
+import type { World } from "../world.ts";
+import { type Cause, Causes } from "./causes.ts";
+
+/**
+ * An embedded client also finds its process down (`refused`), sees it end (`reset`), or stops waiting (`patience`).
+ * `unavailable` is an adapter's error that stands for several codes. `ended`: an endless stream has ended without an error.
+ */
+export type Code = ErrorCode | "refused" | "reset" | "patience" | "unavailable" | "ended";
+
+/** The errors that a caller asks for, by code or by message. */
+export type Expected = readonly (Code | RegExp)[];
+
+export interface Attempt {
+  readonly who: string;
+  readonly calledAt: Millis;
+  /** Default `call`. */
+  readonly kind?: keyof typeof explanations;
+  /** The node in whose process the caller runs. */
+  readonly embeddedIn?: NodeId | undefined;
+  readonly expects?: Expected | undefined;
+}
+
+export interface Failure {
+  readonly code: Code;
+  readonly message: string;
+}
+
+/** `haste`: the caller has waited for less than a call may take. `its restart`: that of the caller's node, if it has one. */
+type Explanation = Cause | "haste" | "its restart";
+type Table = Partial<Record<Code, readonly Explanation[]>>;
+
+/** What can keep a group from deciding, or a replica from following it. */
+const outage: readonly Cause[] = [
+  "a restart",
+  "a partition",
+  "a stall",
+  "a bad network",
+  "a full disk",
+  "a change",
+];
+const delay: readonly Explanation[] = [
+  ...outage,
+  "a cut to the clients",
+  "a handover",
+  "a wrong clock",
+  "a damaged file",
+  "lost writes",
+  "haste",
+];
+const ofCalls = {
+  "timeout": delay,
+  "patience": delay,
+  "behind": delay,
+  // An earlier attempt has timed out, and is still running.
+  "in-progress": delay,
+  "no-quorum": [...outage, "a handover", "lost writes"],
+  "unreachable": [...outage, "a cut to the clients"],
+  "joining": [...outage, "lost writes"],
+  "overloaded": [...outage, "a small limit of parked commands"],
+  "unavailable": [
+    ...outage,
+    "a handover",
+    "a wrong clock",
+    "a damaged file",
+    "lost writes",
+    "a small limit of parked commands",
+  ],
+  "disk-full": ["a full disk"],
+  "closed": ["its restart"],
+  "draining": ["its restart"],
+  "refused": ["its restart"],
+  "reset": ["its restart"],
+  "compacted": ["a short history", "lost writes"],
+  "not-found": ["lost writes"],
+  "past-tail": ["lost writes"],
+} as const satisfies Table;
+
+/** No fault explains a code that is missing here, such as `bad-position`, `bad-request`, `corrupt` or `internal`. */
+const explanations = {
+  "call": ofCalls,
+  /** A node's stream that knows its position waits through outages, unless the node loses or withholds its replica. */
+  "established stream": {
+    "closed": ["its restart"],
+    "unreachable": ["a change"],
+    "no-quorum": ["a change"],
+    "joining": ["lost writes"],
+    "compacted": ["a short history", "lost writes"],
+    "not-found": ["lost writes"],
+  },
+  /** After all replicas have converged, nothing is slow or behind. */
+  "final read": {
+    "unreachable": ofCalls["unreachable"],
+    "no-quorum": ofCalls["no-quorum"],
+    "disk-full": ofCalls["disk-full"],
+  },
+} as const satisfies Record<string, Table>;
+
+/**
+ * How long after its end a cause explains errors of new calls. A link gives up a silent connection or attempt within 5 s
+ * (http2/lane.ts), and dials again within 1 s (backoff.ts). Only then can elections and catch-up begin.
+ */
+const reconnectMs: Millis = 5_000 + 1_000;
+/** A read lease runs out in 1.5 s, an election takes a lease of 1.3 s, and a full disk is reported for 3 s. */
+const settleMs: Millis = 4_000;
+const breaksLinks: readonly Cause[] = ["a restart", "a partition", "a bad network"];
+
+export class Errors {
+  readonly causes: Causes;
+  readonly #world: World;
+
+  constructor(world: World) {
+    this.#world = world;
+    this.causes = new Causes(world);
+  }
+
+  /** Fails the run unless something explains the failure. */
+  judge(attempt: Attempt, failure: Failure): void {
+    const { loop, coverage } = this.#world;
+    const explanation = this.#explain(attempt, failure);
+    if (explanation !== undefined) return coverage.add(`errors explained by: ${explanation}`);
+    const { who, calledAt, kind = "call" } = attempt;
+    const what = `the ${kind} of ${who} from ${Math.round(calledAt)} to ${Math.round(loop.queue.now)} ms`;
+    loop.fail(new Violation("errors", `nothing explains ${failure.code} for ${what}: ${failure.message}`));
+  }
+
+  /** Judges what a `catch` has caught, and returns it. Rethrows anything but an error for users. */
+  caught(attempt: Attempt, error: unknown): CarillonError {
+    if (!(error instanceof CarillonError)) throw error;
+    this.judge(attempt, error);
+    return error;
+  }
+
+  /** A node logs the stack of an exception that it survives. The caller may see only a timeout. */
+  noticed(node: NodeId, message: string): void {
+    if (!/^Cannot (finish a request, which|serve [A-Z]+ \/)/.test(message)) return;
+    this.judge({ who: `a client of n${node}`, calledAt: this.#world.loop.queue.now }, {
+      code: "internal",
+      message,
+    });
+  }
+
+  #explain(attempt: Attempt, { code, message }: Failure): string | undefined {
+    const { expects = [], kind = "call" } = attempt;
+    if (expects.some((one) => typeof one === "string" ? one === code : one.test(message))) {
+      return "the caller";
+    }
+    const table: Table = explanations[kind];
+    const find = (): Explanation | undefined => table[code]?.find((one) => this.#applies(one, attempt));
+    if (find() === undefined) this.causes.observe(true);
+    return find();
+  }
+
+  #applies(explanation: Explanation, { calledAt, embeddedIn }: Attempt): boolean {
+    const { causes } = this;
+    if (explanation === "haste") return this.#world.loop.queue.now - calledAt < causes.calmCallMs;
+    if (explanation === "its restart") {
+      return (embeddedIn === undefined ? causes.lastAt("a restart") : causes.downAt(embeddedIn)) >=
+        calledAt - settleMs;
+    }
+    if (explanation === "a cut to the clients" && embeddedIn !== undefined) return false;
+    const lastAt = causes.lastAt(explanation);
+    return calledAt <= lastAt + settleMs + (breaksLinks.includes(explanation) ? reconnectMs : 0);
+  }
+}
