@@ -3,31 +3,16 @@ import { afterEach, expect, test } from "bun:test";
 import { readBackup, writeBackup } from "../../edge/storage/backup/content.ts";
 import { describeMissing } from "../../edge/storage/backup/missing.ts";
 import type { Backup } from "../../services/backup/backup.ts";
-import { parkingService } from "../../services/machines/command.ts";
 import { failure } from "../harness/failure.ts";
 import { settled } from "../harness/sequencer.ts";
-import { closedAfterEach } from "../harness/services_cluster.ts";
+import { closedAfterEach, holdDecisions } from "../harness/services_cluster.ts";
 
 const servicesCluster = closedAfterEach(afterEach);
 const groups = [{ name: "eu", keys: [{ to: "m" }] }, { name: "us", keys: [{ from: "m" }] }];
 
-/** Decisions are not logged until `release`, so transactions over both groups stay parked. */
 function withHeldDecisions() {
-  const { services: [node], orderers: [orderer], sequencer } = servicesCluster({
-    nodes: 1,
-    topology: { groups },
-  });
-  sequencer.votes = true;
-  const propose = orderer!.propose.bind(orderer);
-  let held: Parameters<typeof propose>[] | null = [];
-  orderer!.propose = (...args) =>
-    held !== null && args[1][0] === parkingService ? void held.push(args) : propose(...args);
-  const release = (): void => {
-    const decisions = held!;
-    held = null;
-    for (const args of decisions) propose(...args);
-  };
-  return { node: node!, release };
+  const cluster = servicesCluster({ nodes: 1, topology: { groups } });
+  return { node: cluster.services[0]!, release: holdDecisions(cluster) };
 }
 
 /** As a file has it, which also compares the counts. */

@@ -57,6 +57,24 @@ test("the outcome of commands is known from bases, though others before them hav
   expect(env.take().filter((line) => line.includes("delivers"))).toEqual(['n1 delivers g1 "to both"']);
 });
 
+test("a command that only one of its groups has is still open after a restart from bases", () => {
+  const groups = nodes.map(({ name }, index) => ({ name: `g${index + 1}`, acceptors: [name] }));
+  const env = new CoreEnv(parseTopology({ nodes, groups }), "sync");
+  for (const id of [1, 2]) env.start(id);
+  env.tick(1_000);
+  env.cut(1, 2);
+  env.propose(1, [1, 2], "too late for g2");
+  env.tick(100);
+  expect(env.view(1, 1)!.suffix.at(-1)).toMatchObject({ kind: "batch", instance: env.view(1, 1)!.decided });
+  env.propose(2, 2, "overtakes");
+  env.tick(100);
+  restart(env, { keeps: false });
+  env.mend();
+  env.tick(3_000);
+  expect(env.take().filter((line) => line.startsWith("n1 delivers") && !line.includes("without effect")))
+    .toEqual(['n1 delivers g2 "overtakes"']);
+});
+
 test("a base that begins in an earlier epoch keeps the later one, and what was voted for in it", () => {
   const founded = parseTopology({ nodes, groups: [{ name: "g1", acceptors: ["n2"] }] });
   const env = new CoreEnv({ ...founded, changes: true }, "sync");

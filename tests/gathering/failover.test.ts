@@ -81,6 +81,13 @@ test("a write whose reply is lost is repeated only with an idempotency key", asy
   });
 });
 
+test("a forwarded transaction keeps its idempotency key at the next replica", async () => {
+  const { peers, bare, full } = cluster();
+  peers.fail(1, "mute");
+  expect(await bare.txn().sum("a", 1).commit({ idempotencyKey: "once" })).toMatchObject({ replayed: true });
+  expect((await full.kv.get("a"))!.text()).toBe("1");
+});
+
 test("a write is validated before it is routed, and runs here if this node has got the group meanwhile", async () => {
   const { peers, sequencer: { topology }, bare } = cluster();
   expect(await failure(bare.kv.put("zoe", "1", { ifEntry: undefined as never }))).toMatchObject({

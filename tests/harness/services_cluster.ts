@@ -2,6 +2,7 @@
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
+import { parkingService } from "../../services/machines/command.ts";
 import { createServices, type Services } from "../../services/services.ts";
 import type { PeerNetwork } from "./peer_network.ts";
 import { Sequencer, type TestOrderer, Timers } from "./sequencer.ts";
@@ -46,6 +47,24 @@ export function servicesCluster(options: {
     })
   );
   return { sequencer, timers, orderers, services };
+}
+
+/** Commands for several groups stay parked, because no decision is logged until the returned function is called. */
+export function holdDecisions({ sequencer, orderers }: ServicesCluster): () => void {
+  sequencer.votes = true;
+  let held: (() => void)[] | null = [];
+  for (const orderer of orderers) {
+    const propose = orderer.propose.bind(orderer);
+    orderer.propose = (...args) =>
+      held !== null && args[1][0] === parkingService
+        ? void held.push(() => propose(...args))
+        : propose(...args);
+  }
+  return () => {
+    const decisions = held!;
+    held = null;
+    for (const propose of decisions) propose();
+  };
 }
 
 /** Makes clusters for the tests of one file, and closes them after each test. `afterEach` is the runner's. */

@@ -2,7 +2,7 @@
  * The host drives a real core over a disk that can stall and fail, in virtual time: what is sent, when, and in
  * which order.
  */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { Confirmation, Delivery, Envelope, Input, Lost, Refusal } from "../../../core/effects.ts";
 import { ballot, type GroupId } from "../../../core/ids.ts";
 import { defaultLimits } from "../../../core/limits.ts";
@@ -133,6 +133,29 @@ test("a message that depends on a record is sent only once the record is durable
   expect(node.messages().filter((line) => line.includes("promise"))).toEqual([
     "2: promise g1 b=5.2 granted log=none/0 decided=0",
   ]);
+  await node.stop();
+});
+
+test("a message waits for the records of earlier ticks, although its own tick has none", async () => {
+  const node = await start(three);
+  await node.clock.pass(300);
+  node.disk.hold = true;
+  const drain = node.core.drain.bind(node.core);
+  const promised = { group: 1, ballot: ballot(5, 2) };
+  node.host.submit({
+    kind: "receive",
+    from: 2,
+    message: { kind: "prepare", ...promised, preVote: false, released: 0 },
+  });
+  await node.clock.pass(5);
+  // As for a repeated accept, which needs no new record.
+  const vote: Envelope = { to: [2], message: { kind: "vote", ...promised, ring: false, votes: [] } };
+  spyOn(node.core, "drain").mockImplementationOnce(() => ({ ...drain(), sendAfterPersist: [vote] }));
+  node.host.submit({ kind: "wake" });
+  await node.clock.pass(60);
+  expect(node.sent).not.toContain(vote);
+  node.disk.letGo();
+  await runUntil(node, () => node.sent.includes(vote));
   await node.stop();
 });
 

@@ -51,6 +51,15 @@ test("an entry expires after its TTL, on all nodes and in watches", async () => 
   expect(a.digest()).toEqual(b.digest());
 });
 
+test("an entry does not expire together with one that is due just before it", async () => {
+  const all = cluster();
+  const [a] = all.services as [Services];
+  await a.kv.put("due", "", { ttlMs: 1_000 });
+  await a.kv.put("next", "", { ttlMs: 1_010 });
+  await pass(all, 1_005);
+  expect(await keysOf(a)).toEqual(["next"]);
+});
+
 test("a later write decides whether the entry expires, and only its own deadline applies", async () => {
   const all = cluster();
   const [a] = all.services as [Services];

@@ -155,6 +155,18 @@ test("a linearizable read waits for what was acknowledged; a local one does not;
   expect(seen.slice(5).sort()).toEqual(["linearizable=2", "session=2"]);
 });
 
+test("a scan of several groups at a lagging node waits for what was acknowledged", async () => {
+  const { services: [a, b], orderers } = cluster({ topology: twoGroups });
+  for (const key of ["a", "z"]) await a!.kv.put(key, "old");
+  await b!.kv.scan();
+  orderers[1]!.pause();
+  await a!.kv.put("z", "new");
+  const page = b!.kv.scan();
+  await settled();
+  orderers[1]!.resume();
+  expect((await page).entries.map((entry) => entry.text())).toEqual(["old", "new"]);
+});
+
 test("a session survives the loss of the quorum if its replica is far enough, and otherwise reports the replica's position", async () => {
   const { services: [a, b], orderers, timers } = cluster();
   const after = version(await a!.kv.put("k", "1"));

@@ -1,5 +1,5 @@
 /** Keys change their group while clients use them: nothing is lost, nothing is duplicated, and no read is stale. */
-import { afterEach, expect, test } from "bun:test";
+import { afterEach, expect, spyOn, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
 import { replaceTopology, type Topology } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document.ts";
@@ -21,8 +21,14 @@ import { headerBytes } from "../../../services/machines/command.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import type { Services } from "../../../services/services.ts";
 import { failure } from "../../harness/failure.ts";
+import { onMark } from "../../harness/marks.ts";
 import { settled } from "../../harness/sequencer.ts";
-import { closedAfterEach, type ServicesCluster, twoGroups } from "../../harness/services_cluster.ts";
+import {
+  closedAfterEach,
+  holdDecisions,
+  type ServicesCluster,
+  twoGroups,
+} from "../../harness/services_cluster.ts";
 import { elapse } from "../../harness/until.ts";
 
 const cluster = closedAfterEach(afterEach);
@@ -219,6 +225,43 @@ test("a local read of keys that a node has not got yet waits for them, and other
     expect([entry!.text(), entries.length]).toEqual(["of g1", 3]);
     await within(all, a.clearKeys(source, move));
   }
+});
+
+test("a read at a node that has not learned of a move is not served by the former owner", async () => {
+  const all = cluster({ topology: twoGroups, nodes: 2 });
+  const [a, b] = all.services as [Services, Services];
+  await a.kv.put("g1", "kept");
+  await within(all, a.moveKeys(journey(eu, us), never));
+  await within(all, a.clearKeys(eu, journey(eu, us)));
+  const read = b.kv.get("g1");
+  await settled();
+  switchKeys(all, us);
+  expect((await within(all, read))?.text()).toBe("kept");
+});
+
+test("a hand-over waits for a transaction that was parked after the copy", async () => {
+  const all = cluster({ topology: { groups: twoGroups.groups!.slice(0, 2) }, nodes: 1 });
+  const [a] = all.services as [Services];
+  await a.kv.put("g1", "old");
+  const release = holdDecisions(all);
+  const orderer = all.orderers[0]!;
+  const handOver = Promise.withResolvers<Parameters<typeof orderer.propose>>();
+  const stop = onMark((name) => {
+    if (name === "move: about to hand over") {
+      spyOn(orderer, "propose").mockImplementationOnce((...args) => handOver.resolve(args));
+    }
+  });
+  const moved = a.moveKeys(journey(eu, us), never);
+  const delayed = await within(all, Promise.race([handOver.promise, moved])).finally(stop);
+  const committed = a.txn().put("g1", "new").put("z", "new").commit();
+  await settled();
+  expect(a.replicas.find(({ home }) => home === eu)!.parking.isEmpty).toBe(false);
+  orderer.propose(...delayed!);
+  await all.timers.advance(100);
+  release();
+  await within(all, Promise.all([committed, moved]));
+  switchKeys(all, us);
+  expect(await texts(a)).toEqual({ g1: "new", z: "new" });
 });
 
 test("a step of a move that comes late takes no keys away that have come back", () => {
