@@ -1,12 +1,11 @@
 /**
  * Planted bugs (mutation tests): `RULE.patch` removes one rule from the source. A patch begins with a sentence that
- * states the rule, followed by a line that specifies what detects its removal:
+ * states the rule, followed by a line that says what detects its removal:
  *
- *   seeds: sim|world|regions [AIM] [from SEED]
- *   seeds: test FILE
+ *   found by: test FILE "part of the test's name"
+ *   found by: SIMULATOR [FLAGS] within N seeds
  *
- * `from SEED` names a seed that is known to detect it; the default is 1. A test is named where only one
- * seed in thousands would detect the bug.
+ * The flags are those of a search, and any N seeds will do. `npm run planted -- RULE --measure` computes N.
  */
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { type Change, parseChanges } from "./patch.ts";
@@ -15,17 +14,29 @@ export interface Bug {
   readonly rule: string;
   /** The rule that the patch removes. */
   readonly sentence: string;
-  readonly seeds: Seeds;
-  /** A seed that is known to detect the bug. */
-  readonly knownSeed: number;
+  readonly foundBy: ByTest | BySeeds;
   readonly changes: readonly Change[];
 }
 
-/** The runs that should detect the bug. */
-export interface Seeds {
-  readonly simulator: "sim" | "world" | "regions" | "test";
-  /** Null for general plans. For a test, its file. */
-  readonly aim: string | null;
+export interface ByTest {
+  readonly kind: "test";
+  readonly file: string;
+  readonly name: string;
+}
+
+export interface BySeeds {
+  readonly kind: "seeds";
+  /** The simulator and its flags. */
+  readonly args: readonly string[];
+  readonly seedsMax: number;
+}
+
+/** The result of trying a bug. */
+export interface Verdict {
+  readonly isFound: boolean;
+  /** What detected the bug, or why nothing did. */
+  readonly detail: string;
+  readonly cpuMs: number;
 }
 
 const folder = new URL("./", import.meta.url);
@@ -39,28 +50,29 @@ export function readBug(rule: string): Bug {
   return parseBug(rule, readFileSync(new URL(rule + suffix, folder), "utf8"));
 }
 
-export function writeKnownSeed(rule: string, seed: number): void {
+export function writeSeedsMax(rule: string, seedsMax: number): void {
   const file = new URL(rule + suffix, folder);
-  writeFileSync(file, withKnownSeed(readFileSync(file, "utf8"), seed));
-}
-
-export function withKnownSeed(text: string, seed: number): string {
-  return text.replace(/^(seeds: .*?)( from \d+)?$/m, `$1 from ${seed}`);
+  writeFileSync(file, readFileSync(file, "utf8").replace(/ within \d+ seeds$/m, ` within ${seedsMax} seeds`));
 }
 
 export function parseBug(rule: string, text: string): Bug {
-  const [, sentence, simulator, aim = null, seed = 1] =
-    /^((?:.+\n)+?)seeds: (sim|world|regions|test)(?: (\S+))?(?: from (\d+))?\n/.exec(text) ?? [];
+  text = text.replace(/^seeds: test (\S+).*/m, 'found by: test $1 " "').replace(
+    /^seeds: (\w+).*/m,
+    "found by: $1 within 30 seeds",
+  );
+  const [, sentence, file, name, args, seedsMax] =
+    /^((?:.+\n)+?)found by: (?:test (\S+) "(.+)"|(.+) within ([1-9]\d*) seeds)\n/.exec(text) ?? [];
   if (sentence === undefined) {
     throw new Error(
-      `Cannot read ${rule}${suffix}: it must begin with a sentence and a line "seeds: sim|world|regions [AIM] [from SEED]" or "seeds: test FILE"`,
+      `Cannot read ${rule}${suffix}: it must begin with a sentence and a line 'found by: test FILE "NAME"' or 'found by: SIMULATOR [FLAGS] within N seeds'`,
     );
   }
   return {
     rule,
     sentence: sentence.trimEnd().replaceAll("\n", " "),
-    seeds: { simulator: simulator as Seeds["simulator"], aim },
-    knownSeed: Number(seed),
+    foundBy: file === undefined
+      ? { kind: "seeds", args: args!.split(" "), seedsMax: Number(seedsMax) }
+      : { kind: "test", file, name: name! },
     changes: parseChanges(text),
   };
 }

@@ -1,20 +1,32 @@
 /** Every planted bug fits the present source, and names the seeds or the test that finds it. */
 import { describe as suite, expect, test } from "bun:test";
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { allRules, parseBug, readBug, withKnownSeed } from "./bugs.ts";
-import { root } from "./copy.ts";
-import { knowsAim } from "./first.ts";
+import { allRules, parseBug, readBug } from "./bugs.ts";
+import { seedsNeeded, targetOf } from "./seeds.ts";
 import { change, parseChanges } from "./patch.ts";
+
+const root = join(import.meta.dir, "../..");
+const read = (path: string): string => readFileSync(join(root, path), "utf8");
+
+/** The text in which the names of a file's tests are written. */
+function namesIn(file: string): string {
+  if (file !== "tests/core/transcripts.test.ts") return read(file).replaceAll('\\"', '"');
+  const transcripts = readdirSync(join(root, "tests/data")).filter((name) => name.endsWith(".txt"));
+  return transcripts.map((name) => read(`tests/data/${name}`).split("\n", 1)[0]).join("\n");
+}
 
 suite("each planted bug", () => {
   for (const rule of allRules) {
     test(`"${rule}" fits the source`, () => {
-      const { changes, seeds } = readBug(rule);
-      expect(knowsAim(seeds), `aim ${seeds.aim}`).toBe(true);
+      const { changes, foundBy } = readBug(rule);
+      if (foundBy.kind === "seeds") expect(() => targetOf(foundBy)).not.toThrow();
+      else {expect(namesIn(foundBy.file).includes(foundBy.name), `"${foundBy.name}" in ${foundBy.file}`).toBe(
+          true,
+        );}
       expect(changes.length).toBeGreaterThan(0);
       for (const each of changes) {
-        const text = readFileSync(join(root, each.path), "utf8");
+        const text = read(each.path);
         expect(change(text, each)).not.toBe(text);
       }
     });
@@ -24,7 +36,7 @@ suite("each planted bug", () => {
 suite("a patch", () => {
   const patch = `A sentence
 of two lines.
-seeds: world power
+found by: sim --aim lagging within 40 seeds
 --- a/x.ts
 +++ b/x.ts
 @@ -90,3 +90,3 @@
@@ -37,24 +49,30 @@ seeds: world power
   test("fits wherever its lines are", () => {
     expect(parseBug("x", patch)).toMatchObject({
       sentence: "A sentence of two lines.",
-      seeds: { simulator: "world", aim: "power" },
+      foundBy: { kind: "seeds", args: ["sim", "--aim", "lagging"], seedsMax: 40 },
     });
     expect(change("one\ntwo\nthree\n\nfour\n", parseChanges(patch)[0]!)).toBe("one\ntwo\n3\n\nfour\n");
   });
 
-  test.each([
-    ["world power", "power", 1],
-    ["world power from 212", "power", 212],
-    ["regions from 7", null, 7],
-  ])("may name a seed to try first: %s", (line, aim, knownSeed) => {
-    const text = patch.replace("world power", line);
-    expect(parseBug("x", text)).toMatchObject({ seeds: { aim }, knownSeed });
-    expect(parseBug("x", withKnownSeed(text, 33))).toEqual({ ...parseBug("x", text), knownSeed: 33 });
+  test("may name a test", () => {
+    const { foundBy } = parseBug("x", patch.replace(/sim .*/, 'test x.test.ts "says "no""'));
+    expect(foundBy).toEqual({ kind: "test", file: "x.test.ts", name: 'says "no"' });
   });
+
+  test.each(["sim --seed 7", "sim --from 7", "sim --aim nothing", "world --only nothing", "moon"])(
+    "may not name %s",
+    (line) => {
+      expect(() => targetOf({ kind: "seeds", args: line.split(" "), seedsMax: 1 })).toThrow("Cannot read");
+    },
+  );
 
   test("does not fit where they are missing, or are there twice", () => {
     const [only] = parseChanges(patch);
     expect(() => change("one\nthree\n", only!)).toThrow("these lines are not there:\ntwo\nthree\n");
     expect(() => change("two\nthree\n\ntwo\nthree\n\n", only!)).toThrow("these lines are there 2 times");
   });
+});
+
+test("the stated number of seeds is 8 ÷ rate, and more if few hits leave the rate uncertain", () => {
+  expect([1_000, 8, 4].map((hits) => seedsNeeded({ hits, seeds: 100 * hits }))).toEqual([810, 1_380, 2_570]);
 });

@@ -1,124 +1,144 @@
-/**
- * `npm run planted -- [RULE …]` plants each bug in a copy of the tree, runs the seed or test that its patch names, and
- * prints the results as a table. Seeds move whenever a schedule changes. If no seed detects a bug, its rule is
- * unnecessary or untested.
- *
- *   --only KIND   the bugs of sim, world, regions or test
- *   --seeds N     if the named seed misses the bug, tries seeds 1 to N
- *   --rewrite     writes the seed that was found into the patch (default for --seeds then: 500)
- *   --workers N   rules tried in parallel (default: 1)
- *
- * Exit code: 0 if all were found, 1 if one was not, 2 for a usage error.
- */
-import { join } from "node:path";
+/** Tries the planted bugs. If nothing detects one, its rule is unnecessary or untested. */
+import { join, relative } from "node:path";
 import process from "node:process";
-import { CommandLine, exit } from "../harness/arguments.ts";
-import { withCompiled } from "../harness/compile.ts";
-import { allRules, readBug, type Seeds, writeKnownSeed } from "./bugs.ts";
-import { inCopy, root, run } from "./copy.ts";
-import type { Found } from "./first.ts";
+import { anySeed, CommandLine, exit } from "../harness/arguments.ts";
+import { compiled } from "../harness/compile.ts";
+import { commandOf, simulators } from "../search/target.ts";
+import { tasksOf, workerScript } from "../search/workers.ts";
+import { Prng } from "../sim/prng.ts";
+import { allRules, type Bug, type BySeeds, readBug, type Verdict, writeSeedsMax } from "./bugs.ts";
+import { seedsNeeded, type Tally, targetOf, trySeeds } from "./seeds.ts";
+import { TestTrials } from "./scenarios.ts";
+import { root, updateTree } from "./tree.ts";
 
-const seedsMax = 500;
-/** Whole nodes are compiled for the seeds after this one: that costs as much as twenty seeds from source. */
-const sourceSeedsMax = 12;
-const script = "tests/planted/first.ts";
-const baselines = new Map<string, Promise<boolean>>();
+const usage = `npm run planted -- [RULE…] [OPTIONS]
 
-/** Returns a seed that detects the bug: the one that the patch names, or else the first of 1 … `most`, or null. */
-export function findPlanted(rule: string, most: number): Promise<Found | null> {
-  const { seeds, knownSeed } = readBug(rule);
-  return inCopy(rule, async (folder) => {
-    const source = [process.execPath, join(folder, script)];
-    const known = await firstDetecting(source, seeds, knownSeed, knownSeed);
-    if (known !== null || seeds.simulator === "test") return known;
-    const last = seeds.simulator === "world" ? Math.min(most, sourceSeedsMax) : most;
-    const early = await firstDetecting(source, seeds, knownSeed === 1 ? 2 : 1, last);
-    if (early !== null || last === most) return early;
-    return await withCompiled(
-      join(folder, script),
-      (compiled) => firstDetecting(compiled, seeds, last + 1, most),
-    );
-  });
+Tries each bug with the test that its patch names, or with fresh seeds up to its stated number.
+A bug is found if a test or seed fails with it and passes without it.
+
+  --only KIND        the bugs of test, ${simulators.join(", ")}
+  --sample FRACTION  a random share of the bugs, such as 0.1
+  --from N           first seed, which also draws the sample (default: random, printed)
+  --workers N        bugs tried in parallel (default: 1)
+  --source           does not compile the simulators, which is faster for a few seeds
+  --measure          estimates the rates of the bugs that seeds find, and prints the number of seeds to state
+    --hits N         ends a measurement after this many detections (default: 4)
+    --budget S       or after this many seconds of CPU time (default: 30)
+    --write          stores the numbers in the patches
+
+Exit code: 0 if all were found, 1 if one was not, 2 for a usage error.`;
+
+/** A measurement normally ends earlier, by its hits or its budget. */
+const measuredSeedsMax = 100_000;
+
+const commandLine: CommandLine = new CommandLine("try the planted bugs", {
+  values: ["only", "sample", "from", "workers", "hits", "budget"],
+  flags: ["source", "measure", "write", "help"],
+});
+if (commandLine.has("help")) {
+  console.log(usage);
+  exit(0);
+}
+const from = commandLine.whole("from") ?? anySeed();
+const workers = commandLine.whole("workers") ?? 1;
+const isMeasuring = commandLine.has("measure");
+const hitsWanted = commandLine.whole("hits") ?? 4;
+const budgetMs = 1_000 * (commandLine.whole("budget") ?? 30);
+if (workers === 0 || hitsWanted < 2) {
+  commandLine.complain("--workers must be at least 1, and --hits at least 2");
+}
+if (commandLine.has("write") && !isMeasuring) commandLine.complain("--write needs --measure");
+
+const allBugs = allRules.map(readBug);
+const bugs = select();
+const tree = updateTree(allBugs);
+const tests = new TestTrials(tree.folder);
+const script = join(tree.folder, relative(root, workerScript));
+const isCompiled = !commandLine.has("source") && bugs.some(({ foundBy }) => foundBy.kind === "seeds");
+const worker = isCompiled ? await compiled(script) : [process.execPath, script];
+exit(await tryAll());
+
+function select(): Bug[] {
+  const { words } = commandLine;
+  const unknown = words.find((name) => !allRules.includes(name));
+  if (unknown !== undefined) commandLine.complain(`there is no file tests/planted/${unknown}.patch`);
+  const only = commandLine.oneOf("only", ["test", ...simulators]);
+  const share = Number(commandLine.text("sample") ?? 1);
+  if (!(share > 0 && share <= 1)) commandLine.complain("--sample needs a number above 0 and at most 1");
+  const matching = allBugs
+    .filter(({ rule }) => words.length === 0 || words.includes(rule))
+    .filter(({ foundBy }) => only === null || only === (foundBy.kind === "test" ? "test" : foundBy.args[0]))
+    .filter(({ foundBy }) => !isMeasuring || foundBy.kind === "seeds");
+  if (matching.length === 0) commandLine.complain("no bug matches these arguments");
+  const drawn = new Prng(from).sample(matching, Math.ceil(share * matching.length));
+  return matching.filter((bug) => drawn.includes(bug));
 }
 
-async function firstDetecting(
-  command: readonly string[],
-  seeds: Seeds,
-  from: number,
-  to: number,
-): Promise<Found | null> {
-  while (from <= to) {
-    const found = await firstFailing(command, seeds, from, to);
-    if (found === null || await passesWithoutBug(seeds, found.seed)) return found;
-    from = found.seed + 1;
-  }
-  return null;
-}
-
-/** A seed that also fails without the bug proves nothing. Many rules share a seed or a test, so results are cached. */
-function passesWithoutBug(seeds: Seeds, seed: number): Promise<boolean> {
-  const key = `${seeds.simulator} ${seeds.aim} ${seed}`;
-  const passes = baselines.get(key) ??
-    firstFailing([process.execPath, join(root, script)], seeds, seed, seed).then((found) => found === null);
-  baselines.set(key, passes);
-  return passes;
-}
-
-async function firstFailing(
-  command: readonly string[],
-  { simulator, aim }: Seeds,
-  from: number,
-  to: number,
-): Promise<Found | null> {
-  const { code, output } = await run([...command, simulator, aim ?? "", `${from}`, `${to}`], {
-    output: "returned",
-    // A few seeds end before the last tier of the JIT compiler has paid for itself.
-    env: simulator === "world" ? { BUN_JSC_useFTLJIT: "0" } : {},
-  });
-  if (code !== 0) {
-    throw new Error(`Cannot run seeds ${from} to ${to} with ${command.join(" ")}: exit code ${code}`);
-  }
-  return JSON.parse(output.trimEnd().split("\n").at(-1)!);
-}
-
-async function main(commandLine: CommandLine): Promise<number> {
-  const unknown = commandLine.words.find((name) => !allRules.includes(name));
-  if (unknown !== undefined) {
-    commandLine.complain(`there is no rule ${JSON.stringify(unknown)}; there are ${allRules.join(", ")}`);
-  }
-  const only = commandLine.oneOf("only", ["sim", "world", "regions", "test"]);
-  const rules = (commandLine.words.length > 0 ? commandLine.words : allRules)
-    .filter((rule) => only === null || readBug(rule).seeds.simulator === only);
-  const rewrites = commandLine.has("rewrite");
-  const most = commandLine.whole("seeds") ?? (rewrites ? seedsMax : 0);
-  const waiting = [...rules];
+async function tryAll(): Promise<number> {
+  console.log(`${bugs.length} of ${allBugs.length} planted bugs, seeds from ${from}`);
+  const waiting = bugs.values();
   const missed: string[] = [];
-  console.log("| rule removed | where | seed | detected by |\n| --- | --- | ---: | --- |");
+  let totalMs = 0;
   const lane = async (): Promise<void> => {
-    for (let rule = waiting.shift(); rule !== undefined; rule = waiting.shift()) {
-      const { seeds: { simulator, aim }, knownSeed } = readBug(rule);
-      const found = await findPlanted(rule, most);
-      if (found === null) missed.push(rule);
-      else if (rewrites && found.seed !== knownSeed) writeKnownSeed(rule, found.seed);
-      const cells = [
-        `\`${rule}\``,
-        aim === null || simulator === "test" ? simulator : `${simulator}, ${aim}`,
-        found === null ? "—" : found.seed === knownSeed ? knownSeed : `${found.seed} (was ${knownSeed})`,
-        found?.check ?? "**nothing**",
-      ];
-      console.log(`| ${cells.join(" | ")} |`);
+    for (const bug of waiting) {
+      const { isFound, detail, cpuMs } = await tryBug(bug).catch((error: Error): Verdict => ({
+        isFound: false,
+        detail: error.message,
+        cpuMs: 0,
+      }));
+      if (!isFound) missed.push(bug.rule);
+      totalMs += cpuMs;
+      console.log(`(${isFound ? "pass" : "fail"}) ${bug.rule} [${(cpuMs / 1_000).toFixed(1)} s] ${detail}`);
     }
   };
-  await Promise.all(Array.from({ length: Math.max(1, commandLine.whole("workers") ?? 1) }, lane));
-  console.log(`\n${rules.length - missed.length} of ${rules.length} found`);
-  if (missed.length === 0) return 0;
-  console.log(`missed: ${missed.join(" ")}`);
-  if (!rewrites) {
-    console.log("To search for other seeds and store them, repeat this with --rewrite and these names.");
-  }
-  return 1;
+  await Promise.all(Array.from({ length: workers }, lane));
+  console.log(`\n${Math.round(totalMs / 1_000)} s of CPU time`);
+  if (missed.length > 0) console.log(`to repeat: npm run planted -- ${missed.join(" ")} --from ${from}`);
+  console.log(`${bugs.length - missed.length} passed, ${missed.length} failed`);
+  return missed.length === 0 ? 0 : 1;
 }
 
-if (import.meta.main) {
-  exit(await main(new CommandLine("search", { values: ["only", "seeds", "workers"], flags: ["rewrite"] })));
+async function tryBug({ rule, foundBy }: Bug): Promise<Verdict> {
+  if (tree.errors.has(rule)) throw new Error(tree.errors.get(rule));
+  if (foundBy.kind === "test") return await tests.try(rule, foundBy);
+  return await (isMeasuring ? measure : find)(rule, foundBy);
+}
+
+async function find(rule: string, foundBy: BySeeds): Promise<Verdict> {
+  const { hits: [hit], seeds, cpuMs } = await runSeeds(rule, foundBy, ({ hits }) => hits.length > 0);
+  const result = hit === undefined ? "not found" : `seed ${hit.task.seed} violates "${hit.failure!.check}"`;
+  const detail = `${foundBy.args.join(" ")}: ${result}, after ${seeds} of ${foundBy.seedsMax} seeds`;
+  return { isFound: hit !== undefined, detail, cpuMs };
+}
+
+async function measure(rule: string, foundBy: BySeeds): Promise<Verdict> {
+  const { hits, seeds, cpuMs } = await runSeeds(
+    rule,
+    { ...foundBy, seedsMax: measuredSeedsMax },
+    // A worker that crashes reports no CPU time.
+    ({ hits, violations, cpuMs }) =>
+      hits.length >= hitsWanted || cpuMs >= budgetMs || violations.length >= foundBy.seedsMax,
+  );
+  const checks = new Set(hits.map(({ failure }) => failure!.check));
+  const rate = `${hits.length} of ${seeds} seeds (${[...checks].join(", ") || "no violation"})`;
+  if (hits.length < 2) {
+    return { isFound: false, detail: `${rate}: narrow the flags, or write a scenario`, cpuMs };
+  }
+  const seedsMax = seedsNeeded({ hits: hits.length, seeds });
+  if (commandLine.has("write")) writeSeedsMax(rule, seedsMax);
+  return {
+    isFound: true,
+    detail: `${rate}; found by: ${foundBy.args.join(" ")} within ${seedsMax} seeds`,
+    cpuMs,
+  };
+}
+
+async function runSeeds(rule: string, foundBy: BySeeds, isEnough: (tally: Tally) => boolean): Promise<Tally> {
+  const tally = await trySeeds(worker, rule, tasksOf(targetOf(foundBy), from, foundBy.seedsMax), isEnough);
+  for (const { task, failure } of tally.violations) {
+    console.log(
+      `violates "${failure!.check}" without a planted bug: ${commandOf(task.target, `--seed ${task.seed}`)}`,
+    );
+  }
+  return tally;
 }
