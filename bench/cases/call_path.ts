@@ -1,11 +1,10 @@
 /** The CPU time of a put, a get and a watch event, at a node that has the data and through one that does not. */
-import { existsSync } from "node:fs";
-import { join } from "node:path";
 import { open } from "../../mod.ts";
 import { builtCommand, RealCluster } from "../../tests/harness/real_cluster.ts";
-import { flag, parseFlags, usageError } from "../command/flags.ts";
+import { flag, parseFlags } from "../command/flags.ts";
 import { printTable, progress } from "../report/results.ts";
-import { median, sum } from "../report/statistics.ts";
+import { sum } from "../report/statistics.ts";
+import { decimal, spread } from "../report/table.ts";
 import { cpuMeter } from "../systems/processes.ts";
 
 const options = parseFlags(
@@ -14,7 +13,6 @@ const options = parseFlags(
     calls: flag.count("calls or watch events in each measurement", 10_000),
     rounds: flag.count("rounds, after one for warm-up", 5),
     binary: flag.binary,
-    against: flag.path("another built checkout, measured alternately"),
   },
   `Runs two nodes without a disk, each with a group of its own, so that little but the path of a call is measured. All
 calls are for the first node's keys, with 100-byte values. The CPU time is that of both nodes together.`,
@@ -92,50 +90,18 @@ async function measure({ nodes }: RealCluster, workload: Workload, entry: number
   return 1e6 * sum(meters.map((used) => used())) / options.calls;
 }
 
-function spread(values: readonly number[], digits: number): string {
-  const [least, most] = [Math.min(...values), Math.max(...values)].map((value) => value.toFixed(digits));
-  return `${median(values).toFixed(digits)} (${least} to ${most})`;
-}
-
-const commands = [options.binary === undefined ? builtCommand() : [options.binary]];
-if (options.against !== undefined) {
-  const binary = join(options.against, "dist/carillon");
-  if (!existsSync(binary)) usageError(`run npm run build in ${options.against} first`);
-  commands.push([binary]);
-}
 const rows = Object.keys(workloads).flatMap((name) =>
-  ["local", "forwarded"].map((path, entry) => ({
-    name,
-    path,
-    entry,
-    micros: commands.map((): number[] => []),
-  }))
+  ["local", "forwarded"].map((path, entry) => ({ name, path, entry, micros: [] as number[] }))
 );
-const clusters: RealCluster[] = [];
-try {
-  for (const command of commands) clusters.push(await start(command));
-  for (let round = 0; round <= options.rounds; round++) {
-    progress(round === 0 ? "warm-up" : `round ${round}`);
-    for (const { name, entry, micros } of rows) {
-      const inTurn = [...clusters.entries()];
-      for (const [at, cluster] of round % 2 === 0 ? inTurn : inTurn.reverse()) {
-        const measured = await measure(cluster, workloads[name]!, entry);
-        if (round > 0) micros[at]!.push(measured);
-      }
-    }
+await using cluster = await start(options.binary === undefined ? builtCommand() : [options.binary]);
+for (let round = 0; round <= options.rounds; round++) {
+  progress(round === 0 ? "warm-up" : `round ${round}`);
+  for (const { name, entry, micros } of rows) {
+    const measured = await measure(cluster, workloads[name]!, entry);
+    if (round > 0) micros.push(measured);
   }
-} finally {
-  for (const cluster of clusters) await cluster[Symbol.asyncDispose]();
 }
-
 printTable(
-  ["call", "path", "CPU time, µs", ...commands.length > 1 ? ["the other's, µs", "ratio"] : []],
-  rows.map(({ name, path, micros: [own, other] }) => [
-    name,
-    path,
-    spread(own!, 1),
-    ...other === undefined
-      ? []
-      : [spread(other, 1), spread(own!.map((one, round) => one / other[round]!), 2)],
-  ]),
+  ["call", "path", "CPU time, µs"],
+  rows.map(({ name, path, micros }) => [name, path, spread(micros, decimal)]),
 );

@@ -1,6 +1,5 @@
 /** Puts, gets and appends on three nodes, compared with etcd and with the machine's baselines. */
 import { existsSync } from "node:fs";
-import { basename } from "node:path";
 import { durabilities, flag, parseFlags } from "../command/flags.ts";
 import { fill, measure, type Sample } from "../load/measure.ts";
 import type { Dialect, HttpTransport, Operation } from "../protocols/request.ts";
@@ -8,7 +7,7 @@ import { attach, machine, printLine, printTable, progress } from "../report/resu
 import { median, sum } from "../report/statistics.ts";
 import { count, decimal, mebibytes, spread } from "../report/table.ts";
 import { type DiskBaseline, measureDisk, startEcho } from "../systems/baselines.ts";
-import { carillonOf, startCarillon, type Storage } from "../systems/carillon.ts";
+import { startCarillon, type Storage } from "../systems/carillon.ts";
 import { etcdInstalled, startEtcd } from "../systems/etcd.ts";
 import type { System } from "../systems/processes.ts";
 
@@ -28,9 +27,8 @@ const options = parseFlags(
     fresh: flag.count("starts with new files; two clusters of one build can differ by a fifth", 1),
     via: flag.choices(["h1", "h2"], "HTTP versions of the clients"),
     link: flag.choices(["auto", "h2", "udp"], "link drivers between nodes", "auto"),
-    tls: flag.toggle("clients of this checkout use TLS"),
-    token: flag.toggle("clients of this checkout use a scoped token"),
-    against: flag.paths("other checkouts to compare with; build all of them or none"),
+    tls: flag.toggle("clients use TLS"),
+    token: flag.toggle("clients use a scoped token"),
     dir: flag.directory,
     "no-etcd": flag.toggle("skip etcd"),
     "no-yardsticks": flag.toggle("skip the disk and HTTP baselines"),
@@ -53,7 +51,6 @@ const plan = {
   transports: options.via,
   links: options.link,
   security: { tls: options.tls, token: options.token },
-  against: options.against ?? [],
 };
 
 /** A system and the protocol by which clients reach it. */
@@ -79,8 +76,6 @@ const labels = {
 } as const;
 
 async function main(): Promise<void> {
-  // A wrong path is reported before anything is measured.
-  for (const root of plan.against) carillonOf(root);
   const disk = options["no-yardsticks"] ? [] : await diskBaselines();
   const cells: Cell[] = options["no-yardsticks"] ? [] : await echoBaseline();
   for (const storage of plan.storages) {
@@ -105,13 +100,6 @@ async function compare(storage: Storage): Promise<Cell[]> {
         name: [plan.links.length > 1 && link, options.tls && "TLS", options.token && "token"].map((part) =>
           part ? `, ${part}` : ""
         ).join(""),
-      });
-    }
-    for (const root of plan.against) {
-      progress(`starting three nodes of ${root}, ${storage}`);
-      carillons.push({
-        system: await carillonOf(root, storage).start(options.dir),
-        name: ` of ${basename(root)}`,
       });
     }
     // etcd always syncs. A memory file system, where syncs are free, is its closest equivalent of memory mode.

@@ -1,13 +1,12 @@
 /** The cost of commands for two regions, and their effect on local requests, with real nodes. */
-import { existsSync, rmSync } from "node:fs";
-import { basename, join } from "node:path";
+import { rmSync } from "node:fs";
 import { roundTripMs } from "../../edge/cli/demo/distances.ts";
 import type { Carillon } from "../../mod.ts";
 import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { Regions } from "../../tests/harness/regions.ts";
 import { until } from "../../tests/harness/until.ts";
 import { reply, runChild } from "../command/child.ts";
-import { flag, parseFlags, usageError } from "../command/flags.ts";
+import { flag, parseFlags } from "../command/flags.ts";
 import { printLine, printTable, progress } from "../report/results.ts";
 import { percentile, sum } from "../report/statistics.ts";
 import { count, decimal, spread } from "../report/table.ts";
@@ -27,9 +26,6 @@ const options = parseFlags(
     rounds: flag.count("rounds", 1),
     "replicate-all": flag.toggle("give every node a replica of every group"),
     binary: flag.binary,
-    against: flag.path(
-      "another built checkout; the two take turns, in the opposite order in every other round",
-    ),
     turn: flag.internal,
   },
   `Runs nine nodes in three regions with the demo's latencies. Each region has one group, which no other node replicates.
@@ -49,17 +45,11 @@ interface Paced {
   failures: number;
 }
 
-/** What one version has measured in one round. */
+/** What one round has measured. */
 interface Turn {
   readonly loaded: Record<string, Loaded>;
   /** One for each rate. */
   readonly paced: readonly Paced[];
-}
-
-interface Contender {
-  readonly name: string;
-  readonly command: readonly string[];
-  readonly turns: Turn[];
 }
 
 /** One caller alternates local puts and gets, while two-region transactions on other keys begin at a steady rate. */
@@ -88,8 +78,8 @@ async function pace(client: Carillon, rate: number): Promise<Paced> {
 }
 
 /**
- * Each turn has its own nodes and its own client process. A shared client would be cold for one version and compiled
- * for the other, and its speed decides how large the nodes' batches are.
+ * Each turn has its own nodes and its own client process. A shared client would be cold in one round and compiled
+ * in the next, and its speed decides how large the nodes' batches are.
  */
 async function takeTurn(command: readonly string[]): Promise<Turn> {
   const parent = await scratchDirectory();
@@ -114,50 +104,38 @@ async function takeTurn(command: readonly string[]): Promise<Turn> {
   return { loaded, paced };
 }
 
-async function compare(): Promise<void> {
+async function measureRounds(): Promise<void> {
   const command = options.binary === undefined ? builtCommand() : [options.binary];
-  const contenders: Contender[] = [{ name: "this", command, turns: [] }];
-  if (options.against !== undefined) {
-    const binary = join(options.against, "dist/carillon");
-    if (!existsSync(binary)) usageError(`run npm run build in ${options.against} first`);
-    contenders.push({ name: basename(options.against), command: [binary], turns: [] });
-  }
+  const turns: Turn[] = [];
   for (let round = 1; round <= options.rounds; round++) {
-    for (const { name, command, turns } of round % 2 === 1 ? contenders : contenders.toReversed()) {
-      progress(`round ${round}: ${name}`);
-      // JSON has null for the figures of a row in which no call has ended.
-      turns.push(JSON.parse(await runChild("--turn", JSON.stringify(command)), (_, value) => value ?? NaN));
-    }
+    progress(`round ${round}`);
+    // JSON has null for the figures of a row in which no call has ended.
+    turns.push(JSON.parse(await runChild("--turn", JSON.stringify(command)), (_, value) => value ?? NaN));
   }
-  report(contenders);
+  report(turns);
 }
 
-function report(contenders: readonly Contender[]): void {
+function report(turns: readonly Turn[]): void {
   const roundTrip = roundTripMs("fra", "sin");
   printLine(`${options.callers} callers; the round trip is ${roundTrip} ms`);
   printTable(
-    ["call", "version", "a second", "CPU time, µs", "in local puts", "median, ms", "round trips", "failed"],
-    names.flatMap((name) =>
-      contenders.map(({ name: version, turns }) => {
-        const rounds = turns.map(({ loaded }) => loaded[name]!);
-        const { title } = workloads[name];
-        return [
-          title,
-          version,
-          spread(rounds.map(({ perSecond }) => perSecond), count),
-          spread(rounds.map(({ cpuMicros }) => cpuMicros), decimal),
-          spread(
-            rounds.map(({ cpuMicros }, round) => cpuMicros / turns[round]!.loaded.put!.cpuMicros),
-            decimal,
-          ),
-          spread(rounds.map(({ medianMs }) => medianMs), decimal),
-          title.startsWith("local")
-            ? ""
-            : spread(rounds.map(({ medianMs }) => medianMs / roundTrip), decimal),
-          count(sum(rounds.map(({ failures }) => failures))),
-        ];
-      })
-    ),
+    ["call", "a second", "CPU time, µs", "in local puts", "median, ms", "round trips", "failed"],
+    names.map((name) => {
+      const rounds = turns.map(({ loaded }) => loaded[name]!);
+      const { title } = workloads[name];
+      return [
+        title,
+        spread(rounds.map(({ perSecond }) => perSecond), count),
+        spread(rounds.map(({ cpuMicros }) => cpuMicros), decimal),
+        spread(
+          rounds.map(({ cpuMicros }, round) => cpuMicros / turns[round]!.loaded.put!.cpuMicros),
+          decimal,
+        ),
+        spread(rounds.map(({ medianMs }) => medianMs), decimal),
+        title.startsWith("local") ? "" : spread(rounds.map(({ medianMs }) => medianMs / roundTrip), decimal),
+        count(sum(rounds.map(({ failures }) => failures))),
+      ];
+    }),
   );
 
   const both = (values: readonly number[], unit = 1): string =>
@@ -168,24 +146,21 @@ function report(contenders: readonly Contender[]): void {
   printTable(
     [
       "transactions a second",
-      "version",
       "local put, ms",
       "local get, ms",
       "transaction, round trips",
       "failed",
     ],
-    options.rates.flatMap((rate, at) =>
-      contenders.map(({ name, turns }) => {
-        const rounds = turns.map(({ paced }) => paced[at]!);
-        const puts = rounds.flatMap(({ puts }) => puts);
-        const gets = rounds.flatMap(({ gets }) => gets);
-        const transactions = rounds.flatMap(({ transactions }) => transactions);
-        const failures = sum(rounds.map(({ failures }) => failures));
-        return [count(rate), name, both(puts), both(gets), both(transactions, roundTrip), count(failures)];
-      })
-    ),
+    options.rates.map((rate, at) => {
+      const rounds = turns.map(({ paced }) => paced[at]!);
+      const puts = rounds.flatMap(({ puts }) => puts);
+      const gets = rounds.flatMap(({ gets }) => gets);
+      const transactions = rounds.flatMap(({ transactions }) => transactions);
+      const failures = sum(rounds.map(({ failures }) => failures));
+      return [count(rate), both(puts), both(gets), both(transactions, roundTrip), count(failures)];
+    }),
   );
 }
 
-if (options.turn === undefined) await compare();
+if (options.turn === undefined) await measureRounds();
 else reply(JSON.stringify(await takeTurn(JSON.parse(options.turn))));

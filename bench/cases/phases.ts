@@ -1,5 +1,4 @@
 /** The CPU time that timing the phases and sampling the keys adds to a put. */
-import { join, resolve } from "node:path";
 import { runtime } from "#runtime";
 import { serverTiming } from "../../edge/protocols/http/server_timing.ts";
 import { KeySamples } from "../../edge/security/access/key_samples.ts";
@@ -18,7 +17,6 @@ const options = parseFlags(
   {
     calls: flag.count("puts in each round", 1_000),
     rounds: flag.count("rounds, after twenty for warm-up", 100),
-    against: flag.path("another checkout, whose source is measured alternately"),
   },
   `Runs the measuring steps of a put on their own, in short rounds that take turns with whole puts to one in-memory node:
 over a socket, where the CPU time is the node's, and by a call of its HTTP handler in this process. A disk and replicas
@@ -99,10 +97,6 @@ const rows: Row[] = [
   { ...puts("a put over a socket", { fetch: (request) => fetch(request) }, served!.url), pid: served!.pid },
   puts("a put in this process", stack.use(await own.open({}))),
 ];
-if (options.against !== undefined) {
-  const other: typeof own = await import(join(resolve(options.against), "mod.ts"));
-  rows.push(puts("the same in the other checkout", stack.use(await other.open({}))));
-}
 for (let round = -20; round < options.rounds; round++) {
   for (const { run, micros, pid } of round % 2 === 0 ? rows : rows.toReversed()) {
     const usedSeconds = pid === undefined ? ownMeter() : cpuMeter(pid);

@@ -1,6 +1,5 @@
 /** The cost of open watches and message streams for unrelated puts. */
-import { resolve } from "node:path";
-import type { Carillon } from "../../services/api.ts";
+import { type Carillon, open } from "../../mod.ts";
 import { flag, parseFlags } from "../command/flags.ts";
 import { printTable, progress } from "../report/results.ts";
 import { median } from "../report/statistics.ts";
@@ -10,7 +9,6 @@ const options = parseFlags("watches", {
   watches: flag.counts("numbers of watches on other keys", "0,100,1000,4000"),
   listeners: flag.counts("numbers of listeners to the group's messages", "0,100,1000,4000"),
   rounds: flag.count("rounds", 3),
-  against: flag.path("another checkout, measured alternately"),
 }, "Runs one node in this process, without HTTP or a disk.");
 const measureMs = 1_000;
 const writers = 64;
@@ -19,8 +17,7 @@ const value = new Uint8Array(100);
 type StreamKind = "watches" | "listeners";
 
 /** Returns puts per second while `size` unrelated streams are open. */
-async function putsPerSecond(folder: string, kind: StreamKind, size: number): Promise<number> {
-  const { open } = await import(`${folder}/mod.ts`);
+async function putsPerSecond(kind: StreamKind, size: number): Promise<number> {
   const carillon: Carillon = await open({ durability: "memory" });
   const streams = Array.from(
     { length: size },
@@ -47,19 +44,13 @@ async function write(carillon: Carillon, forMs: number): Promise<number> {
   return written * 1_000 / (performance.now() - began);
 }
 
-const here = resolve(import.meta.dir, "../..");
-const folders = options.against === undefined ? [here] : [here, options.against];
 const rows: string[][] = [];
 for (const kind of ["watches", "listeners"] as const) {
   for (const size of options[kind]) {
-    const rates = folders.map((): number[] => []);
-    for (let round = 0; round < options.rounds; round++) {
-      for (const [index, folder] of folders.entries()) {
-        rates[index]!.push(await putsPerSecond(folder, kind, size));
-      }
-    }
-    rows.push([`${size} ${kind}`, ...rates.map((each) => count(median(each)))]);
+    const rates: number[] = [];
+    for (let round = 0; round < options.rounds; round++) rates.push(await putsPerSecond(kind, size));
+    rows.push([`${size} ${kind}`, count(median(rates))]);
     progress(rows.at(-1)!.join("  "));
   }
 }
-printTable(["open", "puts per second", ...folders.slice(1)], rows);
+printTable(["open", "puts per second"], rows);

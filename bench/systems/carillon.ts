@@ -33,7 +33,7 @@ export const carillon: Contender = {
 };
 
 /** The build in another checkout. It starts its nodes with its own harness, which matches its configuration format. */
-export function carillonOf(root: string, durability: Storage = "sync"): Contender {
+export function carillonOf(root: string): Contender {
   // Released versions have the first path.
   const harness =
     ["carillon.ts", "systems/carillon.ts"].map((name) => resolve(root, "bench", name)).find(existsSync) ??
@@ -43,7 +43,7 @@ export function carillonOf(root: string, durability: Storage = "sync"): Contende
     name: `build ${basename(root)}`,
     async start(directory) {
       const other = await import(harness) as { startCarillon: typeof startCarillon };
-      return await other.startCarillon(directory, durability);
+      return await other.startCarillon(directory, "sync");
     },
   };
 }

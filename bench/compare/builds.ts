@@ -1,0 +1,45 @@
+/** The executables that are compared. */
+import { existsSync, statSync } from "node:fs";
+import { join } from "node:path";
+import process from "node:process";
+import { OlderRelease } from "../../tests/harness/older_release.ts";
+import { compilerFlags } from "../../tools/compiler.ts";
+import { run } from "../../tools/release/run.ts";
+import { usageError } from "../command/flags.ts";
+import { progress } from "../report/results.ts";
+
+export const lastRelease = { version: "0.2.0", commit: "a419f3e2" } as const;
+
+const root = join(import.meta.dir, "../..");
+
+/** `what`: an executable, a built checkout, the last release's version, or a commit, which is built once. */
+export async function executableOf(what: string): Promise<string> {
+  if (existsSync(what)) {
+    const file = statSync(what).isDirectory() ? join(what, "dist/carillon") : what;
+    return existsSync(file) ? file : usageError(`run npm run build in ${what} first`);
+  }
+  const revision = what === lastRelease.version ? lastRelease.commit : what;
+  if (!OlderRelease.exists(revision)) {
+    usageError(`"${what}" is no file, directory or commit. In a shallow clone, run git fetch --unshallow`);
+  }
+  const commit = (await run(["git", "rev-parse", `${revision}^{commit}`], { cwd: root })).trim();
+  const directory = join(root, "node_modules/.cache/carillon-builds", commit);
+  const file = join(directory, "carillon");
+  if (!existsSync(file)) {
+    progress(`building ${what}`);
+    await using source = await OlderRelease.of(commit);
+    await run([process.execPath, "build.ts", "--only", "binary", "--out", directory], {
+      cwd: source.directory,
+    });
+  }
+  return file;
+}
+
+/** Builds this checkout with a planted cost of 5 %. */
+export async function buildSlowed(directory: string): Promise<string> {
+  progress("building the control");
+  const file = join(directory, "slowed");
+  const flags = [...compilerFlags(), "--drop-labels=MARK", `--outfile=${file}`];
+  await run([process.execPath, "build", join(root, "bench/programs/slowed.ts"), ...flags]);
+  return file;
+}
