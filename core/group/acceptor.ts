@@ -10,6 +10,7 @@ import { ballotNode } from "../ids.ts";
 import type { Accept, Prepare } from "../message.ts";
 import { VoteFanout } from "./vote_fanout.ts";
 import type { Group } from "./group.ts";
+import { mark } from "../mark.ts";
 
 /** Entries received out of order. All belong to one ballot, the highest seen. */
 interface Ahead {
@@ -163,6 +164,7 @@ export class Acceptor {
    */
   accept(ballot: Ballot, base: Instance, start: Instance, entry: Entry): void {
     const { log, context, epochs } = this.#group;
+    MARK: mark?.("epoch: ended in the middle of a chunk", epochs.isOver(base));
     // The entry before it, in the same message, may have ended the epoch.
     if (epochs.isOver(base)) return;
     if (ballot === log.ballot && entry.instance <= log.last) {
@@ -214,6 +216,7 @@ export class Acceptor {
     const ahead = this.#ahead;
     let instance = ballot !== 0 && ballot === log.ballot ? log.last : log.decided;
     if (ahead && ahead.ballot === ballot && ballot >= this.promised) {
+      MARK: mark?.("catch-up: a fetch continues after buffered entries", ahead.entries.has(instance + 1));
       while (ahead.entries.has(instance + 1)) {
         instance++;
       }

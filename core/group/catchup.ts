@@ -8,6 +8,7 @@ import type { Instance, Millis, NodeId } from "../ids.ts";
 import type { Beat, Entries, Fetch } from "../message.ts";
 import { feedBytesMax, Feeds } from "./feeds.ts";
 import type { Group } from "./group.ts";
+import { mark } from "../mark.ts";
 
 /**
  * A member without progress for this long needs a checkpoint, even if a peer may still have the
@@ -223,6 +224,7 @@ export class CatchUp {
       // This may have installed a buffered ballot and decided more, so check the remaining entries
       // again.
       this.#group.advance(known);
+      MARK: mark?.("catch-up: a decision installs a buffered ballot", fresh !== null && log.decided > known);
       if (fresh) this.#learnDecided(message);
     } else if (fresh && !this.#group.isFull && log.fits(known, fresh)) {
       acceptor.learn(message.promised, known, fresh);

@@ -11,6 +11,7 @@ import { packRoster } from "../roster.ts";
 import { isOpen, metaId } from "../topology.ts";
 import type { Group } from "./group.ts";
 import { Schedule } from "./schedule.ts";
+import { mark } from "../mark.ts";
 
 /** Timers are less precise than clocks, so an idle group does not wait for a timestamp that is this near. */
 export const nearMicros: Micros = 500;
@@ -203,6 +204,7 @@ export class Coordinator {
       }
       this.#proposeScheduled(count);
       if (this.#flightEntries >= limits.windowEntries) {
+        MARK: mark?.("commit: a part takes the last place in the window");
         taken = first;
         break;
       }

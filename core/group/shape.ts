@@ -10,6 +10,7 @@ import { ballotNode, originNode } from "../ids.ts";
 import type { Accept, AcceptorVote, Propose } from "../message.ts";
 import { hasRole, metaId } from "../topology.ts";
 import type { Group } from "./group.ts";
+import { mark } from "../mark.ts";
 
 const noBytes = new Uint8Array(0);
 
@@ -160,6 +161,7 @@ export class Shape {
     // Drop a batch that has circled the ring without finding a coordinator. Its proposer resends it
     // once it knows one.
     const batches = message.batches.filter((batch) => this.#withinRound(originNode(batch.origin), to[0]!));
+    MARK: mark?.("ring: a proposal has found no coordinator", batches.length < message.batches.length);
     if (batches.length > 0) {
       this.#group.context.out.send(
         to,

@@ -8,6 +8,7 @@ import type { Group } from "../group/group.ts";
 import type { GroupId, Instance } from "../ids.ts";
 import { isMissed } from "../multi_group.ts";
 import { commandPosition, comparePositions, endOf, type Position } from "../position.ts";
+import { mark } from "../mark.ts";
 
 export type AwaitedBy = (command: Uint8Array) => readonly GroupId[] | null;
 
@@ -135,6 +136,10 @@ export class Source {
       const entry = isTrimmed ? undefined : log.get(this.next) ?? this.#readBack[this.#readAt];
       if (isTrimmed) {
         if (mayHaveMissed(this.#context, this.group, delivered)) return "lost";
+        MARK: mark?.(
+          "merge: entries are trimmed while they are read back",
+          this.#readAt < this.#readBack.length,
+        );
         this.next = log.trimmed + 1;
         // These entries were read for the previous instance.
         this.#readBack = [];
@@ -227,6 +232,10 @@ export function firstInstance(context: Context, group: Group, after: Position): 
     ? group.log.indexedBelow(after.major, "stamp")
     // The whole turn: it may come after the position of a group with a smaller number.
     : group.log.indexedBelow(after.major * order.turn, "slotBase");
+  MARK: mark?.(
+    "merge: a subscription begins after undecided entries",
+    indexEntry > group.learner.learned + 1,
+  );
   // Entries that are not decided may still be replaced by others that come earlier in the order.
   return Math.min(indexEntry, group.learner.learned + 1);
 }

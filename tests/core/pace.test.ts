@@ -3,10 +3,6 @@ import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
 
-/**
- * Simulation seed 80260022: n1 and n2 had all they delivered of the one group wait for slots of
- * the other for ever, at λ.
- */
 test("who merges both groups tells the one's coordinator how far the other is", () => {
   const topology = parseTopology({
     merge: "rr",

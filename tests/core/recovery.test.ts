@@ -1,7 +1,4 @@
-/**
- * Most acceptors of a group are lost, and a survivor is forced to continue alone. Cases from the
- * simulator's aim `quorum-loss`.
- */
+/** Most acceptors of a group are lost, and a survivor is forced to continue alone. */
 import { expect, spyOn, test } from "bun:test";
 import { Forced } from "../../core/group/forced.ts";
 import { History } from "../../core/group/history.ts";
@@ -9,6 +6,7 @@ import { ballot, ballotRound, type NodeId } from "../../core/ids.ts";
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
 import { JournalState } from "../sim/journal_state.ts";
+import { isolate, order, tickUntil } from "./kit.ts";
 
 const everybody = [1, 2, 3, 4];
 
@@ -24,13 +22,6 @@ function started(): CoreEnv {
   env.propose(1, 1, "before");
   env.tick(1_000);
   return env;
-}
-
-function isolate(env: CoreEnv, node: NodeId): void {
-  for (const other of everybody) {
-    env.cut(node, other);
-    env.cut(other, node);
-  }
 }
 
 /** The cluster's topology after it has removed n1. */
@@ -263,4 +254,30 @@ test("a command for two groups of which one has lost it does not hold up the oth
   env.tick(3_000);
   expect(env.view(1, 2)!.suffix.some(({ kind }) => kind === "batch")).toBe(true);
   expect(env.take().filter((line) => line.includes("delivers g2"))).toEqual([]);
+});
+
+test("a node that diverged before it learned of the recovery gives way, although the others have trimmed their logs", () => {
+  const env = started();
+  for (const id of [2, 3]) isolate(env, id);
+  order(env, 1, 1, ["only", "at n4"]);
+  env.crash(1);
+  // As with a survivor of 0.2.0, which does not announce its forced epoch.
+  using _ = spyOn(Forced.prototype, "onHeartbeat").mockImplementation(() => {});
+  env.input(2, { kind: "force", group: 1 });
+  env.mend();
+  isolate(env, 4);
+  tickUntil(env, () => env.view(3, 1)!.epoch === 1);
+  env.mend();
+  tickUntil(env, () => env.view(4, 1)!.divergent.includes(2));
+  order(env, 2, 1, ["later"]);
+  const topology = without1(env.topology, 2);
+  for (const id of [2, 3]) {
+    env.input(id, { kind: "purge" });
+    env.checkpoint(id);
+    env.input(id, { kind: "configure", topology });
+  }
+  tickUntil(env, () => [2, 3].every((id) => env.view(id, 1)!.trimmed > env.view(4, 1)!.decided));
+  expect(env.view(4, 1)!.isDiverged).toBe(false);
+  env.input(4, { kind: "configure", topology });
+  tickUntil(env, () => env.view(4, 1)!.isDiverged);
 });

@@ -7,6 +7,8 @@ import { type NodeId, origin } from "../../core/ids.ts";
 import { packMultiGroup } from "../../core/multi_group.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
+import { reaching } from "../harness/marks.ts";
+import { startCores } from "./kit.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
@@ -81,3 +83,19 @@ test("a merge delivers both of two voted commands that have got one position in 
   hand(env, 2, "other", at, [2, 3], 78);
   expect(delivered(env)).toEqual(['g1 "one"', 'g2 "other"']);
 });
+
+test(
+  "commands wait if a part among their timestamps has filled the window",
+  reaching(["commit: a part takes the last place in the window"], () => {
+    const env = startCores(3, { groups: [{ name: "a" }, { name: "b" }] }, { windowEntries: 2, gatherMs: 0 });
+    for (let count = 0; count < 300; count++) env.propose(1, 1, "queued");
+    env.part(1, 1, 0.2, ["part"]);
+    let most = 0;
+    env.deliver(undefined, () => {
+      const { last, decided, pendingCommands } = env.view(1, 1)!;
+      most = Math.max(most, last - decided);
+      return pendingCommands === 0;
+    });
+    expect(most).toBe(2);
+  }),
+);

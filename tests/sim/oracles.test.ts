@@ -196,6 +196,17 @@ function caught(oracle: string, act: () => unknown): void {
 }
 
 suite("logs", () => {
+  test("a decision is not compared with a ballot whose only holder has lost its memory", () => {
+    const decide = (forgetful: string) => {
+      const scenario = new Scenario().propose(1, 1, 2).install(b1, 1, [started(1, b1, 10)], 1, 2, 3)
+        .install(b2, 1, [started(2, b2, 15)], 2);
+      scenario.oracles.groups.get(1)!.forgets(forgetful);
+      scenario.accept(b1, 1, first, 1, 3);
+    };
+    decide("n2");
+    expect(() => decide("n3")).toThrow(Violation);
+  });
+
   test("a value is decided when a quorum has it on disk, together with the start of its ballot", () => {
     const scenario = new Scenario().propose(1, 1, 2).install(b1, 1, [started(1, b1, 10)], 1).accept(
       b1,
@@ -336,6 +347,13 @@ suite("claims", () => {
 
   test("abstains", () => {
     caught("abstains", () => twoGroups().view(1, { voting: false }).says(1, vote(1, 1)));
+  });
+
+  test("a vote may leave after an epoch has ended the right to vote in its ballot", () => {
+    const retired = (logBallot: number) =>
+      twoGroups().view(1, { logBallot }).view(1, { logBallot, voting: false });
+    retired(b1).says(1, vote(1, 1));
+    caught("abstains", () => retired(b2).says(1, vote(1, 1)));
   });
 
   test("retreat and ballots (I2, I4)", () => {

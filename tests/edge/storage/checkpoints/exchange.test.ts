@@ -240,7 +240,7 @@ test("a data file is fetched from the peer that still has it, though another has
   expect([await files.list(), data.ids]).toEqual([[`data-${id}`], [id!]]);
 });
 
-// Seeds 105039, 109559 and 208753 of `operators`: a node that had left was asked eight times, for 16 s.
+// Otherwise a node that has left is asked eight times, for 16 s.
 test.each([[[1], false, 1], [[1, 2], true, 0]])(
   "of the peers %j that offer a checkpoint, an unreachable one is not retried repeatedly",
   async (having, isFetched, requests) => {
@@ -290,7 +290,7 @@ test("two different checkpoints of the same position and size are not mixed repe
   expect(isWhole).toBe(true);
 });
 
-// Long seed 1204534: a response of 55 KB that took 300 ms timed out after 200, and was requested again forever.
+// Otherwise a response that takes longer than the timeout is requested again forever.
 test("a piece that exceeds the response timeout is fetched in smaller parts", async () => {
   const there: SlowLink = new SlowLink(2_000, (message) => has.exchange.onMessage(2, message));
   const back: SlowLink = new SlowLink(2_000, (message) => wants.exchange.onMessage(1, message));
