@@ -46,6 +46,9 @@ class Far {
     this.#nodes.delete(3);
     for (let entry = 0; entry < missed; entry++) this.#run(10, 1);
     this.#nodes.set(3, third);
+    // n3 may have fetched the first entry while the cluster started.
+    this.chunks = this.inFlightMax = 0;
+    this.#firstFetchAt = Infinity;
   }
 
   /** Returns the round trips from n3's first fetch until it lacks at most what was decided in the last of them. */
