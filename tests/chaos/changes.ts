@@ -12,6 +12,7 @@ import { checkNotes } from "./check.ts";
 import type { Load } from "./load.ts";
 import { request } from "./request.ts";
 import { acknowledged, startLoad, writeGap } from "./scenarios.ts";
+import { amount } from "./amount.ts";
 
 export interface ChangesOptions {
   readonly changes: number;
@@ -275,7 +276,7 @@ if (import.meta.main) {
     options: { changes: { type: "string", default: "200" }, seed: { type: "string" } },
   });
   const { kinds, writes } = await changeAtRandom({
-    changes: Number(values.changes),
+    changes: amount("changes", values.changes),
     seed: Number(values.seed ?? Math.floor(Math.random() * 1e9)),
     command: builtCommand(),
     log: console.log,

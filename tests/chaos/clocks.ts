@@ -17,6 +17,7 @@ import { elapse } from "../harness/until.ts";
 import { checkNotes } from "./check.ts";
 import type { Load } from "./load.ts";
 import { caughtUp, startLoad, writeGap } from "./scenarios.ts";
+import { amount } from "./amount.ts";
 
 const library = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64"]
   .map((folder) => `${folder}/faketime/libfaketimeMT.so.1`).find((file) => existsSync(file));
@@ -35,7 +36,7 @@ if (library === undefined) {
   );
 }
 const seed = Number(values.seed);
-const steps = Number(values.steps);
+const steps = amount("steps", values.steps);
 const random = new Random(seed);
 console.log(`seed ${seed}, ${steps} steps`);
 

@@ -20,6 +20,7 @@ import { copyDirectory, refuses } from "./file_damage.ts";
 import type { Load } from "./load.ts";
 import { type Bit, chooseBit, describeBit, turn } from "./one_bit.ts";
 import { acknowledged, caughtUp, startLoad } from "./scenarios.ts";
+import { amount } from "./amount.ts";
 
 /** The linearizability check searches whole histories, so a cluster is replaced before they grow long. */
 const flipsPerCluster = 25;
@@ -37,7 +38,7 @@ const { values } = parseArgs({
 });
 const seed = Number(values.seed);
 const from = Number(values.from);
-const to = from + Number(values.flips);
+const to = from + amount("flips", values.flips);
 console.log(`seed ${seed}, flips ${from} to ${to - 1}`);
 
 interface Outcome {

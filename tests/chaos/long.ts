@@ -8,6 +8,7 @@ import { builtCommand, RealCluster } from "../harness/real_cluster.ts";
 import { checkNotes } from "./check.ts";
 import { kinds, type Outcome } from "./kinds.ts";
 import { startLoad } from "./scenarios.ts";
+import { amount } from "./amount.ts";
 
 /** The linearizability check searches whole histories, so rounds end before they grow long. */
 const faultsPerRound = 6;
@@ -25,15 +26,18 @@ const shape = values.shape === "ring" ? "ring" : "star";
 const wanted = kinds.filter(({ name, impossible }) => {
   if (values.only !== undefined && !values.only.split(",").includes(name)) return false;
   const why = impossible();
+  if (why !== null && (values.only !== undefined || process.env["CI"])) {
+    throw new Error(`Cannot inject "${name}": ${why}`);
+  }
   if (why !== null) console.log(`left out: ${name}, because ${why}`);
   return why === null;
 });
-if (wanted.length === 0) {
+if (values.only?.split(",").some((only) => !kinds.some(({ name }) => name === only))) {
   throw new Error(`Cannot begin: --only takes ${kinds.map(({ name }) => name).join(", ")}`);
 }
 
 const startedAt = performance.now();
-const deadline = startedAt + Number(values.minutes) * 60_000;
+const deadline = startedAt + amount("minutes", values.minutes) * 60_000;
 const outcomes = new Map<string, Outcome[]>();
 let writes = 0;
 let operations = 0;

@@ -13,6 +13,7 @@ import { parseArgs } from "node:util";
 import { type Carillon, open } from "../../mod.ts";
 import { builtCommand, RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { elapse } from "../harness/until.ts";
+import { amount } from "./amount.ts";
 
 export interface RollingOptions {
   readonly restarts: number;
@@ -154,8 +155,8 @@ if (import.meta.main) {
     options: { restarts: { type: "string", default: "100" }, writers: { type: "string", default: "24" } },
   });
   const { acknowledged, retried, faults } = await roll({
-    restarts: Number(values.restarts),
-    writers: Number(values.writers),
+    restarts: amount("restarts", values.restarts),
+    writers: amount("writers", values.writers),
     command: builtCommand(),
     log: console.log,
   });

@@ -19,6 +19,7 @@ import type { Load } from "./load.ts";
 import { type Bit, chooseBit, describeBit, turn } from "./one_bit.ts";
 import { request } from "./request.ts";
 import { acknowledged, startLoad } from "./scenarios.ts";
+import { amount } from "./amount.ts";
 
 const roundsPerCluster = 10;
 const thinkMs = 20;
@@ -33,7 +34,7 @@ const { values } = parseArgs({
   },
 });
 const seed = Number(values.seed);
-const rounds = Number(values.rounds);
+const rounds = amount("rounds", values.rounds);
 const random = new Random(seed);
 console.log(`seed ${seed}, ${rounds} rounds`);
 

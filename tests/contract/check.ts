@@ -85,7 +85,10 @@ function same(a: unknown, b: unknown): boolean {
   if (a instanceof Date && b instanceof Date) return a.getTime() === b.getTime();
   if (a instanceof Map && b instanceof Map) return same([...a], [...b]);
   if (a instanceof Set && b instanceof Set) return same([...a], [...b]);
-  if (Array.isArray(a) !== Array.isArray(b)) return false;
+  // Promises, headers and the like have no keys, so any two would be equal.
+  const [kindA, kindB] = [a, b].map((value) => Object.prototype.toString.call(value));
+  if (kindA !== kindB || !/Object|Array\]/.test(kindA!)) return false;
+  if (Array.isArray(a) && Array.isArray(b) && a.length !== b.length) return false;
   const keysA = definedKeys(a);
   const keysB = definedKeys(b);
   if (keysA.length !== keysB.length) return false;

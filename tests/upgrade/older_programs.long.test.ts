@@ -50,6 +50,8 @@ needsRelease(commit)(`the library tests of ${commit} pass, except for the known 
       );
     // A file that cannot be loaded, because a module has moved, reports no failed test.
     expect(output).not.toContain("Unhandled error between tests");
+    // Nor does a runner that crashes halfway.
+    expect(output).toContain(` tests across ${files.length} files.`);
     expect(names("pass").length, output).toBeGreaterThan(25);
     expect([...new Set(names("fail"))].filter((name) => !(name in different)), output).toEqual([]);
   } finally {
