@@ -1,65 +1,30 @@
 /**
- * The package as users get it: packed in a fresh clone of what is committed, and installed in fresh folders with every
- * package manager, for every runtime. It needs the npm registry, and takes minutes.
+ * The package of this checkout, installed with npm in a fresh folder. It needs the npm registry.
+ * installers.release.test.ts has the other package managers and versions.
  */
-import { afterAll, beforeAll, describe, expect, setDefaultTimeout } from "bun:test";
-import { existsSync, readFileSync, symlinkSync } from "node:fs";
+import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePorts } from "../harness/ports.ts";
 import { open } from "../../mod.ts";
-import { blocksOf } from "../readme/console.ts";
+import { freePorts } from "../harness/ports.ts";
 import { until } from "../harness/until.ts";
-import { needs } from "../harness/prerequisite.ts";
+import { blocksOf } from "../readme/console.ts";
 import { Folder, root } from "./kit.ts";
+import { example, expectTypes, module, resolutions, shown, uses } from "./programs.ts";
 
-/** Installed for these tests alone. The first Node is the oldest that we promise. */
-const tools = {
-  node20: `npm:node-${process.platform}-${process.arch}@20.15.0`,
-  node22: `npm:node-${process.platform}-${process.arch}@22`,
-  node24: `npm:node-${process.platform}-${process.arch}@24`,
-  pnpm: "10.34.9",
-  yarn1: "npm:yarn@1.22.22",
-  yarn4: "npm:@yarnpkg/cli-dist@4.18.1",
-  typescript54: "npm:typescript@5.4",
-};
+setDefaultTimeout(300_000);
 
-const example = blocksOf(readFileSync(join(root, "README.md"), "utf8"), "ts").find((block) =>
-  block.includes('"@carillon/carillon"')
-)!;
-const shown = [...example.matchAll(/console\.log\(.*\); \/\/ (.*)$/gm)].map((match) => `${match[1]}\n`).join(
-  "",
-);
-const module = JSON.stringify({ type: "module", private: true });
-
-const isCheckout = Bun.which("git") !== null && existsSync(join(root, ".git"));
-const test = needs("a git checkout", isCheckout);
-setDefaultTimeout(600_000);
-
-const toolbox = new Folder({ "package.json": JSON.stringify({ dependencies: tools }) });
-const clone = new Folder();
 const user = new Folder({ "package.json": module, "example.js": example });
 let tarball = "";
 
-const tool = (path: string): string => join(toolbox.path, "node_modules", path);
 const bun = process.execPath;
 const deno = join(root, "node_modules/.bin/deno");
-const runtimes: Readonly<Record<string, readonly string[]>> = {
-  "Node 20.15": [tool("node20/bin/node")],
-  "Node 22": [tool("node22/bin/node")],
-  "Node 24": [tool("node24/bin/node")],
-  Bun: [bun],
-  Deno: [deno, "run", "-A"],
-};
 
 beforeAll(async () => {
-  if (!isCheckout) return;
-  await toolbox.must("npm", "install", "--no-audit", "--no-fund");
-  await clone.must("git", "clone", "--quiet", root, ".");
-  const name = (await clone.must("npm", "pack", "--silent")).trim().split("\n").at(-1)!;
-  tarball = join(clone.path, name);
+  tarball = join(user.path, (await user.must("npm", "pack", "--silent", root)).trim().split("\n").at(-1)!);
   expect(await user.run("npm", "install", tarball)).toMatchObject({ code: 0, stderr: "" });
 });
-afterAll(() => [toolbox, clone, user].forEach((folder) => folder[Symbol.dispose]()));
+afterAll(() => user[Symbol.dispose]());
 
 describe("the package", () => {
   test("has what is needed to run, nothing else, and less than 6 MB", async () => {
@@ -97,22 +62,6 @@ describe("the package", () => {
     expect(files.length).toBeGreaterThan(2);
   });
 
-  test("prints a command for deploy that makes an executable without a checkout", async () => {
-    const printed = await user.must(
-      "npx",
-      "--no",
-      "carillon",
-      "--",
-      "deploy",
-      "compose",
-      "--out",
-      "deployed",
-    );
-    await user.must("sh", "-c", printed.split("\n")[0]!);
-    const checked = await user.must("sh", "-c", "deployed/carillon version");
-    expect(checked).toMatch(/bun/i);
-  });
-
   test("has a program", async () => {
     expect(await user.run("npx", "--no", "carillon", "--", "--version")).toMatchObject({
       code: 0,
@@ -120,25 +69,13 @@ describe("the package", () => {
     });
   });
 
-  for (const [name, command] of Object.entries(runtimes)) {
+  for (const [name, command] of Object.entries({ node: ["node"], bun: [bun], deno: [deno, "run", "-A"] })) {
     test(`runs the example of the README on ${name}, and the program`, async () => {
-      using folder = new Folder({ "package.json": module, "example.js": example });
-      await folder.must("npm", "install", tarball);
-      expect(await folder.run(...command, "example.js")).toEqual({ code: 0, stdout: shown, stderr: "" });
-      const version = await folder.must(...command, "node_modules/.bin/carillon", "version");
-      expect(version).toContain(`(${name.split(" ")[0]!.toLowerCase()} `);
+      await user.must("rm", "-rf", "data");
+      expect(await user.run(...command, "example.js")).toEqual({ code: 0, stdout: shown, stderr: "" });
+      expect(await user.must(...command, "node_modules/.bin/carillon", "version")).toContain(`(${name} `);
     });
   }
-
-  test("can be loaded by CommonJS", async () => {
-    const names = await user.must(
-      tool("node22/bin/node"),
-      "--input-type=commonjs",
-      "-p",
-      'Object.keys(require("@carillon/carillon")).join()',
-    );
-    expect(names.trim()).toBe("CarillonError,newJoinToken,newNodeKey,open,version");
-  });
 
   test("has one CarillonError, whichever entry a program imports", async () => {
     user.write(
@@ -152,114 +89,15 @@ describe("the package", () => {
 });
 
 describe("the types", () => {
-  const uses = `${example}
-import * as client from "@carillon/carillon/client";
-import { fetchHandler, nodeHandler } from "@carillon/carillon/server";
-await using remote = await client.open("http://localhost:4100");
-export const handle: (request: Request) => Promise<Response> = fetchHandler(remote, { path: "/data", hosts: [] });
-export const listen = nodeHandler(carillon);
-export const same: client.Carillon = carillon;
-// @ts-expect-error A key is not a number, which shows that these types are checked.
-await remote.kv.get(5);
-`;
-  const compilers = {
-    "TypeScript 7": join(root, "node_modules/typescript/bin/tsc"),
-    "TypeScript 5.4": tool("typescript54/bin/tsc"),
-  };
-  for (const [name, compiler] of Object.entries(compilers)) {
-    for (const [mode, moduleResolution] of [["nodenext", "nodenext"], ["esnext", "bundler"]]) {
-      test(`have no error in ${name} with ${moduleResolution}`, async () => {
-        const options = { strict: true, skipLibCheck: false, noEmit: true, target: "es2022", module: mode };
-        const compilerOptions = { ...options, moduleResolution, lib: ["es2022", "dom"], types: [] };
-        user.write("uses.ts", uses);
-        user.write("tsconfig.json", JSON.stringify({ compilerOptions, files: ["uses.ts"] }));
-        expect(await user.run("node", compiler, "-p", ".")).toEqual({ code: 0, stdout: "", stderr: "" });
-      });
-    }
+  for (const resolution of resolutions) {
+    test(`have no error in TypeScript 7 with ${resolution}`, () =>
+      expectTypes(user, join(root, "node_modules/typescript/bin/tsc"), resolution));
   }
 
   test("have no error in Deno", async () => {
     user.write("uses.ts", uses);
     expect(await user.run(deno, "check", "uses.ts")).toMatchObject({ code: 0 });
   });
-});
-
-describe("it can also be installed", () => {
-  test("from a git URL, with npm", async () => {
-    using folder = new Folder({ "package.json": module, "example.js": example });
-    expect(await folder.run("npm", "install", `git+file://${clone.path}`)).toMatchObject({
-      code: 0,
-      stderr: "",
-    });
-    for (const command of [["node"], [bun], [deno, "run", "-A"]]) {
-      expect(await folder.run(...command, "example.js")).toEqual({ code: 0, stdout: shown, stderr: "" });
-      await folder.must("rm", "-r", "data");
-    }
-  });
-
-  test("from a git URL, with Bun, which builds it once it is trusted and otherwise reports the blocked script", async () => {
-    const url = `git+file://${clone.path}`;
-    using untrusting = new Folder({ "package.json": module });
-    expect(await untrusting.must(bun, "add", url)).toContain("Blocked 1 postinstall");
-    using folder = new Folder({ "package.json": module, "example.js": example });
-    // As for a user of Bun, the package's script finds it on the path.
-    using programs = new Folder();
-    symlinkSync(bun, join(programs.path, "bun"));
-    await folder.must("sh", "-c", 'PATH="$0:$PATH" bun add --trust "$1"', programs.path, url);
-    expect(await folder.run(bun, "example.js")).toEqual({ code: 0, stdout: shown, stderr: "" });
-  });
-
-  const managers: Readonly<Record<string, readonly string[]>> = {
-    pnpm: ["node", tool("pnpm/bin/pnpm.cjs"), "add"],
-    "yarn 1": ["node", tool("yarn1/bin/yarn.js"), "add"],
-    "yarn 4": ["node", tool("yarn4/bin/yarn.js"), "add"],
-    Bun: [bun, "add"],
-  };
-  for (const [name, add] of Object.entries(managers)) {
-    test(`with ${name}, which warns about nothing`, async () => {
-      const manifest = JSON.stringify({ type: "module", private: true, license: "MIT" });
-      using folder = new Folder({ "package.json": manifest, "example.js": example });
-      if (name === "yarn 4") {
-        folder.write("yarn.lock", "");
-        folder.write(".yarnrc.yml", "nodeLinker: node-modules\n");
-      }
-      const { code, stdout, stderr } = await folder.run(...add, `@carillon/carillon@file:${tarball}`);
-      expect({ code, warnings: (stdout + stderr).match(/.*\b(warn|error|approve|ignored).*/gi) })
-        .toEqual({ code: 0, warnings: null });
-      expect(await folder.run("node", "example.js")).toEqual({ code: 0, stdout: shown, stderr: "" });
-    });
-  }
-});
-
-test("its API is a part of an Express app and of a Hono app", async () => {
-  const program = `
-    import { serve } from "@hono/node-server";
-    import express from "express";
-    import { Hono } from "hono";
-    import { open } from "@carillon/carillon";
-    import { open as connect } from "@carillon/carillon/client";
-    import { fetchHandler, nodeHandler } from "@carillon/carillon/server";
-
-    const carillon = await open();
-    const hono = new Hono();
-    const api = fetchHandler(carillon, { path: "/data", hosts: [] });
-    hono.all("/data/*", (context) => api(context.req.raw));
-    const servers = [
-      express().use("/data", nodeHandler(carillon, { hosts: [] })).listen(0, "127.0.0.1"),
-      serve({ fetch: hono.fetch, port: 0, hostname: "127.0.0.1" }),
-    ];
-    for (const server of servers) {
-      if (!server.listening) await new Promise((resolve) => server.once("listening", resolve));
-      const client = await connect(\`http://127.0.0.1:\${server.address().port}/data\`);
-      await client.kv.put("a/b?", "c");
-      console.log((await client.kv.get("a/b?")).text(), (await client.kv.delete("a/b?")).existed);
-      await client.close();
-      server.close();
-    }
-    await carillon.close();`;
-  using folder = new Folder({ "package.json": module, "program.js": program });
-  await folder.must("npm", "install", tarball, "express@5", "hono@4", "@hono/node-server@2");
-  expect(await folder.run("node", "program.js")).toEqual({ code: 0, stdout: "c true\nc true\n", stderr: "" });
 });
 
 test("the gateways of docs/embedded.md run as they are printed", async () => {
@@ -283,22 +121,5 @@ test("the gateways of docs/embedded.md run as they are printed", async () => {
       running.kill();
       await running.exited;
     }
-  }
-});
-
-test("the files that the build makes for Node run alone, wherever they are", async () => {
-  using folder = new Folder({ "example.mjs": example.replace("@carillon/carillon", "./mod.mjs") });
-  for (const product of ["command", "library"]) {
-    await clone.must(bun, "build.ts", "--only", product, "--out", folder.path);
-  }
-  expect(await folder.must("./carillon.mjs", "version")).toContain("(node ");
-  expect(await folder.run("node", "example.mjs")).toEqual({ code: 0, stdout: shown, stderr: "" });
-});
-
-test("mod.ts of a checkout runs the example by its path, on Bun and on Deno", async () => {
-  using folder = new Folder({ "example.js": example.replace("@carillon/carillon", `${clone.path}/mod.ts`) });
-  for (const command of [[bun], [deno, "run", "-A", "--node-modules-dir=manual"]]) {
-    expect(await folder.run(...command, "example.js")).toEqual({ code: 0, stdout: shown, stderr: "" });
-    await folder.must("rm", "-r", "data");
   }
 });
