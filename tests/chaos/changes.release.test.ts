@@ -2,11 +2,12 @@
 import { expect, test } from "bun:test";
 import { builtCommand } from "../harness/real_cluster.ts";
 import { changeAtRandom } from "./changes.ts";
+import { testSeed } from "../harness/seed.ts";
 
 test(
   "twenty changes of all kinds under load: nothing acknowledged is lost, and clients see one copy",
   async () => {
-    const seed = Math.floor(Math.random() * 1e9);
+    const seed = testSeed;
     const { kinds, writes } = await changeAtRandom({
       changes: 20,
       seed,

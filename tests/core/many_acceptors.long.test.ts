@@ -7,10 +7,11 @@ import { parseTopology } from "../../core/topology.ts";
 import { drawPlan, type Plan } from "../sim/plan.ts";
 import type { Prng } from "../sim/prng.ts";
 import { runPlan } from "../sim/run.ts";
+import { testSeed } from "../harness/seed.ts";
 
 /** `SEEDS=1 FROM=… bun test …` runs one seed again. */
 const seeds = Number(process.env["SEEDS"] ?? 15);
-const from = Number(process.env["FROM"] ?? Math.floor(Math.random() * 1_000_000_000));
+const from = Number(process.env["FROM"] ?? testSeed);
 
 function aim(plan: Plan, prng: Prng): Plan {
   const names = Array.from({ length: prng.between(4, 7) }, (_, index) => `n${index + 1}`);

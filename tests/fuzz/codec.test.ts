@@ -7,8 +7,9 @@ import { decodeRecord, encodeRecord } from "../../edge/codec/record.ts";
 import { mutate } from "./mutate.ts";
 import { Random, randomMessage, randomRecord } from "./random.ts";
 import { isExhaustive } from "../harness/exhaustive.ts";
+import { testSeed } from "../harness/seed.ts";
 
-const seed = Number(process.env.FUZZ_SEED ?? Math.floor(Math.random() * 2 ** 32));
+const seed = Number(process.env.FUZZ_SEED ?? testSeed);
 const inputs = Number(process.env.FUZZ_INPUTS ?? (isExhaustive ? 20_000 : 4_000));
 /** CPU time allowed for one input. It is not elapsed time, so a busy machine cannot fail the test. */
 const slowMs = 250;

@@ -11,8 +11,9 @@ import { testIdentity } from "../harness/identity.ts";
 import { elapse, until } from "../harness/until.ts";
 import { mutate } from "./mutate.ts";
 import { Random } from "./random.ts";
+import { testSeed } from "../harness/seed.ts";
 
-const seed = Number(process.env.FUZZ_SEED ?? Math.floor(Math.random() * 2 ** 32));
+const seed = Number(process.env.FUZZ_SEED ?? testSeed);
 const rounds = Number(process.env.FUZZ_ROUNDS ?? 300);
 const text = (string: string): Uint8Array => new TextEncoder().encode(string);
 

@@ -6,8 +6,9 @@ import { Prng } from "../sim/prng.ts";
 import { EventQueue } from "../sim/queue.ts";
 import { clear, type Conditions, Path } from "./path.ts";
 import { referenceCubic } from "./reference.ts";
+import { testSeed } from "../harness/seed.ts";
 
-const seed = Number(process.env["WIRE_SEED"] ?? Math.floor(Math.random() * 2 ** 32));
+const seed = Number(process.env["WIRE_SEED"] ?? testSeed);
 console.log(`WIRE_SEED=${seed}`);
 
 /** Sends numbered datagrams, one every `everyMs`, and returns which of them arrived, and when. */

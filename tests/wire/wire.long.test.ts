@@ -6,8 +6,9 @@ import { describe as suite, expect, test } from "bun:test";
 import { cases } from "./cases.ts";
 import { flood } from "./flood.ts";
 import { measureStalls, settings } from "./stalls.ts";
+import { testSeed } from "../harness/seed.ts";
 
-const seed = Number(process.env["WIRE_SEED"] ?? Math.floor(Math.random() * 1_000_000_000));
+const seed = Number(process.env["WIRE_SEED"] ?? testSeed);
 console.log(`WIRE_SEED=${seed}`);
 
 suite("links over UDP", () => {

@@ -9,9 +9,10 @@ import { loadCorpus } from "./corpus.ts";
 import { fuzz } from "./engine.ts";
 import { fuzzOnNode } from "./on_node.ts";
 import { targets } from "./targets.ts";
+import { testSeed } from "../../harness/seed.ts";
 
 const root = new URL("../../..", import.meta.url).pathname;
-const seed = Number(process.env["FUZZ_SEED"] ?? Math.floor(Math.random() * 2 ** 32));
+const seed = Number(process.env["FUZZ_SEED"] ?? testSeed);
 const reads = Number(process.env["FUZZ_READS"] ?? 3_000);
 console.log(`FUZZ_SEED=${seed} FUZZ_READS=${reads}`);
 

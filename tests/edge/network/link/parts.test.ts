@@ -18,6 +18,7 @@ import {
 import type { Runtime } from "../../../../edge/runtime.ts";
 import { Random, randomMessage } from "../../../fuzz/random.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { testSeed } from "../../../harness/seed.ts";
 
 onVirtualTime();
 
@@ -26,7 +27,7 @@ function joined(pieces: readonly Uint8Array[]): Uint8Array {
 }
 
 describe("frames", () => {
-  const seed = Math.floor(Math.random() * 2 ** 32);
+  const seed = testSeed;
 
   test(`messages survive any cutting into chunks (seed ${seed})`, () => {
     const random = new Random(seed);

@@ -4,6 +4,7 @@ import { idleMs } from "../../../../../edge/network/link/udp/connection.ts";
 import { qlogHead, qlogRecord, type TraceEvent } from "../../../../../edge/network/link/udp/trace.ts";
 import { referenceCubic } from "../../../../wire/reference.ts";
 import { Pair } from "./pair.ts";
+import { testSeed } from "../../../../harness/seed.ts";
 
 describe("streams", () => {
   test("carry bytes both ways over a perfect path", () => {
@@ -94,7 +95,7 @@ describe("congestion control", () => {
 
 describe("a connection", () => {
   test("with little traffic and 50 % loss does not count the silence after a lost ACK as RTT", () => {
-    const longest = [4, 21, 38, Math.floor(Math.random() * 2 ** 32)].map((seed) => {
+    const longest = [4, 21, 38, testSeed].map((seed) => {
       let longestMs = 0;
       const pair: Pair = new Pair({
         seed,

@@ -2,6 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import type { KeyPair } from "../../../../../edge/network/link/keys/key.ts";
 import { altered, Cluster, delayMs, keyPair } from "./nodes.ts";
+import { testSeed } from "../../../../harness/seed.ts";
 
 describe("a handshake", () => {
   test("takes one round trip; the responder counts on it with the first packet", () => {
@@ -28,7 +29,7 @@ describe("a handshake", () => {
   });
 
   test("succeeds in 50 of 50 attempts where 30 % are lost both ways", () => {
-    const seed = Math.floor(Math.random() * 1_000_000);
+    const seed = testSeed;
     console.log(`seed ${seed}`);
     for (let run = 0; run < 50; run++) {
       const cluster = new Cluster(seed + run, 2);

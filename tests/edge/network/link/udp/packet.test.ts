@@ -4,6 +4,7 @@ import { runtime } from "#runtime";
 import { Packets } from "../../../../../edge/network/link/udp/packet.ts";
 import { windowPackets } from "../../../../../edge/network/link/udp/replay_window.ts";
 import { Random } from "../../../../fuzz/random.ts";
+import { testSeed } from "../../../../harness/seed.ts";
 
 const there = new Uint8Array(32).fill(1);
 const back = new Uint8Array(32).fill(2);
@@ -203,7 +204,7 @@ describe("a packet that comes again", () => {
   });
 
   test("random order, loss and doubling: each number is opened at most once", () => {
-    const seed = Math.floor(Math.random() * 2 ** 32);
+    const seed = testSeed;
     console.log(`seed ${seed}`);
     const random = new Random(seed);
     const [a, b] = ends();

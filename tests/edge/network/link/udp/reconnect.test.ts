@@ -2,6 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { Random } from "../../../../fuzz/random.ts";
 import { Cluster, delayMs, type Node } from "./nodes.ts";
+import { testSeed } from "../../../../harness/seed.ts";
 
 /** Which connection a node is in, by what both sides know of it. */
 function talks(a: Node, b: Node, cluster: Cluster): readonly string[] {
@@ -26,7 +27,7 @@ describe("both nodes initiate", () => {
   });
 
   test("at about the same moment, on any path: both are soon in one connection", () => {
-    const seed = Math.floor(Math.random() * 1_000_000);
+    const seed = testSeed;
     console.log(`seed ${seed}`);
     for (let run = 0; run < 60; run++) {
       const cluster = new Cluster(seed + run, 2);

@@ -25,6 +25,7 @@ import { mutate } from "../../../../fuzz/mutate.ts";
 import { Random } from "../../../../fuzz/random.ts";
 import type { Address } from "../../../../wire/net.ts";
 import { altered, Cluster, delayMs, keyPair, type Node } from "./nodes.ts";
+import { testSeed } from "../../../../harness/seed.ts";
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 
@@ -413,7 +414,7 @@ describe("noise", () => {
   });
 
   test("of any kind changes nothing and is never answered with more", () => {
-    const seed = Math.floor(Math.random() * 2 ** 32);
+    const seed = testSeed;
     console.log(`seed ${seed}`);
     const random = new Random(seed);
     const cluster = new Cluster();
