@@ -4,9 +4,10 @@ import { builtCommand } from "../harness/real_cluster.ts";
 import { Regions } from "../harness/regions.ts";
 import { modes, rideOut, startPairs } from "../harness/outage/outage.ts";
 import { describeIncident } from "../harness/outage/timings.ts";
+import { sample } from "../harness/exhaustive.ts";
 
 // Each case restarts other nodes, so that together they restart all that survive.
-test.each(modes.map((mode, place) => ({ mode, place })))(
+test.each(sample(1, modes).map((mode, place) => ({ mode, place })))(
   "while a region is $mode, only its commands wait, and they end the same way in all groups",
   async ({ mode, place }) => {
     await using regions = await Regions.start(["fra", "iad", "sin"], {

@@ -6,6 +6,7 @@ import { Regions, restart } from "../harness/regions.ts";
 import { rideOut, startPairs } from "../harness/outage/outage.ts";
 import { describeIncident } from "../harness/outage/timings.ts";
 import { reachesLevel, statusAt } from "../upgrade/kit.ts";
+import { sample } from "../harness/exhaustive.ts";
 
 type Upgrade = (nodes: readonly RealNode[], progress: () => Promise<unknown>) => Promise<void>;
 
@@ -28,12 +29,9 @@ const allAtOnce: Upgrade = async (nodes, progress) => {
   await Promise.all(nodes.map((node) => node.ready()));
 };
 
-for (
-  const [commit, upgrade] of [["a419f3e2", nodeByNode(3)], ["3731bca9", nodeByNode(2)], [
-    "c2bd5cb",
-    allAtOnce,
-  ]] as const
-) {
+const upgrades = [["a419f3e2", nodeByNode(3)], ["3731bca9", nodeByNode(2)], ["c2bd5cb", allAtOnce]] as const;
+
+for (const [commit, upgrade] of sample(1, upgrades)) {
   needsRelease(commit)(
     `commands for two groups stay atomic through an upgrade from ${commit}, and then an outage stays local`,
     async () => {

@@ -1,4 +1,4 @@
-/** Runs all seeds, sizes and variants of the files that `npm test` only samples (exhaustive.ts). */
+/** Runs all seeds, sizes and variants of the files that the other suites only sample (exhaustive.ts). */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -23,4 +23,4 @@ test.each(files)("all of %s", async (file) => {
   });
   const report = await new Response(run.stderr).text();
   expect(await run.exited, `TEST_EXHAUSTIVE=1 bun test ./${file}\n${report}`).toBe(0);
-}, 300_000);
+}, 1_800_000);

@@ -4,13 +4,15 @@ import { initialDocument } from "../../../edge/cluster/document.ts";
 import { newNodeKey } from "../../../mod.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { measureCosts, regionalTopology } from "../../harness/virtual_regions.ts";
+import { sample } from "../../harness/exhaustive.ts";
 
 test(
-  "traffic stays level from 3 to 100 regions, and a transaction involves only its two regions",
+  "traffic stays level as regions are added, and a transaction involves only its two regions",
   async () => {
     const few = await measureCosts(3);
     expect(few.involved).toEqual([0, 2]);
-    for (const regions of [10, 30, 100]) {
+    // With ten, a region of the relay tree has as many children as it can.
+    for (const regions of sample(1, [10, 30, 100])) {
       const { idle, busiest, put, elsewhere, involved } = await measureCosts(regions);
       for (const what of ["packets", "bytes"] as const) {
         expect(Math.abs(put[what] / few.put[what] - 1)).toBeLessThan(0.02);

@@ -66,6 +66,20 @@ async function expectWhole(cluster: Cluster, name: string): Promise<void> {
 
 const pendingAt = (cluster: Cluster, name: string) => cluster.node(name).components.checkpoints.erasure();
 
+/** Idle virtual time is not free, so this does not wait for the whole limit. */
+async function expectErased(
+  cluster: Cluster,
+  nodes: readonly string[],
+  withinMinutes: number,
+): Promise<void> {
+  const left = (): unknown[] => [
+    ...leftAt(cluster, ...nodes),
+    ...nodes.flatMap((name) => pendingAt(cluster, name) ?? []),
+  ];
+  for (let minute = 0; minute < withinMinutes && left().length > 0; minute++) await cluster.sleep(minutes(1));
+  expect(left()).toEqual([]);
+}
+
 test("an idle region erases moved keys and logs, also at a node that restarts meanwhile", async () => {
   await using cluster = await start();
   await fill(cluster);
@@ -118,8 +132,7 @@ test("they stay for as long as `store.history` asks", async () => {
   await move(cluster);
   await cluster.sleep(minutes(10));
   expect(pendingAt(cluster, "eu1")?.waitsFor).toBe("history");
-  await cluster.sleep(minutes(25));
-  expect(leftAt(cluster, "eu1", "eu2", "eu3")).toEqual([]);
+  await expectErased(cluster, ["eu1", "eu2", "eu3"], 25);
 });
 
 test("a node that no longer has a group's replica erases its values", async () => {
@@ -127,8 +140,7 @@ test("a node that no longer has a group's replica erases its values", async () =
   await cluster.node("us1").kv.put("us/name", secret);
   await until("the witness has the value", () => leftAt(cluster, "all").length > 0);
   await run(cluster, "groups", "set", "us", "--learners", "us1");
-  await cluster.sleep(minutes(30));
-  expect([leftAt(cluster, "all"), pendingAt(cluster, "all")]).toEqual([[], null]);
+  await expectErased(cluster, ["all"], 30);
 });
 
 /** Everything takes seconds instead of minutes. */
