@@ -8,7 +8,7 @@ PATH=$PATH:/usr/sbin
 from_debian() (
   missing=""
   # Each entry is a package, or program:package.
-  for entry in age busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client fish git ip:iproute2 \
+  for entry in age busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client faketime fish git ip:iproute2 \
     kubectl:kubernetes-client mount nginx:nginx-light nghttp:nghttp2-client openssl patroni promtool:prometheus \
     ps:procps shellcheck ssh:openssh-client sshd:openssh-server strace systemd-analyze:systemd unshare:util-linux unzip \
     wget zsh; do

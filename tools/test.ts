@@ -1,47 +1,74 @@
-/**
- * `bun test` for whole suites, with the same arguments. The slowest files start first. Files that run in isolation are
- * compiled ahead of time where the binary is, which spares each the loading and JIT compilation of the source.
- */
+/** `bun tools/test.ts SUITE [flags of bun test]` runs one of the suites, and prints its slowest files. */
 import { spawnSync } from "node:child_process";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { commandArguments, exit } from "../edge/runtime/system.ts";
 import { isAheadOfTime } from "./compiler.ts";
+import { isIn, type Suite, suites } from "./suites.ts";
 
-/** Rough durations of the files that would keep one worker busy after the others have finished. */
+/** Rough durations of the files that start first, because they would keep one worker busy after the others. */
 const slowSeconds: Readonly<Record<string, number>> = {
-  "tests/sim/sim.long.test.ts": 400,
-  "tests/package/installed.long.test.ts": 400,
-  "tests/world/world.long.test.ts": 300,
-  "tests/edge/node/genuine.long.test.ts": 250,
-  "tests/services/commit/many_regions.long.test.ts": 150,
-  "tests/release/installed.long.test.ts": 150,
-  "tests/planted/search.long.test.ts": 150,
-  "tests/harness/exhaustive.long.test.ts": 120,
-  "tests/upgrade/older_programs.long.test.ts": 90,
+  "tests/package/installers.release.test.ts": 300,
+  "tests/release/installed.release.test.ts": 150,
+  "tests/world/world.long.test.ts": 70,
+  "tests/upgrade/older_programs.long.test.ts": 70,
+  "tests/upgrade/rolling_upgrade.long.test.ts": 70,
   "tests/edge/node/sparse.test.ts": 15,
   "tests/gathering/real_time.test.ts": 15,
 };
 
-/** Every file is listed, because Bun starts with those whose duration it does not know. */
-function timings(): string {
-  const paths = [...new Bun.Glob("tests/**/*.test.ts").scanSync()];
-  const files = Object.fromEntries(paths.map((path) => [path, 1_000 * (slowSeconds[path] ?? 10)]));
-  return JSON.stringify({ version: 1, files });
-}
+const [name = "", ...givenFlags] = commandArguments();
+const suite = suites[name] ?? refuse(`the suites are ${Object.keys(suites).join(", ")}`);
+const paths = [...new Bun.Glob("tests/**/*.test.ts").scanSync()].map((path) => path.replaceAll("\\", "/"))
+  .filter((path) => isIn(suite, path, readFileSync(path, "utf8"))).sort();
+if (paths.length === 0) refuse("it has no files");
 
-const folder = mkdtempSync(join(tmpdir(), "carillon-timings-"));
-const file = join(folder, "timings.json");
-writeFileSync(file, timings());
-const isIsolated = !commandArguments().includes("--no-isolate");
-const isCompiled = isAheadOfTime() && isIsolated;
-const flags = ["--timeout=60000", `--timings=${file}`, ...isCompiled ? ["--aot"] : []];
-// Short tests end before the last tier of the JIT compiler has repaid its CPU time.
-const env = isIsolated ? process.env : { BUN_JSC_useFTLJIT: "0", ...process.env };
-const { status } = spawnSync(process.execPath, ["test", ...flags, ...commandArguments()], {
+const folder = mkdtempSync(join(tmpdir(), "carillon-suite-"));
+const [list, timings] = [join(folder, "files"), join(folder, "timings.json")];
+writeFileSync(list, paths.map((path) => `./${path}\n`).join(""));
+// Every file is listed, because Bun starts with those whose duration it does not know.
+const expectedMs = Object.fromEntries(paths.map((path) => [path, 1_000 * (slowSeconds[path] ?? 10)]));
+writeFileSync(timings, JSON.stringify({ version: 1, files: expectedMs }));
+const { status } = spawnSync(process.execPath, ["test", ...flagsOf(suite), ...givenFlags], {
   stdio: "inherit",
-  env,
+  env: environmentOf(suite),
 });
+printSlowest(JSON.parse(readFileSync(timings, "utf8")).files);
 rmSync(folder, { recursive: true });
 exit(status ?? 1);
+
+function flagsOf({ workers, loading }: Suite): string[] {
+  return [
+    "--timeout=60000",
+    "--preload=./tests/harness/seed_properties.ts",
+    `--files-from=${list}`,
+    `--timings=${timings}`,
+    "--update-timings",
+    ...workers > 1 ? [`--parallel=${workers}`] : [],
+    ...loading === "shared" ? ["--no-isolate"] : [],
+    ...loading === "compiled" && isAheadOfTime() ? ["--aot"] : [],
+  ];
+}
+
+function environmentOf({ loading, usesBinary }: Suite): NodeJS.ProcessEnv {
+  return {
+    // Short tests end before the last tier of the JIT compiler has repaid its CPU time.
+    ...loading === "shared" && { BUN_JSC_useFTLJIT: "0" },
+    ...usesBinary && { TEST_BINARY: resolve("dist/carillon") },
+    ...process.env,
+  };
+}
+
+/** .ci/steps.sh collects these lines. A file that has not run still has its expected duration. */
+function printSlowest(tookMs: Readonly<Record<string, number>>): void {
+  const measured = Object.entries(tookMs).filter(([path, ms]) => ms !== expectedMs[path]);
+  for (const [path, ms] of measured.sort(([, a], [, b]) => b - a).slice(0, 15)) {
+    console.log(`(slow) ${(ms / 1_000).toFixed(1).padStart(6)} s  ${path}`);
+  }
+}
+
+function refuse(reason: string): never {
+  console.error(`Cannot run the suite "${name}": ${reason}`);
+  return exit(2);
+}

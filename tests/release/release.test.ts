@@ -1,4 +1,4 @@
-/** The inputs of `npm run release`. Whole releases are tested in installed.long.test.ts. */
+/** The inputs of `npm run release`. Whole releases are tested in installed.release.test.ts. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";

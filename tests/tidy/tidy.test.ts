@@ -2,17 +2,25 @@
 import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { rules } from "./rules.ts";
-import { blank, parseSource, readTree, type Tree, type Violation } from "./sources.ts";
+import { parseSource, readTree, type Tree, type Violation } from "./sources.ts";
+import { neverRun } from "./testing.ts";
 
 const root = new URL("../..", import.meta.url).pathname.replace(/\/$/, "");
 const sentences = (violations: readonly Violation[]): string[] =>
   violations.map(({ path, line, sentence }) => `${path}:${line}: ${sentence}`);
 
+const tree = readTree(root);
+
 describe("tidy", () => {
-  const tree = readTree(root);
   for (const [fact, rule] of Object.entries(rules)) {
     test(fact, () => expect(sentences(rule(tree))).toEqual([]));
   }
+
+  test("some command runs every file in tests/", () => {
+    const files = ["package.json", ".ci/run", ".ci/release", "tools/test.ts"];
+    expect(neverRun(tree, files.map((path) => readFileSync(`${root}/${path}`, "utf8")).join())).toEqual([]);
+    expect(neverRun(tree, "")).toContain("tests/chaos/flips.ts");
+  });
 
   test("npm and Deno know the same tasks", async () => {
     const read = (path: string): Promise<Record<string, Record<string, string>>> =>
@@ -247,7 +255,7 @@ describe("tidy finds", () => {
     })).toEqual([
       "tests/a.test.ts:2: Cannot use needs in npm test: move the test to a .long.test.ts file",
       "tests/b.long.test.ts:3: Cannot skip a test except by platform: use needs(), which fails in CI",
-      "tests/c.serial.test.ts:1: Cannot tell the suite: name it x.test.ts, x.long.test.ts or x.serial.long.test.ts",
+      "tests/c.serial.test.ts:1: Cannot tell the suite: put it in tests/, and end its name as tools/suites.ts says",
       "tests/c.serial.test.ts:2: Cannot use the product's freePorts: use tests/harness/ports.ts",
     ]);
   });
@@ -309,8 +317,7 @@ describe("tidy ignores", () => {
   });
 
   test("blanking keeps every character in its place", () => {
-    for (const { path, text } of readTree(root).sources) {
-      const code = blank(text);
+    for (const { path, text, code } of tree.sources) {
       expect([path, code.length, code.split("\n").length]).toEqual([
         path,
         text.length,

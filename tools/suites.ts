@@ -1,0 +1,28 @@
+/** The suites of tests. The name of a file decides which one it is in. */
+
+export interface Suite {
+  /** Of its files' names, after the first dot. */
+  readonly ending: string;
+  /** Its files are only those with this text. They are in another suite too. */
+  readonly containing?: string;
+  /** One for tests that need an idle machine. More than there are cores for tests that mostly wait. */
+  readonly workers: number;
+  /** Files share a process and its modules, or are compiled ahead of time, which spares each the JIT compilation. */
+  readonly loading?: "shared" | "compiled";
+  /** Tests that name no program start the binary instead of the source. */
+  readonly usesBinary?: boolean;
+}
+
+export const suites: Readonly<Record<string, Suite>> = {
+  "short": { ending: "test.ts", workers: 2, loading: "shared" },
+  "binary": { ending: "test.ts", containing: "\nonVirtualTimeUnlessBinary(", workers: 2, usesBinary: true },
+  "long": { ending: "long.test.ts", workers: 3, loading: "compiled", usesBinary: true },
+  "serial.long": { ending: "serial.long.test.ts", workers: 1 },
+  "release": { ending: "release.test.ts", workers: 3, loading: "compiled", usesBinary: true },
+  "serial.release": { ending: "serial.release.test.ts", workers: 1 },
+};
+
+export function isIn({ ending, containing = "" }: Suite, path: string, text: string): boolean {
+  return path.startsWith("tests/") && path.slice(path.indexOf(".") + 1) === ending &&
+    text.includes(containing);
+}
