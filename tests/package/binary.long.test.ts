@@ -3,12 +3,13 @@
  * Node, the source on Deno.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { mkdir, mkdtemp, readdir, rm, stat, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { version } from "../../edge/version.ts";
 import { isAheadOfTime } from "../../tools/compiler.ts";
 import { Running, runProgram } from "../harness/program.ts";
+import { declaredMarks } from "../search/marks.ts";
 
 const root = join(import.meta.dir, "../..");
 let directory: string;
@@ -53,6 +54,21 @@ async function smoke(name: string, command: readonly string[], runtime: string):
   expect((await runProgram(["kv", "get", "hello", "--url", second.url], options)).stdout).toBe("world");
   expect(await readdir(cwd)).toEqual(["data"]);
 }
+
+test("nothing that is built has a mark", async () => {
+  const marks = declaredMarks();
+  expect(marks).not.toEqual([]);
+  // A text from beside a mark shows that this search would find them.
+  const control = "their hand-over precedes the state that was copied";
+  for (const pattern of ["carillon", "carillon.mjs", "mod.mjs", "package/*.js"]) {
+    const paths = [...new Bun.Glob(pattern).scanSync({ cwd: out, absolute: true })];
+    const bytes = Buffer.concat(await Promise.all(paths.map((path) => readFile(path))));
+    expect([pattern, ...[control, ...marks].filter((text) => bytes.includes(text))]).toEqual([
+      pattern,
+      control,
+    ]);
+  }
+});
 
 test("the binary runs alone", async () => {
   await smoke("binary", [join(out, "carillon")], "bun");
