@@ -7,6 +7,9 @@ import type { Prng } from "../sim/prng.ts";
 /** A node, or 0 for the current coordinator of the first group, whose failure has the greatest effect. */
 export type Target = NodeId | 0;
 
+/** In a fault at a mark, this stands for the node that has reached the mark. */
+const marked: NodeId = -1;
+
 export type Fault = { readonly at: Millis } & FaultSpec;
 
 export type FaultSpec =
@@ -84,6 +87,15 @@ export type FaultSpec =
     readonly running: boolean;
     readonly downMs: Millis;
   }
+  /** One replica applies nothing. `choice` selects among the groups that exist then, and target 0 is that group's coordinator. */
+  | {
+    readonly kind: "slow-replica";
+    readonly target: Target;
+    readonly choice: number;
+    readonly lastsMs: Millis;
+  }
+  /** Another fault, when a node reaches a rare mark within this time. `salt` selects the mark; see mark_triggers.ts. */
+  | { readonly kind: "at-mark"; readonly withinMs: Millis; readonly salt: number; readonly fault: FaultSpec }
   | { readonly kind: "handover"; readonly group: GroupId; readonly to: NodeId | 0 };
 
 /**
@@ -99,6 +111,9 @@ export type FaultKind = FaultSpec["kind"];
 
 /** Only aims have these faults. A general plan has `flip`. */
 const aimed: readonly FaultKind[] = ["spoil", "cut-tail", "outage", "rot"];
+
+const localAtMarks = ["crash", "crash", "pause", "slow-disk", "slow-replica", "slow-replica"] as const;
+const clusterAtMarks = ["cut", "slow-path"] as const;
 
 /** Faults start either after all nodes have started, or while they are starting. */
 const calmMs = [0, 30, 400] as const;
@@ -182,6 +197,25 @@ export function drawFaults(
       running: own.chance(0.5),
       downMs: down(own),
     }),
+    "slow-replica": (own) => ({
+      kind: "slow-replica",
+      target: own.chance(0.5) ? 0 : target(own),
+      choice: own.int(60),
+      lastsMs: own.range(100, 1_500),
+    }),
+    "at-mark": (own) => {
+      const fault = draws[own.pick(nodes.length > 1 ? [...localAtMarks, ...clusterAtMarks] : localAtMarks)](
+        own,
+      );
+      // A replica matters most if it stalls while another node takes the steps.
+      const hitsMarked = own.chance(fault.kind === "slow-replica" ? 0.2 : 0.7);
+      return {
+        kind: "at-mark",
+        withinMs: 1_000,
+        salt: own.int(2 ** 30),
+        fault: hitsMarked ? onMarked(own, fault) : fault,
+      };
+    },
     "handover": (own) => ({
       kind: "handover",
       group: own.pick(topology.groups).id,
@@ -222,6 +256,20 @@ function isTolerable(kind: FaultKind, durability: Durability, allowsLostWrites: 
       (kind !== "black-out" && kind !== "outage" || durability === "async" && allowsLostWrites);
 }
 
+function onMarked(prng: Prng, fault: FaultSpec): FaultSpec {
+  if (fault.kind === "slow-path") {
+    return prng.chance(0.5) ? { ...fault, from: marked } : { ...fault, to: marked };
+  }
+  return "target" in fault ? { ...fault, target: marked } : fault;
+}
+
+/** The fault of an `at-mark`, once this node has reached the mark. */
+export function reachedBy(node: NodeId, fault: FaultSpec): FaultSpec {
+  const named = (one: NodeId): NodeId => one === marked ? node : one;
+  if (fault.kind === "slow-path") return { ...fault, from: named(fault.from), to: named(fault.to) };
+  return "target" in fault ? { ...fault, target: named(fault.target) } : fault;
+}
+
 function drawEnd(prng: Prng, durability: Durability): "power" | "kill" | "stop" {
   const how = prng.pick(["power", "power", "kill", "stop"] as const);
   return durability === "memory" && how === "power" ? "kill" : how;
@@ -254,9 +302,18 @@ export function pathsOf(
 }
 
 /** Formats a fault as one line. */
-export function describeFault({ at, kind, ...rest }: Fault): string {
+export function describeFault({ at, ...fault }: Fault): string {
+  return `${at.toFixed(1).padStart(8)} ${describe(fault)}`;
+}
+
+function describe(fault: FaultSpec): string {
+  if (fault.kind === "at-mark") {
+    const inner = describe(fault.fault).replace(`=${marked} `, "=marked ");
+    return `at-mark withinMs=${fault.withinMs} salt=${fault.salt}: ${inner}`;
+  }
+  const { kind, ...rest } = fault;
   const parts = Object.entries(rest).map(([name, value]) =>
     `${name}=${typeof value === "number" ? Math.round(value * 100) / 100 : JSON.stringify(value)}`
   );
-  return `${at.toFixed(1).padStart(8)} ${kind} ${parts.join(" ")}`;
+  return `${kind} ${parts.join(" ")}`;
 }

@@ -1,15 +1,17 @@
 /** Injects the plan's faults, and heals them at the end, except for a permanent fault. */
-import type { NodeId } from "../../core/ids.ts";
+import type { GroupId, NodeId } from "../../core/ids.ts";
 import { harmless } from "./datagrams.ts";
-import { type Fault, type FaultKind, pathsOf } from "./fault.ts";
+import { type Fault, type FaultKind, pathsOf, reachedBy } from "./fault.ts";
 import type { Promises } from "./check/promises.ts";
 import type { Samples } from "./check/samples.ts";
 import { DataLoss } from "./data_loss.ts";
 import type { Machine } from "./machine.ts";
+import { MarkTriggers } from "./mark_triggers.ts";
 import { type Network, outside } from "./network.ts";
 import type { Plan } from "./plan.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "./loop.ts";
+import { allowSlowReplicas } from "./slow_replicas.ts";
 
 export interface FaultEnvironment {
   readonly plan: Plan;
@@ -34,6 +36,8 @@ export class Faults {
   readonly broken = new Set<NodeId>();
   readonly dataLoss: DataLoss;
   #over = false;
+  #triggers: MarkTriggers | null = null;
+  #endSlowReplicas = (): void => {};
   readonly #world: FaultEnvironment;
   readonly #prng: Prng;
 
@@ -44,11 +48,19 @@ export class Faults {
   }
 
   begin(): void {
+    this.#triggers = new MarkTriggers(this.#world.loop);
+    this.#endSlowReplicas = allowSlowReplicas(this.#world.loop);
     for (const fault of this.#world.plan.faults) {
       this.#world.loop.queue.at(fault.at, () => {
-        if (!this.#over) this.#carryOut(fault);
+        if (!this.#over) this.#inject(fault);
       });
     }
+  }
+
+  /** Removes the hooks that `begin` has set in this process. */
+  close(): void {
+    this.#triggers?.close();
+    this.#endSlowReplicas();
   }
 
   get total(): number {
@@ -72,6 +84,7 @@ export class Faults {
   /** Ends all faults for a quorum of every group, and for all other nodes unless the plan has a permanent fault. */
   heal(): void {
     this.#over = true;
+    this.#triggers?.close();
     const { machines, network, plan } = this.#world;
     network.mendAll();
     this.#world.fronts.network.mendAll();
@@ -86,6 +99,7 @@ export class Faults {
     if (this.counts.rot !== undefined) this.dataLoss.restore();
     for (const machine of machines.values()) {
       machine.disk.heal();
+      for (const group of [...machine.stalledGroups]) endStall(machine, group);
       machine.resume();
       if (machine.incarnation === null && !(plan.permanentFault === "dead" && this.broken.has(machine.id))) {
         this.#world.start(machine);
@@ -113,11 +127,24 @@ export class Faults {
     }
   }
 
-  #carryOut(fault: Fault): void {
+  #inject(fault: Fault): void {
+    if (fault.kind !== "at-mark") return this.#carryOut(fault);
+    const strike = ({ id }: Machine, mark: string): void =>
+      // In a separate event, because the process is still running code.
+      this.later(0, () => {
+        this.counts["at-mark"] = (this.counts["at-mark"] ?? 0) + 1;
+        this.#world.say(() => `n${id} has reached "${mark}"`);
+        this.#inject({ ...reachedBy(id, fault.fault), at: this.#world.loop.queue.now });
+      });
+    this.later(fault.withinMs, this.#triggers!.arm({ salt: fault.salt, strike }));
+  }
+
+  #carryOut(fault: Exclude<Fault, { kind: "at-mark" }>): void {
     const { machines, network, plan } = this.#world;
     const nodes = [...machines.keys()];
+    const group = fault.kind === "slow-replica" ? this.#groupOf(fault.choice) : undefined;
     const machine = machines.get(
-      "target" in fault && fault.target !== 0 ? fault.target : this.#coordinator(),
+      "target" in fault && fault.target !== 0 ? fault.target : this.#coordinator(group),
     )!;
     if (!this.dataLoss.isTolerable(fault, machine)) return;
     this.counts[fault.kind] = (this.counts[fault.kind] ?? 0) + 1;
@@ -150,7 +177,7 @@ export class Faults {
         return;
       case "pause":
         if (machine.paused) return;
-        machine.paused = true;
+        machine.pause();
         return this.later(fault.lastsMs, () => machine.resume());
       case "clock-step":
         return machine.clock.step(fault.byMs);
@@ -159,6 +186,9 @@ export class Faults {
         return this.later(fault.lastsMs, () => {
           machine.disk.slowMs = Math.max(0, machine.disk.slowMs - fault.byMs);
         });
+      case "slow-replica":
+        machine.stalledGroups.push(group!);
+        return this.later(fault.lastsMs, () => endStall(machine, group!));
       case "full-disk":
         machine.disk.full = true;
         return this.later(fault.lastsMs, () => {
@@ -205,11 +235,25 @@ export class Faults {
     }
   }
 
-  #coordinator(): NodeId {
+  #groupOf(choice: number): GroupId {
+    const { plan, machines } = this.#world;
+    const node = [...machines.values()].find(({ incarnation }) => incarnation?.node)?.incarnation?.node;
+    const { groups } = node?.orderer.topology ?? plan.topology;
+    return groups[choice % groups.length]!.id;
+  }
+
+  /** Default: of a node's first group. */
+  #coordinator(group?: GroupId): NodeId {
     for (const machine of this.#world.machines.values()) {
-      const { incarnation } = machine;
-      if (incarnation?.node?.view().groups[0]?.coordinates) return machine.id;
+      const groups = machine.incarnation?.node?.view().groups;
+      if (groups?.find((one) => group === undefined || one.group === group)?.coordinates) return machine.id;
     }
     return this.#prng.pick([...this.#world.machines.keys()]);
   }
+}
+
+function endStall({ stalledGroups, incarnation }: Machine, group: GroupId): void {
+  stalledGroups.splice(stalledGroups.indexOf(group), 1);
+  // The end of a real read causes a tick too.
+  incarnation?.node?.orderer.multiGroup.beforeTick(() => {});
 }

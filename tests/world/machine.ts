@@ -2,7 +2,7 @@
  * One simulated machine: a persistent disk and clock, and a sequence of processes (incarnations). Everything that an
  * incarnation has scheduled ends with it. While the machine is paused, its events are deferred.
  */
-import type { Millis, NodeId } from "../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import type { Checkpoints } from "../../edge/storage/checkpoints/checkpoints.ts";
 import type { ClusterAgent } from "../../edge/node/cluster_agent.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
@@ -119,6 +119,8 @@ export class Machine {
   incarnation: Incarnation | null = null;
   incarnations = 0;
   paused = false;
+  /** The groups whose replicas apply nothing for now, once for each fault. See slow_replicas.ts. */
+  readonly stalledGroups: GroupId[] = [];
   /** False between a power loss and the next start. */
   powered = true;
   /** The event that runs the next deferred one. */

@@ -35,6 +35,7 @@ const brief: Partial<Record<FaultKind, Cause>> = {
   "full-disk": "a full disk",
   "pause": "a stall",
   "slow-disk": "a stall",
+  "slow-replica": "a stall",
   "slow-path": "a bad network",
   "clock-step": "a wrong clock",
 };
@@ -100,11 +101,11 @@ export class Causes {
   #observeMachines(readsConfigs: boolean): void {
     const { machines, plan, loop: { queue: { now } } } = this.#world;
     const walls: number[] = [];
-    for (const { id, incarnation, incarnations, paused, disk, clock } of machines.values()) {
+    for (const { id, incarnation, incarnations, paused, stalledGroups, disk, clock } of machines.values()) {
       const isDown = this.#hasGrown(`starts ${id}`, incarnations) || !incarnation?.up || incarnation.leaving;
       if (isDown) this.#downAt.set(id, now);
       this.#note("a restart", isDown);
-      this.#note("a stall", paused || disk.slowMs > 0);
+      this.#note("a stall", paused || disk.slowMs > 0 || stalledGroups.length > 0);
       this.#note("a full disk", disk.full);
       walls.push(clock.now(now).wall);
       if (isDown || !readsConfigs) continue;
