@@ -75,6 +75,19 @@ suite("time", () => {
     expect(times.length).toBe(500);
   });
 
+  test("cancelling removes only that event, even if it has run or was cancelled before", () => {
+    const queue = new EventQueue();
+    const prng = new Prng(3);
+    const ran: number[] = [];
+    const events = prng.shuffle(numbers).map((time) => queue.at(time, () => ran.push(time)));
+    while (queue.step(49));
+    const odd = events.filter(({ time }) => time % 2 === 1);
+    for (const event of [...odd, ...odd]) queue.cancel(event);
+    expect(queue.size).toBe(75);
+    runAll(queue);
+    expect(ran).toEqual(numbers.filter((time) => time < 50 || time % 2 === 0));
+  });
+
   test("a node's clocks drift and step; the monotonic one never goes back", () => {
     const clock = new NodeClock({ offsetMs: 1_000, drift: 0.01, stepMs: 0, stepEveryMs: 1 }, new Prng(5));
     clock.restart(100, 7);

@@ -5,7 +5,9 @@ import type { Millis } from "../../core/ids.ts";
 export interface Event {
   readonly time: Millis;
   readonly sequence: number;
-  run: (() => void) | null;
+  readonly run: () => void;
+  /** Its place in the heap; −1 once it has run or is cancelled. */
+  index: number;
 }
 
 export class EventQueue {
@@ -20,8 +22,8 @@ export class EventQueue {
 
   at(time: Millis, run: () => void): Event {
     assert(!Number.isNaN(time), "Cannot schedule an event: its time is not a number");
-    const event: Event = { time: time < this.now ? this.now : time, sequence: this.#scheduled++, run };
-    this.#rise(event);
+    const event: Event = { time: Math.max(time, this.now), sequence: this.#scheduled++, run, index: -1 };
+    this.#rise(event, this.#heap.push(event) - 1);
     return event;
   }
 
@@ -29,50 +31,49 @@ export class EventQueue {
     return this.at(this.now + delay, run);
   }
 
-  /** The event stays queued and does nothing. */
+  /** Most timeouts are cancelled, and would fill the heap if they stayed in it. */
   cancel(event: Event | null): void {
-    if (event !== null) event.run = null;
+    if (event !== null && event.index >= 0) this.#remove(event);
   }
 
   /** Runs the next event. False if there is none at or before `until`. */
   step(until: Millis): boolean {
-    for (;;) {
-      const event = this.#heap[0];
-      if (event === undefined || event.time > until) return false;
-      this.#take();
-      if (event.run === null) continue;
-      this.now = event.time;
-      event.run();
-      return true;
-    }
+    const event = this.#heap[0];
+    if (event === undefined || event.time > until) return false;
+    this.#remove(event);
+    this.now = event.time;
+    event.run();
+    return true;
   }
 
-  #rise(event: Event): void {
+  /** Moves the gap down to a leaf, and fills it with the last event, which seldom rises far. */
+  #remove(event: Event): void {
     const heap = this.#heap;
-    let at = heap.push(event) - 1;
-    while (at > 0) {
-      const parent = (at - 1) >> 1;
-      if (!before(event, heap[parent]!)) break;
-      heap[at] = heap[parent]!;
-      at = parent;
-    }
-    heap[at] = event;
-  }
-
-  #take(): void {
-    const heap = this.#heap;
-    const moved = heap.pop()!;
-    if (heap.length === 0) return;
-    let at = 0;
-    for (;;) {
-      let child = 2 * at + 1;
-      if (child >= heap.length) break;
+    const last = heap.pop()!;
+    let at = event.index;
+    event.index = -1;
+    if (last === event) return;
+    for (let child = 2 * at + 1; child < heap.length; child = 2 * at + 1) {
       if (child + 1 < heap.length && before(heap[child + 1]!, heap[child]!)) child++;
-      if (!before(heap[child]!, moved)) break;
-      heap[at] = heap[child]!;
+      this.#place(heap[child]!, at);
       at = child;
     }
-    heap[at] = moved;
+    this.#rise(last, at);
+  }
+
+  #rise(event: Event, at: number): void {
+    while (at > 0) {
+      const parent = (at - 1) >> 1;
+      if (!before(event, this.#heap[parent]!)) break;
+      this.#place(this.#heap[parent]!, at);
+      at = parent;
+    }
+    this.#place(event, at);
+  }
+
+  #place(event: Event, at: number): void {
+    this.#heap[at] = event;
+    event.index = at;
   }
 }
 

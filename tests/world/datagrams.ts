@@ -41,7 +41,7 @@ export class Datagrams {
   readonly #prng: Prng;
   readonly #sockets = new Map<string, Bound>();
   /** By path: until when it is busy with earlier datagrams, and when the last of them arrives. */
-  readonly #busy = new Map<string, { until: Millis; lastDue: Millis }>();
+  readonly #busy = new Map<number, { until: Millis; lastDue: Millis }>();
 
   constructor(network: Network, prng: Prng) {
     this.#network = network;
@@ -140,7 +140,7 @@ export class Datagrams {
   }
 
   #path(from: NodeId, to: NodeId): { until: Millis; lastDue: Millis } {
-    const key = `${from} ${to}`;
+    const key = from << 16 | to;
     const path = this.#busy.get(key) ?? { until: 0, lastDue: 0 };
     this.#busy.set(key, path);
     return path;

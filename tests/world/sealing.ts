@@ -69,24 +69,33 @@ function aead(key: Uint8Array): Aead {
       if (length < room) return null;
       const plain = sealed.slice(room, length);
       const tag = tagOf(seed, nonce, header, plain);
-      const expected = new Uint8Array(tagBytes);
-      writeTag(expected, 0, tag);
-      return expected.every((byte, index) => byte === sealed[length + index]) ? plain : null;
+      for (let index = 0; index < tagBytes; index++) {
+        if (sealed[length + index] !== tagByte(tag, index)) return null;
+      }
+      return plain;
     },
   };
 }
 
 function tagOf(seed: number, nonce: Uint8Array, header: Uint8Array, plain: Uint8Array): number {
+  const sum = fold(fold(seed, nonce, 0, nonce.byteLength), header, 0, header.byteLength);
   // For some empty arrays, Node returns 0 instead of the seed.
-  const add = (sum: number, bytes: Uint8Array): number => bytes.byteLength === 0 ? sum : crc32(bytes, sum);
-  return add(add(add(seed, nonce), header), plain);
+  return plain.byteLength === 0 ? sum : crc32(plain, sum);
+}
+
+/** FNV-1a. For a few bytes, it costs less than a view and a native call. */
+function fold(sum: number, bytes: Uint8Array, from: number, to: number): number {
+  for (let at = from; at < to; at++) sum = Math.imul(sum ^ bytes[at]!, 0x01000193);
+  return sum >>> 0;
 }
 
 /** Every byte of the tag depends on all of the input. */
 function writeTag(bytes: Uint8Array, at: number, tag: number): void {
-  for (let index = 0; index < tagBytes; index++) {
-    bytes[at + index] = (tag >>> 8 * (index % 4)) ^ Math.imul(index, 0x35);
-  }
+  for (let index = 0; index < tagBytes; index++) bytes[at + index] = tagByte(tag, index);
+}
+
+function tagByte(tag: number, index: number): number {
+  return (tag >>> 8 * (index & 3) ^ index * 0x35) & 0xff;
 }
 
 /** Maps one block to another, so that headers look as different from each other as on a real wire. */
@@ -94,7 +103,7 @@ function block(key: Uint8Array): (bytes: Uint8Array, at: number) => Uint8Array {
   const seed = crc32(key);
   return (bytes, at) => {
     const out = new Uint8Array(blockBytes);
-    writeTag(out, 0, crc32(bytes.subarray(at, at + blockBytes), seed));
+    writeTag(out, 0, fold(seed, bytes, at, at + blockBytes));
     return out;
   };
 }
