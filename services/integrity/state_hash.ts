@@ -53,6 +53,8 @@ export class StateHasher {
   readonly #logs: LogView[] = [];
   readonly #items: Items[] = [];
   readonly #parts: readonly HashedSection[];
+  /** Shared by the sections, which are hashed one after another. */
+  readonly #room: Uint8Array = new Uint8Array(pieceBytes);
   #work = 0;
   #isClosed = false;
 
@@ -108,7 +110,7 @@ export class StateHasher {
   /** The bytes of a machine's snapshot depend on its state alone. */
   async #ofItems(items: Items, skippedBytes: number): Promise<string> {
     const chunker = new Chunker(items);
-    const room = new Uint8Array(pieceBytes);
+    const room = this.#room;
     if (skippedBytes > 0) chunker.next(skippedBytes, room);
     let crc = 0;
     for (let piece; (piece = chunker.next(pieceBytes, room)) !== null;) {

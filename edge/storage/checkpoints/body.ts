@@ -1,6 +1,7 @@
 /** Writes what a replica holds into a checkpoint, in blocks. */
 import { blockHeaderBytes, bodyBytesMax, type Chain } from "./blocks.ts";
 import type { PartialFile } from "../data/partial_file.ts";
+import { unfilled } from "../../runtime/unfilled.ts";
 
 /** The source of a checkpoint's body. */
 export interface Contents {
@@ -24,7 +25,7 @@ export async function writeBody(
   chain: Chain,
   { next, isLate, pause }: Contents,
 ): Promise<void> {
-  const blocks = spare ?? new Uint8Array(blocksWrittenLate * blockBytesMax);
+  const blocks = spare ?? unfilled(blocksWrittenLate * blockBytesMax);
   spare = null;
   try {
     // The buffer is reused once these blocks have been written.

@@ -1,6 +1,7 @@
 /** Writes a data file: items one after another, then their table. */
 import type { Table } from "../../../services/machines/checkpoint.ts";
 import { type Files, PartialFile } from "./partial_file.ts";
+import { unfilled } from "../../runtime/unfilled.ts";
 import { sectorBytes } from "../journal/frame.ts";
 import { type Crc32, type Hash, readTableAsync, TableWriter } from "./table.ts";
 
@@ -31,7 +32,7 @@ export class DataWriter {
   readonly #tools: Tools;
   readonly #part: PartialFile;
   readonly #table = new TableWriter();
-  #buffer: Uint8Array = spare ?? new Uint8Array(smallestBytes);
+  #buffer: Uint8Array = spare ?? unfilled(smallestBytes);
   #used = 0;
   /** Number of live items. */
   #written = 0;
