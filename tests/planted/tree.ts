@@ -105,7 +105,11 @@ function withSwitches(
     }
   }
   const specifier = JSON.stringify(`./${relative(dirname(path), switchFile)}`);
-  return { text: `import { planted } from ${specifier}; ${merge(original, versions)}`, errors };
+  // The compiler checks types, and a patch may leave a variable unused or code unreachable.
+  return {
+    text: `// @ts-nocheck\nimport { planted } from ${specifier}; ${merge(original, versions)}`,
+    errors,
+  };
 }
 
 /** Atomic, because another command may be running in the tree. */
