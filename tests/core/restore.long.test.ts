@@ -75,7 +75,7 @@ class Rebuilt extends World {
 
 test("a node rebuilt from its records equals what it durably held", () => {
   let rebuilt = 0;
-  for (let seed = 1, runs = 0; runs < 4; seed++) {
+  for (let seed = 1, runs = 0; runs < 4 || rebuilt <= 100 && runs < 40; seed++) {
     const plan = drawPlan(seed);
     if (plan.durability === "memory") continue;
     runs++;

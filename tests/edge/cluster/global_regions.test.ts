@@ -27,6 +27,7 @@ test("a third region makes global data survive, and another takes the place of a
     });
 
   await put(iad, "flags/dark", "on");
+  await until("the cluster can have read leases", async () => (await client.status()).commandLevel === 4);
   const added = await carillon(iad, "global add flags/");
   expect([added.code, added.stderr]).toEqual([0, expect.stringContaining("global data would not survive")]);
   const fra = await join("fra");
