@@ -373,6 +373,18 @@ function readLeases(plan: Plan, prng: Prng): Plan {
   };
 }
 
+/** One group of four to seven acceptors, most of which learn decisions later, from the coordinator. */
+function manyAcceptors(plan: Plan, prng: Prng): Plan {
+  const names = Array.from({ length: prng.between(4, 7) }, (_, index) => `n${index + 1}`);
+  const topology = parseTopology({
+    cluster: "sim",
+    merge: plan.topology.order.merge,
+    nodes: names.map((name) => ({ name })),
+    groups: [{ name: "g1", acceptors: prng.shuffle(names) }],
+  });
+  return { ...plan, topology };
+}
+
 export const aims = {
   failovers,
   "stale-coordinator": staleCoordinator,
@@ -387,4 +399,5 @@ export const aims = {
   "early-crashes": earlyCrashes,
   sparse,
   "read-leases": readLeases,
+  "many-acceptors": manyAcceptors,
 } as const;
