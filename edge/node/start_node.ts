@@ -31,6 +31,7 @@ import { connectPeers, openPeers, type PeerOptions } from "./peers.ts";
 import { IdleCollector } from "./gc.ts";
 import { EarlyEvents, type Recovered, recoverNode, type RecoverOptions, unconfirmedFile } from "./recover.ts";
 import { removed } from "./resolve.ts";
+import { mark } from "../../core/mark.ts";
 
 /** How long a closing node waits for its leadership transfers. */
 const transferMs: Millis = 300;
@@ -568,6 +569,7 @@ async function durablyRejoined({ clock, core, host }: NodeParts): Promise<void> 
   // No mark may be cleared before the records that it covers are durable, or after a crash the node would trust a journal
   // that lacks them.
   const { handed } = host.records;
+  MARK: mark?.("rejoin: the last records are not durable yet", host.records.durable < handed);
   await until(clock, host, rejoinPollMs, () => host.records.durable >= handed);
 }
 

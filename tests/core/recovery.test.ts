@@ -259,7 +259,8 @@ test("a command for two groups of which one has lost it does not hold up the oth
 test("a node that diverged before it learned of the recovery gives way, although the others have trimmed their logs", () => {
   const env = started();
   for (const id of [2, 3]) isolate(env, id);
-  order(env, 1, 1, ["only", "at n4"]);
+  env.part(1, 1, 0, ["only", "at n4"]);
+  env.deliver();
   env.crash(1);
   // As with a survivor of 0.2.0, which does not announce its forced epoch.
   using _ = spyOn(Forced.prototype, "onHeartbeat").mockImplementation(() => {});

@@ -292,3 +292,19 @@ test("a backup is repeated if a replica has passed its position, or fails before
   await settled();
   expect(peers.open).toBe(0);
 });
+
+test("deliveries from now have no gap, although one group responds late", async () => {
+  const { peers, timers, bare, full } = cluster();
+  peers.fail(3, "silent");
+  let hasBegun = false;
+  const { items, stop } = collect(bare.deliveries(["eu", "us"], { onBegin: () => hasBegun = true }));
+  await settled();
+  await full.multicast(["eu"], "before the gap");
+  await full.multicast(["us"], "missed");
+  expect(hasBegun).toBe(false);
+  await timers.advance(3_000);
+  await full.multicast(["eu"], "first");
+  await timers.advance(1_000);
+  expect(items.flatMap((event) => event.kind === "message" ? event.text() : [])).toEqual(["first"]);
+  await stop();
+});

@@ -129,6 +129,7 @@ export class Restorer {
 
   /** Obtains a checkpoint from which the replica can resume, retrying indefinitely. */
   take(tracked: TrackedReplica): void {
+    MARK: mark?.("checkpoint transfer: the replica has been given up", this.#isGivenUp(tracked));
     if (tracked.busy || this.#isOver(tracked)) return;
     tracked.busy = true;
     const { clock, limits, log, node } = this.#options;
@@ -144,6 +145,7 @@ export class Restorer {
       if (taken || this.#isOver(tracked)) tracked.busy = false;
       else if (members.length === 1 && !node.mayBeWiped?.()) this.#crash(tracked);
       else {
+        MARK: mark?.("checkpoint transfer: a wiped node knows no other replica", members.length === 1);
         clock.wakeAt(clock.now().mono + limits.retryMs, () => {
           tracked.busy = false;
           if (replica.isLost) this.take(tracked);

@@ -24,6 +24,7 @@ import { headerBytes } from "../../../services/machines/command.ts";
 import type { Services } from "../../../services/services.ts";
 import { settled } from "../../harness/sequencer.ts";
 import { closedAfterEach, type ServicesCluster } from "../../harness/services_cluster.ts";
+import { startThreeRegions } from "../../harness/three_regions.ts";
 
 const cluster = closedAfterEach(afterEach);
 const [eu, us, asia] = [1, 2, 3];
@@ -234,4 +235,18 @@ test("a replica that was restored in between stores the same bytes of its moves"
     restored.machine.moves.restore(restored.machine.moves.write());
   }
   expect(restored.machine.moves.write()).toEqual(steady.machine.moves.write());
+});
+
+test("the target discards its copies at a position after the source's cancel, although its clock is behind", async () => {
+  await using regions = await startThreeRegions("a");
+  const applied = (name: string) =>
+    regions.at(name).replicas.find((replica) => replica.name === name)!.applied;
+  const move = { ...journey(1, 2, false), from: "a/", to: "a0" };
+  const { multiGroup } = regions.running("a").orderer;
+  multiGroup.observe(multiGroup.clock().stamp + 200_000);
+  await regions.at("a").reclaimKeys(move);
+  const cancelled = applied("a");
+  await regions.at("b").discardKeys(move);
+  // A backup between the two positions would lack the keys.
+  expect(applied("b").major).toBeGreaterThan(cancelled.major);
 });

@@ -4,6 +4,7 @@ import { runtime } from "#runtime";
 import { memoryFiles } from "../../../../edge/storage/checkpoints/memory_files.ts";
 import type { Contents } from "../../../../edge/storage/checkpoints/body.ts";
 import { CheckpointStore } from "../../../../edge/storage/checkpoints/store.ts";
+import { safeEnds, type TrackedReplica } from "../../../../edge/storage/checkpoints/tracked.ts";
 
 const hash = (key: Uint8Array, data: Uint8Array): Uint8Array => runtime.cryptography.hmacSha256(key, data);
 
@@ -70,4 +71,13 @@ test("a state that is written a second time at the same position is kept in two 
   await store.write(headAt(8), contents("after"));
   expect(store.of("main").map(({ position }) => position.major)).toEqual([8, 7]);
   expect((await files.list()).length).toBe(2);
+});
+
+test("a log that several replicas read may be trimmed only as far as the slowest has checkpointed", () => {
+  const upTo = (instance: number) =>
+    ({
+      replica: { groups: [1] },
+      before: { groups: [{ group: 1, snapshotMetadata: { instance } }] },
+    }) as unknown as TrackedReplica;
+  expect(safeEnds([upTo(9), upTo(4), upTo(7)])).toEqual([{ group: 1, instance: 4 }]);
 });

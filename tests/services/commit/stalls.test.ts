@@ -1,0 +1,41 @@
+/** Which group is named as the cause when a parked command has waited too long. */
+import { expect, test } from "bun:test";
+import type { GroupId } from "../../../core/ids.ts";
+import { start } from "../../../core/position.ts";
+import type { Ledger } from "../../../services/commit/ledger.ts";
+import type { LocalVotes } from "../../../services/commit/local_votes.ts";
+import { blockedMs, Stalls } from "../../../services/commit/stalls.ts";
+import type { VoteStatus } from "../../../services/commit/votes.ts";
+import { readParked } from "../../../services/machines/parking/parked.ts";
+import { Reader } from "../../../services/memory/bytes.ts";
+import type { Replica } from "../../../services/replica/replica.ts";
+
+/** Whom group 1 blames, `ageMs` after group 2 has responded that it cannot vote yet. */
+function blamed(ageMs: number, leaderless: readonly GroupId[]): readonly GroupId[] | null {
+  const command = { position: start, origin: 7, participants: [1, 2], bytes: new Uint8Array(32) };
+  const parked = readParked({ ...command, isShared: false, isDelegated: true }, null, new Reader())!;
+  const parking = {
+    find: () => parked,
+    block: (_: unknown, groups: GroupId[] | null) => parked.blockedBy = groups,
+  };
+  const replicaOf = (home: GroupId) => ({ home, parking }) as unknown as Replica;
+  const local = { isLeaderless: (group: GroupId) => leaderless.includes(group), healthy: () => undefined };
+  const ledger = {
+    nowMs: blockedMs,
+    of: () => ({}),
+    statusOf: () => status,
+    reportOf: () => ({ status, atMs: blockedMs - ageMs }),
+  };
+  const stalls = new Stalls(local as unknown as LocalVotes, ledger as unknown as Ledger);
+  const status: VoteStatus = { kind: "waiting", blockedBy: stalls.causesAt(2)(replicaOf(2), parked) };
+  stalls.mark(replicaOf(1), parked, { sinceMs: 0, missedMs: 0 }, false, new Map());
+  return parked.blockedBy;
+}
+
+test("a group that cannot say why it waits is blamed only once it is silent", () => {
+  expect([blamed(0, []), blamed(blockedMs, [])]).toEqual([null, [2]]);
+});
+
+test("a group without a quorum is blamed although its replicas respond", () => {
+  expect(blamed(0, [2])).toEqual([2]);
+});
