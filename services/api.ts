@@ -105,7 +105,8 @@ export interface Carillon extends AsyncDisposable {
    * The stream starts after the position `after`, at the oldest retained message for `"start"`, or now if
    * `after` is omitted. `onBegin` is called before the first event with a position to resume from, in case the
    * caller stops before that event. Throws `compacted` if the messages following `after` are no longer
-   * retained.
+   * retained. Only a replica that keeps up can tell where now is. If none responds, a stream without `after` fails
+   * with a retryable `unreachable`, `no-quorum` or `joining`, because waiting would skip messages unnoticed.
    */
   deliveries(
     groups: readonly string[],

@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { hasGroup, metaId } from "../../../core/topology.ts";
 import type { Stall, Version } from "../../api.ts";
@@ -171,6 +172,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
         const connection = await peers.open(stream, [this.group], request, opening);
         for await (const reply of connection) {
           if (signal.aborted) return;
+          MARK: mark?.("watch: returns from a peer to the own replica", "items" in reply);
           const items = Array.isArray(reply) ? reply : "items" in reply ? reply.items : [reply];
           for (const item of items) this.#accept(connection, item);
           if (this.isConnected) retryMs = 0;

@@ -21,6 +21,7 @@ import { Losses } from "../../../services/machines/kv/losses.ts";
 import stored from "../../data/lost_groups_2.json" with { type: "json" };
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { reaching } from "../../harness/marks.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -258,26 +259,29 @@ test.each([false, true])(
   },
 );
 
-test("streams that a peer has served continue at the node's own replica", async () => {
-  await using cluster = await start();
-  const node = cluster.node("n1");
-  await node.log("events").create({ group: "far" });
-  const streams = [
-    node.kv.watch({ key: "a" }),
-    node.deliveries(["far"]),
-    node.log("events").tail(),
-    cluster.at("n1").commands(["far"]),
-  ].map(follow<unknown>);
-  await cluster.sleep(300);
-  await cluster.control("n1").change(setGroup("far", { learners: ["n3", "n1"] }), false);
-  await cluster.sleep(2_000);
-  await cluster.restart(["n3"]);
-  await cluster.sleep(3_000);
-  for (const { events } of streams) events.length = 0;
-  await Promise.all([node.kv.put("a", "1"), node.multicast(["far"], "1"), node.log("events").append("1")]);
-  await cluster.sleep(500);
-  expect(streams.map(({ events, error }) => error?.message ?? events.length)).toEqual([1, 1, 1, 3]);
-});
+test(
+  "streams that a peer has served continue at the node's own replica",
+  reaching(["watch: returns from a peer to the own replica"], async () => {
+    await using cluster = await start();
+    const node = cluster.node("n1");
+    await node.log("events").create({ group: "far" });
+    const streams = [
+      node.kv.watch({ key: "a" }),
+      node.deliveries(["far"]),
+      node.log("events").tail(),
+      cluster.at("n1").commands(["far"]),
+    ].map(follow<unknown>);
+    await cluster.sleep(300);
+    await cluster.control("n1").change(setGroup("far", { learners: ["n3", "n1"] }), false);
+    await cluster.sleep(2_000);
+    await cluster.restart(["n3"]);
+    await cluster.sleep(3_000);
+    for (const { events } of streams) events.length = 0;
+    await Promise.all([node.kv.put("a", "1"), node.multicast(["far"], "1"), node.log("events").append("1")]);
+    await cluster.sleep(500);
+    expect(streams.map(({ events, error }) => error?.message ?? events.length)).toEqual([1, 1, 1, 3]);
+  }),
+);
 
 test("a Deno KV watch shows that its key was given up", async () => {
   await using cluster = await start();

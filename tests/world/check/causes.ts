@@ -4,6 +4,7 @@
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { defaultLimits } from "../../../core/limits.ts";
+import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import type { FaultKind } from "../fault.ts";
 import type { World } from "../world.ts";
@@ -26,7 +27,11 @@ export type Cause =
   | "a change"
   | "lost writes"
   | "a short history"
-  | "a small limit of parked commands";
+  | "a short lease"
+  | "frequent checkpoints"
+  | "few parked commands"
+  /** A caller has stopped waiting for a call that may still be running. */
+  | "an abandoned call";
 
 const pollMs: Millis = 50;
 /** Faults that may leave no state for a poll to see. */
@@ -41,8 +46,8 @@ const brief: Partial<Record<FaultKind, Cause>> = {
 };
 /** The workloads can saturate a path with less bandwidth. */
 const ampleBytesPerMs = 10_000;
-/** The longest delays of buggify.ts, which any call may meet: a slow sync, and the late response to a new stream. */
-const hiccupsMs: Millis = 300 + 500;
+/** The longest delay of buggify.ts. Any call may meet two, such as a slow sync and the late response to a new stream. */
+const hiccupMs: Millis = 500;
 /** A call may have several steps, each of which is forwarded, waits for earlier commands and is ordered. */
 const roundsPerCall = 20;
 
@@ -63,6 +68,18 @@ export class Causes {
     this.#world.loop.queue.after(pollMs, () => this.begin(polls + 1));
   }
 
+  /** The cluster has formed undisturbed, so its start explains nothing from now on. */
+  formed(): void {
+    this.observe(true);
+    this.#lastAt.delete("a restart");
+    this.#lastAt.delete("a change");
+    this.#downAt.clear();
+  }
+
+  abandoned(): void {
+    this.#note("an abandoned call", true);
+  }
+
   lastAt(cause: Cause): Millis {
     return this.#lastAt.get(cause) ?? -Infinity;
   }
@@ -77,7 +94,7 @@ export class Causes {
     const { limits, serviceLimits } = this.#world.plan;
     const isNarrow = serviceLimits.pageItems < defaultServiceLimits.pageItems ||
       limits.windowEntries < defaultLimits.windowEntries || limits.windowBytes < defaultLimits.windowBytes;
-    return hiccupsMs + roundsPerCall * (isNarrow ? 4 : 1) * this.#roundMs;
+    return 2 * hiccupMs + roundsPerCall * (isNarrow ? 4 : 1) * this.#roundMs;
   }
 
   /** Reading the configurations is slow, so a poll does that only now and then. */
@@ -93,9 +110,11 @@ export class Causes {
     this.#note("a short history", plan.serviceLimits.historyBytes < defaultServiceLimits.historyBytes);
     this.#note("lost writes", faults.dataLoss.mayLoseWrites);
     this.#note(
-      "a small limit of parked commands",
+      "few parked commands",
       plan.serviceLimits.parkedCommands < defaultServiceLimits.parkedCommands,
     );
+    this.#note("frequent checkpoints", plan.checkpoints.everyBytes < defaultCheckpointLimits.everyBytes);
+    this.#note("a short lease", plan.limits.leaseMs < hiccupMs);
   }
 
   #observeMachines(readsConfigs: boolean): void {

@@ -44,6 +44,7 @@ const outage: readonly Cause[] = [
   "a bad network",
   "a full disk",
   "a change",
+  "a short lease",
 ];
 const delay: readonly Explanation[] = [
   ...outage,
@@ -54,30 +55,29 @@ const delay: readonly Explanation[] = [
   "lost writes",
   "haste",
 ];
+const lostHistory: readonly Cause[] = ["a short history", "a full disk", "a damaged file", "lost writes"];
 const ofCalls = {
   "timeout": delay,
   "patience": delay,
   "behind": delay,
-  // An earlier attempt has timed out, and is still running.
-  "in-progress": delay,
+  "in-progress": [...outage, "a cut to the clients", "an abandoned call"],
   "no-quorum": [...outage, "a handover", "lost writes"],
   "unreachable": [...outage, "a cut to the clients"],
   "joining": [...outage, "lost writes"],
-  "overloaded": [...outage, "a small limit of parked commands"],
+  "overloaded": [...outage, "a handover", "a wrong clock"],
   "unavailable": [
     ...outage,
     "a handover",
     "a wrong clock",
     "a damaged file",
     "lost writes",
-    "a small limit of parked commands",
   ],
   "disk-full": ["a full disk"],
   "closed": ["its restart"],
   "draining": ["its restart"],
   "refused": ["its restart"],
   "reset": ["its restart"],
-  "compacted": ["a short history", "lost writes"],
+  "compacted": lostHistory,
   "not-found": ["lost writes"],
   "past-tail": ["lost writes"],
 } as const satisfies Table;
@@ -91,7 +91,7 @@ const explanations = {
     "unreachable": ["a change"],
     "no-quorum": ["a change"],
     "joining": ["lost writes"],
-    "compacted": ["a short history", "lost writes"],
+    "compacted": lostHistory,
     "not-found": ["lost writes"],
   },
   /** After all replicas have converged, nothing is slow or behind. */
@@ -101,6 +101,20 @@ const explanations = {
     "disk-full": ofCalls["disk-full"],
   },
 } as const satisfies Record<string, Table>;
+
+/** Further explanations for errors that say more than their code, also through an adapter. */
+const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
+  [/others are waiting for the votes of other groups/, ["few parked commands"]],
+  [/a checkpoint has to be written first/, ["frequent checkpoints"]],
+  // These are timeouts that name what they waited for.
+  [
+    /not every group has passed its position in time|^Cannot make a whole backup: (a command waits|the conf)/,
+    delay,
+  ],
+  // Votes are late while a group waits for its clock.
+  [/an earlier command on the same data waits for/, ["a wrong clock", "a damaged file"]],
+  [/this group has lost writes that it depends on/, ["lost writes"]],
+];
 
 /**
  * How long after its end a cause explains errors of new calls. A link gives up a silent connection or attempt within 5 s
@@ -124,6 +138,7 @@ export class Errors {
   judge(attempt: Attempt, failure: Failure): void {
     const { loop, coverage } = this.#world;
     const explanation = this.#explain(attempt, failure);
+    if (["timeout", "patience", "cancelled"].includes(failure.code)) this.causes.abandoned();
     if (explanation !== undefined) return coverage.add(`errors explained by: ${explanation}`);
     const { who, calledAt, kind = "call" } = attempt;
     const what = `the ${kind} of ${who} from ${Math.round(calledAt)} to ${Math.round(loop.queue.now)} ms`;
@@ -152,7 +167,9 @@ export class Errors {
       return "the caller";
     }
     const table: Table = explanations[kind];
-    const find = (): Explanation | undefined => table[code]?.find((one) => this.#applies(one, attempt));
+    const special = kind === "call" ? byMessage.find(([pattern]) => pattern.test(message))?.[1] : [];
+    const fitting = [...table[code] ?? [], ...special ?? []];
+    const find = (): Explanation | undefined => fitting.find((one) => this.#applies(one, attempt));
     if (find() === undefined) this.causes.observe(true);
     return find();
   }
