@@ -5,6 +5,7 @@ import { withMeta } from "../../../edge/cluster/document.ts";
 import { startMove } from "../../../edge/cluster/keys.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
+import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 
 const acceptors = ["n1", "n2", "n3"];
@@ -42,3 +43,21 @@ for (const step of sample(1, steps)) {
     expect(cluster.at(other).stats().replicas.slice(0, 2).map(({ kv }) => kv?.entries)).toEqual([0, 1]);
   });
 }
+
+test(
+  "a log survives the loss of the driver after the commit",
+  reaching(["log move: resumed after its commit"], async () => {
+    await using cluster = await Cluster.start(topology, { durability: "sync", hasPageCache: true });
+    await cluster.settled();
+    await cluster.node(1).log("audit").create({ group: "g1" });
+    await cluster.node(1).log("audit").append("first");
+    await cluster.control(1).moveLogs({ name: "audit" }, undefined, "g2", false);
+    const { node: driver } = await cluster.pauseAt("log move: committed");
+    cluster.cutPower(driver);
+    const other = cluster.ids.find((node) => node !== driver)!;
+    await until("the move has ended", () => cluster.control(other).config().pending.length === 0);
+    const log = cluster.node(other).log("audit");
+    await log.append("second");
+    expect(await log.info()).toMatchObject({ group: "g2", first: 0, next: 2 });
+  }),
+);

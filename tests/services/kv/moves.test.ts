@@ -21,7 +21,7 @@ import { headerBytes } from "../../../services/machines/command.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import type { Services } from "../../../services/services.ts";
 import { failure } from "../../harness/failure.ts";
-import { onMark } from "../../harness/marks.ts";
+import { onMark, reaching } from "../../harness/marks.ts";
 import { settled } from "../../harness/sequencer.ts";
 import {
   closedAfterEach,
@@ -77,6 +77,21 @@ async function move(all: ServicesCluster, source: number, target: number, number
   await within(all, first!.clearKeys(source, way));
 }
 
+/** Installs a checkpoint of one replica in another. */
+function copy(from: Replica, to: Replica): boolean {
+  const snapshot = from.snapshot();
+  const restore = to.restore(snapshot.position);
+  for (let piece = snapshot.next(1_000); piece !== null; piece = snapshot.next(1_000)) {
+    restore.add(piece.slice());
+  }
+  for (const _ of restore.takeOwn());
+  return restore.finish();
+}
+
+function entriesIn(services: Services, name: string): number {
+  return services.stats().replicas.find(({ group, kv }) => group === name && kv !== null)!.kv!.entries;
+}
+
 async function texts({ kv }: Services, prefix = ""): Promise<Record<string, string>> {
   const { entries } = await kv.scan({ prefix });
   return Object.fromEntries(entries.map((entry) => [entry.key, entry.text()]));
@@ -106,20 +121,28 @@ test("keys keep their values and versions, and the old group has nothing left of
   expect(a.digest()).toEqual(b.digest());
 });
 
-test("a move loses no keys if the driver's replica of the source lacks their arrival", async () => {
-  const all = cluster({ topology: twoGroups, nodes: 2 });
-  const [a, b] = all.services as [Services, Services];
-  await a.kv.put("g1", "kept");
-  const lagging = b.replicas.filter(({ home }) => home === us);
-  for (const replica of lagging) replica.suspend();
-  await move(all, eu, us, 1);
-  const back = b.moveKeys(journey(us, eu, 2), never);
-  await all.timers.advance(20);
-  for (const replica of lagging) replica.resume();
-  await within(all, back);
-  switchKeys(all, eu);
-  expect(await texts(a)).toEqual({ g1: "kept" });
-});
+test(
+  "a move loses no keys if the driver's replica of the source lacks their arrival",
+  reaching(["move: driven from a lagging replica"], async () => {
+    const all = cluster({ topology: twoGroups, nodes: 2 });
+    const [a, b] = all.services as [Services, Services];
+    await a.kv.put("g1", "kept");
+    const lagging = b.replicas.filter(({ home }) => home === us);
+    for (const replica of lagging) replica.suspend();
+    const [{ topology }, there] = [all.sequencer, journey(eu, us)];
+    await within(all, a.moveKeys(there, never));
+    const { groups } = switchDocument(there)({ ...topology, move: there } as unknown as ClusterDocument);
+    replaceTopology(topology, { ...topology, groups });
+    for (const each of all.services) each.remap();
+    await within(all, a.clearKeys(eu, there));
+    const back = b.moveKeys(journey(us, eu, 2), never);
+    await all.timers.advance(20);
+    for (const replica of lagging) replica.resume();
+    await within(all, back);
+    switchKeys(all, eu);
+    expect(await texts(a)).toEqual({ g1: "kept" });
+  }),
+);
 
 const retried: [string, (txn: Txn) => Txn][] = [
   ["a range that stays", (txn) => txn.deleteRange({ prefix: "f" }).put("z", "")],
@@ -309,15 +332,6 @@ test("keys that come to a group without any are in its checkpoints, also of a re
   });
   const [a, b] = all.services as [Services, Services];
   const replicaOf = ({ replicas }: Services): Replica => replicas.find(({ home }) => home === us)!;
-  const copy = (from: Replica, to: Replica): boolean => {
-    const snapshot = from.snapshot();
-    const restore = to.restore(snapshot.position);
-    for (let piece = snapshot.next(1_000); piece !== null; piece = snapshot.next(1_000)) {
-      restore.add(piece.slice());
-    }
-    for (const _ of restore.takeOwn());
-    return restore.finish();
-  };
   await a.kv.put("g1", "kept");
   expect(copy(replicaOf(a), replicaOf(b))).toBe(true);
   await within(all, a.moveKeys(journey(eu, us), never));
@@ -531,10 +545,8 @@ test("entries keep their TTL during a move, even if it is extended meanwhile", a
   for (let n = 0; n < 300; n++) await write(`g${n}`, 1_000 + n);
   await a.kv.put("h", "stays");
   const moving = move(all, eu, us, 1);
-  const copies = (): number =>
-    a.stats().replicas.find(({ group, kv }) => group === "us" && kv !== null)!.kv!.entries;
   // Once there are copies of all, what changes now has to be copied again.
-  while (copies() < 301) await Promise.resolve();
+  while (entriesIn(a, "us") < 301) await Promise.resolve();
   const keys = [...known.keys()];
   await within(
     all,
@@ -554,6 +566,47 @@ test("entries keep their TTL during a move, even if it is extended meanwhile", a
   expect((await a.kv.get("h"))?.expiresAtMs).toBe(undefined);
 });
 
+test(
+  "a move copies everything again if the history has lost the changes since its first copy",
+  reaching(
+    ["move: the changes to copy have been evicted", "move: the target has a copy of a deleted key"],
+    async () => {
+      const all = cluster({
+        topology: twoGroups,
+        nodes: 1,
+        limits: { historyBytes: 500, historyIndexBytes: 500 },
+      });
+      const a = all.services[0]!;
+      const keys = Array.from({ length: 100 }, (_, n) => `g${n}`);
+      const write = (value: string): Txn => keys.reduce((txn, key) => txn.put(key, value), a.txn());
+      await write("old").put("g", "deleted").commit();
+      const moving = move(all, eu, us, 1);
+      while (entriesIn(a, "us") === 0) await Promise.resolve();
+      await Promise.all([a.kv.delete("g"), write("newer").commit(), write("newest").commit(), moving]);
+      expect(await texts(a)).toEqual(Object.fromEntries(keys.map((key) => [key, "newest"])));
+    },
+  ),
+);
+
+test(
+  "a move copies a renewal that its driver has only from a checkpoint",
+  reaching(["move: the driver has installed a checkpoint"], async () => {
+    const all = cluster({ topology: twoGroups, nodes: 2 });
+    const [a, b] = all.services as [Services, Services];
+    const replicaOf = ({ replicas }: Services): Replica => replicas.find(({ home }) => home === eu)!;
+    await a.kv.put("g1", "kept", { ttlMs: 10_000 });
+    const { version } = (await a.kv.get("g1"))!;
+    const moving = move(all, eu, us, 1);
+    while (entriesIn(a, "us") === 0) await Promise.resolve();
+    replicaOf(a).suspend();
+    const renewed = await b.kv.renew("g1", version, 50_000);
+    expect(copy(replicaOf(b), replicaOf(a))).toBe(true);
+    replicaOf(a).resume();
+    await moving;
+    expect(renewed).toMatchObject({ ok: true, expiresAtMs: (await b.kv.get("g1"))!.expiresAtMs });
+  }),
+);
+
 test("a keep-alive during a move is copied, even if later ones have evicted it", async () => {
   const all = cluster({ topology: twoGroups, nodes: 1, limits: { historyIndexBytes: 32_000 } });
   const a = all.services[0]!;
@@ -562,9 +615,7 @@ test("a keep-alive during a move is copied, even if later ones have evicted it",
   await renew();
   const way = { ...journey(eu, us), from: "e", to: "f" };
   const moving = a.moveKeys(way, never);
-  const copies = (): number =>
-    a.stats().replicas.find(({ group, kv }) => group === "us" && kv !== null)!.kv!.entries;
-  while (copies() === 0) await Promise.resolve();
+  while (entriesIn(a, "us") === 0) await Promise.resolve();
   const { position } = await within(all, renew());
   await within(all, moving);
   const { topology } = all.sequencer;

@@ -1,0 +1,38 @@
+/** A node loses power when it has a peer's checkpoint, but not yet its data files. */
+import { expect, test } from "bun:test";
+import { defaultLimits } from "../../../../core/limits.ts";
+import { parseTopology } from "../../../../core/topology.ts";
+import { defaultServiceLimits } from "../../../../services/limits.ts";
+import { Cluster } from "../../../harness/cluster.ts";
+import { reaching } from "../../../harness/marks.ts";
+import { until } from "../../../harness/until.ts";
+
+const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] });
+
+test(
+  "a transfer resumes after the restart",
+  reaching(["checkpoint transfer: interrupted by a restart"], async () => {
+    await using cluster = await Cluster.start(topology, {
+      durability: "sync",
+      hasPageCache: true,
+      limits: { ...defaultLimits, retainBytes: 0, retainEntries: 0, sparseIndexEvery: 2 },
+      serviceLimits: { ...defaultServiceLimits, dataFileBytes: 300 },
+    });
+    await cluster.settled();
+    await cluster.stop(3);
+    const value = "x".repeat(400);
+    await cluster.node(1).kv.put("missed", value);
+    const log = (node: number) => cluster.running(node).view().groups[0]!;
+    const missed = log(1).decided;
+    await until("the others have trimmed the write", async () => {
+      await cluster.node(1).kv.put("later", value);
+      for (const node of [1, 2]) await cluster.node(node).components.checkpoints.makeAll();
+      return [1, 2].every((node) => log(node).trimmed > missed);
+    });
+    await Promise.all([cluster.pauseAt("checkpoint transfer: adopted"), cluster.open(3)]);
+    cluster.cutPower(3);
+    await cluster.open(3);
+    const read = () => cluster.node(3).kv.get("missed", { consistency: "local" }).catch(() => null);
+    expect((await until("n3 has the write", read)).text()).toBe(value);
+  }),
+);
