@@ -4,7 +4,6 @@ import { runLeasedSeed, runSeed as runRegionsSeed } from "../regions/run.ts";
 import { type Aim, aims } from "../sim/aims.ts";
 import { Prng } from "../sim/prng.ts";
 import { runSeed as runCoreSeed } from "../sim/run.ts";
-import { type Aim as WorldAim, aims as worldAims } from "../world/aims.ts";
 import { takeStrikes } from "../world/buggify.ts";
 import { describeFault } from "../world/fault.ts";
 import { drawPlan } from "../world/plan.ts";
@@ -52,9 +51,9 @@ export async function runTask(task: Task): Promise<Outcome> {
 }
 
 async function runWorld(task: Task): Promise<Outcome> {
-  const { long, aim, seconds, ...options } = task.target;
+  const { long, seconds, ...options } = task.target;
   const length = long ? { longSeconds: seconds ?? longSeconds } : seconds !== undefined && { seconds };
-  const plan = drawPlan(task.seed, { ...options, ...length, ...aim && { aim: worldAims[aim as WorldAim] } });
+  const plan = drawPlan(task.seed, { ...options, ...length });
   if (task.trace) { for (const fault of plan.faults) console.log(describeFault(fault)); }
   const outcome = await runPlan(plan, task.trace ? console.log : null);
   if (task.shrink && outcome.failure !== null) {

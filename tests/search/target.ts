@@ -1,7 +1,7 @@
 /** What a search runs: a simulator, and the flags that narrow its plans. */
 import type { CommandLine } from "../harness/arguments.ts";
 import { aims } from "../sim/aims.ts";
-import { aims as worldAims } from "../world/aims.ts";
+import { featureNames } from "../world/features/all.ts";
 
 export const simulators = ["world", "sim", "regions", "leases"] as const;
 export type Simulator = typeof simulators[number];
@@ -27,7 +27,7 @@ export const targetFlags = {
 } as const;
 
 const flagsBySimulator: Readonly<Record<Simulator, readonly string[]>> = {
-  world: ["aim", "with", "only", "without", "seconds", "long", "link"],
+  world: ["with", "only", "without", "seconds", "long", "link"],
   sim: ["aim"],
   regions: ["apart", "crossing"],
   leases: [],
@@ -43,7 +43,7 @@ export function readTarget(commandLine: CommandLine): Target {
     );
   }
   const features = (flag: string): string[] | null => {
-    const names = commandLine.someOf(flag, [] as string[]);
+    const names = commandLine.someOf(flag, featureNames);
     return names.length === 0 ? null : names;
   };
   const given = [
@@ -51,7 +51,7 @@ export function readTarget(commandLine: CommandLine): Target {
     ...targetFlags.flags.map((flag) => [flag, commandLine.has(flag) || null] as const),
     ["seconds", commandLine.whole("seconds")] as const,
     ["link", commandLine.oneOf("link", ["h2", "udp", "auto"])] as const,
-    ["aim", commandLine.oneOf("aim", Object.keys(simulator === "world" ? worldAims : aims))] as const,
+    ["aim", commandLine.oneOf("aim", Object.keys(aims))] as const,
   ].filter(([, value]) => value !== null);
   for (const [flag] of given) {
     if (!flagsBySimulator[simulator].includes(flag)) commandLine.complain(`${simulator} has no --${flag}`);

@@ -6,7 +6,6 @@ import { parseTopology } from "../../core/topology.ts";
 import { unixMillis } from "../../edge/runtime.ts";
 import type { Services } from "../../services/services.ts";
 import { wallStart } from "../sim/clocks.ts";
-import { embeddedOnly } from "./front_plans.ts";
 import { addressOf } from "./network.ts";
 import { drawPlan } from "./plan.ts";
 import { World } from "./world.ts";
@@ -44,18 +43,13 @@ class Cluster {
       acceptors: nodes.filter(({ region }) => region === name).map((node) => node.name),
       keys: [{ from: at === 0 ? "" : name, ...at + 1 < all.length && { to: all[at + 1]! } }],
     })).map((group) => isSparseUdp ? { ...group, learners: group.acceptors } : group);
-    const plan = drawPlan(1, { link: isSparseUdp ? "udp" : "h2" });
+    const plan = drawPlan(1, { only: [], link: isSparseUdp ? "udp" : "h2" });
     this.world = new World({
       ...plan,
       topology: parseTopology({ cluster: "world", nodes, groups }),
       limits: { ...defaultLimits, heartbeatMs: 100 },
       checkpoints: { ...plan.checkpoints, lookMs: 1_000, everyMs: 5_000, stateCheckMs: minuteMs },
-      durability: "sync",
-      sealing: "cheap",
-      clock: { ...plan.clock, offsetMs: 0, drift: 0 },
-      permanentFault: "none",
-      fronts: embeddedOnly,
-      work: { ...plan.work, kinds: [] },
+      clock: { ...plan.clock, drift: 0 },
     });
   }
 

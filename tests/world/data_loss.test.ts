@@ -29,14 +29,14 @@ const superblock: Superblock = {
 };
 
 test("a node that lost its journal's tail has recovered once it has promised as much as before", () => {
-  const plan: Plan = { ...drawPlan(1), durability: "async" };
+  const plan: Plan = { ...drawPlan(1, { only: [] }), durability: "async" };
   const group = plan.topology.groups[0]!;
   const id = group.acceptors[0]!;
   const running = (view: Pick<GroupView, "last" | "decided" | "promised">): Machine["incarnation"] =>
     ({
       up: true,
       leaving: false,
-      node: { view: () => ({ groups: [{ group: group.id, voting: true, ...view }] }) },
+      node: { wholeView: () => ({ groups: [{ group: group.id, voting: true, ...view }] }) },
     }) as unknown as Machine["incarnation"];
   const disk = { safe: (_: string, copy: number) => encodeCopy(superblock, copy, (bytes) => crc32(bytes)) };
   const machine = {

@@ -9,6 +9,7 @@ import type { Fault } from "./fault.ts";
 import type { FaultEnvironment } from "./faults.ts";
 import type { Machine } from "./machine.ts";
 import { remembers } from "./superblock.ts";
+import { has } from "./features/feature.ts";
 
 /** How often an operator checks on a node that refuses to start. */
 const operatorMs: Millis = 100;
@@ -59,7 +60,7 @@ export class DataLoss {
     if (!isLoss || this.#othersHaveRecovered(machine) && (!isEndLost || this.#isKeptWithout(machine))) {
       return true;
     }
-    if (this.#world.plan.allowsLostWrites) this.mayLoseWrites = true;
+    if (has(this.#world.plan, "write-loss")) this.mayLoseWrites = true;
     return this.mayLoseWrites;
   }
 
@@ -68,15 +69,20 @@ export class DataLoss {
    * cannot detect the loss. So if another acceptor also lacks an entry, the two may continue without it while the node
    * that has it is partitioned.
    */
-  #isKeptWithout({ id }: Machine): boolean {
-    const { plan: { topology }, machines } = this.#world;
-    return topology.groups.every(({ id: group, acceptors, q1 }) => {
-      if (!acceptors.includes(id)) return true;
+  #isKeptWithout({ id, incarnation }: Machine): boolean {
+    const { topology: { groups, meta }, machines } = this.#world;
+    // Only a running node tells how far its logs go.
+    return incarnation?.up === true && [...groups, meta!].every(({ id: group, acceptors, q1 }) => {
       const views = new Map(
         [...machines].map(([node, { incarnation }]) =>
-          [node, incarnation?.node?.view().groups.find((view) => view.group === group)] as const
+          [node, incarnation?.node?.wholeView().groups.find((view) => view.group === group)] as const
         ),
       );
+      // While votes move, the quorums are in doubt.
+      if ([...views.values()].some((view) => view?.voting && view.acceptors.join() !== acceptors.join())) {
+        return false;
+      }
+      if (!acceptors.includes(id)) return true;
       const newest = Math.max(...Array.from(views.values(), (view) => view?.logBallot ?? 0));
       const voted = (node: NodeId): Instance => {
         const view = views.get(node);
@@ -109,7 +115,7 @@ export class DataLoss {
   #endLost({ id, incarnation }: Machine): void {
     this.any = true;
     const ends = new Map(this.#lost.get(id));
-    for (const { group, last, promised } of incarnation?.node?.view().groups ?? []) {
+    for (const { group, last, promised } of incarnation?.node?.wholeView().groups ?? []) {
       const before = ends.get(group);
       ends.set(group, {
         last: Math.max(last, before?.last ?? 0),
@@ -232,7 +238,8 @@ export class DataLoss {
   #followsChanges({ id, incarnation }: Machine): boolean {
     const own = incarnation?.node?.wholeView().groups ?? [];
     return [...this.#world.machines.values()].every((other) =>
-      other.incarnation?.node?.wholeView().groups.every(({ group, epoch }) =>
+      other.incarnation?.node?.wholeView().groups.every(({ group, epoch, acceptors }) =>
+        !acceptors.includes(id) && own.every((view) => view.group !== group) ||
         own.some((view) =>
           view.group === group && view.epoch >= epoch && (view.voting || !view.acceptors.includes(id))
         )
@@ -245,10 +252,12 @@ export class DataLoss {
     const { incarnation, disk, id } = machine;
     const votes = (): boolean =>
       incarnation?.up === true && !incarnation.leaving &&
-      incarnation.node!.view().groups.every(({ acceptors, voting }) => voting || !acceptors.includes(id));
-    if (this.#damagedIn.has(id) && plan.membership !== undefined && !this.#followsChanges(machine)) {
-      return false;
-    }
+      incarnation.node!.wholeView().groups.every(({ acceptors, voting }) =>
+        voting || !acceptors.includes(id)
+      );
+    const mayBeOutdated = (this.#damagedIn.has(id) || plan.durability === "memory") &&
+      (plan.orders.length > 0 || plan.membership !== undefined);
+    if (mayBeOutdated && !this.#followsChanges(machine)) return false;
     if (plan.durability === "memory") return votes();
     const ends = this.#lost.get(id);
     if (ends !== undefined) {
@@ -256,7 +265,7 @@ export class DataLoss {
         const end = ends.get(group);
         return end === undefined || decided >= end.last && (!voting || promised >= end.promised);
       };
-      if (!votes() || !incarnation!.node!.view().groups.every(hasAll)) return false;
+      if (!votes() || !incarnation!.node!.wholeView().groups.every(hasAll)) return false;
       this.#lost.delete(id);
     }
     const damagedIn = this.#damagedIn.get(id);

@@ -5,16 +5,11 @@
  * states.
  */
 import type { Millis, NodeId } from "../../core/ids.ts";
-import { metaId, parseTopology, type Topology } from "../../core/topology.ts";
+import { metaId, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
 import type { Identity } from "../../edge/network/link/keys/identity.ts";
 import { demand } from "../sim/oracle/violation.ts";
-import type { Prng } from "../sim/prng.ts";
-import { drawFaults } from "./fault.ts";
 import type { Incarnation } from "./machine.ts";
-import { addressOf } from "./network.ts";
-import type { Plan } from "./plan.ts";
 import { earlyRecovery } from "./operator.ts";
 import type { World } from "./world.ts";
 
@@ -38,58 +33,6 @@ export interface Loss {
 
 const pollMs: Millis = 100;
 
-export function quorumLoss(plan: Plan, prng: Prng): Plan {
-  const safetyMs = 6_000;
-  const names = ["n1", "n2", "n3", "n4", "n5"];
-  const survivors = names.slice(0, 3);
-  const whole = withMeta(parseTopology({
-    cluster: "world",
-    nodes: names.map((name, index) => ({ name, link: addressOf(index + 1) })),
-    groups: [
-      { name: "g1", keys: [{ to: "m" }], acceptors: prng.shuffle([...survivors]) },
-      {
-        name: "g2",
-        keys: [{ from: "m" }],
-        acceptors: ["n4", "n5", ...prng.sample(survivors, prng.between(0, 1))],
-      },
-    ],
-  }));
-  // Otherwise the meta group also needs the witness, and so forces the operator to name it.
-  const isMetaIntact = prng.chance(0.7);
-  const topology = isMetaIntact
-    ? { ...whole, meta: { ...whole.meta!, acceptors: [1, 2, 3], q1: 2, q2: 2 } }
-    : whole;
-  const witness = prng.between(1, 3);
-  const skipsWitness = isMetaIntact && !topology.groups[1]!.acceptors.includes(witness) && prng.chance(0.4);
-  const loss: Loss = {
-    at: prng.range(1_000, 2_000),
-    lost: [4, 5],
-    intact: "g1",
-    witness,
-    deafMs: prng.pick(skipsWitness ? [30, 60, 120] : [0, 60, 400]),
-    downMs: skipsWitness ? 3_500 : prng.pick([1, 1_000, 3_000]),
-    skipsWitness,
-    isTwice: prng.chance(0.3),
-    returns: prng.chance(0.3),
-  };
-  const faults = drawFaults(prng, topology, "sync", safetyMs, ["crash", "cut", "handover"])
-    .filter(({ kind }) => ["crash", "cut", "handover", "slow-path"].includes(kind) && prng.chance(0.1));
-  const work = { ...plan.work, registers: 1, appenders: 1, transferUsers: 4, thinkMs: 20, timeoutMs: 1_000 };
-  const limits = { ...plan.limits, heartbeatMs: 50, heartbeatIdleMs: 100, leaseMs: 400 };
-  return {
-    ...plan,
-    topology,
-    limits,
-    durability: "sync",
-    permanentFault: "none",
-    safetyMs,
-    faults,
-    work,
-    moves: [],
-    loss,
-  };
-}
-
 export class Disaster {
   readonly counts = { recoveries: 0, refusedRecoveries: 0, rejectedReturns: 0 };
   readonly loss: Loss;
@@ -106,7 +49,7 @@ export class Disaster {
 
   begin(): void {
     const { loop } = this.#world;
-    loop.queue.at(this.loss.at, () => this.#strike().catch((error) => loop.fail(error)));
+    loop.queue.after(this.loss.at, () => this.#strike().catch((error) => loop.fail(error)));
   }
 
   isGone(node: NodeId): boolean {

@@ -1,6 +1,5 @@
 /** The faults of a run, as a list that can be drawn, printed, replayed and shrunk. */
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
-import type { Durability } from "../../core/node.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { Prng } from "../sim/prng.ts";
 
@@ -109,27 +108,15 @@ export type CutShape = "deaf" | "mute" | "isolated" | { readonly half: readonly 
 
 export type FaultKind = FaultSpec["kind"];
 
-/** Only aims have these faults. A general plan has `flip`. */
-const aimed: readonly FaultKind[] = ["spoil", "cut-tail", "outage", "rot"];
-
 const localAtMarks = ["crash", "crash", "pause", "slow-disk", "slow-replica", "slow-replica"] as const;
 const clusterAtMarks = ["cut", "slow-path"] as const;
 
-/** Faults start either after all nodes have started, or while they are starting. */
-const calmMs = [0, 30, 400] as const;
-
-/** `often`: draws only these kinds, and many of them. */
-export function drawFaults(
-  prng: Prng,
-  topology: Topology,
-  durability: Durability,
-  untilMs: Millis,
-  often: readonly FaultKind[] = [],
-): Fault[] {
+/** Several faults a second, of one kind. */
+export function drawFaults(prng: Prng, topology: Topology, untilMs: Millis, kind: FaultKind): Fault[] {
   const nodes = topology.nodes.map(({ id }) => id);
   const target = (own: Prng): Target => own.chance(0.4) ? 0 : own.pick(nodes);
   const down = (own: Prng): Millis => own.longTail(own.pick([5, 60, 400]));
-  const draws: Readonly<Record<Exclude<FaultKind, "client-cut">, (own: Prng) => FaultSpec>> = {
+  const draws: Readonly<Record<FaultKind, (own: Prng) => FaultSpec>> = {
     "break": (own) => ({ kind: "break", nodes: own.sample(nodes, 2) as [NodeId, NodeId] }),
     "cut": (own) => ({
       kind: "cut",
@@ -137,6 +124,13 @@ export function drawFaults(
       target: target(own),
       lastsMs: own.longTail(300),
       breaks: own.chance(0.5),
+    }),
+    "client-cut": (own) => ({
+      kind: "client-cut",
+      shape: own.pick(["deaf", "mute", "mute", "isolated"] as const),
+      target: own.pick(nodes),
+      lastsMs: own.longTail(own.pick([20, 200])),
+      breaks: own.chance(0.7),
     }),
     "slow-path": (own) => {
       const [from, to] = own.sample(nodes, 2);
@@ -150,7 +144,7 @@ export function drawFaults(
     },
     "crash": (own) => ({
       kind: "crash",
-      how: drawEnd(own, durability),
+      how: own.pick(["power", "power", "kill", "stop"] as const),
       target: target(own),
       downMs: down(own),
     }),
@@ -223,37 +217,11 @@ export function drawFaults(
     }),
   };
   const faults: Fault[] = [];
-  const from = prng.split("calm").pick(calmMs);
-  for (const [kind, draw] of Object.entries(draws) as [FaultKind, (own: Prng) => FaultSpec][]) {
-    const own = prng.split(kind);
-    const mean = often.length > 0 ? own.range(100, 500) : own.range(500, 4_000);
-    const wanted = often.length > 0 ? often.includes(kind) : !aimed.includes(kind) && own.chance(0.5);
-    if (!wanted || !isTolerable(kind, durability, often.includes(kind))) continue;
-    for (let at = from + own.range(0, 2 * mean); at < untilMs; at += own.range(0, 2 * mean)) {
-      faults.push({ at, ...draw(own) });
-    }
+  const meanMs = prng.range(100, 500);
+  for (let at = prng.range(0, meanMs); at < untilMs; at += prng.range(0, 2 * meanMs)) {
+    faults.push({ at, ...draws[kind](prng) });
   }
-  return faults.sort((a, b) => a.at - b.at);
-}
-
-/**
- * Durabilities below `sync` promise less: `async` survives the end of processes, and the power loss of one
- * machine at a time; `memory` survives the end of one process at a time.
- */
-function isTolerable(kind: FaultKind, durability: Durability, allowsLostWrites: boolean): boolean {
-  const losing: readonly FaultKind[] = [
-    "failed-sync",
-    "failed-write",
-    "full-disk",
-    "wipe",
-    "flip",
-    "spoil",
-    "cut-tail",
-    "rot",
-  ];
-  return durability === "sync" ||
-    !losing.includes(kind) &&
-      (kind !== "black-out" && kind !== "outage" || durability === "async" && allowsLostWrites);
+  return faults;
 }
 
 function onMarked(prng: Prng, fault: FaultSpec): FaultSpec {
@@ -268,11 +236,6 @@ export function reachedBy(node: NodeId, fault: FaultSpec): FaultSpec {
   const named = (one: NodeId): NodeId => one === marked ? node : one;
   if (fault.kind === "slow-path") return { ...fault, from: named(fault.from), to: named(fault.to) };
   return "target" in fault ? { ...fault, target: named(fault.target) } : fault;
-}
-
-function drawEnd(prng: Prng, durability: Durability): "power" | "kill" | "stop" {
-  const how = prng.pick(["power", "power", "kill", "stop"] as const);
-  return durability === "memory" && how === "power" ? "kill" : how;
 }
 
 function drawCut(prng: Prng, nodes: readonly NodeId[]): CutShape {

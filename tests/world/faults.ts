@@ -1,5 +1,6 @@
 /** Injects the plan's faults, and heals them at the end, except for a permanent fault. */
 import type { GroupId, NodeId } from "../../core/ids.ts";
+import type { Topology } from "../../core/topology.ts";
 import { harmless } from "./datagrams.ts";
 import { type Fault, type FaultKind, pathsOf, reachedBy } from "./fault.ts";
 import type { Promises } from "./check/promises.ts";
@@ -12,9 +13,11 @@ import type { Plan } from "./plan.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "./loop.ts";
 import { allowSlowReplicas } from "./slow_replicas.ts";
+import { has } from "./features/feature.ts";
 
 export interface FaultEnvironment {
   readonly plan: Plan;
+  readonly topology: Topology;
   readonly loop: Loop;
   readonly network: Network;
   readonly fronts: { readonly network: Network };
@@ -51,7 +54,7 @@ export class Faults {
     this.#triggers = new MarkTriggers(this.#world.loop);
     this.#endSlowReplicas = allowSlowReplicas(this.#world.loop);
     for (const fault of this.#world.plan.faults) {
-      this.#world.loop.queue.at(fault.at, () => {
+      this.#world.loop.queue.after(fault.at, () => {
         if (!this.#over) this.#inject(fault);
       });
     }
@@ -109,13 +112,14 @@ export class Faults {
 
   #leavePermanentFault(): void {
     const { plan, machines, network, samples } = this.#world;
-    if (plan.permanentFault === "none" || plan.durability === "memory") return;
+    if (plan.permanentFault === "none") return;
     // A node that is new or has lost its directory votes only after it has reached all others, so none may stay down.
     if (!samples.founded || !this.dataLoss.allRecovered) return;
     for (const node of this.#prng.shuffle([...machines.keys()])) {
       const left = (acceptors: readonly NodeId[]): number =>
         acceptors.filter((one) => one !== node && !this.broken.has(one)).length;
-      if (plan.topology.groups.some(({ acceptors, q1, q2 }) => left(acceptors) < Math.max(q1, q2))) continue;
+      const { groups, meta } = this.#world.topology;
+      if ([...groups, meta!].some(({ acceptors, q1, q2 }) => left(acceptors) < Math.max(q1, q2))) continue;
       if (this.broken.size > 0 && this.#prng.chance(0.5)) continue;
       this.broken.add(node);
       if (plan.permanentFault === "dead") this.#world.crash(machines.get(node)!, "power");
@@ -171,7 +175,7 @@ export class Faults {
         else this.#world.crash(machine, fault.how === "power" ? "power" : "kill");
         return this.startLater(machine, fault.downMs);
       case "black-out":
-        if (plan.allowsLostWrites) this.dataLoss.mayLoseWrites = true;
+        if (has(plan, "write-loss")) this.dataLoss.mayLoseWrites = true;
         for (const each of machines.values()) this.#world.crash(each, "power");
         [...machines.values()].forEach((each, index) => this.startLater(each, fault.downMs[index]!));
         return;
@@ -212,7 +216,7 @@ export class Faults {
         this.later(fault.lastsMs, () => {
           for (const [from, to] of paths) network.mend(from, to);
         });
-        if (plan.allowsLostWrites) this.dataLoss.mayLoseWrites = true;
+        if (has(plan, "write-loss")) this.dataLoss.mayLoseWrites = true;
         for (const each of machines.values()) {
           if (each === machine) continue;
           this.#world.crash(each, "power");
@@ -236,9 +240,7 @@ export class Faults {
   }
 
   #groupOf(choice: number): GroupId {
-    const { plan, machines } = this.#world;
-    const node = [...machines.values()].find(({ incarnation }) => incarnation?.node)?.incarnation?.node;
-    const { groups } = node?.orderer.topology ?? plan.topology;
+    const { groups } = this.#world.topology;
     return groups[choice % groups.length]!.id;
   }
 

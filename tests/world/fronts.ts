@@ -75,11 +75,11 @@ export class Fronts {
   }
 
   optionsOf(node: NodeId): Pick<NodeOptions, "http" | "etcd" | "token"> {
-    const { token, etcd } = this.#world.plan.fronts;
+    const { fronts: { token }, topology } = this.#world.plan;
     const host = hostOf(node);
     return {
       http: { host, port: ports.http },
-      ...(etcd > 0 || this.#world.plan.work.callsEtcd) && { etcd: { host, port: ports.etcd } },
+      ...topology.order.merge === "ts" && { etcd: { host, port: ports.etcd } },
       ...token !== "none" && { token: tokens.root },
     };
   }

@@ -1,152 +1,108 @@
-/**
- * An operator who changes the membership: a machine joins, votes move, nodes are drained, a group is removed, and a
- * node leaves or is permanently lost. Every change must eventually complete.
- */
+/** An operator who invites machines: to grow one node into regions, or to add one, after which another may leave. */
 import type { Millis, NodeId } from "../../core/ids.ts";
-import type { Shape, Topology } from "../../core/topology.ts";
-import {
-  type Change,
-  drainNode,
-  invite,
-  removeNode,
-  replaceNode,
-  setGroup,
-} from "../../edge/cluster/changes.ts";
-import type { ClusterControl } from "../../edge/cluster/control.ts";
+import type { Topology } from "../../core/topology.ts";
+import { type Change, invite, removeNode, replaceNode } from "../../edge/cluster/changes.ts";
 import type { ClusterDocument } from "../../edge/cluster/document.ts";
-import { startMove } from "../../edge/cluster/keys.ts";
 import { canVote } from "../../edge/cluster/refusals.ts";
-import { demand } from "../sim/oracle/violation.ts";
-import { order, replicateEverywhere } from "./moves.ts";
+import { setRegion } from "../../edge/cluster/regions/changes.ts";
+import { order, owedChanges } from "./orders.ts";
+import { regions } from "./work/survivals.ts";
 import type { World } from "./world.ts";
 
+/** The plan's last node joins during the faults. */
 export interface Membership {
-  /** The topology in the configuration files: the plan's, without its last node, which joins later. */
-  readonly founding: Topology;
   readonly invitedAt: Millis;
-  readonly orders: readonly (Order & { readonly at: Millis })[];
-  /** Begins once the newcomer has joined. `lost`: the machine dies first, and is then replaced. */
-  readonly departure: {
-    readonly at: Millis;
-    readonly node: NodeId;
-    readonly how: "removed" | "replaced" | "lost";
-  } | null;
+  /** A node of the newcomer's region. */
+  readonly peer: NodeId;
+  /** That of the peer, once the newcomer has joined. `lost`: the machine dies first, and is then replaced. */
+  readonly departure: { readonly at: Millis; readonly how: "removed" | "replaced" | "lost" } | null;
 }
-
-export type Order =
-  /** The first `count` of `candidates` that are members then get the votes. */
-  | {
-    readonly kind: "votes";
-    readonly group: string;
-    readonly candidates: readonly string[];
-    readonly count: number;
-    readonly shape: Shape;
-  }
-  | { readonly kind: "drain"; readonly node: string; readonly isDrained: boolean }
-  /** Removes the group, or moves some of its keys away while it has any. */
-  | { readonly kind: "retire"; readonly group: string };
 
 const lookMs: Millis = 100;
 
 export class Members {
-  readonly counts = {
-    joined: 0,
-    votesMoved: 0,
-    drained: 0,
-    groupsRemoved: 0,
-    removed: 0,
-    replaced: 0,
-    lost: 0,
-  };
   readonly #world: World;
-  readonly #plan: Membership;
-  readonly #newcomer: Topology["nodes"][number];
-  /** What the newcomer starts with; null until it has been invited. */
-  #invitation: ClusterDocument | null = null;
+  /** What each invited node starts with. */
+  readonly #invitations = new Map<NodeId, ClusterDocument>();
   #hasDeparted = false;
 
-  constructor(world: World, plan: Membership) {
+  constructor(world: World) {
     this.#world = world;
-    this.#plan = plan;
-    this.#newcomer = world.plan.topology.nodes.at(-1)!;
   }
 
   begin(): void {
-    const { loop } = this.#world;
-    loop.queue.at(this.#plan.invitedAt, () => this.#joinAndLeave().catch((error) => loop.fail(error)));
-    for (const { at, ...command } of this.#plan.orders) {
-      loop.queue.at(
-        at,
-        () => void order(this.#world, JSON.stringify(command), (control) => this.#give(control, command)),
-      );
+    const { loop, plan: { membership } } = this.#world;
+    if (membership !== undefined) this.#joinAndLeave(membership).catch((error) => loop.fail(error));
+  }
+
+  /** Grows the first node into the plan's regions, as in docs/multi-region.md. */
+  async grow(): Promise<void> {
+    const { operator, plan: { topology } } = this.#world;
+    const control = () => operator.at(1).components.agent.control;
+    for (const { name, prefix } of regions) {
+      await this.#join(topology.nodes.filter(({ id, region }) => region === name && this.isAbsent(id)));
+      // It is refused until the first node has reached the new ones.
+      await operator.until(`region ${name}`, () => control().addRegion(name, { prefix }, false), [
+        "bad-request",
+      ]);
     }
+    for (const { name, group: _, ...policy } of topology.regions!) {
+      await this.#retry(`the policy of ${name}`, setRegion(name, policy));
+    }
+    await operator.until("the growth to end", () => owedChanges(this.#world).length === 0);
   }
 
   /** Whether the machine has yet to be invited, or has left permanently. */
   isAbsent(node: NodeId): boolean {
-    return node === this.#newcomer.id && this.#invitation === null || this.#hasDeparted && this.departs(node);
+    const isNew = this.#world.plan.founding?.nodes.every(({ id }) => id !== node) ?? false;
+    return isNew && !this.#invitations.has(node) || this.#hasDeparted && this.departs(node);
   }
 
   departs(node: NodeId): boolean {
-    return node === this.#plan.departure?.node;
+    const { membership } = this.#world.plan;
+    return node === membership?.peer && membership.departure !== null;
   }
 
   invitationOf(node: NodeId): ClusterDocument | null {
-    return node === this.#newcomer.id ? this.#invitation : null;
+    return this.#invitations.get(node) ?? null;
   }
 
   /** Powers off the departing machine permanently. */
-  switchOff(): void {
+  switchOff(node: NodeId): void {
     this.#hasDeparted = true;
-    this.#world.crash(this.#world.machines.get(this.#plan.departure!.node)!, "power");
+    this.#world.crash(this.#world.machines.get(node)!, "power");
   }
 
-  /** Runs the healed cluster until all changes are complete. */
-  async complete(withinMs: Millis): Promise<void> {
-    const { loop } = this.#world;
-    const deadline = loop.queue.now + withinMs;
-    while (this.#owed().length > 0) {
-      demand(loop.queue.now < deadline, "changes", () => `still waiting for ${this.#owed().join("; ")}`);
-      await loop.run(loop.queue.now + lookMs);
+  async #join(nodes: Topology["nodes"]): Promise<void> {
+    const { loop, machines, coverage } = this.#world;
+    const show = () => this.#retry("show the cluster", (document) => document);
+    for (const { id, ...node } of nodes) {
+      await this.#retry(`invite ${node.name}`, invite({ ...node, listing: "cj1_simulated" }));
+      this.#invitations.set(id, await show());
+      this.#world.start(machines.get(id)!);
+      coverage.add("members: joined");
     }
-    if (!this.#world.plan.isSparse) loop.queue.after(0, () => replicateEverywhere(this.#world));
+    while (!(await show()).nodes.every(canVote)) await loop.sleep(lookMs);
   }
 
-  /** The incomplete changes, as the remaining nodes see them. */
-  #owed(): string[] {
-    const staying = this.#world.reachable();
-    return staying.flatMap((node) => {
-      const config = this.#world.machines.get(node)!.incarnation?.member?.control.config();
-      if (config === undefined) return [`n${node} to start`];
-      const members = config.nodes.filter(({ state }) => state !== "invited").map(({ id }) => id);
-      const others = members.join() === staying.join() ? [] : [`the members are ${members}`];
-      return [...config.pending, ...others].map((sentence) => `n${node}, where ${sentence}`);
-    });
-  }
-
-  async #joinAndLeave(): Promise<void> {
-    const { loop, machines } = this.#world;
-    const { id, name, link } = this.#newcomer;
-    await this.#retry(`invite ${name}`, invite({ name, link, listing: "cj1_simulated" }));
-    this.#invitation = await this.#retry("show the cluster", (document) => document);
-    this.#world.start(machines.get(id)!);
-    while (!(await this.#retry("show the cluster", (document) => document)).nodes.every(canVote)) {
-      await loop.sleep(lookMs);
-    }
-    this.counts.joined++;
-    if (this.#plan.departure === null) return;
-    const { at, node, how } = this.#plan.departure;
-    await loop.sleep(Math.max(0, at - loop.queue.now));
+  async #joinAndLeave({ invitedAt, peer, departure }: Membership): Promise<void> {
+    const { loop, plan, faults, coverage } = this.#world;
+    const newcomer = plan.topology.nodes.at(-1)!;
+    await loop.sleep(invitedAt);
+    await this.#join([newcomer]);
+    if (departure === null) return;
+    const { at, how } = departure;
+    await loop.sleep(Math.max(0, at - this.#world.elapsedMs));
     if (how === "lost") {
       // An initial member that cannot vote yet needs all others to gain its vote, so two votes would be missing.
-      while (!this.#world.faults.dataLoss.allRecovered) await loop.sleep(lookMs);
-      this.switchOff();
+      while (!faults.dataLoss.allRecovered) await loop.sleep(lookMs);
+      this.switchOff(peer);
     }
     await this.#retry(
-      `n${node} is ${how}`,
-      how === "removed" ? removeOrReplace(`n${node}`, name) : replaceNode(`n${node}`, name),
+      `n${peer} is ${how}`,
+      (how === "removed" ? removeOrReplace : replaceNode)(`n${peer}`, newcomer.name),
     );
-    this.counts[how]++;
+    coverage.add(`members: ${how}`);
   }
 
   /** Retries the change until a node acknowledges it. A node that crashes meanwhile never responds. */
@@ -156,7 +112,7 @@ export class Members {
       const given = order(this.#world, what, async (control) => {
         if (made !== null) return [];
         let next: ClusterDocument;
-        const { pending } = await control.change((document) => next = change(document), false);
+        const { pending } = await control.change((document, down) => next = change(document, down), false);
         made = next!;
         return pending;
       });
@@ -165,47 +121,16 @@ export class Members {
     }
     return made;
   }
-
-  async #give(control: ClusterControl, command: Order): Promise<readonly string[]> {
-    switch (command.kind) {
-      case "votes": {
-        const { pending } = await control.change((document) => {
-          const able = document.nodes.filter(canVote).map(({ name }) => name);
-          const acceptors = command.candidates.filter((name) => able.includes(name)).slice(0, command.count);
-          return setGroup(command.group, { acceptors, shape: command.shape })(document);
-        }, false);
-        this.counts.votesMoved++;
-        return pending;
-      }
-      case "drain": {
-        const { pending } = await control.change(drainNode(command.node, command.isDrained), false);
-        if (command.isDrained) this.counts.drained++;
-        return pending;
-      }
-      case "retire": {
-        const { groups } = control.config();
-        const group = groups.find(({ name }) => name === command.group);
-        if (group === undefined) return [];
-        const [range] = group.keys;
-        if (range !== undefined) {
-          return (await control.change(startMove(range.from, range.to, groups[0]!.name), false)).pending;
-        }
-        const { pending } = await control.removeGroup(command.group, false);
-        this.counts.groupsRemoved++;
-        return pending;
-      }
-    }
-  }
 }
 
-/** Follows the error's advice to replace the node if the cluster needs its replicas. */
+/** Replaces the node if the cluster needs its replicas or its vote. */
 function removeOrReplace(name: string, successor: string): Change {
-  return (document) => {
+  return (document, down) => {
     try {
-      return removeNode(name)(document);
+      return removeNode(name)(document, down);
     } catch (error) {
-      if (!String(error).includes("try: carillon nodes replace")) throw error;
-      return replaceNode(name, successor)(document);
+      if (!/try: carillon nodes replace|is the only acceptor/.test(String(error))) throw error;
+      return replaceNode(name, successor)(document, down);
     }
   };
 }

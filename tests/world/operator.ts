@@ -10,7 +10,7 @@ import { Output } from "../../edge/cli/io/output.ts";
 import { ownSystem, type System } from "../../edge/cli/system.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
-import { readNodes, readRegions } from "../../edge/config/tables.ts";
+import { readGlobal, readGroups, readNodes, readRegions } from "../../edge/config/tables.ts";
 import { parseToml } from "../../edge/config/toml.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { Prng } from "../sim/prng.ts";
@@ -73,12 +73,20 @@ export class Operator {
     return this.#run(node, "backup restore", flags, (call) => restoreFrom(call, [source]));
   }
 
-  /** What a node makes of the output of `carillon config export`, in a cluster whose groups all belong to regions. */
+  /** What a node makes of the output of `carillon config export`. */
   async exportedFile(node: NodeId): Promise<Topology> {
     const text = await this.#run(node, "config export", {}, exportConfig);
-    const { nodes, regions } = parseToml({ path: "carillon.toml", text });
+    const { nodes, regions, groups, global } = parseToml({ path: "carillon.toml", text });
     const { cluster } = this.#world.plan.topology;
-    return withMeta(parseCluster({ cluster, nodes: readNodes(nodes), regions: readRegions(regions) }));
+    return withMeta(
+      parseCluster({
+        cluster,
+        nodes: readNodes(nodes),
+        regions: readRegions(regions),
+        ...groups !== undefined && { groups: readGroups(groups) },
+        ...global !== undefined && { global: readGlobal(global) },
+      }),
+    );
   }
 
   async #run(

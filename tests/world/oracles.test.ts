@@ -32,7 +32,7 @@ test("a value on the disk of a node outside its group is a violation", () => {
       { name: "g2", acceptors: ["n2"], learners: ["n2"], keys: [{ from: "m" }] },
     ],
   });
-  const residency = new Residency({ ...drawPlan(1), topology });
+  const residency = new Residency({ ...drawPlan(1, { only: [] }), topology });
   const value = "#000000001#.....";
   residency.destine(value, { groups: ["g1"] });
   residency.written(1, Buffer.from(value));

@@ -2,8 +2,9 @@
 import { AssertionError } from "../../core/assert.ts";
 import type { LinkDriver } from "../../edge/network/link/open.ts";
 import { Violation } from "../sim/oracle/violation.ts";
-import { aims } from "./aims.ts";
+import { has } from "./features/feature.ts";
 import { drawPlan, type Plan, type PlanOptions } from "./plan.ts";
+import type { BackupFile } from "./work/saved.ts";
 import { World } from "./world.ts";
 
 export interface Outcome {
@@ -13,8 +14,6 @@ export interface Outcome {
   readonly failure: Failure | null;
   readonly digest: string;
   readonly counts: Readonly<Record<string, number>>;
-  /** The command-line options that draw the same plan, besides the seed and the link. */
-  readonly flags?: readonly string[];
 }
 
 export interface Failure {
@@ -26,36 +25,59 @@ export interface Failure {
 
 export type Trace = (line: string) => void;
 
-export async function runSeed(
+export function runSeed(
   seed: number,
   options: PlanOptions = {},
   trace: Trace | null = null,
 ): Promise<Outcome> {
-  return { ...await runPlan(drawPlan(seed, options), trace), flags: flagsOf(options) };
+  return runPlan(drawPlan(seed, options), trace);
 }
 
-/** An aim that is not in `aims` has no flag. */
-export function flagsOf({ aim, seconds, longSeconds }: PlanOptions): string[] {
-  return [
-    ...Object.entries(aims).filter(([, one]) => one === aim).slice(0, 1).map(([name]) => `--aim ${name}`),
-    ...longSeconds !== undefined ? [`--long --seconds ${longSeconds}`] : [],
-    ...longSeconds === undefined && seconds !== undefined ? [`--seconds ${seconds}`] : [],
-  ];
-}
-
+/** A restore needs two clusters. The second gets the last backup of the first. */
 export async function runPlan(plan: Plan, trace: Trace | null = null): Promise<Outcome> {
-  let world = new World(plan.source ?? plan, trace);
-  let failure: Failure | null = null;
-  try {
-    await world.run();
-    if (plan.source !== undefined) {
-      world = new World({ ...plan, work: { ...plan.work, restore: world.work.backups.file! } }, trace);
-      await world.run();
-    }
-  } catch (error) {
-    failure = toFailure(error);
+  const plans = [
+    ...has(plan, "restore") ? [sourceOf(plan)] : [],
+    plan,
+    ...has(plan, "full-restore") ? [successorOf(plan)] : [],
+  ];
+  const counts = Object.fromEntries(plan.features.map((name) => [`features: ${name}`, 1]));
+  let [digest, failure, restore]: [string, Failure | null, BackupFile | null] = ["", null, null];
+  for (const one of plans) {
+    trace?.(`features: ${one.features.join(",")}`);
+    const world: World = new World(
+      restore === null ? one : { ...one, work: { ...one.work, restore } },
+      trace,
+    );
+    failure = await world.run().then(() => null, toFailure);
+    world.faults.close();
+    for (const [name, count] of countsOf(world)) counts[name] = (counts[name] ?? 0) + count;
+    digest += world.digest;
+    restore = world.backup;
+    if (failure !== null) break;
   }
-  return { seed: plan.seed, link: plan.link, failure, digest: world.digest, counts: countsOf(world) };
+  return { seed: plan.seed, link: plan.link, failure, digest, counts };
+}
+
+function sourceOf({ seed }: Plan): Plan {
+  const plan = drawPlan(seed, {
+    only: ["groups", "regions", "backups", "transfers", "key-moves"],
+    seconds: 0.6,
+  });
+  return { ...plan, work: { ...plan.work, turns: 150 } };
+}
+
+/** An unused node, an hour later than any clock of its source. */
+function successorOf({ seed, faults }: Plan): Plan {
+  const plan = drawPlan(seed, { only: ["single-node", "bootstrap"], seconds: 0.1 });
+  const byMs = faults.reduce(
+    (sum, fault) => sum + (fault.kind === "clock-step" ? Math.abs(fault.byMs) : 0),
+    3_600_000,
+  );
+  return {
+    ...plan,
+    faults: [{ at: 0, kind: "clock-step", target: 1, byMs }],
+    work: { ...plan.work, clients: { "full-restore": 1 } },
+  };
 }
 
 function toFailure(error: unknown): Failure {
@@ -66,40 +88,11 @@ function toFailure(error: unknown): Failure {
   return { check: "exception", message, stack };
 }
 
-function countsOf(world: World): Record<string, number> {
-  const { counts, work, faults } = world;
-  return {
+function countsOf(world: World): [string, number][] {
+  const { counts, work, faults, coverage, residency, disaster, wipes } = world;
+  const own = {
     events: world.loop.events,
-    ...counts,
-    ...world.coverage.counts,
-    ...world.members?.counts,
-    ...world.disaster?.counts,
-    ...world.wipes?.counts,
-    ...world.residency?.counts,
-    ...world.plan.work.rangeUsers === undefined ? {} : work.ranges.counts,
-    ...work.outcomes.refused > 0 ? { toldNone: work.outcomes.refused } : {},
-    ...world.plan.work.catalog && work.catalog.counts,
-    ...world.plan.work.backupUsers === undefined ? {} : work.backups.counts,
-    ...world.plan.work.restore && work.restores.counts,
-    ...world.plan.work.kinds?.includes("durations") && work.durations.counts,
-    ...world.plan.work.relaxedUsers === undefined ? {} : work.relaxedReads.counts,
-    ...world.plan.work.eagerWriters === undefined ? {} : work.eager.reads.counts,
     acknowledged: world.acknowledged.checked,
-    records: work.logs.appended,
-    changes: work.watches.seen,
-    resumed: work.watches.resumed,
-    delivered: work.messages.delivered,
-    restarted: work.messages.restarted,
-    repeated: work.messages.again,
-    ...work.queues.finished > 0
-      ? {
-        worked: work.queues.finished,
-        workedAgain: work.queues.again,
-        deletions: work.logDeletions.deletions,
-        ended: work.expiring.ended,
-        renewed: work.expiring.renewed,
-      }
-      : {},
     promises: world.promises.compared,
     states: world.samples.taken,
     statesMet: world.samples.met,
@@ -118,9 +111,6 @@ function countsOf(world: World): Record<string, number> {
     virtualMs: Math.round(world.loop.queue.now),
     healedMs: Math.round(world.healedMs),
   };
-}
-
-/** The command that replays this run. */
-export function replay({ seed, link, flags = [] }: Outcome): string {
-  return [`bun tests/world/cli.ts --seed ${seed} --link ${link}`, ...flags, "--trace"].join(" ");
+  return [own, counts, coverage.counts, residency.counts, disaster?.counts, wipes?.counts, ...work.counts]
+    .flatMap((some) => Object.entries(some ?? {}));
 }

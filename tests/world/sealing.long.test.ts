@@ -39,7 +39,7 @@ suite("the cheap cipher", () => {
   }
 
   test("gives the same run as the real one", async () => {
-    const plan = { ...drawPlan(11), safetyMs: 1_000 };
+    const plan = drawPlan(11, { only: ["crash", "bad-network"], seconds: 1 });
     const real = await runPlan({ ...plan, sealing: "real" });
     expect(real.failure).toBeNull();
     expect(await runPlan({ ...plan, sealing: "cheap" })).toEqual(real);
@@ -71,11 +71,11 @@ suite("long plans", () => {
   });
 
   test("are deterministic, and their clients pause between bursts", async () => {
-    const plan = drawPlan(14, { longSeconds: 20 });
+    const plan = drawPlan(14, { only: ["crash"], longSeconds: 20 });
     const first = await runPlan(plan);
     expect(first.failure).toBeNull();
     expect(first.counts["virtualMs"]).toBeGreaterThan(20_000);
-    expect(await runPlan(drawPlan(14, { longSeconds: 20 }))).toEqual(first);
+    expect(await runPlan(drawPlan(14, { only: ["crash"], longSeconds: 20 }))).toEqual(first);
     const calls = (await runPlan({ ...plan, bursts: [{ from: 0, until: Infinity }] })).counts["calls"]!;
     expect(first.counts["calls"]!).toBeLessThan(calls / 2);
   }, 120_000);

@@ -4,7 +4,6 @@
  */
 import type { Millis } from "../../core/ids.ts";
 import type { Prng } from "../sim/prng.ts";
-import type { Fault } from "./fault.ts";
 import type { Plan } from "./plan.ts";
 
 /** Clients call from `from` to `until`. */
@@ -36,7 +35,7 @@ export function stretched(plan: Plan, prng: Prng, totalMs: Millis): Plan {
     beforeMs += weights[index]! / weight * (totalMs - busyMs);
     return { busyUntil: end, from, until };
   });
-  const moved = (fault: Fault): Fault => {
+  const moved = <T extends { readonly at: Millis }>(fault: T): T => {
     if (prng.chance(quietFaults)) return { ...fault, at: prng.range(0, totalMs) };
     const { busyUntil, until } = bursts.find(({ busyUntil }) => fault.at < busyUntil) ?? bursts.at(-1)!;
     return { ...fault, at: until - (busyUntil - fault.at) };
@@ -48,6 +47,7 @@ export function stretched(plan: Plan, prng: Prng, totalMs: Millis): Plan {
     safetyMs: totalMs,
     bursts: bursts.map(({ from, until }) => ({ from, until })),
     faults: plan.faults.map(moved).sort((a, b) => a.at - b.at),
+    orders: plan.orders.map(moved),
     limits: { ...limits, heartbeatIdleMs, leaseMs },
     checkpoints: {
       ...plan.checkpoints,

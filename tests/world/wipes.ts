@@ -8,7 +8,7 @@ import { groupById, groupName, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { Components } from "../../edge/node/open.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
-import type { RegionPolicy } from "../../edge/cluster/regions/policy.ts";
+import type { RegionUpdate } from "../../edge/cluster/regions/arguments.ts";
 import type { Consistency } from "../../services/api/common.ts";
 import { hasCatalog } from "../harness/catalog.ts";
 import { demand } from "../sim/oracle/violation.ts";
@@ -23,7 +23,7 @@ import type { World } from "./world.ts";
 export interface Wipe {
   /** Its group has the same name. */
   readonly region: string;
-  readonly policy: Partial<Pick<RegionPolicy, "survive" | "replicas">>;
+  readonly policy: RegionUpdate;
   /** A key of that group which no client writes. */
   readonly key: string;
   readonly nodes: readonly NodeId[];
@@ -32,11 +32,13 @@ export interface Wipe {
   readonly cutMs: Millis;
   /** They lose power again this long after their start; null if they do not. */
   readonly restartMs: Millis | null;
-  /** `destroyed`: the machines never return. `misplaced`: the operator finds the old directories. Default `wiped`. */
-  readonly fate?: "wiped" | "destroyed" | "misplaced";
+  /** `destroyed`: the machines never return. `misplaced`: the operator finds the old directories. */
+  readonly fate: "wiped" | "destroyed" | "misplaced";
   /** Another region, whose group gets acceptors in all regions. */
   readonly spread?: string;
-  readonly prelude?: Prelude;
+  /** The transactions of work/survivals.ts, each as the first letters of its keys. */
+  readonly tallies: readonly string[];
+  readonly prelude: Prelude;
   /** The node at which the operator recovers loses power this long after the command has begun. */
   readonly interruptMs?: Millis;
 }
@@ -74,7 +76,6 @@ const unattendedMs: Millis = 1_500;
 
 export class Wipes {
   readonly counts = {
-    policyChanges: 0,
     wipedDisks: 0,
     rejoinedUnaided: 0,
     forcedAfterWipe: 0,
@@ -88,7 +89,7 @@ export class Wipes {
   /** The node that the operator addresses. */
   readonly #survivor: NodeId;
   #struckAt: Millis = Infinity;
-  /** Whether a key or log was in the region's group, or moving, at the time of the loss. */
+  /** Whether a key or log was in the region's group, in another without a quorum, or moving, at the time of the loss. */
   #wasExposed: (name: string) => boolean = () => false;
   #backup: BackupFile | null = null;
   /** The keys that a restore has brought back. */
@@ -101,11 +102,11 @@ export class Wipes {
   constructor(world: World, plan: Wipe) {
     this.#world = world;
     this.#plan = plan;
-    const away = [...plan.nodes, plan.prelude?.lag?.node];
+    const away = [...plan.nodes, plan.prelude.lag?.node];
     this.#survivor = [...world.machines.keys()].find((node) => !away.includes(node))!;
   }
 
-  /** Resolves when the cluster has its layout, in plans with a prelude. */
+  /** Resolves when the cluster has its layout. */
   get prepared(): Promise<void> {
     return this.#prepared.promise;
   }
@@ -128,10 +129,6 @@ export class Wipes {
     return this.#restored.has(key);
   }
 
-  learnersOf(group: string): readonly NodeId[] {
-    return this.#at(this.#survivor).topology.groups.find(({ name }) => name === group)!.learners;
-  }
-
   /** Runs the cluster until it has lost the disks and recovered. */
   async complete(withinMs: Millis): Promise<void> {
     const { loop, operator } = this.#world;
@@ -142,11 +139,10 @@ export class Wipes {
   }
 
   async #run(): Promise<void> {
-    const { loop, operator, growth } = this.#world;
+    const { loop, operator } = this.#world;
     const { nodes, downMs, cutMs, prelude, fate } = this.#plan;
-    if (growth !== null) await growth.run();
     await this.#prepare();
-    if (prelude !== undefined) await this.#play(prelude);
+    await this.#play(prelude);
     this.#strike();
     for (const node of nodes) this.#keepReading(node).catch((error) => loop.fail(error));
     await loop.sleep(downMs + cutMs + unattendedMs);
@@ -170,7 +166,6 @@ export class Wipes {
       await this.#control(survivor).change(setRegion(region, policy), false);
       if (spread !== undefined) await operator.at(survivor).admin.setRegion(spread, { survive: "region" });
     });
-    if (Object.keys(policy).length > 0) this.counts.policyChanges++;
     await operator.until("the policy to hold", () => this.#areSettled);
     // The first group can be given up only once the catalog has left it.
     await operator.until("the catalog", () => {
@@ -183,15 +178,13 @@ export class Wipes {
   async #play({ delayMs, etcdIn, exportsFile, takesBackup, lag, move }: Prelude): Promise<void> {
     const { loop, operator, network, coverage, plan: { topology: { nodes } } } = this.#world;
     const node = operator.at(this.#survivor);
-    await operator.until("the logs", () => Survivals.createLogs(node));
+    await operator.until("the logs", () => Survivals.createLogs(node, this.#world.topology));
     await operator.until("the move of etcd's keys", () => node.admin.moveKeys(etcdIn, { prefix: "etcd/" }));
     await operator.until("etcd's keys", () => this.#areSettled);
     if (exportsFile) {
       this.file = await operator.until("the file", () => operator.exportedFile(this.#survivor));
     }
-    for (const from of nodes) {
-      for (const to of nodes) if (from.region !== to.region) network.slow(from.id, to.id, delayMs);
-    }
+    this.#world.addDistance(delayMs);
     this.#prepared.resolve();
     await loop.sleep(trafficMs);
     if (takesBackup) {
@@ -232,13 +225,15 @@ export class Wipes {
     const topology = { ...this.#at(this.#survivor).topology };
     const { groups, meta } = topology;
     const isMoving = this.#control(this.#survivor).config().pending.length > 0;
-    const move = prelude?.move;
+    const move = prelude.move;
     if (move) coverage.add(`recoveries: losses ${isMoving ? "during" : "after"} a move`);
     this.#struckAt = queue.now;
-    this.#wasExposed = (name) =>
-      groupName(topology, ownerOf(topology, name)) === region ||
-      isMoving && !!move && name.startsWith(move.prefix);
     const left = (some: readonly NodeId[]): NodeId[] => some.filter((node) => !nodes.includes(node));
+    this.#wasExposed = (name) => {
+      const owner = groupById(topology, ownerOf(topology, name));
+      return owner.name === region || left(owner.acceptors).length < owner.q1 ||
+        isMoving && !!move && name.startsWith(move.prefix);
+    };
     this.#keepsQuorums = [...groups, meta!].every(({ acceptors, q1 }) => left(acceptors).length >= q1);
     this.#keepsCopy = groups.every(({ learners }) => left(learners).length > 0);
     for (const node of nodes) {

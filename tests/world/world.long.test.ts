@@ -10,7 +10,7 @@ import { runPlan, runSeed } from "./run.ts";
 import { shrink } from "./shrink.ts";
 
 test("a failure is shrunk to the faults it needs", async () => {
-  const drawn = drawPlan(1, { seconds: 2 });
+  const drawn = drawPlan(1, { only: [], seconds: 2 });
   const faults = [200, 400, 600].map((at): Fault => ({
     at,
     kind: "slow-path",

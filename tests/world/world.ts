@@ -12,12 +12,14 @@ import type { RunningNode } from "../../edge/node/start_node.ts";
 import { NodeClock } from "../sim/clocks.ts";
 import { mix, Prng } from "../sim/prng.ts";
 import { asUnvoted } from "../harness/unvoted.ts";
-import { Violation } from "../sim/oracle/violation.ts";
+import { demand, Violation } from "../sim/oracle/violation.ts";
 import { Buggify } from "./buggify.ts";
 import type { Client } from "./client.ts";
 import { checkBackupMatches, checkCluster, checkNoFailedMoves } from "./check/cluster.ts";
 import { Acknowledged } from "./check/durable.ts";
 import { Errors } from "./check/errors.ts";
+import { checkIndependence } from "./check/independence.ts";
+import { checkCleanedUp, checkLogsCleanedUp } from "./check/leftovers.ts";
 import { Promises } from "./check/promises.ts";
 import { Residency } from "./check/residency.ts";
 import { Retention } from "./check/retention.ts";
@@ -26,30 +28,29 @@ import { Coverage } from "./coverage.ts";
 import { Disaster } from "./disaster.ts";
 import { SimDisk } from "./disk.ts";
 import { Faults } from "./faults.ts";
+import { has } from "./features/feature.ts";
 import { Fronts } from "./fronts.ts";
-import { Growth } from "./growth.ts";
-import { beginPolicyChanges } from "./lease_plans.ts";
 import { Loop } from "./loop.ts";
-import { beginLogMoves, checkLogsCleanedUp } from "./log_moves.ts";
-import { beginMoves, checkCleanedUp } from "./moves.ts";
 import { type Incarnation, Machine } from "./machine.ts";
 import { Members } from "./members.ts";
 import { addressOf, Network } from "./network.ts";
 import { Operator } from "./operator.ts";
+import { beginOrders, owedChanges } from "./orders.ts";
 import type { Plan } from "./plan.ts";
 import { simulatedRuntime } from "./runtime.ts";
 import { Wipes } from "./wipes.ts";
+import type { BackupFile } from "./work/saved.ts";
 import { Workload } from "./work/workload.ts";
 import { testIdentity } from "../harness/identity.ts";
 
 /** After healing, clients continue for `afterMs`. All work must then complete within `convergeMsMax`. */
-const afterMs = 1_000;
+const afterMs = 300;
 const convergeMsMax = 20_000;
-/**
- * With the merge `rr`, a call may wait for the next skips: for this many, one after another (long seed
- * 1206489).
- */
+/** With the merge `rr`, a call may wait for the next skips: for this many, one after another. */
 const convergeSkips = 20;
+/** On a bad network, clients and faults wait no longer for the cluster to form. */
+const formMsMax = 3_000;
+const pollMs = 50;
 const eventsMax = 5_000_000;
 /** Delay before a supervisor restarts a process that has exited. It backs off after repeated exits. */
 const supervisorMs = 50;
@@ -67,32 +68,26 @@ export class World {
   readonly retention = new Retention(this);
   readonly faults: Faults;
   readonly acknowledged: Acknowledged;
-  readonly residency: Residency | null;
+  readonly residency: Residency;
   readonly samples: Samples;
   readonly promises: Promises;
   readonly work: Workload;
-  readonly members: Members | null;
+  readonly members: Members = new Members(this);
   readonly disaster: Disaster | null;
   readonly wipes: Wipes | null;
-  readonly growth: Growth | null;
   readonly operator: Operator;
-  readonly counts = {
-    moves: 0,
-    cancels: 0,
-    logMoves: 0,
-    calls: 0,
-    failedCalls: 0,
-    starts: 0,
-    messages: 0,
-    bytes: 0,
-  };
+  readonly counts = { calls: 0, failedCalls: 0, starts: 0, messages: 0, bytes: 0 };
+  /** The last complete backup. */
+  backup: BackupFile | null = null;
+  isHealed = false;
   closing = false;
   /** Virtual time from healing until all work was complete. */
   healedMs: Millis = 0;
   readonly #buggify: Buggify;
   /** When each machine's process last exited, and how many times in quick succession. */
   readonly #ended = new Map<NodeId, { readonly at: Millis; readonly times: number }>();
-  #healed = false;
+  /** When clients and faults began. */
+  #beganAt: Millis = Infinity;
   #hash = 0;
   readonly #trace: ((line: string) => void) | null;
 
@@ -101,8 +96,8 @@ export class World {
     this.#trace = trace;
     const prng = new Prng(plan.seed);
     this.#buggify = new Buggify(prng.split("buggify"));
-    this.promises = new Promises((plan.membership ?? plan.loss ?? plan.wipe?.prelude) !== undefined);
-    this.residency = plan.isSparse ? new Residency(plan) : null;
+    this.promises = new Promises(this.#changes);
+    this.residency = new Residency(plan);
     this.acknowledged = new Acknowledged(plan, this.residency);
     for (const { id } of plan.topology.nodes) {
       this.machines.set(id, this.#machine(id, prng.split(`node ${id}`)));
@@ -130,16 +125,20 @@ export class World {
     this.faults = new Faults(this, prng.split("faults"));
     this.samples = new Samples(this, prng.split("samples"));
     this.work = new Workload(this, prng.split("work"));
-    this.members = plan.membership === undefined ? null : new Members(this, plan.membership);
     this.disaster = plan.loss === undefined ? null : new Disaster(this, plan.loss);
     this.wipes = plan.wipe === undefined ? null : new Wipes(this, plan.wipe);
-    this.growth = plan.growth === undefined ? null : new Growth(this, plan.growth);
     this.operator = new Operator(this, prng.split("operator"));
     this.loop.ignores = (error) => this.#ignores(error);
   }
 
   get digest(): string {
     return (this.#hash >>> 0).toString(16).padStart(8, "0");
+  }
+
+  /** Whether the configuration changes during the run. */
+  get #changes(): boolean {
+    const { orders, founding, loss, wipe } = this.plan;
+    return orders.length > 0 || (founding ?? loss ?? wipe) !== undefined;
   }
 
   /** Once acknowledged writes may be lost, earlier responses no longer prove a later one wrong. */
@@ -160,32 +159,45 @@ export class World {
       });
     }
     this.errors.causes.begin();
-    this.work.begin();
     this.samples.begin();
+    this.addDistance(this.plan.distanceMs);
+    if (has(this.plan, "growth")) {
+      await this.#complete("the growth", () => this.members.grow(), 5 * convergeMsMax);
+    }
+    while (!has(this.plan, "bootstrap") && queue.now < formMsMax && !this.#hasFormed) {
+      await this.#until(queue.now + pollMs);
+    }
+    this.#beganAt = queue.now;
+    this.say(() => "clients and faults begin");
+    this.work.begin();
     this.faults.begin();
-    beginMoves(this);
-    beginLogMoves(this);
-    beginPolicyChanges(this);
-    this.members?.begin();
+    beginOrders(this);
+    this.members.begin();
     this.disaster?.begin();
-    await this.#until(this.plan.safetyMs);
+    await this.#until(queue.now + this.plan.safetyMs);
     this.say(() => "all faults are healed");
-    this.#healed = true;
+    this.isHealed = true;
     this.faults.heal();
     this.say(() =>
       `${
         this.faults.broken.size === 0 ? "nobody" : [...this.faults.broken].map((node) => `n${node}`).join(" ")
       } stays ${this.plan.permanentFault}`
     );
-    await this.#until(queue.now + (this.plan.afterMs ?? afterMs));
-    if (this.wipes !== null) await this.wipes.complete(2 * convergeMsMax);
+    await this.#until(queue.now + afterMs);
+    if (this.wipes !== null) {
+      await this.#completeChanges();
+      await this.wipes.complete(2 * convergeMsMax);
+    }
     this.closing = true;
-    if (this.members !== null) await this.members.complete(convergeMsMax);
     if (this.disaster !== null) await this.disaster.complete(convergeMsMax);
+    await this.#completeChanges();
+    if (has(this.plan, "independence")) {
+      await this.#complete("the outage", () => checkIndependence(this, begin));
+    }
     const deadline = queue.now + convergeMsMax + convergeSkips * this.plan.topology.skipIntervalMs;
     this.work.finish();
     await this.#until(deadline, () => this.work.finished);
-    this.healedMs = queue.now - this.plan.safetyMs;
+    this.healedMs = this.elapsedMs - this.plan.safetyMs;
     if (!this.work.finished) {
       throw new Violation(
         "liveness",
@@ -195,56 +207,98 @@ export class World {
     this.disaster?.check();
     if (!this.faults.dataLoss.mayLoseWrites) await this.#checkResponses();
     if ((this.wipes ?? this.disaster) !== null) {
-      await this.#cleanedUp(checkBackupMatches(this), "a backup after the recovery");
-      await this.#cleanedUp(checkCleanedUp(this), "a key move");
+      await this.#complete("a backup after the recovery", () => checkBackupMatches(this));
     }
+    if (this.#changes) await this.#complete("a key move", () => checkCleanedUp(this));
     checkNoFailedMoves(this);
-    await this.#cleanedUp(checkCluster(this, begin.pick(this.reachable())), "the check of the cluster");
+    await this.#complete("the check of the cluster", () => checkCluster(this, begin.pick(this.reachable())));
+  }
+
+  get #hasFormed(): boolean {
+    return [...this.machines.values()].every(({ id, incarnation }) =>
+      this.members.isAbsent(id) ||
+      incarnation?.up && incarnation.services!.commandLevel() >= 3 &&
+        incarnation.node!.wholeView().groups.every(({ coordinator }) => coordinator !== 0)
+    );
+  }
+
+  async #completeChanges(): Promise<void> {
+    const { queue } = this.loop;
+    const deadline = queue.now + convergeMsMax;
+    while (owedChanges(this).length > 0) {
+      demand(queue.now < deadline, "changes", () => `still waiting for ${owedChanges(this).join("; ")}`);
+      await this.#until(queue.now + 2 * pollMs);
+    }
   }
 
   async #checkResponses(): Promise<void> {
     this.samples.compare();
     this.work.check();
-    this.residency?.check();
-    if (this.plan.logMoves !== undefined) await this.#cleanedUp(checkLogsCleanedUp(this), "a log move");
-    if (this.plan.isSparse || this.plan.moves?.some(({ cancelAfterMs }) => cancelAfterMs !== undefined)) {
-      await this.#cleanedUp(checkCleanedUp(this), "a key move");
-    }
+    this.residency.check();
+    if (this.#changes) await this.#complete("a log move", () => checkLogsCleanedUp(this));
   }
 
-  async #cleanedUp(check: Promise<void>, what: string): Promise<void> {
+  async #complete(what: string, act: () => Promise<void>, withinMs: Millis = convergeMsMax): Promise<void> {
     let hasEnded = false;
     const end = (): boolean => hasEnded = true;
-    check.then(end, end);
-    await this.#until(this.loop.queue.now + convergeMsMax, () => hasEnded);
-    if (!hasEnded) throw new Violation("liveness", `${what} has not completed`);
-    await check;
+    const acting = this.loop.sleep(0).then(act);
+    acting.then(end, end);
+    await this.#until(this.loop.queue.now + withinMs, () => hasEnded);
+    demand(
+      hasEnded,
+      "liveness",
+      () => `${what} has not completed; the operator is at ${this.operator.stage}`,
+    );
+    await acting;
   }
 
   // ── For faults, users and checks ─────────────────────────────────────────────────────────────────────────
 
   reachable(): readonly NodeId[] {
     const all = [...this.machines.keys()].filter((node) => !(this.disaster ?? this.wipes)?.isGone(node));
-    return this.#healed
-      ? all.filter((node) => !this.faults.broken.has(node) && !this.members?.departs(node))
+    return this.isHealed
+      ? all.filter((node) => !this.faults.broken.has(node) && !this.members.departs(node))
       : all;
   }
 
-  /** The reachable nodes that must have a replica of the group once all changes are complete. */
+  /** The newest configuration of a reachable node that is up. */
+  get topology(): Topology {
+    const versionOf = (topology: Topology): number => "version" in topology ? topology.version as number : 0;
+    return this.reachable().flatMap((node) =>
+      this.machines.get(node)!.incarnation?.local?.components.topology ?? []
+    )
+      .reduce((newest, one) => versionOf(one) >= versionOf(newest) ? one : newest, this.plan.topology);
+  }
+
+  /** The reachable nodes that must have a replica of the group. */
   learnersOf(group: string): readonly NodeId[] {
-    return (this.residency ?? this.wipes)?.learnersOf(group) ?? this.reachable();
+    const learners = this.topology.groups.find(({ name }) => name === group)?.learners;
+    return this.reachable().filter((node) => learners?.includes(node) ?? true);
+  }
+
+  /** Adds this delay to every path between two regions. */
+  addDistance(ms: Millis): void {
+    const { nodes } = this.plan.topology;
+    for (const from of nodes) {
+      for (const to of nodes) if (from.region !== to.region) this.network.slow(from.id, to.id, ms);
+    }
+  }
+
+  /** The time of the plan. */
+  get elapsedMs(): Millis {
+    return Math.max(0, this.loop.queue.now - this.#beganAt);
   }
 
   /** Time until the next burst; 0 during a burst and after healing. */
   get restMs(): Millis {
-    const { now } = this.loop.queue;
-    if (this.#healed || this.plan.bursts.some(({ from, until }) => from <= now && now < until)) return 0;
+    const now = this.elapsedMs;
+    if (this.isHealed || this.plan.bursts.some(({ from, until }) => from <= now && now < until)) return 0;
     const next = this.plan.bursts.find(({ from }) => from > now)?.from ?? this.plan.safetyMs;
     return Math.max(0, next - now);
   }
 
   start(machine: Machine): void {
-    if ((this.members ?? this.growth)?.isAbsent(machine.id)) return;
+    if (this.members.isAbsent(machine.id)) return;
     if (this.disaster?.isOff(machine.id) || this.wipes?.isGone(machine.id)) return;
     const incarnation = machine.begin();
     this.counts.starts++;
@@ -273,7 +327,7 @@ export class World {
       if (!incarnation.alive) return;
       this.crash(machine, "kill");
       this.faults.startLater(machine, supervisorMs);
-      if (this.#healed) this.start(machine);
+      if (this.isHealed) this.start(machine);
     };
     end().catch((error) => this.loop.fail(error));
   }
@@ -296,14 +350,14 @@ export class World {
     const { id } = incarnation.machine;
     const runtime = simulatedRuntime(incarnation, this.network, plan, this.#buggify);
     const file = this.wipes?.file;
-    const invitation = file ? null : (this.members ?? this.growth)?.invitationOf(id) ?? null;
+    const invitation = file ? null : this.members.invitationOf(id) ?? null;
     const local = await openNode(
       {
         self: `n${id}`,
         data: "disk",
         durability: plan.durability,
         // A single node listens for peers only if it is told to.
-        ...plan.growth && { link: read(address, addressOf(id), "link") },
+        ...plan.founding && { link: read(address, addressOf(id), "link") },
         links: { driver: plan.link },
         checkpoints: plan.checkpoints,
         readyWithinMs: 0,
@@ -317,7 +371,7 @@ export class World {
       },
       runtime,
       {
-        topology: file ?? invitation ?? (plan.membership ?? plan.growth)?.founding ?? plan.topology,
+        topology: file ?? invitation ?? plan.founding ?? plan.topology,
         ...invitation && { invited: { document: invitation, self: id } },
         advertised: invitation === null ? {} : { keys: ["ck1_simulated"] },
         identity: (topology) => {
@@ -333,7 +387,7 @@ export class World {
     );
     if (!incarnation.alive) return;
     const { node, services, checkpoints, agent } = local.components;
-    Object.assign(incarnation, { local, node, services, checkpoints, member: plan.moves ? agent : null });
+    Object.assign(incarnation, { local, node, services, checkpoints, member: agent });
     this.say(() => `n${id} is up, ${node.recovery.records} records`);
     this.retention.started(incarnation);
     this.work.started(incarnation);
@@ -342,9 +396,9 @@ export class World {
   #recovered(incarnation: Incarnation, node: RunningNode, topology: Topology): void {
     if (!incarnation.alive) return;
     if (this.plan.durability !== "memory") this.#listen(incarnation.machine.id, node);
-    this.residency?.started(node, topology);
+    this.residency.started(node, topology);
     this.coverage.started(node);
-    const { unvoted = 0 } = this.plan;
+    const { unvoted } = this.plan;
     if (unvoted > 0) {
       const { multiGroup, multiGroup: { propose } } = node.orderer;
       multiGroup.propose = (attempt, refused) =>
@@ -368,7 +422,7 @@ export class World {
     const { plan } = this;
     const disk = new SimDisk(`n${id}`, plan.disk, prng.split("disk"), this.#buggify, {
       onSafe: (bytes) => this.acknowledged.safe(id, bytes, this.loop.queue.now),
-      onWritten: (bytes) => this.residency?.written(id, bytes),
+      onWritten: (bytes) => this.residency.written(id, bytes),
     });
     return new Machine({
       id,
@@ -384,8 +438,8 @@ export class World {
     if (!incarnation.alive) return;
     const { machine } = incarnation;
     this.say(() => `n${machine.id} ends: ${error.message}`);
-    if (this.members?.departs(machine.id) && error.message.includes("the cluster has removed it")) {
-      return void this.loop.queue.after(0, () => this.members!.switchOff());
+    if (this.members.departs(machine.id) && error.message.includes("the cluster has removed it")) {
+      return void this.loop.queue.after(0, () => this.members.switchOff(machine.id));
     }
     if (this.disaster?.isGone(machine.id) && error.message.includes("the cluster has removed it")) {
       return void this.loop.queue.after(0, () => incarnation.alive && this.crash(machine, "kill"));
@@ -402,7 +456,7 @@ export class World {
       if (!incarnation.alive) return;
       this.crash(machine, "kill");
       if (refused) return;
-      if (this.#healed && !this.faults.broken.has(machine.id)) this.start(machine);
+      if (this.isHealed && !this.faults.broken.has(machine.id)) this.start(machine);
       else this.faults.startLater(machine, this.#supervisorMs(machine));
     });
   }

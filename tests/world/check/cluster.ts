@@ -1,9 +1,10 @@
 /** The checks of the whole cluster at the end of a run. */
 import type { NodeId } from "../../../core/ids.ts";
 import { demand } from "../../sim/oracle/violation.ts";
-import { retried } from "../moves.ts";
+import { retried } from "./leftovers.ts";
 import { read, save } from "../work/saved.ts";
 import type { World } from "../world.ts";
+import { has } from "../features/feature.ts";
 
 /** Even after healing, a connection may break or wait for a retransmission. */
 const checksMax = 3;
@@ -15,7 +16,7 @@ export async function checkCluster(
 ): Promise<void> {
   const { admin } = operator.at(node);
   // No recovery follows this kind of loss.
-  if (plan.allowsLostWrites && faults.dataLoss.mayLoseWrites) {
+  if (has(plan, "write-loss") && faults.dataLoss.mayLoseWrites) {
     await operator.until("a repair", () => admin.repair());
   }
   for (let checks = 1;; checks++) {
@@ -41,13 +42,17 @@ export function checkNoFailedMoves({ machines, faults }: World): void {
 export async function checkBackupMatches(world: World): Promise<void> {
   const { operator } = world;
   const { services } = operator.at(world.reachable()[0]!).components;
-  world.work.backups.file = await operator.until("a backup", () => save(services, {}));
-  const saved = await read(world.work.backups.file);
+  world.backup = await operator.until("a backup", () => save(services, {}));
+  const saved = await read(world.backup);
   const entries = await retried(world, () => Array.fromAsync(services.kv.list({ keysOnly: true })));
+  // These may expire between the two.
+  const brief = [...saved.entries].filter(([key, { expiresAtMs }]) =>
+    expiresAtMs !== undefined && entries.every((one) => one.key !== key)
+  ).map(([key]) => key);
   const logs = await retried(world, () => services.logs());
   for (
     const [inBackup, listed] of [
-      [[...saved.entries.keys()], entries.map(({ key }) => key)],
+      [[...saved.entries.keys()], [...entries.map(({ key }) => key), ...brief]],
       [[...saved.logs.keys()], logs.map(({ name }) => name)],
     ] as const
   ) {

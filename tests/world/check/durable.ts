@@ -16,14 +16,16 @@ const hash = 0x23;
 export class Acknowledged {
   checked = 0;
   readonly #plan: Plan;
-  readonly #residency: Residency | null;
+  readonly #residency: Residency;
   /** By node, when each mark became durable. */
   readonly #safe = new Map<NodeId, Map<number, Millis>>();
-  #last = 0;
+  #last: number;
 
-  constructor(plan: Plan, residency: Residency | null) {
+  constructor(plan: Plan, residency: Residency) {
     this.#residency = residency;
     this.#plan = plan;
+    // Restored values have the marks of their source.
+    this.#last = plan.work.restore === undefined ? 0 : 1_000_000;
     for (const { id } of plan.topology.nodes) this.#safe.set(id, new Map());
   }
 
@@ -50,13 +52,11 @@ export class Acknowledged {
   acknowledge(text: string, group: GroupId, { node: by, answeredAt }: Client): void {
     if (this.#plan.durability !== "sync") return;
     const mark = Number(text.slice(1, digits + 1));
-    const { acceptors, q2, name } = groupById(this.#plan.topology, group);
-    // During membership changes any machine may be an acceptor. No quorum is smaller than the initial one.
-    const voters = (this.#plan.membership ?? this.#plan.wipe) === undefined
-      ? acceptors
-      : [...this.#safe.keys()];
-    const quorums = this.#residency?.quorumsOf(text, group) ?? [{ acceptors: voters, q2 }];
-    const holders = voters.filter((node) => (this.#safe.get(node)!.get(mark) ?? Infinity) <= answeredAt);
+    const { name } = groupById(this.#plan.topology, group);
+    const quorums = this.#residency.quorumsOf(text, group);
+    const holders = [...this.#safe.keys()].filter((node) =>
+      (this.#safe.get(node)!.get(mark) ?? Infinity) <= answeredAt
+    );
     this.checked++;
     demand(
       quorums.some(({ acceptors, q2 }) =>

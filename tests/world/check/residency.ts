@@ -1,11 +1,12 @@
 /**
- * Checks the plans in which no node may have all groups: none ever has, and a value reaches no disk of a node that never
- * had a role in a group that it was written or moved to. It also counts what really happened in such a run.
+ * Records where data may be, from all configurations that nodes adopt. A node hosts only groups in which it has had a role,
+ * and a value reaches no disk of a node that never had a role in a group that it was written or moved to.
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
-import { groupName, type KeyRange, type Topology } from "../../../core/topology.ts";
+import type { KeyRange, Topology } from "../../../core/topology.ts";
 import { type ClusterDocument, movesOf } from "../../../edge/cluster/document.ts";
 import type { RunningNode } from "../../../edge/node/start_node.ts";
+import { type LogSelection, selects } from "../../../services/log/selection.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Incarnation } from "../machine.ts";
 import type { Plan } from "../plan.ts";
@@ -18,6 +19,18 @@ export interface Destination {
   readonly groups?: readonly string[];
 }
 
+/** A group over all configurations. */
+interface Roles {
+  readonly name: string;
+  /** The nodes that had any role, those that voted, and the smallest quorum. */
+  readonly nodes: Set<NodeId>;
+  readonly acceptors: Set<NodeId>;
+  q2: number;
+  /** What it has owned, or was to receive. */
+  readonly keys: Map<string, KeyRange>;
+  readonly logs: Map<string, LogSelection>;
+}
+
 /** A mark with padding. Idempotency keys have marks too, and all groups of a command store them. */
 const markedValue = /#\d{9}#(?=\.{5})/g;
 const markLength = 11;
@@ -25,8 +38,7 @@ const markLength = 11;
 export class Residency {
   readonly counts = {
     keyMovesCompleted: 0,
-    /** 1 if any key or log move has completed. */
-    seedsWithMoves: 0,
+    groupsRemoved: 0,
     logMovesCompleted: 0,
     /** Values that were found on a disk, once for each node. */
     residentValues: 0,
@@ -34,24 +46,20 @@ export class Residency {
     restrictedValues: 0,
   };
   readonly #plan: Plan;
-  /** The newest configuration that any node has had. */
-  #newest: Topology;
-  #version = 0;
-  /** By group, over all configurations: the nodes that had a role, those that voted, and the smallest quorum. */
-  readonly #history = new Map<GroupId, { nodes: Set<NodeId>; acceptors: Set<NodeId>; q2: number }>();
+  readonly #history = new Map<GroupId, Roles>();
   readonly #destinations = new Map<string, Destination>();
   readonly #stored = new Map<NodeId, Set<string>>();
-  readonly #completed = { keys: new Set<number>(), logs: new Set<number>() };
+  readonly #completed = { keys: new Set<number>(), logs: new Set<number>(), groups: new Set<GroupId>() };
 
   constructor(plan: Plan) {
     this.#plan = plan;
-    this.#newest = plan.topology;
     for (const { id } of plan.topology.nodes) this.#stored.set(id, new Set());
     this.#configured(plan.topology);
   }
 
   /** Observes the configurations that a node adopts, which replace the content of `topology`. */
   started(node: RunningNode, topology: Topology): void {
+    this.#configured(topology);
     const configure = node.configure.bind(node);
     node.configure = () => {
       this.#configured(topology);
@@ -59,9 +67,9 @@ export class Residency {
     };
   }
 
-  /** The nodes that replicate the group at present. */
-  learnersOf(group: string): readonly NodeId[] {
-    return this.#newest.groups.find(({ name }) => name === group)!.learners;
+  /** Whether a move has had this log and target. */
+  mayHaveMoved(log: string, group: string): boolean {
+    return this.#groupsOf({ logs: [log] }).some(({ name }) => name === group);
   }
 
   /** Call this before the value, which begins with a mark, is sent. */
@@ -70,14 +78,15 @@ export class Residency {
   }
 
   written(node: NodeId, bytes: Uint8Array): void {
+    if ([...this.#history.values()].every(({ nodes }) => nodes.has(node))) return;
     const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
     for (const mark of text.match(markedValue) ?? []) this.#stored.get(node)!.add(mark);
   }
 
   /** The quorums of which one must have a value that would be in `group` if nothing moved. */
   quorumsOf(value: string, group: GroupId): { readonly acceptors: Iterable<NodeId>; readonly q2: number }[] {
-    const destination = this.#destinations.get(value.slice(0, markLength))!;
-    return [group, ...this.#targetsOf(destination)].map((id) => this.#history.get(id)!);
+    const { keys = [], logs = [] } = this.#destinations.get(value.slice(0, markLength))!;
+    return [this.#history.get(group)!, ...this.#groupsOf({ keys, logs })];
   }
 
   /** Checks what a running node really has, whatever its configuration says. */
@@ -88,22 +97,21 @@ export class Residency {
       ...groups.filter(({ last }) => last > 0).map(({ group }) => group),
       ...services!.replicas.map(({ home }) => home),
     ];
+    const foreign = hosted.find((group) => this.#history.get(group)?.nodes.has(id) === false);
     demand(
-      this.#plan.topology.groups.some((group) => !hosted.includes(group.id)),
-      "sparse",
-      () => `n${id} hosts all groups`,
+      foreign === undefined,
+      "residency",
+      () => `n${id} hosts group ${foreign}, in which it never had a role`,
     );
   }
 
   check(): void {
-    const { topology } = this.#plan;
+    const { topology, unvoted } = this.#plan;
+    // The older commit protocol gives every group the whole command.
+    if (unvoted > 0) return;
     for (const [mark, destination] of this.#destinations) {
-      const groups = [
-        ...destination.keys?.map((key) => ownerOf(topology, key)) ?? [],
-        ...destination.groups?.map((name) => this.#idOf(name)) ?? [],
-        ...this.#targetsOf(destination),
-      ];
-      const mayStore = (node: NodeId): boolean => groups.some((id) => this.#history.get(id)!.nodes.has(node));
+      const groups = this.#groupsOf(destination);
+      const mayStore = (node: NodeId): boolean => groups.some(({ nodes }) => nodes.has(node));
       if (!topology.nodes.every(({ id }) => mayStore(id))) this.counts.restrictedValues++;
       for (const [node, marks] of this.#stored) {
         if (!marks.has(mark)) continue;
@@ -113,7 +121,7 @@ export class Residency {
           "residency",
           () =>
             `n${node} has stored ${mark} of ${JSON.stringify(destination)}, but never had a role in ${
-              groups.map((id) => groupName(topology, id)).join(" or ")
+              groups.map(({ name }) => name).join(" or ")
             }`,
         );
       }
@@ -121,42 +129,37 @@ export class Residency {
   }
 
   #configured(topology: Topology | ClusterDocument): void {
-    for (const { id, acceptors, learners, next, q2 } of topology.groups) {
-      const before = this.#history.get(id);
-      this.#history.set(id, {
-        nodes: new Set([...before?.nodes ?? [], ...acceptors, ...learners, ...next?.learners ?? []]),
-        acceptors: new Set([...before?.acceptors ?? [], ...acceptors]),
-        q2: Math.min(before?.q2 ?? q2, q2),
-      });
+    for (const { id, name, acceptors, learners, next, q2, keys } of topology.groups) {
+      const roles: Roles = this.#history.get(id) ??
+        { name, nodes: new Set(), acceptors: new Set(), q2, keys: new Map(), logs: new Map() };
+      this.#history.set(id, roles);
+      for (const node of [...acceptors, ...learners, ...next?.learners ?? []]) roles.nodes.add(node);
+      for (const node of acceptors) roles.acceptors.add(node);
+      for (const range of keys) roles.keys.set(`${range.from} ${range.to}`, range);
+      roles.q2 = Math.min(roles.q2, q2);
     }
-    for (const { id } of topology.nodes) {
-      const hasAll = [...this.#history.values()].every(({ nodes }) => nodes.has(id));
-      demand(!hasAll, "sparse", () => `n${id} has had a role in every group`);
+    if (!("version" in topology)) return;
+    const { keys, logs, groups } = this.#completed;
+    for (const { number, isOver, target, from, to } of movesOf(topology)) {
+      this.#history.get(target)?.keys.set(`${from} ${to}`, { from, to });
+      if (isOver) keys.add(number);
     }
-    if (!("version" in topology) || topology.version <= this.#version) return;
-    this.#newest = { ...topology };
-    this.#version = topology.version;
-    const { keys, logs } = this.#completed;
-    for (const { number, isOver } of movesOf(topology)) if (isOver) keys.add(number);
-    for (const { number, isOver } of topology.logMoves ?? []) if (isOver) logs.add(number);
+    for (const { number, isOver, target, selection } of topology.logMoves ?? []) {
+      this.#history.get(target)?.logs.set(JSON.stringify(selection), selection);
+      if (isOver) logs.add(number);
+    }
+    for (const { id, closed } of topology.groups) if (closed !== undefined) groups.add(id);
     this.counts.keyMovesCompleted = keys.size;
     this.counts.logMovesCompleted = logs.size;
-    this.counts.seedsWithMoves = Math.sign(keys.size + logs.size);
+    this.counts.groupsRemoved = groups.size;
   }
 
-  /** The groups to which the plan moves these keys or logs. */
-  #targetsOf({ keys = [], logs = [] }: Destination): GroupId[] {
-    const { moves = [], logMoves = [] } = this.#plan;
-    return [
-      ...moves.filter((range) => keys.some((key) => covers(range, key))),
-      ...logMoves.filter(({ selection }) =>
-        logs.some((log) => "name" in selection ? log === selection.name : log.startsWith(selection.prefix))
-      ),
-    ].map(({ group }) => this.#idOf(group));
-  }
-
-  #idOf(group: string): GroupId {
-    return this.#plan.topology.groups.find(({ name }) => name === group)!.id;
+  #groupsOf({ keys = [], logs = [], groups = [] }: Destination): Roles[] {
+    return [...this.#history.values()].filter((roles) =>
+      groups.includes(roles.name) ||
+      [...roles.keys.values()].some((range) => keys.some((key) => covers(range, key))) ||
+      [...roles.logs.values()].some((selection) => logs.some((log) => selects(selection, log)))
+    );
   }
 }
 

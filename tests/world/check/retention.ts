@@ -38,10 +38,10 @@ export class Retention {
 
   sample(): void {
     const { machines, members, plan } = this.#world;
-    if (plan.work.historyUsers !== undefined) this.#count();
-    if (plan.moves !== undefined) this.#noteArrivals();
+    if (plan.work.clients.history !== undefined) this.#count();
+    this.#noteArrivals();
     if (this.since !== null) return;
-    const all = [...machines.values()].filter(({ id }) => !members?.isAbsent(id)).map((one) =>
+    const all = [...machines.values()].filter(({ id }) => !members.isAbsent(id)).map((one) =>
       one.incarnation
     );
     const isUpgraded = all.every((one) =>
@@ -61,12 +61,12 @@ export class Retention {
   }
 
   promises({ position, bytes }: Lookback): boolean {
-    const { plan, faults: { counts } } = this.#world;
+    const { plan, residency, faults: { counts, dataLoss } } = this.#world;
     const { historyBytes } = plan.serviceLimits;
     const fits = historyBytes >= defaultServiceLimits.historyBytes || (bytes ?? Infinity) <= historyBytes / 2;
-    const isHarmed = counts["full-disk"] ?? counts.flip ?? counts.rot ?? counts.spoil ?? plan.loss ??
-      plan.wipe;
-    const removesGroups = plan.membership?.orders.some(({ kind }) => kind === "retire");
+    const isHarmed = counts["full-disk"] ?? counts.flip ?? counts.rot ?? counts.spoil ??
+      (dataLoss.mayLoseWrites || this.#world.wipes?.hasStruck);
+    const removesGroups = residency.counts.groupsRemoved > 0;
     return this.since !== null && position >= this.since && fits && !isHarmed && !removesGroups;
   }
 

@@ -79,9 +79,9 @@ export class Samples {
     const agree = (some: readonly NodeId[], prefix: string): boolean =>
       new Set(some.map((node) => digests.get(node)!.filter(([name]) => name.startsWith(prefix)).join()))
         .size === 1;
-    if (!this.#world.plan.isSparse && this.#world.wipes === null) return agree(nodes, "");
-    return agree(nodes, `${this.#world.plan.topology.meta!.name}/`) &&
-      groups.every(({ name }) => agree(this.#world.learnersOf(name), `${name}/`));
+    // Of a group that has been removed, no node may keep more than the others.
+    const names = new Set([...digests.values()].flat().map(([name]) => name.slice(0, name.indexOf("/"))));
+    return [...names].every((name) => agree(this.#world.learnersOf(name), `${name}/`));
   }
 
   /** How often a node has rolled back entries that only it had decided. */
@@ -121,7 +121,8 @@ export class Samples {
   #sample(incarnation: Incarnation): void {
     const { plan, disaster } = this.#world;
     if (disaster?.isGone(incarnation.machine.id)) return;
-    this.#world.residency?.sample(incarnation);
+    // A forced recovery gives roles before any configuration has them.
+    if (!this.#world.faults.dataLoss.mayLoseWrites) this.#world.residency.sample(incarnation);
     const services = incarnation.services!;
     const { groups } = incarnation.node!.view();
     for (const { group, logBallot } of groups) if (logBallot !== 0) this.#begun.add(group);

@@ -32,6 +32,7 @@ export class Versions {
   readonly #told = new Map<string, Told[]>();
   /** By key, when the first deletion with an unknown outcome was requested. Unlike values, deletions carry no mark. */
   readonly #unknownDeletions = new Map<string, Millis>();
+  readonly #unreported: string[] = [];
   /** Values of writes with the outcome `none`. */
   readonly #refused = new Map<string, string>();
 
@@ -73,9 +74,15 @@ export class Versions {
     this.#unknownDeletions.set(key, Math.min(this.#unknownDeletions.get(key) ?? Infinity, calledAt));
   }
 
+  /** The clients of the keys with these prefixes check their deletions themselves, and report none here. */
+  unreportedDeletions(prefixes: readonly string[]): void {
+    this.#unreported.push(...prefixes);
+  }
+
   /** Whether a deletion with an unknown outcome may explain that the key is gone by then. */
   mayBeDeleted(key: string, by: Millis): boolean {
-    return (this.#unknownDeletions.get(key) ?? Infinity) < by;
+    return (this.#unknownDeletions.get(key) ?? Infinity) < by ||
+      this.#unreported.some((prefix) => key.startsWith(prefix));
   }
 
   /** Known writes to keys of a range, ascending. */

@@ -119,18 +119,18 @@ export class Adapter implements Users {
     this.#pass = kit.world.fronts.pass();
   }
 
-  begin(): Promise<void>[] {
-    const { fronts, safetyMs, work } = this.#kit.world.plan;
-    return Array.from({ length: fronts[this.#name] }, async (_, index) => {
+  begin(count: number): Promise<void>[] {
+    const { safetyMs } = this.#kit.world.plan;
+    return Array.from({ length: count }, async (_, index) => {
       const client = this.#kit.client(`${this.#name} client ${index + 1}`);
       while (!client.closing && this.#history.length < operationsMax) {
-        await client.pause(Math.min(safetyMs, 6_000) / (work.eagerWriters === undefined ? 50 : 25));
+        await client.pause(Math.min(safetyMs, 6_000) / 40);
         client.moveOn();
         const chance = client.prng.unit();
         const found = chance < 0.6 ? await this.#get(client) : null;
         if (chance > 0.3) await this.#write(client, found);
         // Under a lease, only a read that follows at once at another node can be stale.
-        if (work.eagerWriters === undefined) continue;
+        if (client.prng.chance(0.5)) continue;
         client.moveOn();
         await this.#get(client);
       }

@@ -11,7 +11,7 @@ import { observeTakes } from "../check/takes.ts";
 import type { Client, Reply } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
-import { type BackupFile, read, save, type Saved, saveInParts, textOf } from "./saved.ts";
+import { read, save, type Saved, saveInParts, textOf } from "./saved.ts";
 import { accounts } from "./transfers.ts";
 
 /** Each transaction adds one to both, and appends a record. */
@@ -38,10 +38,7 @@ interface Write {
 
 export class Backups implements Users {
   readonly counts = { backups: 0, partialBackups: 0, backupsWithUndecided: 0, backupsInParts: 0 };
-  /** The last complete backup. */
-  file: BackupFile | null = null;
   readonly #kit: Kit;
-  readonly #users: number;
   readonly #writes: Write[] = [];
   readonly #taken: {
     readonly saved: Saved;
@@ -55,18 +52,16 @@ export class Backups implements Users {
 
   constructor(kit: Kit) {
     this.#kit = kit;
-    this.#users = kit.world.plan.work.backupUsers ?? 0;
   }
 
-  begin(): Promise<void>[] {
-    if (this.#users === 0) return [];
-    return Array.from({ length: this.#users + writers }, async (_, index) => {
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count + writers }, async (_, index) => {
       const client = this.#kit.client(`saver ${index + 1}`);
       let saves = 0;
-      const { thinkMs } = this.#kit.world.plan.work;
+      const { thinkMs } = this.#kit;
       while (!client.closing && !await this.#create(client)) await client.pause(20);
       while (!client.closing) {
-        await client.pause(index < writers ? thinkMs : 100);
+        await client.pause(index < writers ? 2 * thinkMs : 200 * count);
         if (index < writers) await this.#write(client);
         else await this.#save(client, client.prng.chance(0.4), ++saves % 3 === 0);
       }
@@ -74,7 +69,7 @@ export class Backups implements Users {
   }
 
   async finish(client: Client): Promise<void> {
-    if (this.#users > 0) { while (!await this.#save(client, false)) await client.pause(20); }
+    while (!await this.#save(client, false)) await client.pause(20);
   }
 
   check(): void {
@@ -120,7 +115,13 @@ export class Backups implements Users {
   }
 
   get #group(): string {
-    return this.#kit.world.plan.topology.groups[1]!.name;
+    return this.#kit.world.plan.topology.groups.slice(0, 2).at(-1)!.name;
+  }
+
+  get #mayForward(): boolean {
+    const { topology: { groups, nodes }, orders, founding, wipe } = this.#kit.world.plan;
+    return groups.some(({ learners }) => learners.length < nodes.length) ||
+      (founding ?? wipe) !== undefined || orders.some(({ kind }) => kind === "learners" || kind === "policy");
   }
 
   /** The idle consumer needs every record, so retention may trim none, here or during a restore. */
@@ -202,7 +203,7 @@ export class Backups implements Users {
       what: `the end of job ${offset}`,
       isIn,
       // A node without the log sends a settlement to the next replica if the first does not respond.
-      ...this.#kit.world.plan.isSparse && { repeatableSince: done.calledAt },
+      ...this.#mayForward && { repeatableSince: done.calledAt },
     });
   }
 
@@ -217,14 +218,11 @@ export class Backups implements Users {
     this.#writes.push({ position, answeredAt, what: `the record ${text.slice(0, 24)}`, isIn });
   }
 
-  async #save(client: Client, partial: boolean, mayUseParts = false): Promise<boolean> {
-    const { topology, work } = this.#kit.world.plan;
-    const inParts = mayUseParts && work.savesParts === true && topology.order.merge === "ts";
-    const spanning = topology.groups.filter(({ spans }) => spans.length > 0).map(({ name }) => name);
+  async #save(client: Client, partial: boolean, inParts = false): Promise<boolean> {
     // A partial backup continues after one timeout.
     const options = { partial, timeoutMs: client.timeoutMs / 4 };
     const reply = await client.askEmbedded(({ components: { services } }) =>
-      inParts ? saveInParts(services, spanning, options) : save(services, options)
+      inParts ? saveInParts(services, options) : save(services, options)
     );
     if (!reply.ok) return false;
     const saved = await read(reply.value);
@@ -242,7 +240,7 @@ export class Backups implements Users {
     });
     this.counts.backups++;
     if (inParts) this.counts.backupsInParts++;
-    if (missing === undefined) this.file = reply.value;
+    if (missing === undefined) this.#kit.world.backup = reply.value;
     else this.counts.partialBackups++;
     if (missing?.undecided !== undefined) this.counts.backupsWithUndecided++;
     client.moveOn();

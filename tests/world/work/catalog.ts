@@ -1,23 +1,14 @@
 /**
  * Clients that create, change and delete logs while the catalog moves to the meta group. A name has one log at a time,
- * no acknowledged change is lost, and a retried deletion never deletes a newer log. While the first group is down, all
- * of this works in the other groups.
+ * no acknowledged change is lost, and a retried deletion never deletes a newer log.
  */
-import type { Millis } from "../../../core/ids.ts";
 import type { CallOptions, LogInfo } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Expected } from "../check/errors.ts";
 import type { Client, Reply } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import type { Kit, Users } from "./kit.ts";
-
-export interface CatalogWork {
-  readonly users: number;
-  /** Names of the groups that get logs. Some may not exist at first. */
-  readonly groups: readonly string[];
-  /** A period in which the first group is down, without other faults. */
-  readonly outage?: { readonly from: Millis; readonly until: Millis };
-}
+import { targetsOf } from "../features/changes.ts";
 
 const contested = ["contested-1", "contested-2"];
 
@@ -33,34 +24,28 @@ interface Owned {
 }
 
 export class CatalogUsers implements Users {
-  readonly counts = { logsCreated: 0, deletionsRepeated: 0, callsInOutage: 0 };
+  readonly counts = { logsCreated: 0, deletionsRepeated: 0 };
   readonly #kit: Kit;
-  readonly #work: CatalogWork | undefined;
+  /** The groups that get logs. Some may not exist at first. */
+  readonly #targets: readonly string[];
   readonly #owned: Owned[] = [];
   /** The group of each "name generation", and those whose creation was acknowledged. */
   readonly #groups = new Map<string, string>();
   readonly #created = new Set<string>();
   /** By name, the least generation that a call from now on may see. */
   readonly #least = new Map<string, number>();
-  /** The kinds of calls that have succeeded in the outage. */
-  readonly #inOutage = new Set<string>();
   #names = 0;
 
   constructor(kit: Kit) {
     this.#kit = kit;
-    this.#work = kit.world.plan.work.catalog;
+    this.#targets = ["g1", ...targetsOf(kit.world.plan)];
   }
 
-  begin(): Promise<void>[] {
-    const loops = Array.from(
-      { length: this.#work?.users ?? 0 },
-      (_, index) => this.#use(this.#kit.client(`registrar ${index + 1}`)),
-    );
-    return this.#work?.outage === undefined ? loops : [...loops, this.#probe(this.#work.outage)];
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count }, (_, index) => this.#use(this.#kit.client(`registrar ${index + 1}`)));
   }
 
   async finish(client: Client): Promise<void> {
-    if (this.#work === undefined) return;
     for (;;) {
       const reply = await this.#ask(client, (api, options) => api.logs(options));
       if (reply.ok) {
@@ -76,19 +61,13 @@ export class CatalogUsers implements Users {
     }
   }
 
-  check(): void {
-    if (this.#work?.outage === undefined) return;
-    const lacking = ["create", "append", "retain", "info", "delete"].filter((kind) =>
-      !this.#inOutage.has(kind)
-    );
-    demand(lacking.length === 0, "independence", () => `without the first group, no client could ${lacking}`);
-  }
+  check(): void {}
 
   async #use(client: Client): Promise<void> {
     const { prng } = client;
     const mine: Owned[] = [];
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       client.moveOn();
       const chance = prng.unit();
       if (chance < 0.35) await this.#contest(client);
@@ -110,7 +89,7 @@ export class CatalogUsers implements Users {
       if (deleted.ok) this.#raise(name, Math.floor(least) + 0.5);
       return;
     }
-    const group = client.prng.pick(this.#work!.groups);
+    const group = client.prng.pick(this.#targets);
     const reply = await this.#ask(
       client,
       (api, options) => api.log(name).create({ group, ...options }),
@@ -123,7 +102,8 @@ export class CatalogUsers implements Users {
     demand(!created || !this.#created.has(log), "catalog", () => `${log} was created twice`);
     const known = this.#groups.get(log) ?? group;
     demand(
-      known === group && reply.value.group === group,
+      (this.#mayBeIn(name, group, known) || this.#mayBeIn(name, known, group)) &&
+        this.#mayBeIn(name, reply.value.group, group),
       "catalog",
       () => `${log} is in ${known} and ${group}`,
     );
@@ -138,7 +118,7 @@ export class CatalogUsers implements Users {
 
   async #add(client: Client, mine: Owned[]): Promise<void> {
     const name = `owned-${++this.#names}`;
-    const group = client.prng.pick(this.#work!.groups);
+    const group = client.prng.pick(this.#targets);
     await this.#create(client, mine, { name, group, generation: 0, keeps: 1, deletionKey: null });
   }
 
@@ -179,7 +159,7 @@ export class CatalogUsers implements Users {
     );
     if (!reply.ok) return;
     demand(reply.value.existed, "catalog", () => `${client.name} cannot find ${owned.name} to delete it`);
-    const group = client.prng.pick(this.#work!.groups);
+    const group = client.prng.pick(this.#targets);
     await this.#create(client, mine, {
       ...owned,
       group,
@@ -208,7 +188,7 @@ export class CatalogUsers implements Users {
 
   #compare({ name, group, generation, keeps }: Owned, info: LogInfo | undefined): void {
     demand(
-      info?.group === group && info.generation === generation &&
+      info !== undefined && this.#mayBeIn(name, info.group, group) && info.generation === generation &&
         (keeps === 0 || info.retention?.records === keeps),
       "catalog",
       () =>
@@ -218,29 +198,8 @@ export class CatalogUsers implements Users {
     );
   }
 
-  /** Creates, uses and deletes logs in the remaining groups. */
-  async #probe({ from, until }: NonNullable<CatalogWork["outage"]>): Promise<void> {
-    const client = this.#kit.client("registrar in the outage");
-    await this.#kit.world.loop.sleep(from);
-    while (client.now < until) {
-      const name = `probe-${++this.#names}`;
-      const group = client.prng.pick(this.#work!.groups.slice(1));
-      const steps: Record<string, (api: Api, options: CallOptions) => Promise<unknown>> = {
-        create: (api, options) => api.log(name).create({ group, ...options }),
-        append: (api, options) => api.log(name).append("x", options),
-        retain: (api, options) => api.log(name).retain({ records: 5 }, options),
-        info: (api, options) => api.log(name).info(options),
-        delete: (api, options) => api.log(name).delete({ idempotencyKey: name, ...options }),
-      };
-      for (const [kind, step] of Object.entries(steps)) {
-        const reply = await this.#ask(client, step);
-        if (!reply.ok || reply.answeredAt > until) break;
-        this.#inOutage.add(kind);
-        this.counts.callsInOutage++;
-        client.moveOn();
-      }
-      await client.pause(20);
-    }
+  #mayBeIn(name: string, group: string, createdIn: string): boolean {
+    return group === createdIn || this.#kit.world.residency.mayHaveMoved(name, group);
   }
 
   #ask<T>(

@@ -17,12 +17,8 @@ export class Counts implements Users {
     this.#kit = kit;
   }
 
-  begin(): Promise<void>[] {
-    const { counters = 0 } = this.#kit.world.plan.work;
-    return Array.from(
-      { length: counters },
-      (_, index) => this.#use(this.#kit.client(`counter ${index + 1}`)),
-    );
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count }, (_, index) => this.#use(this.#kit.client(`counter ${index + 1}`)));
   }
 
   /** Each client has already checked its own responses. */
@@ -38,7 +34,7 @@ export class Counts implements Users {
   async #count(client: Client, number: number): Promise<void> {
     const keys = [`a-count-${number}`, `z-count-${number}`];
     for (let count = 1; !client.closing;) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       const made = await this.#once(client, keys, `c${number}-${count}`);
       if (made === "unknown") return;
       if (made === "none") continue;

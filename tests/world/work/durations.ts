@@ -23,9 +23,9 @@ export class Durations implements Users {
   readonly #leased = new Set<number>();
   #keys = 0;
 
-  constructor(kit: Kit, versions: Versions) {
+  constructor(kit: Kit) {
     this.#kit = kit;
-    this.#versions = versions;
+    this.#versions = kit.versions;
   }
 
   begin(): Promise<void>[] {
@@ -65,7 +65,7 @@ export class Durations implements Users {
   async #repeat(name: string, act: (client: Client) => Promise<unknown>): Promise<void> {
     const client = this.#kit.client(name);
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       await act(client);
       client.moveOn();
     }

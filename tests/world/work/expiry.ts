@@ -9,27 +9,23 @@ import type { Versions } from "../check/versions.ts";
 import type { Client } from "../client.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
 
-const usersMax = 3;
 /** Short enough for many expiries in a run, and long enough to be renewed in time. */
 const ttlsMs = [50, 200, 600];
 
 export class ExpiringEntries implements Users {
-  ended = 0;
-  renewed = 0;
+  readonly counts = { ended: 0, renewed: 0 };
   readonly #kit: Kit;
   readonly #versions: Versions;
   /** Keys that may have an entry. */
   readonly #living = new Set<string>();
   #keys = 0;
 
-  constructor(kit: Kit, versions: Versions) {
+  constructor(kit: Kit) {
     this.#kit = kit;
-    this.#versions = versions;
+    this.#versions = kit.versions;
   }
 
-  begin(): Promise<void>[] {
-    const { consumers = 0 } = this.#kit.world.plan.work;
-    const count = Math.min(consumers, usersMax);
+  begin(count: number): Promise<void>[] {
     return Array.from({ length: count }, (_, index) => this.#use(this.#kit.client(`mortal ${index + 1}`)));
   }
 
@@ -47,7 +43,7 @@ export class ExpiringEntries implements Users {
 
   async #use(client: Client): Promise<void> {
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       const key = `${client.prng.pick(["a", "z"])}-mortal-${++this.#keys}`;
       this.#living.add(key);
       // Watchers may miss it from now on.
@@ -74,7 +70,7 @@ export class ExpiringEntries implements Users {
         const nextMs = prng.pick(ttlsMs);
         const incarnations = await client.ask(({ kv }) => kv.renew(key, version, nextMs, options));
         if (incarnations.ok && incarnations.value.ok) {
-          this.renewed++;
+          this.counts.renewed++;
           endsAt = Math.max(endsAt, timeOf(incarnations.value.position) + nextMs * 1_000);
         }
       }
@@ -94,7 +90,7 @@ export class ExpiringEntries implements Users {
         () => `${who} misses ${key} at ${position}, before its TTL has elapsed`,
       );
       isGone = true;
-      this.ended++;
+      this.counts.ended++;
     }
     return isGone;
   }

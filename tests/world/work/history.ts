@@ -41,8 +41,9 @@ export class History implements Users {
     this.#kit = kit;
   }
 
-  begin(): Promise<void>[] {
-    const { historyUsers = 0, thinkMs } = this.#kit.world.plan.work;
+  begin(count: number): Promise<void>[] {
+    const { thinkMs, versions } = this.#kit;
+    versions.unreportedDeletions(keys);
     const loop = async (name: string, pauseMs: Millis, act: (client: Client) => Promise<unknown>) => {
       const client = this.#kit.client(name);
       while (!client.closing) {
@@ -57,7 +58,7 @@ export class History implements Users {
         const moment = { position: followed ?? this.#moments.at(-1)!.position, answeredAt: client.now };
         followed = await this.#watch(client, all, moment, client.prng.range(500, 3_000), null);
       }),
-      ...Array.from({ length: historyUsers }, (_, index) => [
+      ...Array.from({ length: count }, (_, index) => [
         loop(`history writer ${index + 1}`, thinkMs, (client) => this.#write(client)),
         loop(`history reader ${index + 1}`, 2 * thinkMs, (client) => this.#lookBack(client)),
       ]).flat(),
@@ -245,8 +246,8 @@ export class History implements Users {
   }
 
   #lookback(who: string, position: string): Lookback {
-    const { work, fronts } = this.#kit.world.plan;
-    if (fronts.tenants + fronts.etcd + fronts.deno > 0) return { who, position };
+    const { work } = this.#kit.world.plan;
+    if (Object.keys(work.clients).length > 1) return { who, position };
     // Each known change may stand for two writes, and an expiry or a renewal. Any entry may have expired.
     const changes = 3 * this.#timeline.countAfter(position) + this.#unknown + keys.length;
     return { who, position, bytes: changes * (work.valueBytes + overheadBytes) };

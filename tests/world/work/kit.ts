@@ -1,20 +1,27 @@
 /** Helpers shared by all kinds of simulated clients. */
 import type { CarillonError } from "../../../core/errors.ts";
-import type { GroupId } from "../../../core/ids.ts";
+import type { GroupId, Millis } from "../../../core/ids.ts";
 import type { Prng } from "../../sim/prng.ts";
 import type { Attempt, Expected } from "../check/errors.ts";
 import type { Destination } from "../check/residency.ts";
+import type { Versions } from "../check/versions.ts";
 import type { Client, Source } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import type { World } from "../world.ts";
 import type { Keys } from "./keys.ts";
+import type { Incarnation } from "../machine.ts";
 
 /** Clients of one kind, and the checks of their responses. */
 export interface Users {
   /** Whether `finish` also runs after acknowledged writes may have been lost. */
   readonly outlastsLoss?: boolean;
-  /** Starts a loop for each client. The loops end when the clients are closing. */
-  begin(): Promise<void>[];
+  /** Whether `finish` also runs before the nodes must converge, so that the other kinds see its last writes. */
+  readonly finishesFirst?: boolean;
+  readonly counts?: Readonly<Record<string, number>>;
+  /** Starts a loop for each of about `count` clients. The loops end when the clients are closing. */
+  begin(count: number): Promise<void>[];
+  /** A process is up. */
+  started?(incarnation: Incarnation): void;
   /** After healing, runs the requests that every node must be able to serve, and reads the final state. */
   finish(client: Client): Promise<void>;
   check(): void;
@@ -24,13 +31,16 @@ export interface Kit {
   readonly world: World;
   readonly prng: Prng;
   readonly keys: Keys;
+  readonly versions: Versions;
+  /** Mean pause between two calls of one client. */
+  readonly thinkMs: Millis;
   client(name: string): Client;
 }
 
 /** A unique value of the planned length. */
 export function newValue(world: World, destination: Destination): string {
   const value = world.acknowledged.newMark().padEnd(world.plan.work.valueBytes, ".");
-  world.residency?.destine(value, destination);
+  world.residency.destine(value, destination);
   return value;
 }
 

@@ -41,12 +41,8 @@ export class Lists implements Users {
     return prefixOf(this.#generation);
   }
 
-  begin(): Promise<void>[] {
-    const { work } = this.#kit.world.plan;
-    return Array.from(
-      { length: work.listers },
-      (_, index) => this.#use(this.#kit.client(`lister ${index + 1}`)),
-    );
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count }, (_, index) => this.#use(this.#kit.client(`lister ${index + 1}`)));
   }
 
   /**
@@ -96,7 +92,7 @@ export class Lists implements Users {
 
   async #use(client: Client): Promise<void> {
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       if (client.prng.chance(0.4)) await this.#scan(client, this.#prefix);
       else await this.#append(client, `${this.#prefix}${client.prng.int(lists)}`);
     }
@@ -107,7 +103,7 @@ export class Lists implements Users {
     const before = await client.ask(({ kv }) => kv.get(key, { timeoutMs: client.timeoutMs }));
     if (!before.ok) return;
     const element = world.acknowledged.newMark();
-    world.residency?.destine(element, { keys: [key] });
+    world.residency.destine(element, { keys: [key] });
     const value = before.value === null ? element : `${before.value.text()},${element}`;
     const { calledAt } = before;
     const reply = await client.ask(async ({ kv }) => {

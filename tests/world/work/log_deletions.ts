@@ -7,10 +7,9 @@ import type { Client } from "../client.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
 
 const log = "fleeting";
-const usersMax = 3;
 
 export class LogDeletions implements Users {
-  deletions = 0;
+  readonly counts = { deletions: 0 };
   readonly #kit: Kit;
   readonly #groups: readonly string[];
   /** Acknowledged values that no deletion has removed yet. */
@@ -24,9 +23,7 @@ export class LogDeletions implements Users {
       .map(({ name }) => name);
   }
 
-  begin(): Promise<void>[] {
-    const { consumers = 0 } = this.#kit.world.plan.work;
-    const count = Math.min(consumers, usersMax);
+  begin(count: number): Promise<void>[] {
     return Array.from({ length: count }, (_, index) => this.#use(this.#kit.client(`fleeting ${index + 1}`)));
   }
 
@@ -41,7 +38,7 @@ export class LogDeletions implements Users {
 
   async #use(client: Client): Promise<void> {
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       const chance = client.prng.unit();
       if (chance < 0.2) await this.#create(client);
       else if (chance < 0.6) await this.#append(client);
@@ -59,7 +56,7 @@ export class LogDeletions implements Users {
   }
 
   async #append(client: Client): Promise<void> {
-    const value = newValue(this.#kit.world, { groups: this.#groups });
+    const value = newValue(this.#kit.world, { logs: [log], groups: this.#groups });
     const reply = await client.ask((api) => api.log(log).append(value, { timeoutMs: client.timeoutMs }), [
       "not-found",
     ]);
@@ -88,7 +85,7 @@ export class LogDeletions implements Users {
     const before = [...this.#written];
     const reply = await client.ask((api) => api.log(log).delete({ timeoutMs: client.timeoutMs }));
     if (!reply.ok) return false;
-    if (reply.value.existed) this.deletions++;
+    if (reply.value.existed) this.counts.deletions++;
     for (const value of before) {
       this.#written.delete(value);
       this.#deleted.add(value);

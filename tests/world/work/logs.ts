@@ -45,7 +45,8 @@ interface Final {
 }
 
 export class Logs implements Users {
-  appended = 0;
+  readonly counts = { records: 0 };
+  readonly finishesFirst = true;
   readonly #kit: Kit;
   readonly #created = new Set<string>();
   readonly #names: readonly { readonly name: string; readonly group: string; readonly id: GroupId }[];
@@ -66,13 +67,12 @@ export class Logs implements Users {
     );
   }
 
-  begin(): Promise<void>[] {
-    const { work, logMoves } = this.#kit.world.plan;
+  begin(count: number): Promise<void>[] {
     const appenders = Array.from(
-      { length: work.appenders },
+      { length: count },
       (_, index) => this.#use(this.#kit.client(`appender ${index + 1}`)),
     );
-    return logMoves === undefined ? appenders : [...appenders, this.#follow(this.#kit.client("follower"))];
+    return [...appenders, this.#follow(this.#kit.client("follower"))];
   }
 
   async finish(client: Client): Promise<void> {
@@ -108,7 +108,7 @@ export class Logs implements Users {
 
   async #use(client: Client): Promise<void> {
     const { prng } = client;
-    const { thinkMs } = this.#kit.world.plan.work;
+    const { thinkMs } = this.#kit;
     for (const { name, group } of this.#names) if (!client.closing) await this.#create(client, name, group);
     while (!client.closing) {
       await client.pause(thinkMs);
@@ -150,7 +150,7 @@ export class Logs implements Users {
         }).catch((error) => world.loop.fail(error));
       if (source?.incarnation === null) begin();
       else source?.incarnation.now(begin);
-      await world.loop.sleep(1_000);
+      for (let ms = 0; ms < 1_000 && !client.closing; ms += 100) await world.loop.sleep(100);
       stop.abort();
       this.#tailed.push({ who, log, from, values });
       from += values.length;
@@ -160,7 +160,7 @@ export class Logs implements Users {
   /** Some logs that one append can reach. */
   #several(client: Client): string[] {
     const chosen = client.prng.sample(this.#names, client.prng.between(2, 3));
-    const reachable = this.#kit.world.plan.logMoves !== undefined ||
+    const reachable = this.#kit.world.plan.topology.order.merge === "ts" ||
       spanningGroup(this.#kit.world.plan.topology, [...new Set(chosen.map(({ id }) => id))]) !== null;
     return (reachable ? chosen : chosen.filter(({ id }) => id === chosen[0]!.id)).map(({ name }) => name);
   }
@@ -210,7 +210,7 @@ export class Logs implements Users {
       });
       if (reply.ok) {
         if (reply.value === null) return this.#refuse(values, "unexpected offset");
-        this.appended += values.length;
+        this.counts.records += values.length;
         this.#appends.push({ ...append, answeredAt: reply.answeredAt, firsts: reply.value });
         return;
       }

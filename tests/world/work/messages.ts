@@ -33,10 +33,8 @@ interface Listener {
 }
 
 export class Messages implements Users {
-  delivered = 0;
-  restarted = 0;
-  /** Messages with an idempotency key that were resent and got the same position as before. */
-  again = 0;
+  readonly counts = { delivered: 0, restarted: 0, repeated: 0 };
+  readonly finishesFirst = true;
   readonly #kit: Kit;
   readonly #sent = new Map<string, Sent>();
   readonly #refused = new Map<string, string>();
@@ -50,12 +48,8 @@ export class Messages implements Users {
     this.#kit = kit;
   }
 
-  begin(): Promise<void>[] {
-    const { work } = this.#kit.world.plan;
-    return Array.from(
-      { length: work.callers },
-      (_, index) => this.#use(this.#kit.client(`caller ${index + 1}`)),
-    );
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count }, (_, index) => this.#use(this.#kit.client(`caller ${index + 1}`)));
   }
 
   /** A process is up. Its listeners resume after their last message, and a new one subscribes from the start. */
@@ -90,15 +84,17 @@ export class Messages implements Users {
     return this.#kit.world.plan.topology.groups.map(({ name }) => name);
   }
 
+  /** Whether messages go to any two groups, and keep their real-time order. */
   get #chains(): boolean {
-    return this.#kit.world.plan.work.chainsMessages === true;
+    const { order, groups } = this.#kit.world.plan.topology;
+    return order.merge === "ts" && groups.every(({ spans }) => spans.length === 0);
   }
 
   async #use(client: Client): Promise<void> {
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       const names = this.#names;
-      const several = names.length > 2 && client.prng.chance(this.#chains ? 0.7 : 0.4);
+      const several = names.length > (this.#chains ? 1 : 2) && client.prng.chance(0.5);
       const groups = !several
         ? [client.prng.pick(names)]
         : this.#chains
@@ -162,7 +158,7 @@ export class Messages implements Users {
           () => `${client.name} is told that ${mark} is at ${reply.value}, and was told ${position}`,
         );
         sent.position = reply.value;
-        if (told++ > 0) this.again++;
+        if (told++ > 0) this.counts.repeated++;
         client.moveOn();
       } else {
         unknown ||= reply.outcome === "unknown";
@@ -211,7 +207,7 @@ export class Messages implements Users {
 
   /** The listener's next messages have been trimmed. A new listener starts from now. */
   #listenAnew(incarnation: Incarnation, old: Listener): void {
-    this.restarted++;
+    this.counts.restarted++;
     const listener = this.#newListener(old.who, old.groups, null);
     const persistent = this.#persistent.get(incarnation.machine.id)!;
     const at = persistent.indexOf(old);
@@ -228,7 +224,7 @@ export class Messages implements Users {
       if (event.position > upTo) listener.upTo = event.position;
       return true;
     }
-    this.delivered++;
+    this.counts.delivered++;
     demand(
       event.position > upTo,
       "order",

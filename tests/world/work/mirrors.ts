@@ -35,7 +35,7 @@ export class Mirrors implements Users {
     const lost = regions.find(({ name }) => name === plan.wipe!.region)!.prefix;
     for (const sleeps of [false, true]) {
       const client = this.#kit.client(`mirror ${this.#mirrors.length + 1}`);
-      const prefix = client.prng.pick([lost, lost, "", plan.wipe!.prelude?.move?.prefix ?? lost]);
+      const prefix = client.prng.pick([lost, lost, "", plan.wipe!.prelude.move?.prefix ?? lost]);
       const mirror: Mirror = { client, prefix, sleeps, versions: new Map(), after: null };
       this.#mirrors.push(mirror);
       this.#watch(mirror).catch((error) => loop.fail(error));

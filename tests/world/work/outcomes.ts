@@ -17,6 +17,7 @@ interface Names {
   readonly z: string;
   readonly log: string;
   readonly other: string;
+  readonly otherGroup: string;
 }
 
 type Act<T> = (api: Api, names: Names, options: CallOptions) => Promise<T>;
@@ -114,7 +115,7 @@ const writes: Readonly<Record<string, Write>> = {
   "append to two logs": {
     prepare: async (api, names, options) => {
       await createLog(api, names, options);
-      await api.log(names.other).create({ group: "g2", ...options });
+      await api.log(names.other).create({ group: names.otherGroup, ...options });
     },
     write: (api, { log, other }, options) => api.append([log, other], ["1"], options),
     effects: async (api, { log, other }, options) => [
@@ -156,24 +157,19 @@ interface Made {
 }
 
 export class Outcomes implements Users {
-  /** Writes with the outcome `none`. */
-  refused = 0;
+  readonly counts = { toldNone: 0 };
   readonly #kit: Kit;
   readonly #versions: Versions;
   readonly #made: Made[] = [];
   #begun = 0;
 
-  constructor(kit: Kit, versions: Versions) {
+  constructor(kit: Kit) {
     this.#kit = kit;
-    this.#versions = versions;
+    this.#versions = kit.versions;
   }
 
-  begin(): Promise<void>[] {
-    const { outcomeCheckers = 0 } = this.#kit.world.plan.work;
-    return Array.from(
-      { length: outcomeCheckers },
-      (_, index) => this.#use(this.#kit.client(`doubter ${index + 1}`)),
-    );
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count }, (_, index) => this.#use(this.#kit.client(`doubter ${index + 1}`)));
   }
 
   async finish(client: Client): Promise<void> {
@@ -207,9 +203,9 @@ export class Outcomes implements Users {
   check(): void {}
 
   async #use(client: Client): Promise<void> {
-    const { safetyMs, work: { outcomeCheckers } } = this.#kit.world.plan;
+    const { safetyMs, work: { clients } } = this.#kit.world.plan;
     while (!client.closing && this.#made.length < writesMax) {
-      await client.pause(safetyMs * outcomeCheckers! / writesMax / 2);
+      await client.pause(safetyMs * clients.outcomes! / writesMax / 2);
       await this.#write(client, client.prng.pick(Object.keys(writes)));
     }
   }
@@ -217,7 +213,8 @@ export class Outcomes implements Users {
   async #write(client: Client, kind: string): Promise<void> {
     const { prng } = client;
     const name = `outcome-${++this.#begun}.`;
-    const names: Names = { a: `a-${name}`, z: `z-${name}`, log: name, other: `${name}other` };
+    const otherGroup = this.#kit.world.plan.topology.groups.at(-1)!.name;
+    const names: Names = { a: `a-${name}`, z: `z-${name}`, log: name, other: `${name}other`, otherGroup };
     const { prepare, write } = writes[kind]!;
     for (const key of [names.a, names.z]) this.#versions.unknownDeletion(key, client.now);
     const longTimeout = { timeoutMs: client.timeoutMs };
@@ -234,7 +231,7 @@ export class Outcomes implements Users {
       return write(api, names, { ...longTimeout, signal: cancelling.signal });
     }, how === "cancelled" ? ["cancelled"] : []);
     const outcome = reply.ok ? "applied" : reply.error?.outcome ?? reply.outcome;
-    if (outcome === "none") this.refused++;
+    if (outcome === "none") this.counts.toldNone++;
     const told = reply.ok ? "that it succeeded" : `${outcome} (${reply.error?.message ?? reply.code})`;
     this.#made.push({ kind, names, outcome, told });
   }

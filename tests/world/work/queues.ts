@@ -12,10 +12,7 @@ const log = "queue";
 const consumer = "workers";
 
 export class Queues implements Users {
-  /** Jobs whose completion was acknowledged. */
-  finished = 0;
-  /** Number of redeliveries. */
-  again = 0;
+  readonly counts = { worked: 0, workedAgain: 0 };
   #moved = 0;
   readonly #kit: Kit;
   readonly #group: string;
@@ -32,12 +29,8 @@ export class Queues implements Users {
     this.#group = homes.at(-1)!.name;
   }
 
-  begin(): Promise<void>[] {
-    const { consumers = 0 } = this.#kit.world.plan.work;
-    return Array.from(
-      { length: consumers },
-      (_, index) => this.#use(this.#kit.client(`worker ${index + 1}`)),
-    );
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count }, (_, index) => this.#use(this.#kit.client(`worker ${index + 1}`)));
   }
 
   /** Every node must be able to drain the queue and report it as empty. */
@@ -62,7 +55,7 @@ export class Queues implements Users {
   async #use(client: Client): Promise<void> {
     await this.#create(client);
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       if (client.prng.chance(0.05)) await this.#seek(client);
       else if (client.prng.chance(0.4)) await this.#append(client);
       else await this.#work(client, false);
@@ -133,12 +126,12 @@ export class Queues implements Users {
     for (const { id, offset } of taken.value.jobs) {
       if (lost.includes(id) || this.#done.has(offset)) continue;
       this.#done.set(offset, position);
-      this.finished++;
+      this.counts.worked++;
     }
   }
 
   #handedOut({ offset, tries }: Job, position: string): void {
-    if (tries > 1) this.again++;
+    if (tries > 1) this.counts.workedAgain++;
     const done = this.#done.get(offset);
     demand(
       done === undefined || position < done,

@@ -31,17 +31,16 @@ export class Ranges implements Users {
   readonly #seen: Seen[] = [];
   readonly #commits = new Map<number, Commit>();
 
-  constructor(kit: Kit, versions: Versions) {
+  constructor(kit: Kit) {
     this.#kit = kit;
-    this.#versions = versions;
+    this.#versions = kit.versions;
   }
 
-  begin(): Promise<void>[] {
-    const { rangeUsers = 0, thinkMs } = this.#kit.world.plan.work;
-    return Array.from({ length: rangeUsers }, async (_, index) => {
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count }, async (_, index) => {
       const client = this.#kit.client(`ranger ${index + 1}`);
       while (!client.closing) {
-        await client.pause(thinkMs);
+        await client.pause(this.#kit.thinkMs);
         const seen = await this.#scan(client);
         if (client.prng.chance(0.5)) client.moveOn();
         if (seen !== null) await this.#add(client, seen);
@@ -50,7 +49,6 @@ export class Ranges implements Users {
   }
 
   async finish(client: Client): Promise<void> {
-    if (this.#kit.world.plan.work.rangeUsers === undefined) return;
     while (await this.#scan(client) === null) await client.pause(20);
   }
 

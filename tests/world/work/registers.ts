@@ -31,9 +31,9 @@ export class Registers implements Users {
   readonly #deletable: readonly string[];
   #generation = 0;
 
-  constructor(kit: Kit, versions: Versions) {
+  constructor(kit: Kit) {
     this.#kit = kit;
-    this.#versions = versions;
+    this.#versions = kit.versions;
     const count = kit.world.plan.work.keys;
     const names = (prefix: string): string[] =>
       Array.from({ length: count }, (_, index) => `${index % 2 === 0 ? "a" : "z"}-${prefix}${index}`);
@@ -41,11 +41,14 @@ export class Registers implements Users {
     this.#deletable = names("d");
   }
 
-  begin(): Promise<void>[] {
-    const { registers, roamingReaders = 0 } = this.#kit.world.plan.work;
+  begin(count: number): Promise<void>[] {
+    const roamers = Math.floor(count / 3);
     return [
-      ...Array.from({ length: registers }, (_, at) => this.#use(this.#kit.client(`register ${at + 1}`))),
-      ...Array.from({ length: roamingReaders }, (_, at) => this.#roam(this.#kit.client(`roamer ${at + 1}`))),
+      ...Array.from(
+        { length: count - roamers },
+        (_, at) => this.#use(this.#kit.client(`register ${at + 1}`)),
+      ),
+      ...Array.from({ length: roamers }, (_, at) => this.#roam(this.#kit.client(`roamer ${at + 1}`))),
     ];
   }
 
@@ -69,7 +72,7 @@ export class Registers implements Users {
 
   async #use(client: Client): Promise<void> {
     const { prng } = client;
-    const { thinkMs } = this.#kit.world.plan.work;
+    const { thinkMs } = this.#kit;
     while (!client.closing) {
       await client.pause(thinkMs);
       const key = this.#current(prng.pick(this.#keys));
@@ -85,7 +88,7 @@ export class Registers implements Users {
 
   async #roam(client: Client): Promise<void> {
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       client.moveOn();
       if (client.prng.chance(0.2)) await this.#scan(client, "");
       const key = this.#current(client.prng.pick(this.#keys));
@@ -202,8 +205,7 @@ export class Registers implements Users {
   ): Promise<Reply<WriteResult> | null> {
     const { world, keys } = this.#kit;
     using once = client.prng.chance(0.4) ? await keys.use(client) : null;
-    // Every fifth value, so that a seed draws the same as without strict writes.
-    const isStrict = Number(/\d+/.exec(value)![0]) % 5 === 0;
+    const isStrict = client.prng.chance(0.2);
     const options = {
       timeoutMs: client.timeoutMs,
       ...(once !== null ? { idempotencyKey: `w${value.slice(0, 11)}` } : {}),

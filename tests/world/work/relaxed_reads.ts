@@ -35,6 +35,7 @@ export class RelaxedReads implements Users {
 
   constructor(kit: Kit) {
     this.#kit = kit;
+    kit.versions.unreportedDeletions(registers);
     this.#tallies = ["a-tally", this.#spansGroups ? "z-tally" : "a-tally-2"];
   }
 
@@ -42,10 +43,9 @@ export class RelaxedReads implements Users {
     return this.#kit.world.plan.topology.order.merge === "ts";
   }
 
-  begin(): Promise<void>[] {
-    const { relaxedUsers = 0 } = this.#kit.world.plan.work;
+  begin(count: number): Promise<void>[] {
     return Array.from(
-      { length: relaxedUsers },
+      { length: count },
       (_, index) =>
         this.#act({ client: this.#kit.client(`user ${index + 1}`), token: undefined, seen: new Map() }),
     );
@@ -61,7 +61,7 @@ export class RelaxedReads implements Users {
   async #act(user: User): Promise<void> {
     const { client, client: { prng } } = user;
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       const name = prng.pick([...registers, ...registers, log, this.#tallies[1]!]);
       if (prng.chance(0.4)) await this.#write(user, name);
       // Without a pause, so that the next node has had no time to catch up.
@@ -105,7 +105,7 @@ export class RelaxedReads implements Users {
 
   #append(user: User): Promise<Reply<Levels>> {
     return this.#ask(user, async (session, options) => {
-      if (!user.seen.has(log)) await session.log(log).create(options);
+      if (Number(user.seen.get(log) ?? 0) === 0) await session.log(log).create(options);
       return new Map([[log, lengthLevel((await session.log(log).append("record", options)).next)]]);
     });
   }

@@ -25,19 +25,18 @@ const slackMs = 60_000;
 export class Restores implements Users {
   readonly counts = { restoresBegun: 0, trimmedAfterRestore: 0 };
   readonly #kit: Kit;
-  readonly #file: BackupFile | undefined;
+  readonly #file: BackupFile;
 
   constructor(kit: Kit) {
     this.#kit = kit;
-    this.#file = kit.world.plan.work.restore;
+    this.#file = kit.world.plan.work.restore!;
   }
 
   begin(): Promise<void>[] {
-    return this.#file === undefined ? [] : [this.#restore(), this.#applyRetention()];
+    return [this.#restore(), this.#applyRetention()];
   }
 
   async finish(client: Client): Promise<void> {
-    if (this.#file === undefined) return;
     for (;;) {
       const reply = await client.askEmbedded(({ components: { services } }) =>
         save(services, { timeoutMs: client.timeoutMs })
@@ -84,7 +83,7 @@ export class Restores implements Users {
         }
       },
     });
-    await restore.run(partsOf(this.#file!));
+    await restore.run(partsOf(this.#file));
     return [...restore.problems.values()];
   }
 

@@ -37,12 +37,11 @@ export async function save(services: Services, options: BackupOptions): Promise<
 /** Takes one part for each group, shortly after the present position, and joins them into one file. */
 export async function saveInParts(
   services: Services,
-  spanning: readonly string[],
   options: BackupOptions,
 ): Promise<BackupFile> {
   const present = await services.backup(options);
   present.close();
-  const groups = present.groups.filter((name) => !spanning.includes(name));
+  const { groups } = present;
   const at = timeOfMajor(parsePosition(present.position)!.major) + partsLeadMs;
   const results = await Promise.allSettled(
     groups.map((group) => save(services, { ...options, groups: [group], at })),

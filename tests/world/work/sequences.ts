@@ -33,9 +33,8 @@ export class Sequences implements Users {
     this.#kit = kit;
   }
 
-  begin(): Promise<void>[] {
-    const { sequenceUsers = 0 } = this.#kit.world.plan.work;
-    return Array.from({ length: sequenceUsers }, (_, index) => [
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count }, (_, index) => [
       this.#write(this.#kit.client(`sequence writer ${index + 1}`), index),
       this.#scan(this.#kit.client(`sequence reader ${index + 1}`)),
     ]).flat();
@@ -66,7 +65,7 @@ export class Sequences implements Users {
     const { world } = this.#kit;
     const options = { timeoutMs: client.timeoutMs };
     while (!client.closing) {
-      await client.pause(world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       const [key, other] = client.prng.sample(prefixes, 2).map((prefix) => `${prefix}-sequence-${index}`);
       const { learners } = world.plan.topology.groups.find(({ id }) => id === groupOfKey(world, key!))!;
       for (let tries = index === 0 ? 0 : 8; tries > 0 && !learners.includes(client.node); tries--) {
@@ -96,9 +95,9 @@ export class Sequences implements Users {
 
   async #scan(client: Client): Promise<void> {
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       client.moveOn();
-      const options = { start: "l", end: "v", limit: 100, reverse: client.prng.chance(0.3) };
+      const options = { start: "l", end: "v", limit: 1_000, reverse: client.prng.chance(0.3) };
       let hasReadLocks = false;
       const reply = await client.askEmbedded(({ components: { services } }) => {
         hasReadLocks = services.commandLevel() >= 3;

@@ -3,7 +3,9 @@
  * a read of its past must then fail. Transactions stay atomic among the other regions, and etcd's revisions keep rising.
  */
 import type { Millis } from "../../../core/ids.ts";
+import { groupName, type Topology } from "../../../core/topology.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import type { Wipes } from "../wipes.ts";
@@ -17,6 +19,8 @@ export const regions: readonly { readonly name: string; readonly prefix: string 
   { name: "g3", prefix: "z" },
 ];
 const tenantsOf = (prefix: string): string[] => [`${prefix}-staying/`, `${prefix}-moving/`];
+const tenants = regions.flatMap(({ prefix }) => tenantsOf(prefix));
+const thinkMs = 120;
 const pastReads = 12;
 
 /** An acknowledged put. No key is written twice. */
@@ -47,14 +51,14 @@ export class Survivals implements Users {
 
   constructor(kit: Kit) {
     this.#kit = kit;
-    this.#tallies = kit.world.plan.work.tallies!.map((name) =>
+    this.#tallies = kit.world.plan.wipe!.tallies.map((name) =>
       [...name].map((prefix) => `${prefix}-tally-${name}`)
     );
     this.#etcd = new Adapter(kit, "etcd");
   }
 
   begin(): Promise<void>[] {
-    const { thinkMs } = this.#kit.world.plan.work;
+    this.#kit.versions.unreportedDeletions(tenants);
     return [
       ...regions.map(({ prefix }, index) =>
         this.#repeat(`writer ${index + 1}`, thinkMs, (client) => this.#write(client, prefix))
@@ -95,7 +99,7 @@ export class Survivals implements Users {
       demand(new Set(counts).size <= 1, "recovery", () => `${intact} have parts of transactions: ${counts}`);
       await this.#insist(client, `a transaction on ${keys}`, (api) => tally(api, keys, client));
     }
-    for (const tenant of regions.flatMap(({ prefix }) => tenantsOf(prefix))) {
+    for (const tenant of tenants) {
       await this.#insist(client, `a put in ${tenant}`, ({ kv }) => kv.put(`${tenant}last`, "", options));
       await this.#checkLog(client, `${tenant}log`);
     }
@@ -104,11 +108,11 @@ export class Survivals implements Users {
 
   check(): void {}
 
-  /** Call once the regions have their groups. */
-  static async createLogs(api: Api): Promise<void> {
+  /** Creates each log in the group of its tenant's keys. */
+  static async createLogs(api: Api, topology: Topology): Promise<void> {
     await Promise.all(
-      regions.flatMap(({ name, prefix }) =>
-        tenantsOf(prefix).map((one) => api.log(`${one}log`).create({ group: name }))
+      tenants.map((one) =>
+        api.log(`${one}log`).create({ group: groupName(topology, ownerOf(topology, one)) })
       ),
     );
   }

@@ -83,9 +83,9 @@ export class Tenants implements Users {
   readonly #revoked: string[] = [];
   #stored: string | null = null;
 
-  constructor(kit: Kit, versions: Versions) {
+  constructor(kit: Kit) {
     this.#kit = kit;
-    this.#versions = versions;
+    this.#versions = kit.versions;
   }
 
   begin(): Promise<void>[] {
@@ -93,12 +93,7 @@ export class Tenants implements Users {
     for (const prefix of prefixes) this.#versions.unknownDeletion(`${prefix}k`, 0);
     this.#replaceToken();
     const [tenant, operator] = [this.#kit.client("tenant"), this.#kit.client("operator")];
-    const hasStore = this.#kit.world.plan.topology.meta !== undefined;
-    return [
-      this.#use(tenant),
-      this.#operate(operator),
-      ...hasStore ? [this.#store(this.#kit.client("issuer"))] : [],
-    ];
+    return [this.#use(tenant), this.#operate(operator), this.#store(this.#kit.client("issuer"))];
   }
 
   /** Every node must learn of a revocation, and have nothing that was written without a right. */

@@ -17,6 +17,7 @@ const lists = ["a", "n", "z"].map((letter) => `${letter}-order`);
 const lengthMax = 60;
 
 export class Transfers implements Users {
+  readonly finishesFirst = true;
   readonly #kit: Kit;
   readonly #order = new ListOrder();
   #sums = 0;
@@ -25,17 +26,15 @@ export class Transfers implements Users {
     this.#kit = kit;
   }
 
-  begin(): Promise<void>[] {
-    const { transferUsers = 0, singleKeyReaders = 0 } = this.#kit.world.plan.work;
-    return Array.from({ length: transferUsers + singleKeyReaders }, (_, index) => {
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count }, (_, index) => {
       const client = this.#kit.client(`transferrer ${index + 1}`);
-      if (index >= transferUsers) return this.#readSingleKeys(client);
+      if (index === 2) return this.#readSingleKeys(client);
       return index % 2 === 0 ? this.#move(client) : this.#write(client);
     });
   }
 
   async finish(client: Client): Promise<void> {
-    if ((this.#kit.world.plan.work.transferUsers ?? 0) === 0) return;
     while (!await this.#sum(client) || !await this.#read(client)) await client.pause(20);
   }
 
@@ -44,9 +43,8 @@ export class Transfers implements Users {
   }
 
   async #move(client: Client): Promise<void> {
-    const { work } = this.#kit.world.plan;
     while (!client.closing) {
-      await client.pause(work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       if (client.prng.chance(0.3)) await this.#sum(client);
       else {
         const [from, to] = client.prng.shuffle(accounts);
@@ -60,8 +58,7 @@ export class Transfers implements Users {
   }
 
   async #sum(client: Client): Promise<boolean> {
-    const { scansAccounts = false } = this.#kit.world.plan.work;
-    const read = scansAccounts && this.#sums++ % 2 === 0 ? readInPages : readTogether;
+    const read = this.#sums++ % 3 === 0 ? readInPages : readTogether;
     const reply = await client.ask((api) => read(api, { timeoutMs: client.timeoutMs }));
     if (!reply.ok || reply.value === null) return false;
     const balances = reply.value;
@@ -75,9 +72,8 @@ export class Transfers implements Users {
   }
 
   async #write(client: Client): Promise<void> {
-    const { work } = this.#kit.world.plan;
     while (!client.closing) {
-      await client.pause(work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       const isFull = this.#order.length >= lengthMax;
       if (isFull || client.prng.chance(0.4)) await this.#read(client);
       else await this.#append(client);
@@ -134,7 +130,7 @@ export class Transfers implements Users {
   /** A client that has seen a transaction in one group must see it in the others, at any node. */
   async #readSingleKeys(client: Client): Promise<void> {
     while (!client.closing) {
-      await client.pause(this.#kit.world.plan.work.thinkMs);
+      await client.pause(this.#kit.thinkMs);
       for (const key of client.prng.sample(lists, 2)) {
         const reply = await client.ask(({ kv }) => kv.get(key, { timeoutMs: client.timeoutMs }));
         const { node, calledAt, answeredAt } = reply;
@@ -163,7 +159,7 @@ async function readInPages({ kv }: Api, options: CallOptions): Promise<readonly 
   const found = new Map<string, number>();
   const range = { start: accounts[0]!, limit: 5, ...options };
   const { entries, cursor, position: at } = await kv.scan(range);
-  const rest = cursor === null ? [] : await Array.fromAsync(kv.list({ ...range, cursor, at }));
+  const rest = cursor === null ? [] : await Array.fromAsync(kv.list({ ...range, limit: 50, cursor, at }));
   for (const entry of [...entries, ...rest]) {
     if (accounts.includes(entry.key)) found.set(entry.key, entry.json());
   }

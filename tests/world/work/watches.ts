@@ -20,26 +20,22 @@ interface WatchHistory {
   upTo: string;
   /** The position whose changes have been delivered only in part; "" if there is none. */
   part: string;
+  readonly unreported: Map<string, readonly [key: string, version: string, value: string | null]>;
 }
 
 export class Watches implements Users {
-  seen = 0;
-  resumed = 0;
+  readonly counts = { changes: 0, resumed: 0 };
   readonly #kit: Kit;
   readonly #versions: Versions;
   readonly #histories: WatchHistory[] = [];
 
-  constructor(kit: Kit, versions: Versions) {
+  constructor(kit: Kit) {
     this.#kit = kit;
-    this.#versions = versions;
+    this.#versions = kit.versions;
   }
 
-  begin(): Promise<void>[] {
-    const { work } = this.#kit.world.plan;
-    return Array.from(
-      { length: work.watchers },
-      (_, index) => this.#use(this.#kit.client(`watcher ${index + 1}`)),
-    );
+  begin(count: number): Promise<void>[] {
+    return Array.from({ length: count }, (_, index) => this.#use(this.#kit.client(`watcher ${index + 1}`)));
   }
 
   /** Starts a watch that sees the whole final state. */
@@ -77,7 +73,7 @@ export class Watches implements Users {
       }
       const resume = history.from !== "";
       history.part = "";
-      if (resume) this.resumed++;
+      if (resume) this.counts.resumed++;
       else history = this.#newHistory(client, history.range);
       const leaving = prng.between(1, 60);
       const slow = prng.chance(0.3);
@@ -118,13 +114,14 @@ export class Watches implements Users {
       changes: [],
       upTo: "",
       part: "",
+      unreported: new Map(),
     };
     this.#histories.push(history);
     return history;
   }
 
   #take(history: WatchHistory, change: Change, client: Client): boolean {
-    this.seen++;
+    this.counts.changes++;
     const who = `${history.who} at n${client.node}`;
     if (change.kind === "caught-up") {
       demand(
@@ -139,7 +136,12 @@ export class Watches implements Users {
     const [key, version, value] = change.kind === "put"
       ? [change.entry.key, change.entry.version, change.entry.text()]
       : [change.key, change.position, null];
-    this.#versions.write(key, version, value, who);
+    // A transaction may delete a key and put it again, so only its last change is the key's version.
+    history.unreported.set(`${version} ${key}`, [key, version, value]);
+    if (!change.more) {
+      for (const write of history.unreported.values()) this.#versions.write(...write, who);
+      history.unreported.clear();
+    }
     if (history.from === "") {
       // The initial entries come in any order, and the newest of each key counts.
       if (version > (history.begun.get(key) ?? "")) history.begun.set(key, version);

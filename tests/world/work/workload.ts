@@ -2,7 +2,7 @@
  * All clients of a run, and its final phase: after healing, every healthy node must serve every request and return all
  * data.
  */
-import type { NodeId } from "../../../core/ids.ts";
+import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { Versions } from "../check/versions.ts";
 import { Client } from "../client.ts";
@@ -39,132 +39,102 @@ import { Watches } from "./watches.ts";
 
 /** Timeout of the clients that run the final checks. */
 const finalTimeoutMs = 5_000;
-/** The share of runs whose final reads use all nodes, although the plan limits its visitors to save time. */
+/** The share of runs whose final reads use all nodes. The others save time, and use one. */
 const everyNodeChance = 0.25;
 
-export type Kind =
-  | "registers"
-  | "logs"
-  | "lists"
-  | "watches"
-  | "messages"
-  | "transfers"
-  | "counts"
-  | "ranges"
-  | "sequences"
-  | "history"
-  | "relaxed reads"
-  | "eager reads"
-  | "outcomes"
-  | "the catalog"
-  | "backups"
-  | "a restore"
-  | "durations"
-  | "queues"
-  | "logs that are deleted"
-  | "expiring entries"
-  | "survivals"
-  | "mirrors"
-  | "a full restore"
-  | "tenants"
-  | "etcd"
-  | "Deno KV";
+const kinds = {
+  "registers": (kit: Kit): Users => new Registers(kit),
+  "logs": (kit: Kit): Users => new Logs(kit),
+  "lists": (kit: Kit): Users => new Lists(kit),
+  "watches": (kit: Kit): Users => new Watches(kit),
+  "messages": (kit: Kit): Users => new Messages(kit),
+  "transfers": (kit: Kit): Users => new Transfers(kit),
+  "counts": (kit: Kit): Users => new Counts(kit),
+  "ranges": (kit: Kit): Users => new Ranges(kit),
+  "sequences": (kit: Kit): Users => new Sequences(kit),
+  "history": (kit: Kit): Users => new History(kit),
+  "relaxed-reads": (kit: Kit): Users => new RelaxedReads(kit),
+  "eager-reads": (kit: Kit): Users => new EagerUsers(kit),
+  "outcomes": (kit: Kit): Users => new Outcomes(kit),
+  "catalog": (kit: Kit): Users => new CatalogUsers(kit),
+  "backups": (kit: Kit): Users => new Backups(kit),
+  "queues": (kit: Kit): Users => new Queues(kit),
+  "log-deletions": (kit: Kit): Users => new LogDeletions(kit),
+  "expiry": (kit: Kit): Users => new ExpiringEntries(kit),
+  "durations": (kit: Kit): Users => new Durations(kit),
+  "tenants": (kit: Kit): Users => new Tenants(kit),
+  "restore": (kit: Kit): Users => new Restores(kit),
+  "survivals": (kit: Kit): Users => new Survivals(kit),
+  "mirrors": (kit: Kit): Users => new Mirrors(kit),
+  "full-restore": (kit: Kit): Users => new FullRestore(kit),
+  "etcd": (kit: Kit): Users => new Adapter(kit, "etcd"),
+  "deno-kv": (kit: Kit): Users => new Adapter(kit, "deno"),
+} as const;
+
+export type Kind = keyof typeof kinds;
 
 export class Workload implements Kit {
   readonly world: World;
   readonly prng: Prng;
   readonly keys: Keys;
   readonly versions = new Versions();
-  readonly registers: Registers;
-  readonly logs: Logs;
-  readonly lists: Lists;
-  readonly watches: Watches;
-  readonly messages: Messages;
-  readonly transfers: Transfers;
-  readonly counts: Counts;
-  readonly ranges: Ranges;
-  readonly sequences: Sequences;
-  readonly history: History;
-  readonly relaxedReads: RelaxedReads;
-  readonly eager: EagerUsers;
-  readonly queues: Queues;
-  readonly logDeletions: LogDeletions;
-  readonly expiring: ExpiringEntries;
-  readonly durations: Durations;
-  readonly outcomes: Outcomes;
-  readonly catalog: CatalogUsers;
-  readonly backups: Backups;
-  readonly restores: Restores;
+  readonly thinkMs: Millis;
   finished = false;
-  /** The users that run only if `Plan.fronts` or `Work.kinds` asks for them. */
-  readonly #optionalUsers: readonly (readonly [Kind, Users])[];
+  /** Empty until the clients begin. */
+  readonly #users: (readonly [Kind, Users])[] = [];
   readonly #loops: Promise<void>[] = [];
   readonly #waitsFor = new Set<string>();
 
   constructor(world: World, prng: Prng) {
+    const { work, bursts, safetyMs, serviceLimits } = world.plan;
     this.world = world;
     this.prng = prng;
-    this.keys = new Keys(world, world.plan.serviceLimits.idempotencyKeys);
-    this.registers = new Registers(this, this.versions);
-    this.logs = new Logs(this);
-    this.lists = new Lists(this);
-    this.watches = new Watches(this, this.versions);
-    this.messages = new Messages(this);
-    this.transfers = new Transfers(this);
-    this.counts = new Counts(this);
-    this.ranges = new Ranges(this, this.versions);
-    this.sequences = new Sequences(this);
-    this.history = new History(this);
-    this.relaxedReads = new RelaxedReads(this);
-    this.eager = new EagerUsers(this);
-    this.queues = new Queues(this);
-    this.logDeletions = new LogDeletions(this);
-    this.expiring = new ExpiringEntries(this, this.versions);
-    this.durations = new Durations(this, this.versions);
-    this.catalog = new CatalogUsers(this);
-    this.backups = new Backups(this);
-    this.restores = new Restores(this);
-    this.outcomes = new Outcomes(this, this.versions);
-    const { tenants, etcd, deno } = world.plan.fronts;
-    const { kinds = [] } = world.plan.work;
-    this.#optionalUsers = [
-      ...tenants > 0 ? [["tenants", new Tenants(this, this.versions)]] as const : [],
-      ...etcd > 0 ? [["etcd", new Adapter(this, "etcd")]] as const : [],
-      ...deno > 0 ? [["Deno KV", new Adapter(this, "deno")]] as const : [],
-      ...kinds.includes("survivals") ? [["survivals", new Survivals(this)]] as const : [],
-      ...kinds.includes("mirrors") ? [["mirrors", new Mirrors(this)]] as const : [],
-      ...kinds.includes("a full restore") ? [["a full restore", new FullRestore(this)]] as const : [],
-    ];
+    this.keys = new Keys(world, serviceLimits.idempotencyKeys);
+    const busyMs = bursts.reduce((sum, { from, until }) => sum + Math.min(until, safetyMs) - from, 0);
+    this.thinkMs = Math.ceil(
+      busyMs * Object.values(work.clients).reduce((sum, count) => sum + count, 0) / work.turns,
+    );
   }
 
-  /** The name seeds the client's random stream, so renaming a client changes runs. */
+  get counts(): Users["counts"][] {
+    return this.#users.map(([, users]) => users.counts);
+  }
+
+  /** The name seeds the client's random stream. */
   client(name: string): Client {
-    return new Client(this.world, name, this.prng.split(name), this.world.plan.work.timeoutMs);
+    const { timeoutMs, hastyMs = timeoutMs } = this.world.plan.work;
+    const prng = this.prng.split(name);
+    return new Client(this.world, name, prng, prng.chance(1 / 3) ? hastyMs : timeoutMs);
   }
 
   begin(): void {
-    for (const [name, users] of this.#kinds()) {
-      for (const loop of users.begin()) this.#loops.push(this.#awaited(`users of ${name}`, loop));
+    for (const [kind, count] of Object.entries(this.world.plan.work.clients) as [Kind, number][]) {
+      const users = kinds[kind](this);
+      this.#users.push([kind, users]);
+      this.#loops.push(
+        ...users.begin(count).map((loop, at) => this.#awaited(`user ${at + 1} of ${kind}`, loop)),
+      );
+    }
+    for (const { incarnation } of this.world.machines.values()) {
+      if (incarnation?.up) this.started(incarnation);
     }
   }
 
   started(incarnation: Incarnation): void {
-    if (this.#runs("messages")) this.messages.started(incarnation);
+    for (const [, users] of this.#users) users.started?.(incarnation);
   }
 
   finish(): void {
     const end = async (): Promise<void> => {
       await Promise.all(this.#loops);
       if (this.world.faults.dataLoss.mayLoseWrites) return await this.#finishAnew();
-      // Writers finish first, because the other clients must see the final state.
-      const { visitors } = this.world.plan.work;
       const all = this.world.reachable();
       const prng = this.prng.split("visitors");
-      const nodes = visitors === undefined || prng.chance(everyNodeChance) ? all : prng.sample(all, visitors);
-      const writers = this.#kinds().filter(([kind]) => ["logs", "messages", "transfers"].includes(kind));
+      const nodes = prng.chance(everyNodeChance) ? all : [prng.pick(all)];
+      const writers = this.#users.filter(([, users]) => users.finishesFirst);
       await Promise.all(nodes.map((node) => this.#finish(node, writers)));
       await this.#awaited("all nodes to converge", this.#converge());
-      await Promise.all(nodes.map((node) => this.#finish(node, this.#kinds())));
+      await Promise.all(nodes.map((node) => this.#finish(node, this.#users)));
       await this.#awaited("all nodes to converge again", this.#converge());
       await this.#awaited("no command to be pending", this.#settle());
       this.finished = true;
@@ -179,55 +149,15 @@ export class Workload implements Kit {
   /** Checks all responses against each other, after the run. */
   check(): void {
     this.versions.check();
-    for (const [, users] of this.#kinds()) users.check();
+    for (const [, users] of this.#users) users.check();
   }
 
-  #runs(kind: Kind): boolean {
-    // Durations hold only in plans that keep most clocks right.
-    return this.world.plan.work.kinds?.includes(kind) ?? kind !== "durations";
-  }
-
-  #kinds(): (readonly [Kind, Users])[] {
-    const { consumers = 0, sequenceUsers = 0, historyUsers = 0, relaxedUsers = 0, eagerWriters = 0 } =
-      this.world.plan.work;
-    const all: (readonly [Kind, Users])[] = [
-      ["registers", this.registers],
-      ["logs", this.logs],
-      ["lists", this.lists],
-      ["watches", this.watches],
-      ["messages", this.messages],
-      ["transfers", this.transfers],
-      ["counts", this.counts],
-      ["ranges", this.ranges],
-      ["outcomes", this.outcomes],
-      ["the catalog", this.catalog],
-      ["backups", this.backups],
-      ["a restore", this.restores],
-      ...sequenceUsers > 0 ? [["sequences", this.sequences]] as const : [],
-      ...historyUsers > 0 ? [["history", this.history]] as const : [],
-      ...relaxedUsers > 0 ? [["relaxed reads", this.relaxedReads]] as const : [],
-      ...eagerWriters > 0 ? [["eager reads", this.eager]] as const : [],
-      ["durations", this.durations],
-      ...consumers > 0
-        ? [
-          ["queues", this.queues],
-          ["logs that are deleted", this.logDeletions],
-          ["expiring entries", this.expiring],
-        ] as const
-        : [],
-    ];
-    return [...all.filter(([kind]) => this.#runs(kind)), ...this.#optionalUsers];
-  }
-
-  async #finish(node: NodeId, kinds: readonly (readonly [string, Users])[]): Promise<void> {
-    const client = new Client(
-      this.world,
-      `visitor of n${node}`,
-      this.prng.split(`visitor ${node}`),
-      finalTimeoutMs,
-      node,
-    );
-    for (const [name, users] of kinds) await this.#awaited(`${name} at n${node}`, users.finish(client));
+  async #finish(node: NodeId, some: readonly (readonly [Kind, Users])[]): Promise<void> {
+    await Promise.all(some.map(([kind, users]) => {
+      const prng = this.prng.split(`visitor ${node} of ${kind}`);
+      const client = new Client(this.world, `visitor of n${node}`, prng, finalTimeoutMs, node);
+      return this.#awaited(`${kind} at n${node}`, users.finish(client));
+    }));
   }
 
   async #converge(): Promise<void> {
@@ -250,7 +180,7 @@ export class Workload implements Kit {
       return this.#awaited(`n${node} to accept a write and read it back`, this.#visitAnew(client));
     });
     await Promise.all(visits);
-    const lasting = this.#kinds().filter(([, users]) => users.outlastsLoss);
+    const lasting = this.#users.filter(([, users]) => users.outlastsLoss);
     await this.#finish(this.prng.split("visitors").pick(world.reachable()), lasting);
     await this.#awaited("all nodes to converge", this.#converge());
     await this.#awaited("no command to be pending", this.#settle());

@@ -1,0 +1,109 @@
+/** All layouts and features, and how a seed chooses among them. */
+import type { Prng } from "../../sim/prng.ts";
+import { changes } from "./changes.ts";
+import { conditions, faults } from "./faults.ts";
+import type { Feature, Layout } from "./feature.ts";
+import { layouts } from "./layouts.ts";
+import { recoveries } from "./recoveries.ts";
+import { fronts, settings } from "./settings.ts";
+import { workloads } from "./workloads.ts";
+
+/** Names of layouts and features. */
+export interface Wishes {
+  /** These and what they need, beside whatever else is drawn. */
+  readonly with?: readonly string[];
+  /** These and what they need, and nothing else. */
+  readonly only?: readonly string[];
+  readonly without?: readonly string[];
+}
+
+export interface Choice {
+  readonly layout: Layout;
+  readonly features: readonly Feature[];
+}
+
+/** A seed multiplies the chances of a section by one of its factors, so that some seeds have few of it, and some many. */
+const sections: readonly (readonly [readonly Feature[], factors: readonly number[]])[] = [
+  [workloads, [0.4, 1, 1.3]],
+  [[...fronts, ...settings], [1]],
+  [changes, [0, 1, 1, 1, 1.5]],
+  [recoveries, [1]],
+  [[...conditions, ...faults], [0, 0.5, 0.5, 1, 1, 1, 1, 1, 1, 2]],
+];
+const favouredChance = 0.4;
+
+/** In the order in which they are applied. */
+export const features: readonly Feature[] = sections.flatMap(([some]) => some);
+export const featureNames: readonly string[] = [...layouts, ...features].map(({ name }) => name);
+
+export function choose(prng: Prng, wishes: Wishes): Choice {
+  const { only, without = [] } = wishes;
+  const wanted = [...only ?? [], ...wishes.with ?? []];
+  const chosen = new Set(wanted.filter((name) => !isLayout(name)).map(named).flatMap(withNeeds));
+  const layout = chooseLayout(prng.split("layout"), [...chosen], wanted.filter(isLayout), wishes);
+  const factors = new Map(sections.flatMap(([some, factors]) => {
+    const factor = only === undefined ? prng.pick(factors) : 0;
+    return some.map((feature) => [feature, factor] as const);
+  }));
+  const add = (feature: Feature): void => {
+    const added = withNeeds(feature).filter((one) => !chosen.has(one));
+    if (obstacle(layout, [...chosen, ...added], without) !== null) return;
+    for (const one of added) chosen.add(one);
+    added.forEach(favour);
+  };
+  const favour = ({ favours = [] }: Feature): void => {
+    for (const one of favours.map(named)) if (factors.get(one)! > 0 && prng.chance(favouredChance)) add(one);
+  };
+  [...chosen].forEach(favour);
+  // The rare ones come first, or the common ones that exclude them would leave them no seeds.
+  for (const feature of prng.shuffle(features).sort((a, b) => a.chance - b.chance)) {
+    if (prng.chance(feature.chance * factors.get(feature)!)) add(feature);
+  }
+  for (const feature of workloads) if (!workloads.some((one) => chosen.has(one))) add(feature);
+  return { layout, features: features.filter((feature) => chosen.has(feature)) };
+}
+
+function chooseLayout(
+  prng: Prng,
+  forced: readonly Feature[],
+  names: readonly string[],
+  { only, without = [] }: Wishes,
+): Layout {
+  const allowed = layouts.filter(({ name }) => names.length === 0 || names.includes(name));
+  const fitting = allowed.filter((layout) => obstacle(layout, forced, without) === null);
+  if (fitting.length === 0) throw new Error(`Cannot draw a plan: ${obstacle(allowed[0]!, forced, without)}`);
+  if (only !== undefined && names.length === 0) return fitting[0]!;
+  return prng.pick(fitting.flatMap((layout) => Array<Layout>(layout.weight).fill(layout)));
+}
+
+/** Why these cannot run together; null if they can. */
+function obstacle(layout: Layout, some: readonly Feature[], without: readonly string[]): string | null {
+  const names = [layout, ...some].map(({ name }) => name);
+  const unwanted = names.find((name) => without.includes(name));
+  if (unwanted !== undefined) return `${unwanted} is both needed and left out`;
+  for (const { name, excludes = {} } of some) {
+    for (const [reason, others] of Object.entries(excludes)) {
+      const other = others.find((one) => names.includes(one));
+      if (other !== undefined) return `${name} excludes ${other}, because ${reason}`;
+    }
+  }
+  for (const { name, traits = [] } of some) {
+    const lacking = traits.find((trait) => !layout.offers.includes(trait));
+    if (lacking !== undefined) return `${name} needs ${lacking}, which the layout ${layout.name} lacks`;
+  }
+  return null;
+}
+
+function withNeeds(feature: Feature): Feature[] {
+  return [feature, ...(feature.needs ?? []).map(named).flatMap(withNeeds)];
+}
+
+function isLayout(name: string): boolean {
+  return layouts.some((layout) => layout.name === name);
+}
+
+function named(name: string): Feature {
+  const feature = features.find((one) => one.name === name);
+  if (feature !== undefined) return feature;
+  throw new Error(`Cannot draw a plan: "${name}" is none of ${featureNames.join(", ")}`);
+}

@@ -1,0 +1,302 @@
+/** Bad conditions, which last until healing, and faults: each kind of fault.ts, and patterns that chance would rarely form. */
+import type { NodeId } from "../../../core/ids.ts";
+import type { Prng } from "../../sim/prng.ts";
+import { drawFaults, type Fault, type FaultKind } from "../fault.ts";
+import type { Plan } from "../plan.ts";
+import { type Feature, has, moments } from "./feature.ts";
+import { someOf } from "./settings.ts";
+
+const hourMs = 3_600_000;
+const peers = { traits: ["peers"] } as const;
+const redundancy = { traits: ["redundancy"] } as const;
+const reconfiguring = [
+  "global-data",
+  "join",
+  "key-moves",
+  "log-moves",
+  "group-removal",
+  "replicas",
+  "votes",
+  "policies",
+  "drains",
+];
+
+export const conditions: readonly Feature[] = [
+  {
+    name: "bad-network",
+    chance: 0.2,
+    ...peers,
+    apply: ({ network }, prng) => ({
+      network: {
+        ...someOf(prng, network, {
+          delayMinMs: prng.pick([1, 10]),
+          delayTypicalMs: prng.pick([1, 5, 10]),
+          loss: prng.range(0, 0.1),
+          bytesPerMs: prng.pick([100, 1_000]),
+        }),
+        datagrams: someOf(prng, network.datagrams, {
+          loss: prng.range(0, 0.3),
+          duplicate: prng.range(0, 0.5),
+          late: prng.range(0, 0.2),
+          corrupt: prng.range(0, 0.1),
+        }),
+      },
+    }),
+  },
+  {
+    // Many sectors are being written when the power fails.
+    name: "slow-syncs",
+    chance: 0.15,
+    apply: (_, prng) => ({
+      disk: {
+        syncMinMs: prng.pick([0.5, 4]),
+        syncTypicalMs: prng.pick([3, 3, 20]),
+        torn: 0.3,
+        whole: prng.pick([0, 0.3]),
+      },
+    }),
+  },
+  // Mostly more than a message takes, and too little for any node to count as wrong.
+  {
+    name: "skew",
+    chance: 0.25,
+    apply: ({ clock }, prng) => ({ clock: { ...clock, offsetMs: prng.pick([5, 100, 250, 450]) } }),
+  },
+  { name: "far-skew", chance: 0.08, apply: ({ clock }) => ({ clock: { ...clock, offsetMs: 3_000 } }) },
+  {
+    name: "drift",
+    chance: 0.15,
+    apply: ({ clock }, prng) => ({ clock: { ...clock, drift: prng.pick([0.003, 0.05, 0.1]) } }),
+  },
+  // Clients, faults and the operator do not wait for the cluster to form.
+  { name: "bootstrap", chance: 0.15, apply: () => ({}) },
+  // Each kind of fault strikes several times a second.
+  { name: "storm", chance: 0.06, apply: () => ({}) },
+  {
+    name: "permanent-fault",
+    chance: 0.07,
+    ...redundancy,
+    excludes: {
+      "a change of the cluster may wait for every node": [...reconfiguring, "region-loss", "independence"],
+      "a node that has lost data needs all other acceptors to vote again": ["diskless", "write-loss"],
+    },
+    apply: (_, prng) => ({ permanentFault: prng.pick(["dead", "cut"]) }),
+  },
+];
+
+export const faults: readonly Feature[] = [
+  // Only some of these meet a mark, so they have a rate of their own.
+  pattern(
+    "at-mark",
+    0.55,
+    {},
+    ({ topology, safetyMs }, prng) => drawFaults(prng, topology, safetyMs, "at-mark"),
+  ),
+  kind("crash", 0.35),
+  kind("slow-replica", 0.2),
+  kind("cut", 0.3, peers),
+  kind("break", 0.15, peers),
+  kind("slow-path", 0.25, peers),
+  kind("handover", 0.25, peers),
+  kind("pause", 0.2),
+  kind("black-out", 0.1, { favours: ["slow-syncs", "large-values"] }),
+  kind("clock-step", 0.12),
+  kind("slow-disk", 0.12),
+  kind("full-disk", 0.08),
+  kind("failed-sync", 0.08, { favours: ["slow-disk"] }),
+  kind("failed-write", 0.06),
+  kind("wipe", 0.11, redundancy),
+  kind("flip", 0.08, redundancy),
+  kind("cut-tail", 0.04, redundancy),
+  kind("spoil", 0.05, { needs: ["short-logs"] }),
+  kind("rot", 0.06, { ...peers, needs: ["small-files"], favours: ["scrubs"] }),
+  kind("client-cut", 0.2, { needs: ["remote"] }),
+  // Processes are back while their clients are still waiting.
+  pattern(
+    "fast-restarts",
+    0.08,
+    {},
+    (plan, prng) =>
+      drawn(plan, prng, "crash").map((fault) =>
+        fault.kind === "crash" ? { ...fault, how: "kill", downMs: 1 } : fault
+      ),
+  ),
+  pattern(
+    "lost-replies",
+    0.08,
+    peers,
+    (plan, prng) =>
+      thinned(plan, prng, moments(plan, prng, 200)).flatMap((at): Fault[] => {
+        const target = anyNode(plan, prng);
+        const cut: Fault = {
+          at,
+          kind: "cut",
+          shape: "mute",
+          target,
+          lastsMs: prng.range(5, 40),
+          breaks: true,
+        };
+        // Only a restart breaks a link over UDP.
+        return prng.chance(0.5)
+          ? [cut]
+          : [cut, { at: at + 5, kind: "crash", target, how: "kill", downMs: 1 }];
+      }),
+  ),
+  pattern("lagging-node", 0.08, peers, laggingNode),
+  pattern("silences", 0.03, { ...peers, leastMs: 4_000 }, silence),
+  pattern(
+    "region-cuts",
+    0.15,
+    { traits: ["region policies"] },
+    (plan, prng) =>
+      moments(plan, prng, 1_500).map((at) => {
+        const [near, far] = prng.sample(regionsOf(plan), 2) as [NodeId[], NodeId[]];
+        const between = [prng.chance(0.3) ? [prng.pick(near)] : near, far] as const;
+        return {
+          at,
+          kind: "cut",
+          shape: { between },
+          target: near[0]!,
+          lastsMs: prng.range(100, 1_500),
+          breaks: prng.chance(0.5),
+        };
+      }),
+  ),
+  pattern(
+    "region-outage",
+    0.08,
+    { traits: ["region policies"], favours: ["backups"], leastMs: 4_000 },
+    (plan, prng) => {
+      const [at, half, lastsMs] = [
+        prng.range(0.1, 0.4) * plan.safetyMs,
+        prng.pick(regionsOf(plan)),
+        plan.safetyMs,
+      ];
+      if (prng.chance(0.5)) {
+        return [{
+          at,
+          kind: "cut",
+          shape: { half },
+          target: half[0]!,
+          lastsMs,
+          breaks: false,
+        }];
+      }
+      return half.map((target) => ({ at, kind: "crash", how: "power", target, downMs: lastsMs }));
+    },
+  ),
+  pattern("wrong-clocks", 0.05, { leastMs: 2_500, ...peers, favours: ["durations", "skew"] }, wrongClocks),
+  // All clocks are set back, and then all nodes restart.
+  pattern(
+    "clocks-back",
+    0.03,
+    { favours: ["far-skew"] },
+    (plan, prng) =>
+      drawn(plan, prng, "black-out").flatMap((fault) => {
+        const byMs = -prng.pick([300, 3_000, hourMs]);
+        const steps = plan.topology.nodes.map(({ id }): Fault => ({
+          at: fault.at,
+          kind: "clock-step",
+          target: id,
+          byMs,
+        }));
+        return [...steps, fault];
+      }),
+  ),
+  pattern("write-loss", 0.025, {
+    needs: ["async"],
+    leastMs: 3_000,
+    excludes: { "the stored configuration may be rolled back too": reconfiguring },
+  }, writeLoss),
+];
+
+function kind(name: FaultKind, chance: number, rest: Partial<Feature> = {}): Feature {
+  return pattern(name, chance, rest, (plan, prng) => drawn(plan, prng, name));
+}
+
+function pattern(
+  name: string,
+  chance: number,
+  rest: Partial<Feature>,
+  draw: (plan: Plan, prng: Prng) => Fault[],
+): Feature {
+  return {
+    name,
+    chance,
+    ...rest,
+    apply: (plan, prng) => ({ faults: [...plan.faults, ...draw(plan, prng)].sort((a, b) => a.at - b.at) }),
+  };
+}
+
+function drawn(plan: Plan, prng: Prng, kind: FaultKind): Fault[] {
+  return thinned(plan, prng, drawFaults(prng, plan.topology, plan.safetyMs, kind));
+}
+
+/** The kinds of a plan share one rate, which leaves time for progress. Each strikes at least once. */
+function thinned<T>(plan: Plan, prng: Prng, all: readonly T[]): T[] {
+  const share = has(plan, "storm") ? 1 : 0.6 / faults.filter(({ name }) => has(plan, name)).length;
+  return prng.sample(all, Math.ceil(share * all.length));
+}
+
+/** One node receives everything late. */
+function laggingNode(plan: Plan, prng: Prng): Fault[] {
+  const [to, byMs, at] = [anyNode(plan, prng), prng.pick([40, 150, 400]), prng.range(0, plan.safetyMs / 2)];
+  return plan.topology.nodes.filter(({ id }) => id !== to)
+    .map(({ id: from }) => ({ at, kind: "slow-path", from, to, byMs, lastsMs: plan.safetyMs / 2 }));
+}
+
+/** A node falls silent for longer than a read lease, and may have its wall clock set back meanwhile. */
+function silence(plan: Plan, prng: Prng): Fault[] {
+  const [at, target, lastsMs] = [
+    prng.range(0.1, 0.4) * plan.safetyMs,
+    anyNode(plan, prng),
+    prng.range(2_000, 3_000),
+  ];
+  const shape = prng.pick(["deaf", "mute", "isolated", "isolated"] as const);
+  const step: Fault = { at: at + prng.range(0, 1_000), kind: "clock-step", target, byMs: -3_000 };
+  return [
+    prng.chance(0.3)
+      ? { at, kind: "pause", target, lastsMs }
+      : { at, kind: "cut", shape, target, lastsMs, breaks: false },
+    ...!has(plan, "durations") && prng.chance(0.5) ? [step] : [],
+  ];
+}
+
+/** The clocks of one node, or of one of several regions, are far off: after a restart, or by a jump. Some are corrected. */
+function wrongClocks(plan: Plan, prng: Prng): Fault[] {
+  const regions = regionsOf(plan);
+  const victims = regions.length > 2 && prng.chance(0.5) ? prng.pick(regions) : [anyNode(plan, prng)];
+  const byMs = prng.pick([1, 1, -1]) * prng.pick([1, 24, 24 * 3_650]) * hourMs;
+  const at = prng.chance(0.2) ? 0 : prng.range(500, plan.safetyMs * 0.8);
+  const restarts = at > 0 && prng.chance(0.5);
+  const correctedAt = prng.range(at, 2 * plan.safetyMs);
+  return victims.flatMap((target): Fault[] => [
+    ...restarts ? [{ at, kind: "crash", how: "kill", target, downMs: prng.range(10, 300) } as const] : [],
+    { at, kind: "clock-step", target, byMs },
+    { at: correctedAt, kind: "clock-step", target, byMs: -byMs },
+  ]);
+}
+
+/** With `async`, several or all nodes lose power together. Writes that a quorum has lost are rolled back. */
+function writeLoss({ topology, safetyMs }: Plan, prng: Prng): Fault[] {
+  // Give the restarted nodes time to continue without the one that kept its power.
+  let quietUntil = 0;
+  const all = (["outage", "black-out"] as const).flatMap((kind) =>
+    drawFaults(prng, topology, safetyMs, kind)
+  );
+  return all.sort((a, b) => a.at - b.at).flatMap((fault): Fault[] => {
+    if (fault.at < quietUntil) return [];
+    quietUntil = fault.at + (fault.kind === "outage" ? fault.lastsMs + 500 : 1_000);
+    return [fault.kind === "outage" ? { ...fault, downMs: 5 } : fault];
+  });
+}
+
+function anyNode({ topology }: Plan, prng: Prng): NodeId {
+  return prng.pick(topology.nodes).id;
+}
+
+function regionsOf({ topology: { nodes } }: Plan): NodeId[][] {
+  return [...new Set(nodes.map(({ region }) => region))].map((name) =>
+    nodes.filter(({ region }) => region === name).map(({ id }) => id)
+  );
+}

@@ -1,0 +1,213 @@
+/** How clients call, and how nodes are configured. Small limits let short runs reach the code that enforces them. */
+import { checkLimits, defaultLimits } from "../../../core/limits.ts";
+import type { Prng } from "../../sim/prng.ts";
+import type { Feature } from "./feature.ts";
+
+const needsSync = {
+  "only `sync` keeps acknowledged writes through these": [
+    "black-out",
+    "clocks-back",
+    "failed-sync",
+    "failed-write",
+    "full-disk",
+    "wipe",
+    "flip",
+    "spoil",
+    "cut-tail",
+    "rot",
+    "region-loss",
+    "independence",
+  ],
+};
+
+export const fronts: readonly Feature[] = [
+  {
+    name: "remote",
+    chance: 0.3,
+    apply: ({ fronts }, prng) => ({ fronts: { ...fronts, remote: prng.pick([0.3, 0.5, 0.8]) } }),
+  },
+  {
+    name: "batching",
+    chance: 0.25,
+    needs: ["remote"],
+    favours: ["fail-over"],
+    apply: ({ fronts }) => ({ fronts: { ...fronts, batch: true } }),
+  },
+  {
+    name: "fail-over",
+    chance: 0.25,
+    needs: ["remote"],
+    apply: ({ fronts }) => ({ fronts: { ...fronts, failsOver: true } }),
+  },
+  {
+    name: "tokens",
+    chance: 0.4,
+    apply: ({ fronts }, prng) => ({ fronts: { ...fronts, token: prng.pick(["root", "scoped"]) } }),
+  },
+  // A short timeout leaves the outcome of a write unknown, so that its client retries it.
+  {
+    name: "hasty",
+    chance: 0.2,
+    apply: ({ work }, prng) => ({ work: { ...work, hastyMs: prng.pick([50, 300]) } }),
+  },
+  { name: "busy", chance: 0.1, apply: ({ work }) => ({ work: { ...work, turns: 3 * work.turns } }) },
+  {
+    name: "crowd",
+    chance: 0.08,
+    apply({ work }, prng) {
+      // More clients of one register would make its history too hard to search.
+      const [kind, count] = prng.pick(Object.entries(work.clients));
+      const factor = ["registers", "etcd", "deno-kv"].includes(kind) ? 1 : 4;
+      return { work: { ...work, clients: { ...work.clients, [kind]: factor * count } } };
+    },
+  },
+  {
+    name: "large-values",
+    chance: 0.25,
+    apply: ({ work }, prng) => ({ work: { ...work, valueBytes: prng.pick([200, 300, 3_000]) } }),
+  },
+];
+
+export const settings: readonly Feature[] = [
+  {
+    name: "async",
+    chance: 0.05,
+    traits: ["redundancy"],
+    favours: ["crash"],
+    excludes: needsSync,
+    apply: () => ({ durability: "async" }),
+  },
+  {
+    name: "diskless",
+    chance: 0.03,
+    traits: ["redundancy"],
+    favours: ["crash"],
+    excludes: { ...needsSync, "a node has one durability": ["async"] },
+    apply: () => ({ durability: "memory" }),
+  },
+  // Runs are the same with both ciphers, event by event.
+  { name: "real-cipher", chance: 0.03, apply: () => ({ sealing: "real" }) },
+  {
+    name: "legacy-commit",
+    chance: 0.06,
+    traits: ["timestamps"],
+    needs: ["transfers"],
+    favours: ["counts", "messages", "hasty"],
+    apply: (_, prng) => ({ unvoted: prng.pick([0.4, 1]) }),
+  },
+  {
+    name: "tight-limits",
+    chance: 0.4,
+    apply(plan, prng) {
+      const limits = someOf(prng, plan.limits, {
+        windowEntries: prng.between(1, 8),
+        windowBytes: prng.between(500, 4_000),
+        entryBytes: prng.between(200, 2_000),
+        entryCommands: prng.between(1, 6),
+        batchBytes: prng.between(1, 1_000),
+        batchCommands: prng.between(1, 4),
+        suffixBytes: prng.between(0, 6_000),
+        fetchBytes: prng.between(500, 4_000),
+        clockAheadMicros: 200_000,
+      });
+      return {
+        limits: checkLimits({
+          ...limits,
+          windowBytes: Math.max(limits.entryBytes, limits.windowBytes),
+          aheadEntries: limits.windowEntries + prng.pick([prng.between(0, 4), 256]),
+        }),
+        serviceLimits: someOf(prng, plan.serviceLimits, {
+          pageItems: prng.between(1, 5),
+          streamCommands: prng.between(1, 3),
+          summaries: prng.between(1, 3),
+          parkedCommands: prng.pick([3, 1_000]),
+        }),
+      };
+    },
+  },
+  {
+    name: "fast-heartbeats",
+    chance: 0.12,
+    apply({ limits }, prng) {
+      const heartbeatMs = prng.pick([10, 25, 40]);
+      const heartbeatIdleMs = heartbeatMs * prng.pick([1, 3, 6]);
+      const drawn = { heartbeatMs, heartbeatIdleMs, leaseMs: heartbeatIdleMs * 3 + prng.between(1, 500) };
+      const { heartbeatMs: busy, heartbeatIdleMs: idle, leaseMs } = prng.pick([drawn, defaultLimits]);
+      return { limits: { ...limits, heartbeatMs: busy, heartbeatIdleMs: idle, leaseMs } };
+    },
+  },
+  {
+    name: "frequent-checkpoints",
+    chance: 0.15,
+    apply: ({ checkpoints }, prng) => ({
+      checkpoints: {
+        ...checkpoints,
+        everyBytes: prng.pick([1_000, 10_000, 100_000]),
+        everyMs: prng.pick([100, 300, 700, 700]),
+        restMs: 0,
+        lookMs: prng.pick([20, 200, 200, 200]),
+      },
+    }),
+  },
+  {
+    name: "short-logs",
+    chance: 0.25,
+    needs: ["frequent-checkpoints"],
+    apply: ({ limits }, prng) => ({
+      limits: {
+        ...limits,
+        sparseIndexEvery: prng.pick([2, 2, 20]),
+        retainBytes: prng.pick([0, 0, 10_000]),
+        retainEntries: prng.pick([0, prng.between(0, 50)]),
+      },
+    }),
+  },
+  {
+    name: "state-checks",
+    chance: 0.25,
+    apply: ({ checkpoints }, prng) => ({
+      checkpoints: { ...checkpoints, stateCheckMs: prng.pick([100, 500, 500]) },
+    }),
+  },
+  {
+    name: "small-files",
+    chance: 0.35,
+    apply: ({ serviceLimits, checkpoints }, prng) => ({
+      serviceLimits: { ...serviceLimits, dataFileBytes: prng.pick([300, 2_000, 10_000]) },
+      checkpoints: { ...checkpoints, cacheBytes: prng.pick([0, 3_000, checkpoints.cacheBytes]) },
+    }),
+  },
+  {
+    name: "scrubs",
+    chance: 0.03,
+    apply: ({ checkpoints }) => ({ checkpoints: { ...checkpoints, scrubEveryMs: 300, lookMs: 20 } }),
+  },
+  {
+    name: "short-history",
+    chance: 0.25,
+    apply: ({ serviceLimits }, prng) => ({
+      serviceLimits: { ...serviceLimits, historyBytes: prng.pick([prng.between(500, 8_000), 8_000, 30_000]) },
+    }),
+  },
+  {
+    name: "few-idempotency-keys",
+    chance: 0.3,
+    excludes: {
+      "their idempotency keys would evict those that other clients rely on": [
+        "deno-kv",
+        "eager-reads",
+        "relaxed-reads",
+        "catalog",
+        "independence",
+      ],
+    },
+    apply: ({ serviceLimits }, prng) => ({
+      serviceLimits: { ...serviceLimits, idempotencyKeys: prng.between(30, 150) },
+    }),
+  },
+];
+
+/** Takes each of the `others` half of the time. */
+export function someOf<T extends object>(prng: Prng, usual: T, others: Partial<T>): T {
+  return { ...usual, ...Object.fromEntries(Object.entries(others).filter(() => prng.chance(0.5))) };
+}

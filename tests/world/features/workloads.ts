@@ -1,0 +1,59 @@
+/** The kinds of clients in work/, each with its own checks. */
+import type { Plan } from "../plan.ts";
+import type { Kind } from "../work/workload.ts";
+import type { Feature } from "./feature.ts";
+
+const timed = { traits: ["timestamps"] } as const;
+const appendsInTransactions = { traits: ["timestamps", "independent groups"] } as const;
+
+/** A seed that draws none gets the first. */
+export const workloads: readonly Feature[] = [
+  workload("registers", 0.25, [2, 6]),
+  workload("logs", 0.25, [1, 4]),
+  workload("lists", 0.12, [1, 2]),
+  workload("watches", 0.35, [1, 2], { needs: ["registers"] }),
+  workload("messages", 0.15, [1, 3]),
+  workload("transfers", 0.3, [3, 6], timed),
+  workload("counts", 0.12, [1, 3], timed),
+  workload("ranges", 0.1, [2, 3], timed),
+  workload("sequences", 0.1, [2, 3], { ...timed, favours: ["skew"] }),
+  workload("history", 0.12, [2, 3], {
+    ...timed,
+    favours: ["short-logs", "frequent-checkpoints", "small-files"],
+  }),
+  workload("relaxed-reads", 0.12, [3, 5], { favours: ["drift"] }),
+  workload("eager-reads", 0.05, [2, 3], appendsInTransactions),
+  workload("outcomes", 0.1, [1, 4], { ...appendsInTransactions, favours: ["full-disk"] }),
+  workload("catalog", 0.08, [3, 6]),
+  workload("backups", 0.25, [1, 2], appendsInTransactions),
+  workload("queues", 0.1, [2, 4], timed),
+  workload("log-deletions", 0.08, [2, 3]),
+  workload("expiry", 0.1, [2, 3], timed),
+  workload("durations", 0.03, [1, 1], {
+    ...timed,
+    excludes: {
+      "durations hold only while most clocks are right": ["clock-step", "clocks-back", "far-skew", "drift"],
+    },
+  }),
+  workload("etcd", 0.12, [2, 2], timed),
+  workload("deno-kv", 0.12, [2, 2]),
+  workload("tenants", 0.1, [1, 1], { needs: ["tokens"] }),
+];
+
+export function withClients({ work }: Plan, clients: Plan["work"]["clients"]): Pick<Plan, "work"> {
+  return { work: { ...work, clients: { ...work.clients, ...clients } } };
+}
+
+function workload(
+  name: Kind,
+  chance: number,
+  [least, most]: readonly [number, number],
+  rest: Partial<Feature> = {},
+): Feature {
+  return {
+    name,
+    chance,
+    ...rest,
+    apply: (plan, prng) => withClients(plan, { [name]: prng.between(least, most) }),
+  };
+}

@@ -1,0 +1,168 @@
+/** An operator who changes the cluster through the real administration code. Every change must eventually complete. */
+import { CarillonError } from "../../core/errors.ts";
+import type { Millis } from "../../core/ids.ts";
+import type { KeyRange, Shape } from "../../core/topology.ts";
+import { type Change, drainNode, setGroup } from "../../edge/cluster/changes.ts";
+import type { ClusterControl } from "../../edge/cluster/control.ts";
+import type { ClusterDocument } from "../../edge/cluster/document.ts";
+import { cancelMoves, startMove } from "../../edge/cluster/keys.ts";
+import { cancelLogMoves } from "../../edge/cluster/log_moves.ts";
+import { canVote, groupNamed, namesOf } from "../../edge/cluster/refusals.ts";
+import type { RegionUpdate } from "../../edge/cluster/regions/arguments.ts";
+import { setRegion } from "../../edge/cluster/regions/changes.ts";
+import type { LogSelection } from "../../services/log/selection.ts";
+import type { World } from "./world.ts";
+
+interface Move {
+  /** The target, which is added if it is new. */
+  readonly group: string;
+  /** The operator tries to cancel the move this long after it has been ordered. */
+  readonly cancelAfterMs?: Millis;
+}
+
+export type Order = { readonly at: Millis } & OrderSpec;
+
+type OrderSpec =
+  | { readonly kind: "move-keys" | "cancel-keys" } & Move & KeyRange
+  | { readonly kind: "move-logs" | "cancel-logs"; readonly selection: LogSelection } & Move
+  /** Besides the acceptors. */
+  | { readonly kind: "learners"; readonly group: string; readonly learners: readonly string[] }
+  /** The first `count` of `candidates` that are members then get the votes. */
+  | {
+    readonly kind: "votes";
+    readonly group: string;
+    readonly candidates: readonly string[];
+    readonly count: number;
+    readonly shape: Shape;
+  }
+  | { readonly kind: "drain"; readonly node: string; readonly isDrained: boolean }
+  /** Removes the group, or moves some of its keys or logs away while it has any. */
+  | { readonly kind: "retire"; readonly group: string }
+  | { readonly kind: "policy"; readonly region: string; readonly update: RegionUpdate }
+  | { readonly kind: "add-global"; readonly prefix: string }
+  | { readonly kind: "remove-global"; readonly prefix: string; readonly group: string };
+
+/** Delay before the operator retries, possibly at another node. */
+const retryMs: Millis = 100;
+
+export function beginOrders(world: World): void {
+  for (const { at, ...spec } of world.plan.orders) schedule(world, at, spec);
+}
+
+/** The incomplete changes, as the remaining nodes see them. */
+export function owedChanges(world: World): string[] {
+  const staying = world.reachable();
+  const configs = staying.map((node) => world.machines.get(node)!.incarnation?.member?.control.config());
+  return staying.flatMap((node, index) => {
+    const config = configs[index];
+    if (config === undefined) return [`n${node} to start`];
+    const members = config.nodes.filter(({ id, state }) =>
+      state !== "invited" && !world.faults.broken.has(id)
+    ).map(({ id }) => id);
+    return [
+      ...config.pending,
+      ...members.join() === staying.join() ? [] : [`the members are ${members}`],
+      ...configs.some((other) => other && other.version > config.version) ? ["the configuration is old"] : [],
+    ].map((sentence) => `n${node}, where ${sentence}`);
+  });
+}
+
+/** Sends the command to one node after another, until one accepts it or the faults have been healed. */
+export async function order(
+  world: World,
+  what: string,
+  give: (control: ClusterControl) => Promise<readonly string[]>,
+): Promise<void> {
+  const { queue } = world.loop;
+  const members = world.reachable().map((node) => world.machines.get(node)!).flatMap(({ incarnation }) =>
+    incarnation?.up ? [incarnation.member!] : []
+  );
+  const member = members[Math.floor(queue.now) % Math.max(1, members.length)];
+  // Orders are drawn blindly. For example, one move cannot take keys from several groups.
+  const attempt = { who: `an operator (${what})`, calledAt: queue.now, expects: ["bad-request"] } as const;
+  try {
+    if (member !== undefined) {
+      const pending = await give(member.control);
+      return world.say(() => `an operator has ordered: ${what}; pending: ${pending}`);
+    }
+  } catch (error) {
+    if (!(error instanceof CarillonError)) return world.loop.fail(error);
+    world.errors.judge(attempt, error);
+    if (error.code === "bad-request") return;
+  }
+  if (!world.isHealed) queue.after(retryMs, () => void order(world, what, give));
+}
+
+function schedule(world: World, afterMs: Millis, spec: OrderSpec): void {
+  const give = async (control: ClusterControl): Promise<readonly string[]> => {
+    const { pending } = await carryOut(control, spec);
+    world.coverage.add(`orders: ${spec.kind}`);
+    if (spec.kind === "move-keys" && spec.cancelAfterMs !== undefined) {
+      schedule(world, spec.cancelAfterMs, { ...spec, kind: "cancel-keys" });
+    } else if (spec.kind === "move-logs" && spec.cancelAfterMs !== undefined) {
+      schedule(world, spec.cancelAfterMs, { ...spec, kind: "cancel-logs" });
+    }
+    return pending;
+  };
+  world.loop.queue.after(afterMs, () => void order(world, JSON.stringify(spec), give));
+}
+
+async function carryOut(control: ClusterControl, spec: OrderSpec): ReturnType<ClusterControl["change"]> {
+  const change = (made: Change) => control.change(made, false);
+  switch (spec.kind) {
+    case "move-keys":
+      await provideGroup(control, spec.group);
+      return change(startMove(spec.from, spec.to, spec.group));
+    case "cancel-keys":
+      return change(cancelMoves(spec.from, spec.to, spec.group));
+    case "move-logs":
+      await provideGroup(control, spec.group);
+      return control.moveLogs(spec.selection, undefined, spec.group, false);
+    case "cancel-logs":
+      return change(cancelLogMoves(spec.selection, spec.group));
+    case "learners":
+      return change((document) => {
+        const voters = namesOf(document, groupNamed(document, spec.group).acceptors);
+        return setGroup(spec.group, { learners: [...voters, ...membersAmong(document, spec.learners)] })(
+          document,
+        );
+      });
+    case "votes":
+      return change((document) => {
+        const acceptors = membersAmong(document, spec.candidates).slice(0, spec.count);
+        return setGroup(spec.group, { acceptors, shape: spec.shape })(document);
+      });
+    case "drain":
+      return change(drainNode(spec.node, spec.isDrained));
+    case "retire":
+      return retire(control, spec.group);
+    case "policy":
+      return change(setRegion(spec.region, spec.update));
+    case "add-global":
+      return control.addGlobal(spec.prefix, {}, false);
+    case "remove-global":
+      return control.removeGlobal(spec.prefix, { to: spec.group }, false);
+  }
+}
+
+async function provideGroup(control: ClusterControl, group: string): Promise<void> {
+  const { nodes, groups } = control.config();
+  if (groups.some(({ name }) => name === group)) return;
+  await control.addGroup(group, { acceptors: nodes.slice(0, 3).map(({ name }) => name) }, false);
+}
+
+async function retire(control: ClusterControl, group: string): ReturnType<ClusterControl["change"]> {
+  const { groups } = control.config();
+  const range = groups.find(({ name }) => name === group)?.keys[0];
+  if (range !== undefined) return control.change(startMove(range.from, range.to, groups[0]!.name), false);
+  try {
+    return await control.removeGroup(group, false);
+  } catch (error) {
+    if (!(error instanceof CarillonError) || error.code !== "bad-request") throw error;
+    return control.moveLogs({ prefix: "" }, group, groups[0]!.name, false);
+  }
+}
+
+function membersAmong({ nodes }: ClusterDocument, names: readonly string[]): string[] {
+  return names.filter((name) => nodes.some((node) => node.name === name && canVote(node)));
+}
