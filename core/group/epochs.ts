@@ -162,16 +162,29 @@ export class Epochs {
     const { log, acceptor, clock, context, proposer } = this.#group;
     const { self, incarnation } = context;
     const number = Math.max(this.number, this.#given.epoch?.number ?? 0) + 1;
-    const own = ballot(ballotRound(acceptor.promised) + 1, self);
+    const round = ballotRound(acceptor.promised) + 1;
+    const own = ballot(round + 1, self);
     const bytes = packEpoch({ number, acceptors: [self], q1: 1, q2: 1, lives: [incarnation] });
-    const added: Entry[] = [];
+    // Probes tell histories apart by their `start` entries. Without this one, a node with a few more entries could append the
+    // new log to them unnoticed. Its ballot differs from the epoch's, by which forced.ts recognizes that.
+    const start: Entry = {
+      instance: log.last + 1,
+      ballot: ballot(round, self),
+      stamp: clock.stamp(1),
+      count: 1,
+      slotBase: log.slots,
+      slots: 0,
+      kind: "start",
+      batches: [],
+    };
+    const added = [start];
     const add = (kind: EntryKind, batch: Omit<Batch, "count">): void =>
       void added.push({
         instance: log.last + 1 + added.length,
         ballot: own,
         stamp: clock.stamp(1),
         count: 1,
-        slotBase: log.slots + added.length,
+        slotBase: added.reduce((sum, { slots }) => sum + slots, log.slots),
         slots: 1,
         kind,
         batches: [{ ...batch, count: 1 }],

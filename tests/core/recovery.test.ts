@@ -1,12 +1,13 @@
 /** Most acceptors of a group are lost, and a survivor is forced to continue alone. */
 import { expect, spyOn, test } from "bun:test";
+import { CatchUp } from "../../core/group/catchup.ts";
 import { Forced } from "../../core/group/forced.ts";
 import { History } from "../../core/group/history.ts";
 import { ballot, ballotRound, type NodeId } from "../../core/ids.ts";
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
 import { JournalState } from "../sim/journal_state.ts";
-import { isolate, order, tickUntil } from "./kit.ts";
+import { isolate, order, startCores, tickUntil } from "./kit.ts";
 
 const everybody = [1, 2, 3, 4];
 
@@ -259,8 +260,7 @@ test("a command for two groups of which one has lost it does not hold up the oth
 test("a node that diverged before it learned of the recovery gives way, although the others have trimmed their logs", () => {
   const env = started();
   for (const id of [2, 3]) isolate(env, id);
-  env.part(1, 1, 0, ["only", "at n4"]);
-  env.deliver();
+  order(env, 1, 1, ["only at n4"]);
   env.crash(1);
   // As with a survivor of 0.2.0, which does not announce its forced epoch.
   using _ = spyOn(Forced.prototype, "onHeartbeat").mockImplementation(() => {});
@@ -268,9 +268,15 @@ test("a node that diverged before it learned of the recovery gives way, although
   env.mend();
   isolate(env, 4);
   tickUntil(env, () => env.view(3, 1)!.epoch === 1);
+  // After so many ballots, probes no longer name the `start` at which the histories part.
+  for (let count = 0; count < 8; count++) {
+    env.crash(2);
+    env.start(2);
+    order(env, 2, 1, ["later"]);
+  }
+  tickUntil(env, () => env.view(3, 1)!.decided === env.view(2, 1)!.decided);
   env.mend();
   tickUntil(env, () => env.view(4, 1)!.divergent.includes(2));
-  order(env, 2, 1, ["later"]);
   const topology = without1(env.topology, 2);
   for (const id of [2, 3]) {
     env.input(id, { kind: "purge" });
@@ -282,3 +288,21 @@ test("a node that diverged before it learned of the recovery gives way, although
   env.input(4, { kind: "configure", topology });
   tickUntil(env, () => env.view(4, 1)!.isDiverged);
 });
+
+test.each([1, 2, 3])(
+  "a node with %d more entries than the survivor gives way, although it fetches before a probe arrives",
+  (count) => {
+    const env = startCores(3, { groups: [{ name: "g", acceptors: ["n1"] }] });
+    isolate(env, 2);
+    order(env, 1, 1, Array(count).fill("lost"));
+    env.crash(1);
+    env.input(2, { kind: "force", group: 1, command: Uint8Array.of(0) });
+    order(env, 2, 1, ["kept"]);
+    using probes = spyOn(History.prototype, "onProbe").mockImplementation(() => {});
+    env.mend();
+    using chunks = spyOn(CatchUp.prototype, "onEntries");
+    tickUntil(env, () => chunks.mock.calls.length > 0);
+    probes.mockRestore();
+    tickUntil(env, () => env.view(3, 1)!.isDiverged);
+  },
+);
