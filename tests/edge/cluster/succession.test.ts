@@ -10,8 +10,8 @@ test("a group's only acceptor stays a member until its successor knows that it h
   const topology = withMeta(parseTopology({
     nodes: [1, 2, 3, 4].map((id) => ({ name: `n${id}` })),
     groups: [
-      { name: "main", acceptors: ["n1"], learners: ["n1"], keys: [{ to: "m" }] },
-      { name: "side", acceptors: ["n4"], learners: ["n3", "n4"], keys: [{ from: "m" }] },
+      { name: "main", acceptors: ["n1", "n2", "n3"], learners: ["n1"], keys: [{ to: "m" }] },
+      { name: "side", acceptors: ["n4"], learners: ["n3"], keys: [{ from: "m" }] },
     ],
   }));
   await using cluster = await Cluster.start(topology, {

@@ -25,27 +25,31 @@ async function refuse(services: Services) {
 }
 
 test(
-  "a watch has the write of an attempt that supersedes a parked one",
+  "a watch has the whole transaction of an attempt that supersedes a parked one",
   reaching(["commit: a retry supersedes a parked attempt"], async () => {
-    const { services: [a, b], sequencer, timers } = cluster({ topology });
+    const { services: [a, b], orderers: [, lagging], sequencer, timers } = cluster({ topology });
     sequencer.votes = true;
     const keys: string[] = [];
     const watched = (async () => {
-      for await (const change of b!.kv.watch({ prefix: "a" })) {
-        if (change.kind === "put" && keys.push(change.entry.key) && change.entry.key === "after") return;
+      for await (const change of b!.kv.watch({})) {
+        if (change.kind !== "put") continue;
+        keys.push(change.entry.key);
+        if (!change.more) return;
       }
     })();
     await settled();
+    // Its replica of eu will have executed the second attempt when that of us receives it.
+    lagging!.pause();
     using _ = spyOn(sequencer, "multicast").mockImplementationOnce((from, attempt) => {
-      sequencer.multicast(from, { ...attempt, payloads: new Map([[eu, attempt.payloads.get(eu)!]]) });
+      sequencer.multicast(from, { ...attempt, payloads: new Map([[us, attempt.payloads.get(us)!]]) });
       sequencer.multicast(from, { ...attempt, at: sequencer.now });
     });
     // Its proposer does not know the second attempt.
     a!.txn().put("anna", "1").put("zoe", "1").commit({ idempotencyKey: "once" }).catch(() => {});
     await timers.advance(1_000);
-    await b!.kv.put("after", "1");
+    lagging!.resume();
     await watched;
-    expect(keys).toEqual(["anna", "after"]);
+    expect(keys).toEqual(["anna", "zoe"]);
   }),
 );
 
