@@ -14,7 +14,9 @@ const slowSeconds: Readonly<Record<string, number>> = {
   "tests/world/world.long.test.ts": 70,
   "tests/upgrade/older_programs.long.test.ts": 70,
   "tests/upgrade/rolling_upgrade.long.test.ts": 70,
-  "tests/edge/node/sparse.test.ts": 15,
+  "tests/chaos/drivers.long.test.ts": 70,
+  "tests/edge/cli/deploy/systemd.long.test.ts": 60,
+  "tests/package/installed.long.test.ts": 50,
   "tests/gathering/real_time.test.ts": 15,
 };
 

@@ -9,7 +9,7 @@ const files = [...new Bun.Glob("tests/**/*.test.ts").scanSync(root)]
   .sort();
 
 test("some files are sampled", () => {
-  expect(files).toContain("tests/edge/node/sparse.test.ts");
+  expect(files).toContain("tests/edge/node/sparse.long.test.ts");
 });
 
 test.each(files)("all of %s", async (file) => {
