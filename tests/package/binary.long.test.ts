@@ -3,13 +3,14 @@
  * Node, the source on Deno.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
+import { cp, mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { version } from "../../edge/version.ts";
 import { isAheadOfTime } from "../../tools/compiler.ts";
 import { Running, runProgram } from "../harness/program.ts";
 import { declaredMarks } from "../search/marks.ts";
+import { builtCommand } from "../harness/real_cluster.ts";
 
 const root = join(import.meta.dir, "../..");
 let directory: string;
@@ -18,10 +19,14 @@ let out: string;
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), "carillon-binary-"));
   out = join(directory, "out");
-  const build = await runProgram(["--out", out], {
-    command: [process.execPath, join(root, "build.ts")],
-  });
-  if (build.code !== 0) throw new Error(`Cannot build: ${build.stdout}${build.stderr}`);
+  // A copy, so that nothing of this checkout is around it. Compiling it again would take half a minute.
+  await cp(builtCommand().at(-1)!, join(out, "carillon"));
+  for (const product of ["command", "library", "package"]) {
+    const build = await runProgram(["--only", product, "--out", out], {
+      command: [process.execPath, join(root, "build.ts")],
+    });
+    if (build.code !== 0) throw new Error(`Cannot build: ${build.stdout}${build.stderr}`);
+  }
 }, 300_000);
 
 afterAll(async () => {

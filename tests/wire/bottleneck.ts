@@ -1,5 +1,6 @@
 /** One path that links and TCP flows share. Each has its own way back, which only delays. */
 import type { Millis } from "../../core/ids.ts";
+import { cheapCryptography } from "../world/sealing.ts";
 import { Flows } from "./flow.ts";
 import { Net } from "./net.ts";
 import { type Pair, pair } from "./pair.ts";
@@ -40,7 +41,11 @@ export class Bottleneck {
   link(): Pair {
     const { delayMs } = this.path.conditions;
     const names = [`a${++this.#links}`, `b${this.#links}`] as const;
-    const two = pair(this.net, {}, { delayMs, bytesPerMs: Infinity }, { names });
+    // Only sizes and times matter here, and real encryption would take a third of the CPU time.
+    const two = pair(this.net, {}, { delayMs, bytesPerMs: Infinity }, {
+      names,
+      cryptography: cheapCryptography,
+    });
     this.net.route(two.a.host, two.b.host, this.path);
     return { ...two, there: this.path };
   }

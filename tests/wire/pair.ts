@@ -1,15 +1,13 @@
 /** Two ends of one connection across a path, as they are once a handshake has given them keys. */
 import { runtime } from "#runtime";
 import type { Millis } from "../../core/ids.ts";
-import type { Datagram } from "../../edge/runtime.ts";
+import type { Cryptography, Datagram } from "../../edge/runtime.ts";
 import type { Congestion } from "../../edge/network/link/udp/congestion.ts";
 import { Connection } from "../../edge/network/link/udp/connection.ts";
 import { Packets } from "../../edge/network/link/udp/packet.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Address, Host, Net, Party } from "./net.ts";
 import type { Conditions, Path } from "./path.ts";
-
-const { cryptography } = runtime;
 
 export class End implements Party {
   readonly host: Host;
@@ -87,7 +85,8 @@ export function pair(
   net: Net,
   there: Partial<Conditions>,
   back: Partial<Conditions> = there,
-  { congestion, names = ["a", "b"] }: {
+  { congestion, names = ["a", "b"], cryptography = runtime.cryptography }: {
+    readonly cryptography?: Cryptography;
     readonly congestion?: NewCongestion;
     readonly names?: readonly [string, string];
   } = {},
