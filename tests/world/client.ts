@@ -6,13 +6,14 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { Prng } from "../sim/prng.ts";
-import type { Code, Expected } from "./check/errors.ts";
+import { type Code, type Expected, isExpected } from "./check/errors.ts";
 import type { Api } from "./fronts.ts";
 import type { Incarnation } from "./machine.ts";
 import type { World } from "./world.ts";
 
 /** One-way latency of an embedded call. */
 const latencyMs = 0.2;
+const backoffMsMax: Millis = 200;
 
 export interface Times {
   readonly node: NodeId;
@@ -49,6 +50,8 @@ export class Client {
   readonly #world: World;
   readonly #isRemote: boolean;
   #node: NodeId;
+  /** Consecutive failures that it has not asked for. */
+  #failures = 0;
 
   constructor(
     world: World,
@@ -92,6 +95,8 @@ export class Client {
       const due = (Math.floor(this.now / meanMs) + this.prng.between(1, 2)) * meanMs;
       return new Promise((resolve) => loop.queue.at(due, resolve));
     };
+    // The first retry is prompt, so that it can overtake the call that has failed.
+    if (this.#failures > 1) await this.#world.loop.sleep(Math.min(5 * 2 ** this.#failures, backoffMsMax));
     await think();
     const { restMs } = this.#world;
     if (restMs === 0) return;
@@ -170,7 +175,9 @@ export class Client {
   ): Promise<Reply<T>> {
     if (!this.#world.reachable().includes(this.#node)) this.moveOn();
     const reply = await call(this.#node);
-    this.#world.answered(this, front, reply.ok ? "ok" : reply.code);
+    const isAnswer = reply.ok || reply.error !== null && isExpected(expects ?? [], reply.error);
+    this.#failures = isAnswer ? 0 : this.#failures + 1;
+    this.#world.answered(this, front, isAnswer ? "ok" : reply.code);
     if (reply.ok) return reply;
     this.#world.say(() =>
       `${this.name} at n${reply.node} is told ${reply.outcome}: ${reply.error?.message ?? reply.code}`
@@ -186,6 +193,8 @@ export class Client {
       error ?? { code, message: "no response" },
     );
     this.moveOn();
+    // Some retries should still reach the node that has the first attempt.
+    if (this.#node === node) this.moveOn();
     return reply;
   }
 

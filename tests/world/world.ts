@@ -167,6 +167,7 @@ export class World {
     while (!has(this.plan, "bootstrap") && queue.now < formMsMax && !this.#hasFormed) {
       await this.#until(queue.now + pollMs);
     }
+    if (this.#hasFormed && !has(this.plan, "growth")) this.errors.causes.formed();
     this.#beganAt = queue.now;
     this.say(() => "clients and faults begin");
     this.work.begin();

@@ -125,6 +125,10 @@ const reconnectMs: Millis = 5_000 + 1_000;
 const settleMs: Millis = 4_000;
 const breaksLinks: readonly Cause[] = ["a restart", "a partition", "a bad network"];
 
+export function isExpected(expects: Expected, { code, message }: Failure): boolean {
+  return expects.some((one) => typeof one === "string" ? one === code : one.test(message));
+}
+
 export class Errors {
   readonly causes: Causes;
   readonly #world: World;
@@ -161,11 +165,10 @@ export class Errors {
     });
   }
 
-  #explain(attempt: Attempt, { code, message }: Failure): string | undefined {
+  #explain(attempt: Attempt, failure: Failure): string | undefined {
+    const { code, message } = failure;
     const { expects = [], kind = "call" } = attempt;
-    if (expects.some((one) => typeof one === "string" ? one === code : one.test(message))) {
-      return "the caller";
-    }
+    if (isExpected(expects, failure)) return "the caller";
     const table: Table = explanations[kind];
     const special = kind === "call" ? byMessage.find(([pattern]) => pattern.test(message))?.[1] : [];
     const fitting = [...table[code] ?? [], ...special ?? []];

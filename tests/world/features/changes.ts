@@ -166,6 +166,7 @@ export const changes: readonly Feature[] = [
   },
   {
     name: "replicas",
+    favours: ["watches", "break"],
     chance: 0.3,
     traits: ["manual roles"],
     apply: (plan, prng) =>
@@ -201,6 +202,7 @@ export const changes: readonly Feature[] = [
   },
   {
     name: "policies",
+    favours: ["watches", "break"],
     chance: 0.3,
     traits: ["region policies", "timestamps"],
     apply: (plan, prng) =>

@@ -1,12 +1,17 @@
 /**
- * Clients that watch keys, disconnect, and resume at another node after their last position. They must see every change
- * once and in order, and their initial state and changes must match the writes.
+ * Clients that watch keys, disconnect, and resume at another node after their last position. Each node also has
+ * a watch that stays open as long as its process. They must see every change once and in order,
+ * and their initial state and changes must match the writes.
  */
+import type { NodeId } from "../../../core/ids.ts";
 import type { Change, WatchRange } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Versions } from "../check/versions.ts";
 import type { Client } from "../client.ts";
+import type { Incarnation } from "../machine.ts";
 import { follow, type Kit, type Users } from "./kit.ts";
+
+type Watcher = Pick<Client, "name" | "node">;
 
 interface WatchHistory {
   readonly who: string;
@@ -28,6 +33,7 @@ export class Watches implements Users {
   readonly #kit: Kit;
   readonly #versions: Versions;
   readonly #histories: WatchHistory[] = [];
+  readonly #residents = new Map<NodeId, WatchHistory>();
 
   constructor(kit: Kit) {
     this.#kit = kit;
@@ -36,6 +42,10 @@ export class Watches implements Users {
 
   begin(count: number): Promise<void>[] {
     return Array.from({ length: count }, (_, index) => this.#use(this.#kit.client(`watcher ${index + 1}`)));
+  }
+
+  started(incarnation: Incarnation): void {
+    this.#reside(incarnation).catch((error) => this.#kit.world.loop.fail(error));
   }
 
   /** Starts a watch that sees the whole final state. */
@@ -105,7 +115,29 @@ export class Watches implements Users {
     }
   }
 
-  #newHistory(client: Client, range: WatchRange): WatchHistory {
+  /** Only a watch that stays open meets the changes of its node's replicas and peers. It resumes after a restart. */
+  async #reside(incarnation: Incarnation): Promise<void> {
+    const { world } = this.#kit;
+    const watcher = { name: "the resident watcher", node: incarnation.machine.id };
+    const who = `${watcher.name} at n${watcher.node}`;
+    const earlier = this.#residents.get(watcher.node);
+    const history = earlier?.from ? earlier : this.#newHistory(watcher, {});
+    this.#residents.set(watcher.node, history);
+    history.part = "";
+    const options = history === earlier ? { after: history.upTo } : {};
+    const error = await follow(
+      world,
+      { api: incarnation.local!, incarnation },
+      { who, open: ({ kv }) => kv.watch({}, options), options, expects: ["compacted"] },
+      (change) => this.#take(history, change, watcher),
+    );
+    incarnation.after(100, () => this.started(incarnation));
+    if (error?.code !== "compacted") return;
+    this.#residents.delete(watcher.node);
+    world.retention.compacted({ who, position: history.upTo }, error);
+  }
+
+  #newHistory(client: Watcher, range: WatchRange): WatchHistory {
     const history: WatchHistory = {
       who: client.name,
       range,
@@ -120,7 +152,7 @@ export class Watches implements Users {
     return history;
   }
 
-  #take(history: WatchHistory, change: Change, client: Client): boolean {
+  #take(history: WatchHistory, change: Change, client: Watcher): boolean {
     this.counts.changes++;
     const who = `${history.who} at n${client.node}`;
     if (change.kind === "caught-up") {
