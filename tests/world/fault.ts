@@ -195,7 +195,7 @@ export function drawFaults(prng: Prng, topology: Topology, untilMs: Millis, kind
       kind: "slow-replica",
       target: own.chance(0.5) ? 0 : target(own),
       choice: own.int(60),
-      lastsMs: own.range(100, 1_500),
+      lastsMs: own.range(200, 1_000),
     }),
     "at-mark": (own) => {
       const fault = draws[own.pick(nodes.length > 1 ? [...localAtMarks, ...clusterAtMarks] : localAtMarks)](

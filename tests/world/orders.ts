@@ -7,6 +7,7 @@ import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { ClusterDocument } from "../../edge/cluster/document.ts";
 import { cancelMoves, startMove } from "../../edge/cluster/keys.ts";
 import { cancelLogMoves } from "../../edge/cluster/log_moves.ts";
+import { overlap } from "../../edge/cluster/ranges.ts";
 import { canVote, groupNamed, namesOf } from "../../edge/cluster/refusals.ts";
 import type { RegionUpdate } from "../../edge/cluster/regions/arguments.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
@@ -20,7 +21,13 @@ interface Move {
   readonly cancelAfterMs?: Millis;
 }
 
-export type Order = { readonly at: Millis } & OrderSpec;
+export type Order = { readonly at: Millis } & (OrderSpec | Shuttle);
+
+/** Moves the keys on to the next of these groups as soon as their last move has ended, until the faults are healed. */
+interface Shuttle extends KeyRange {
+  readonly kind: "shuttle";
+  readonly groups: readonly string[];
+}
 
 type OrderSpec =
   | { readonly kind: "move-keys" | "cancel-keys" } & Move & KeyRange
@@ -44,9 +51,13 @@ type OrderSpec =
 
 /** Delay before the operator retries, possibly at another node. */
 const retryMs: Millis = 100;
+const shuttlePollMs: Millis = 50;
 
 export function beginOrders(world: World): void {
-  for (const { at, ...spec } of world.plan.orders) schedule(world, at, spec);
+  for (const { at, ...spec } of world.plan.orders) {
+    if (spec.kind === "shuttle") world.loop.queue.after(at, () => shuttle(world, spec));
+    else schedule(world, at, spec);
+  }
 }
 
 /** The incomplete changes, as the remaining nodes see them. */
@@ -107,6 +118,22 @@ function schedule(world: World, afterMs: Millis, spec: OrderSpec): void {
   world.loop.queue.after(afterMs, () => void order(world, JSON.stringify(spec), give));
 }
 
+/** `seen`: the newest version of the configuration so far. Each leads to at most one order. */
+function shuttle(world: World, spec: Shuttle, seen = -1): void {
+  if (world.isHealed) return;
+  const { from, to, groups } = spec;
+  for (const { incarnation } of world.machines.values()) {
+    const config = incarnation?.member?.control.config();
+    if (config === undefined || config.version <= seen) continue;
+    seen = config.version;
+    if (config.moves!.some((move) => overlap(move, spec))) continue;
+    const owner = config.groups.find(({ keys }) => keys.some((range) => overlap(range, spec)));
+    const group = groups[(groups.indexOf(owner?.name ?? "") + 1) % groups.length]!;
+    schedule(world, 0, { kind: "move-keys", from, to, group });
+  }
+  world.loop.queue.after(shuttlePollMs, () => shuttle(world, spec, seen));
+}
+
 async function carryOut(control: ClusterControl, spec: OrderSpec): ReturnType<ClusterControl["change"]> {
   const change = (made: Change) => control.change(made, false);
   switch (spec.kind) {
@@ -148,7 +175,9 @@ async function carryOut(control: ClusterControl, spec: OrderSpec): ReturnType<Cl
 async function provideGroup(control: ClusterControl, group: string): Promise<void> {
   const { nodes, groups } = control.config();
   if (groups.some(({ name }) => name === group)) return;
-  await control.addGroup(group, { acceptors: nodes.slice(0, 3).map(({ name }) => name) }, false);
+  // Rotated, so that the groups have different coordinators.
+  const acceptors = nodes.slice(0, 3).map((_, at, some) => some[(at + groups.length) % some.length]!.name);
+  await control.addGroup(group, { acceptors }, false);
 }
 
 async function retire(control: ClusterControl, group: string): ReturnType<ClusterControl["change"]> {
