@@ -181,7 +181,7 @@ function drawPlain(prng: Prng): Omit<Plan, "seed" | "features" | "topology" | "s
     work: {
       clients: {},
       turns: prng.pick([200, 1_000, 1_000, 2_000]),
-      timeoutMs: prng.pick([500, 1_000, 4_000]),
+      timeoutMs: prng.pick([500, 500, 1_000, 4_000]),
       keys: prng.pick([1, 2, 3, 5]),
       valueBytes: 16,
     },

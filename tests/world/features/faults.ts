@@ -24,7 +24,7 @@ const reconfiguring = [
 export const conditions: readonly Feature[] = [
   {
     name: "bad-network",
-    chance: 0.2,
+    chance: 0.15,
     ...peers,
     apply: ({ network }, prng) => ({
       network: {
@@ -46,7 +46,7 @@ export const conditions: readonly Feature[] = [
   {
     // Many sectors are being written when the power fails.
     name: "slow-syncs",
-    chance: 0.15,
+    chance: 0.08,
     apply: (_, prng) => ({
       disk: {
         syncMinMs: prng.pick([0.5, 4]),
@@ -142,7 +142,7 @@ export const faults: readonly Feature[] = [
           : [cut, { at: at + 5, kind: "crash", target, how: "kill", downMs: 1 }];
       }),
   ),
-  pattern("lagging-node", 0.08, peers, laggingNode),
+  pattern("lagging-node", 0.04, peers, laggingNode),
   pattern("silences", 0.03, { ...peers, leastMs: 4_000 }, silence),
   pattern(
     "region-cuts",

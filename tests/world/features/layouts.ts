@@ -19,7 +19,7 @@ const regional: readonly Trait[] = [...usual, "region policies"];
 const prefixes: Readonly<Record<string, string>> = { g1: "a", g2: "mnopqrs", g3: "tuvwxyz" };
 
 export const layouts: readonly Layout[] = [
-  { name: "one-region", weight: 16, offers: manual, draw: () => ({ topology: written(local(3), [{}]) }) },
+  { name: "one-region", weight: 20, offers: manual, draw: () => ({ topology: written(local(3), [{}]) }) },
   {
     name: "groups",
     weight: 14,
@@ -36,16 +36,16 @@ export const layouts: readonly Layout[] = [
   { name: "regions", weight: 30, offers: regional, draw: (prng, needed) => regions(prng, needed, [1, 1, 1]) },
   {
     name: "large-regions",
-    weight: 7,
+    weight: 5,
     offers: regional,
     draw(prng, needed) {
-      const sizes = prng.chance(0.8) ? [[3, 1, 1], [3, 1, 1], [2, 1, 1]] : [[3, 3, 3], [3, 2, 2], [4, 2, 2]];
+      const sizes = prng.chance(0.85) ? [[3, 1, 1], [3, 1, 1], [2, 1, 1]] : [[3, 3, 3], [3, 2, 2], [4, 2, 2]];
       return regions(prng, needed, prng.shuffle(prng.pick(sizes)));
     },
   },
   {
     name: "single-node",
-    weight: 6,
+    weight: 7,
     offers: ["timestamps", "independent groups", "lasting nodes"],
     draw: () => ({ topology: written(local(1), [{}]) }),
   },

@@ -9,7 +9,7 @@ import { withClients } from "./workloads.ts";
 export const recoveries: readonly Feature[] = [
   {
     name: "region-loss",
-    chance: 0.1,
+    chance: 0.14,
     traits: ["region policies", "timestamps"],
     favours: ["growth", "full-restore"],
     excludes: { "its victims and survivors are chosen before the run": ["departure"] },

@@ -20,6 +20,10 @@ const needsSync = {
   ],
 };
 
+const crowdSize = 36;
+/** More of these would only repeat each other's work, or make the history of one key too hard to search. */
+const solitary = ["watches", "backups", "outcomes", "eager-reads", "etcd", "deno-kv"];
+
 export const fronts: readonly Feature[] = [
   {
     name: "remote",
@@ -52,13 +56,17 @@ export const fronts: readonly Feature[] = [
   },
   { name: "busy", chance: 0.1, apply: ({ work }) => ({ work: { ...work, turns: 3 * work.turns } }) },
   {
+    // Concurrent calls share ticks, packets and syncs, so they cost far less than a longer run.
     name: "crowd",
-    chance: 0.08,
-    apply({ work }, prng) {
-      // More clients of one register would make its history too hard to search.
-      const [kind, count] = prng.pick(Object.entries(work.clients));
-      const factor = ["registers", "etcd", "deno-kv"].includes(kind) ? 1 : 4;
-      return { work: { ...work, clients: { ...work.clients, [kind]: factor * count } } };
+    chance: 0.75,
+    apply({ work }) {
+      const many = Object.entries(work.clients).filter(([kind]) => !solitary.includes(kind));
+      const factor = Math.min(8, Math.ceil(crowdSize / many.reduce((sum, [, count]) => sum + count, 0)));
+      const clients = {
+        ...work.clients,
+        ...Object.fromEntries(many.map(([kind, count]) => [kind, factor * count])),
+      };
+      return { work: { ...work, clients, turns: 3 * work.turns } };
     },
   },
   {
@@ -93,11 +101,16 @@ export const settings: readonly Feature[] = [
     traits: ["timestamps"],
     needs: ["transfers"],
     favours: ["counts", "messages", "hasty"],
+    excludes: {
+      "its appends are atomic only while logs stay in place, and no node proposes them any more": [
+        "log-moves",
+      ],
+    },
     apply: (_, prng) => ({ unvoted: prng.pick([0.4, 1]) }),
   },
   {
     name: "tight-limits",
-    chance: 0.4,
+    chance: 0.3,
     apply(plan, prng) {
       const limits = someOf(prng, plan.limits, {
         windowEntries: prng.between(1, 8),
@@ -127,7 +140,7 @@ export const settings: readonly Feature[] = [
   },
   {
     name: "fast-heartbeats",
-    chance: 0.12,
+    chance: 0.08,
     apply({ limits }, prng) {
       const heartbeatMs = prng.pick([10, 25, 40]);
       const heartbeatIdleMs = heartbeatMs * prng.pick([1, 3, 6]);
@@ -138,7 +151,7 @@ export const settings: readonly Feature[] = [
   },
   {
     name: "frequent-checkpoints",
-    chance: 0.15,
+    chance: 0.08,
     apply: ({ checkpoints }, prng) => ({
       checkpoints: {
         ...checkpoints,

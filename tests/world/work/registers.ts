@@ -15,8 +15,9 @@ import type { Versions } from "../check/versions.ts";
 import type { Client, Reply } from "../client.ts";
 import { groupOfKey, type Kit, newValue, type Users } from "./kit.ts";
 
-/** With more operations on one key, the search takes too long. */
+/** With more operations or clients on one key, the search takes too long. */
 const operationsMax = 700;
+const clientsPerKey = 6;
 /** Maximum number of attempts for a write with an idempotency key. */
 const triesMax = 4;
 
@@ -34,7 +35,8 @@ export class Registers implements Users {
   constructor(kit: Kit) {
     this.#kit = kit;
     this.#versions = kit.versions;
-    const count = kit.world.plan.work.keys;
+    const { keys, clients } = kit.world.plan.work;
+    const count = Math.max(keys, Math.ceil(clients.registers! / clientsPerKey));
     const names = (prefix: string): string[] =>
       Array.from({ length: count }, (_, index) => `${index % 2 === 0 ? "a" : "z"}-${prefix}${index}`);
     this.#keys = names("r");
