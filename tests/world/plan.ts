@@ -114,7 +114,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
     new Set(features.flatMap(({ traits = [] }) => traits)),
   );
   const drawnMs = Math.max(
-    prng.range(1_200, 2_800),
+    prng.range(1_000, 2_400),
     cluster.safetyMs ?? 0,
     ...features.map(({ leastMs = 0 }) => leastMs),
   );
@@ -160,7 +160,7 @@ function drawPlain(prng: Prng): Omit<Plan, "seed" | "features" | "topology" | "s
       wantedMs: prng.pick([200, 2_000]),
       eraseAfterMs: prng.chance(0.25) ? 200 : defaultCheckpointLimits.eraseAfterMs,
     },
-    link: prng.pick(["h2", "udp", "auto"]),
+    link: prng.pick(["h2", "h2", "udp", "auto"]),
     sealing: "cheap",
     network: {
       delayMinMs: prng.pick([0.05, 0.2, 1]),
@@ -180,7 +180,7 @@ function drawPlain(prng: Prng): Omit<Plan, "seed" | "features" | "topology" | "s
     tickMs: prng.chance(0.05) ? 0 : prng.range(0.5, 3),
     work: {
       clients: {},
-      turns: prng.pick([200, 1_000, 1_000, 2_000]),
+      turns: prng.pick([200, 600, 1_000, 1_500]),
       timeoutMs: prng.pick([500, 500, 1_000, 4_000]),
       keys: prng.pick([1, 2, 3, 5]),
       valueBytes: 16,

@@ -9,14 +9,14 @@ import { withClients } from "./workloads.ts";
 export const recoveries: readonly Feature[] = [
   {
     name: "region-loss",
-    chance: 0.14,
+    chance: 0.11,
     traits: ["region policies", "timestamps"],
     favours: ["growth", "full-restore"],
     excludes: { "its victims and survivors are chosen before the run": ["departure"] },
     apply: (plan, prng) => ({
       wipe: drawWipe(plan, prng),
       // Clients continue through the loss, which takes several times as long as the faults.
-      work: { ...withClients(plan, { survivals: 1, mirrors: 1 }).work, turns: plan.work.turns / 8 },
+      work: { ...withClients(plan, { survivals: 1, mirrors: 1 }).work, turns: plan.work.turns / 12 },
     }),
   },
   {

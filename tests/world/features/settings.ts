@@ -20,9 +20,9 @@ const needsSync = {
   ],
 };
 
-const crowdSize = 36;
+const crowdSize = 24;
 /** More of these would only repeat each other's work, or make the history of one key too hard to search. */
-const solitary = ["watches", "backups", "outcomes", "eager-reads", "etcd", "deno-kv"];
+const solitary = ["pipelines", "watches", "backups", "outcomes", "eager-reads", "etcd", "deno-kv"];
 
 export const fronts: readonly Feature[] = [
   {
@@ -54,11 +54,11 @@ export const fronts: readonly Feature[] = [
     chance: 0.2,
     apply: ({ work }, prng) => ({ work: { ...work, hastyMs: prng.pick([50, 300]) } }),
   },
-  { name: "busy", chance: 0.1, apply: ({ work }) => ({ work: { ...work, turns: 3 * work.turns } }) },
+  { name: "busy", chance: 0.05, apply: ({ work }) => ({ work: { ...work, turns: 3 * work.turns } }) },
   {
     // Concurrent calls share ticks, packets and syncs, so they cost far less than a longer run.
     name: "crowd",
-    chance: 0.75,
+    chance: 0.3,
     apply({ work }) {
       const many = Object.entries(work.clients).filter(([kind]) => !solitary.includes(kind));
       const factor = Math.min(8, Math.ceil(crowdSize / many.reduce((sum, [, count]) => sum + count, 0)));
@@ -66,12 +66,12 @@ export const fronts: readonly Feature[] = [
         ...work.clients,
         ...Object.fromEntries(many.map(([kind, count]) => [kind, factor * count])),
       };
-      return { work: { ...work, clients, turns: 3 * work.turns } };
+      return { work: { ...work, clients, turns: 1.5 * work.turns } };
     },
   },
   {
     name: "large-values",
-    chance: 0.25,
+    chance: 0.15,
     apply: ({ work }, prng) => ({ work: { ...work, valueBytes: prng.pick([200, 300, 3_000]) } }),
   },
 ];

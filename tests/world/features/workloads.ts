@@ -9,6 +9,7 @@ const appendsInTransactions = { traits: ["timestamps", "independent groups"] } a
 /** A seed that draws none gets the first. */
 export const workloads: readonly Feature[] = [
   workload("registers", 0.25, [2, 6]),
+  workload("pipelines", 0.75, [2, 3]),
   workload("logs", 0.25, [1, 4]),
   workload("lists", 0.12, [1, 2]),
   workload("watches", 0.35, [1, 2], { needs: ["registers"] }),

@@ -25,6 +25,7 @@ import { Messages } from "./messages.ts";
 import { Mirrors } from "./mirrors.ts";
 import { ExpiringEntries } from "./expiry.ts";
 import { Outcomes } from "./outcomes.ts";
+import { Pipelines } from "./pipelines.ts";
 import { Queues } from "./queues.ts";
 import { Ranges } from "./ranges.ts";
 import { Registers } from "./registers.ts";
@@ -44,6 +45,7 @@ const everyNodeChance = 0.25;
 
 const kinds = {
   "registers": (kit: Kit): Users => new Registers(kit),
+  "pipelines": (kit: Kit): Users => new Pipelines(kit),
   "logs": (kit: Kit): Users => new Logs(kit),
   "lists": (kit: Kit): Users => new Lists(kit),
   "watches": (kit: Kit): Users => new Watches(kit),
