@@ -224,3 +224,62 @@ test("an acceptor promises only to candidates of its own epoch", () => {
   expect(promisedAfter({ epoch: { instance: began.instance + 10, ballot: promised } })).toBe(promised);
   expect(promisedAfter({ epoch: { instance: began.instance, ballot: began.ballot } })).toBe(higher);
 });
+
+test("a read that only the old acceptors have answered waits for the writes of the new ones", () => {
+  const env = started(1);
+  const separate = (...sides: number[][]): void => {
+    env.mend();
+    for (const a of everybody) {
+      for (const b of everybody) {
+        if (sides.some((side) => side.includes(a) !== side.includes(b))) env.cut(a, b);
+      }
+    }
+  };
+  separate([4]);
+  vote(env, 1, [1, 2, 3]);
+  expect(epochs(env)).toEqual([1, 1, 1, 0]);
+  separate([1], [4]);
+  env.propose(2, 1, "after");
+  env.tick(5_000);
+  expect(env.take()).toContain('n2 delivers g1 "after"');
+  separate([1, 4]);
+  env.confirm(4, [1]);
+  env.tick(3_000, () => env.view(4, 1)!.epoch === 1);
+  expect(epochs(env)).toEqual([1, 1, 1, 1]);
+  env.mend();
+  env.tick(3_000);
+  expect(env.take().filter((line) => /^n4 (delivers|confirms)/.test(line))).toEqual([
+    'n4 delivers g1 "after"',
+    "n4 confirms read 1",
+  ]);
+});
+
+test("peers hear of an incarnation only when it is durable, because an epoch may name it", () => {
+  const env = started(3);
+  const isHeard = (): boolean =>
+    !env.nodes.get(1)!.core!.view().peers.find(({ node }) => node === 3)!.suspected;
+  env.crash(3);
+  env.tick(5_000, () => !isHeard());
+  env.holdDisk(3);
+  env.start(3);
+  env.tick(1_000, isHeard);
+  expect(isHeard()).toBe(false);
+  env.persist(3);
+  env.tick(1_000, isHeard);
+  expect(isHeard()).toBe(true);
+});
+
+test("a late accept does not revive a ballot whose epoch has ended", () => {
+  const env = started(3);
+  env.propose(1, 1, "repeated");
+  const { from, message } = env.flight.find(({ to, message }) => to === 3 && message.kind === "accept")!;
+  let logBallot: number | null = null;
+  vote(env, 1, [1, 3, 4], () => {
+    if (env.view(3, 1)!.epoch === 0) return false;
+    // No higher promise protects n3 yet.
+    env.input(3, { kind: "receive", from, message });
+    logBallot = env.view(3, 1)!.logBallot;
+    return true;
+  });
+  expect<number | null>(logBallot).toBe(0);
+});

@@ -104,3 +104,12 @@ test("a statement of an acceptor's new incarnation applies, even after a higher 
   f.acceptorStates(2, 10, 400);
   expect(bound(f)).toBe(400);
 });
+
+test("the clocks of an epoch's acceptors do not count in the next", () => {
+  const f = heardByAll(10);
+  f.learn(entry(1, 10, 100, "start"));
+  f.coordinatorStates(10, 2, 500);
+  f.learn(entry(2, 10, 200, "epoch"));
+  f.enterEpoch();
+  expect(bound(f)).toBe(200);
+});

@@ -122,3 +122,12 @@ test("an index lookup never overshoots its target", () => {
   log.truncate(300);
   expect(log.indexedBelow(10_000, "stamp")).toBe(257);
 });
+
+test("entries after the end of an epoch get no vote, and are dropped with its ballot", () => {
+  const log = new Log();
+  log.install(1, 0, 1, 0, [entry(1, 1), { ...entry(2, 1), kind: "epoch", batches: [] }, entry(3, 1)]);
+  expect([log.votable, log.last]).toEqual([2, 3]);
+  log.decide(2);
+  log.endBallot();
+  expect([log.votable, log.last]).toEqual([2, 2]);
+});

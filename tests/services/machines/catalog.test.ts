@@ -1,6 +1,6 @@
 /** The catalog of logs. */
 import { expect, test } from "bun:test";
-import { Catalog, encodeCreate } from "../../../services/machines/log/catalog.ts";
+import { Catalog, encodeCreate, encodeRehome } from "../../../services/machines/log/catalog.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 
@@ -32,4 +32,15 @@ test("the catalog keeps the first home of a log permanently", () => {
     { kind: "bad-request" },
   ]);
   expect(catalog.all()).toEqual([{ name: "a", home: 2 }, { name: "b", home: 1 }]);
+});
+
+test("a late duplicate of a move does not undo the next move", () => {
+  const catalog = new Catalog();
+  const first = encodeRehome(2, [{ name: "a", moves: 0 }]);
+  for (
+    const command of [encodeCreate("a", 1, true), first, encodeRehome(3, [{ name: "a", moves: 1 }]), first]
+  ) {
+    catalog.apply(at, reader.reset(command, headerBytes));
+  }
+  expect(catalog.all()).toMatchObject([{ name: "a", home: 3 }]);
 });

@@ -58,3 +58,11 @@ test("the earliest deadline is known, due keys come in order, and a view is unaf
     }),
   );
 });
+
+test("a key that a parked command holds is not due, and delays no other", () => {
+  const deadlines = new Deadlines();
+  deadlines.set("held", 1);
+  deadlines.set("free", 2);
+  expect(deadlines.due(5, 1, (key) => key === "held")).toEqual(["free"]);
+  expect(deadlines.due(5, 1)).toEqual(["held"]);
+});

@@ -190,6 +190,15 @@ test("a session scan waits for a parked write if its replica has no state from b
   expect(page.entries.map(({ key }) => key)).toEqual(["a"]);
 });
 
+test("a range check fails after one of its keys is deleted", async () => {
+  const { txn, kv } = cluster({ topology }).services[0]!;
+  const { position } = await txn().put("a/1", "").put("a/2", "").commit();
+  await kv.delete("a/1");
+  expect(await txn().checkRange({ prefix: "a/" }, position).put("b", "").commit()).toMatchObject({
+    ok: false,
+  });
+});
+
 test("a retry replays a transaction whose range it has changed", async () => {
   const { services: [a, b] } = cluster({ topology });
   const { position } = await a!.txn().put("a/1", "").commit();
