@@ -93,7 +93,7 @@ export class CatalogUsers implements Users {
     const reply = await this.#ask(
       client,
       (api, options) => api.log(name).create({ group, ...options }),
-      ["exists-differently"],
+      ["exists-differently", ...this.#absence(group)],
     );
     if (!reply.ok) return;
     const { generation = 0, created } = reply.value;
@@ -128,6 +128,7 @@ export class CatalogUsers implements Users {
     const reply = await this.#ask(
       client,
       (api, options) => api.log(owned.name).create({ ...settings, ...options }),
+      this.#absence(owned.group),
     );
     if (!reply.ok) return;
     this.#compare(owned, reply.value);
@@ -196,6 +197,12 @@ export class CatalogUsers implements Users {
           JSON.stringify(info)
         }`,
     );
+  }
+
+  /** The errors for a group that has yet to be added, or is removed. */
+  #absence(group: string): Expected {
+    const isLasting = this.#kit.world.plan.topology.groups.some(({ name }) => name === group);
+    return isLasting ? [] : [/^Cannot find group/, /is being removed/];
   }
 
   #mayBeIn(name: string, group: string, createdIn: string): boolean {

@@ -9,6 +9,7 @@ import type { Client } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Kit, Users } from "./kit.ts";
+import { movedSince } from "./ranges.ts";
 
 /** The groups of the plan split keys between these letters. */
 export const accounts: readonly string[] = ["a", "b", "n", "o", "y", "z"].map((letter) => `${letter}-money`);
@@ -59,7 +60,10 @@ export class Transfers implements Users {
 
   async #sum(client: Client): Promise<boolean> {
     const read = this.#sums++ % 3 === 0 ? readInPages : readTogether;
-    const reply = await client.ask((api) => read(api, { timeoutMs: client.timeoutMs }));
+    const reply = await client.ask(
+      (api) => read(api, { timeoutMs: client.timeoutMs }),
+      read === readInPages ? movedSince : [],
+    );
     if (!reply.ok || reply.value === null) return false;
     const balances = reply.value;
     const sum = balances.reduce((total, balance) => total + balance, 0);
