@@ -134,7 +134,7 @@ export class Client {
 
   /** For what only a node's own process can do or see. */
   askEmbedded<T>(call: (node: LocalNode) => Promise<T>, expects?: Expected): Promise<Reply<T>> {
-    return this.#ask("embedded", expects, (node) => this.#callEmbedded(call, node));
+    return this.#ask("embedded", expects, (node) => this.#callEmbedded(call, node, expects));
   }
 
   /** Calls through the real client, with this token. */
@@ -198,8 +198,12 @@ export class Client {
     return reply;
   }
 
-  #callEmbedded<T>(call: (node: LocalNode) => Promise<T>, node: NodeId): Promise<Reply<T>> {
-    const { loop } = this.#world;
+  #callEmbedded<T>(
+    call: (node: LocalNode) => Promise<T>,
+    node: NodeId,
+    expects?: Expected,
+  ): Promise<Reply<T>> {
+    const { loop, errors } = this.#world;
     const { queue } = loop;
     const calledAt = queue.now;
     return new Promise((resolve) => {
@@ -243,7 +247,14 @@ export class Client {
               if (!(error instanceof CarillonError)) return loop.fail(error);
               queue.after(
                 latencyMs,
-                () => fail(error.code, outcomeOf(error), error),
+                () => {
+                  if (!done) return fail(error.code, outcomeOf(error), error);
+                  // The client has stopped waiting, but the error still needs an explanation.
+                  errors.judge(
+                    { who: `${this.name} at n${node}`, calledAt, expects, embeddedIn: node },
+                    error,
+                  );
+                },
               );
             },
           );

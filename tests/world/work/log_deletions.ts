@@ -59,7 +59,6 @@ export class LogDeletions implements Users {
     const value = newValue(this.#kit.world, { logs: [log], groups: this.#groups });
     const reply = await client.ask((api) => api.log(log).append(value, { timeoutMs: client.timeoutMs }), [
       "not-found",
-      /was moved or deleted/,
     ]);
     if (reply.ok) this.#written.add(value);
   }

@@ -1,0 +1,92 @@
+/** The oracle of errors fails a run for every error that lacks a fitting cause. */
+import { expect, test } from "bun:test";
+import { CarillonError, type ErrorCode } from "../../core/errors.ts";
+import type { Millis } from "../../core/ids.ts";
+import type { Expected } from "./check/errors.ts";
+import { Client } from "./client.ts";
+import { drawPlan } from "./plan.ts";
+import { follow } from "./work/kit.ts";
+import { World } from "./world.ts";
+
+type Story = (world: World) => unknown;
+
+/** Runs the steps at a calm node. Resolves to the code that nothing explains, or null. */
+async function unexplained(...steps: readonly Story[]): Promise<string | null> {
+  const world = new World(drawPlan(1, { only: ["single-node"] }));
+  const { loop, errors, machines } = world;
+  let isDone = false;
+  const tell = async (): Promise<void> => {
+    world.start(machines.get(1)!);
+    errors.causes.begin();
+    while (!machines.get(1)!.incarnation!.up) await loop.sleep(100);
+    errors.causes.formed();
+    for (const step of steps) await step(world);
+    isDone = true;
+  };
+  loop.queue.after(0, () => tell().catch((error) => loop.fail(error)));
+  return await loop.run(Infinity, () => isDone).then(
+    () => null,
+    ({ message }: Error) => /nothing explains (\S+)/.exec(message)?.[1] ?? message,
+  );
+}
+
+const failure = (code: ErrorCode): Promise<never> => Promise.reject(new CarillonError(code, "Cannot do it"));
+const wait = (ms: Millis): Story => ({ loop }) => loop.sleep(ms);
+const cut: Story = ({ network }) => network.cut(1, 2);
+const mend: Story = ({ network }) => network.mendAll();
+const loseWrites: Story = ({ faults }) => faults.dataLoss.mayLoseWrites = true;
+
+/** A call that fails after this time. Its client waits for 4 s. */
+function call(code: ErrorCode, afterMs: Millis = 0, expects: Expected = []): Story {
+  return (world) =>
+    new Client(world, "a client", world.work.prng, 4_000)
+      .ask(() => world.loop.sleep(afterMs).then(() => failure(code)), expects);
+}
+
+function stream(kind: "put" | "caught-up", code: ErrorCode | null): Story {
+  async function* open(): AsyncGenerator<object> {
+    yield { kind };
+    if (code !== null) await failure(code);
+  }
+  return (world) =>
+    follow(world, world.work.client("a reader").source()!, { who: "a reader", open }, () => true);
+}
+
+test("a timeout in a calm cluster is a violation, unless the caller has hardly waited", async () => {
+  expect(await unexplained(call("timeout", 2_000))).toBe("timeout");
+  expect(await unexplained(call("timeout", 5_000))).toBe("patience");
+  expect(await unexplained(call("timeout", 50))).toBeNull();
+});
+
+test("a fault explains errors until shortly after its end", async () => {
+  expect(await unexplained(cut, mend, wait(1_000), call("no-quorum"))).toBeNull();
+  expect(await unexplained(cut, mend, wait(11_000), call("no-quorum"))).toBe("no-quorum");
+});
+
+test("a fault explains only the codes that fit it", async () => {
+  for (const code of ["disk-full", "closed", "bad-position", "bad-request", "internal"] as const) {
+    expect(await unexplained(cut, loseWrites, call(code))).toBe(code);
+  }
+});
+
+test("a caller gets only the errors that it asks for, even after it has stopped waiting", async () => {
+  expect(await unexplained(call("not-found", 0, ["not-found"]))).toBeNull();
+  expect(await unexplained(call("trimmed", 0, ["not-found"]))).toBe("trimmed");
+  expect(await unexplained(cut, call("internal", 4_500), wait(1_000))).toBe("internal");
+});
+
+test("a stream that has caught up outlasts a partition, and never just ends", async () => {
+  expect(await unexplained(cut, stream("put", "unreachable"))).toBeNull();
+  expect(await unexplained(cut, stream("caught-up", "unreachable"))).toBe("unreachable");
+  expect(await unexplained(cut, stream("put", null))).toBe("ended");
+});
+
+test("an operator's error and an exception that a node survives are violations", async () => {
+  expect(await unexplained(({ operator }) => operator.until("a step", () => failure("config")))).toBe(
+    "config",
+  );
+  expect(
+    await unexplained(({ operator }) => operator.at(1).components.node.orderer.report(new Error("A bug"))),
+  )
+    .toBe("internal");
+});
