@@ -253,6 +253,40 @@ test("a standalone node whose newest checkpoint is damaged resumes from the prev
   });
 }, 60_000);
 
+test("data files that the replica has released stay while the previous checkpoint refers to them", async () => {
+  await inDirectory(async (directory) => {
+    const [dataFileBytes, historyBytes] = [5_000, 1];
+    const node = await Node.start(
+      await topologyOf(1),
+      1,
+      directory,
+      "sync",
+      { everyBytes: 1 << 30 },
+      undefined,
+      undefined,
+      dataFileBytes,
+      historyBytes,
+    );
+    const { services: { kv }, checkpoints } = node;
+    const filesAfterCheckpoint = async (): Promise<string[]> => {
+      await checkpoints.makeAll();
+      await polled(node);
+      return (await readdir(join(directory, "n1"))).filter((file) => file.startsWith("data-"));
+    };
+    await again(() => kv.put("large", "x".repeat(6_000)));
+    const [file] = await filesAfterCheckpoint();
+    await kv.delete("large");
+    // Evicts the deleted value from the history.
+    await kv.put("small", "");
+    expect(await filesAfterCheckpoint()).toContain(file!);
+    await until("later checkpoints have replaced it", async () => {
+      await kv.put("small", "");
+      return !(await filesAfterCheckpoint()).includes(file!);
+    });
+    await node.stop();
+  });
+});
+
 test("a standalone node with damaged data files recovers fully once they are restored", async () => {
   const topology = await topologyOf(1);
   await inDirectory(async (directory) => {
