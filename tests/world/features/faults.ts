@@ -93,7 +93,14 @@ export const faults: readonly Feature[] = [
     ({ topology, safetyMs }, prng) => drawFaults(prng, topology, safetyMs, "at-mark"),
   ),
   kind("crash", 0.35),
-  kind("slow-replica", 0.2),
+  // It holds up only one group at one node, so it need not share the rate either.
+  pattern(
+    "slow-replica",
+    0.1,
+    {},
+    ({ topology, safetyMs }, prng) =>
+      prng.sample(drawFaults(prng, topology, safetyMs, "slow-replica"), Math.ceil(safetyMs / 800)),
+  ),
   kind("cut", 0.3, peers),
   kind("break", 0.15, peers),
   kind("slow-path", 0.25, peers),

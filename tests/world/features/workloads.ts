@@ -11,6 +11,7 @@ export const workloads: readonly Feature[] = [
   workload("registers", 0.25, [2, 6]),
   workload("pipelines", 0.75, [2, 3]),
   workload("logs", 0.25, [1, 4]),
+  workload("write-once", 0.1, [1, 1]),
   workload("lists", 0.12, [1, 2]),
   workload("watches", 0.35, [1, 2], { needs: ["registers"] }),
   workload("messages", 0.15, [1, 3]),

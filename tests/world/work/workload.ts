@@ -37,6 +37,7 @@ import { Survivals } from "./survivals.ts";
 import { Tenants } from "./tenants.ts";
 import { Transfers } from "./transfers.ts";
 import { Watches } from "./watches.ts";
+import { WriteOnce } from "./write_once.ts";
 
 /** Timeout of the clients that run the final checks. */
 const finalTimeoutMs = 5_000;
@@ -47,6 +48,7 @@ const kinds = {
   "registers": (kit: Kit): Users => new Registers(kit),
   "pipelines": (kit: Kit): Users => new Pipelines(kit),
   "logs": (kit: Kit): Users => new Logs(kit),
+  "write-once": (kit: Kit): Users => new WriteOnce(kit),
   "lists": (kit: Kit): Users => new Lists(kit),
   "watches": (kit: Kit): Users => new Watches(kit),
   "messages": (kit: Kit): Users => new Messages(kit),
