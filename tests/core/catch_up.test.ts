@@ -31,6 +31,8 @@ class Far {
   /** Chunks sent to n3, and the most that were in flight. */
   chunks = 0;
   inFlightMax = 0;
+  /** The entries that n3 has to fetch: `missed`, and the `start` of any ballot among them. */
+  readonly lacking: number;
   readonly #options: Options;
   readonly #nodes = new Map<NodeId, { core: CoreNode; journal: JournalState; lsn: number; wakeAt: Millis }>();
   #inputs: { readonly at: Millis; readonly to: NodeId; readonly input: Input }[] = [];
@@ -46,20 +48,21 @@ class Far {
     this.#nodes.delete(3);
     for (let entry = 0; entry < missed; entry++) this.#run(10, 1);
     this.#nodes.set(3, third);
-    // n3 may have fetched the first entry while the cluster started.
-    this.chunks = this.inFlightMax = 0;
-    this.#firstFetchAt = Infinity;
+    this.lacking = this.#decidedAt(1) - this.#decidedAt(3);
   }
 
   /** Returns the round trips from n3's first fetch until it lacks at most what was decided in the last of them. */
   catchUp(entriesPerRoundTrip = 0): number {
     const { roundTripMs = 160 } = this.#options;
-    const decided = (id: NodeId): number => this.#nodes.get(id)!.core.view().groups[0]!.decided;
-    for (const end = this.now + 600_000; decided(3) < decided(1) - entriesPerRoundTrip;) {
+    for (const end = this.now + 600_000; this.#decidedAt(3) < this.#decidedAt(1) - entriesPerRoundTrip;) {
       if (this.now > end) return Infinity;
       this.#run(roundTripMs, entriesPerRoundTrip);
     }
     return Math.floor((this.now - this.#firstFetchAt) / roundTripMs);
+  }
+
+  #decidedAt(id: NodeId): number {
+    return this.#nodes.get(id)!.core.view().groups[0]!.decided;
   }
 
   #start(id: NodeId): void {
@@ -135,7 +138,7 @@ test.each([
 ])("200 chunks from %s take 17 round trips, each is sent once, and the window is kept", (_, limits) => {
   const far = new Far({ limits });
   expect(far.catchUp()).toBeLessThanOrEqual(17);
-  expect(far.chunks).toBe(missed);
+  expect(far.chunks).toBe(far.lacking);
   expect(far.inFlightMax).toBeLessThanOrEqual(17);
 });
 
@@ -146,15 +149,15 @@ test("a replica gains on a load of eight chunks in each round trip", () => {
 test("on a LAN, one chunk is in flight", () => {
   const far = new Far({ roundTripMs: 2 });
   far.catchUp();
-  expect([far.chunks, far.inFlightMax]).toEqual([missed, 1]);
+  expect([far.chunks, far.inFlightMax]).toEqual([far.lacking, 1]);
 });
 
 test("an earlier release, which asks for or serves one chunk at a time, takes a round trip for each", () => {
   const far = new Far({
     change: (message) => message.kind === "fetch" ? { ...message, bytesMax: fetchBytes } : message,
   });
-  expect(far.catchUp()).toBeLessThanOrEqual(missed + 2);
-  expect([far.chunks, far.inFlightMax]).toEqual([missed, 1]);
+  expect(far.catchUp()).toBeLessThanOrEqual(far.lacking + 2);
+  expect([far.chunks, far.inFlightMax]).toEqual([far.lacking, 1]);
 });
 
 test.each([["entries", 1], ["fetch", 16]])("lost %s cost a timeout and at most one window", (kind, lost) => {
@@ -164,17 +167,17 @@ test.each([["entries", 1], ["fetch", 16]])("lost %s cost a timeout and at most o
   const limits = { aheadBytes: 0 };
   const far = new Far({ limits, change: (message) => isLost(message) ? null : message });
   expect(far.catchUp()).toBeLessThanOrEqual(27);
-  expect(far.chunks).toBeLessThanOrEqual(missed + 17);
+  expect(far.chunks).toBeLessThanOrEqual(far.lacking + 17);
 });
 
 test("a path on which a chunk takes longer than the timeout is not filled with repetitions", () => {
   const far = new Far({ chunkMs: 1_000 });
   far.catchUp();
-  expect(far.chunks).toBeLessThanOrEqual(missed + 10);
+  expect(far.chunks).toBeLessThanOrEqual(far.lacking + 10);
 });
 
 test.each([0, 50, 400])("a link that delivers each message again after %d ms adds few chunks", (againMs) => {
   const far = new Far({ againMs });
   expect(far.catchUp()).toBeLessThanOrEqual(17);
-  expect(far.chunks).toBeLessThanOrEqual(missed + 17);
+  expect(far.chunks).toBeLessThanOrEqual(far.lacking + 17);
 });

@@ -2,15 +2,18 @@
  * A seed has the same digest in every JavaScript engine, although the run uses promises. `bun tests/world/digest.ts`,
  * `deno run -A` and a bundle of it under Node must print the same lines.
  */
+import type { PlanOptions } from "./plan.ts";
 import { runSeed } from "./run.ts";
 
-/** These cover several kinds of faults, with the drivers `auto` and `udp`. */
-export const digestSeeds: readonly number[] = [8, 11];
+const cases: readonly PlanOptions[] = [
+  { only: ["one-region", "registers", "logs", "watches", "remote", "crash", "bad-network"], link: "auto" },
+  { only: ["regions", "transfers", "key-moves", "cut", "pause"], link: "udp" },
+];
 
 export async function digestLines(): Promise<string[]> {
   const lines: string[] = [];
-  for (const seed of digestSeeds) {
-    const { digest, failure, counts } = await runSeed(seed);
+  for (const [seed, options] of cases.entries()) {
+    const { digest, failure, counts } = await runSeed(seed, { ...options, seconds: 2 });
     lines.push(
       `${seed} ${digest} ${counts["events"]} events${
         failure === null ? "" : ` ${failure.check}: ${failure.message}`

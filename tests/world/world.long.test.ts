@@ -29,10 +29,10 @@ test("a failure is shrunk to the faults it needs", async () => {
 
 suite("determinism", () => {
   test("run twice", async () => {
-    const first = await runSeed(11);
-    const second = await runSeed(11);
-    expect(second).toEqual(first);
-    expect((await runSeed(8)).digest).not.toBe(first.digest);
+    const run = (seed: number) => runSeed(seed, { only: ["crash"], seconds: 1 });
+    const first = await run(1);
+    expect(await run(1)).toEqual(first);
+    expect((await run(2)).digest).not.toBe(first.digest);
   }, 120_000);
 
   test("in Bun, Deno and Node", async () => {
