@@ -52,7 +52,7 @@ describe.if(process.platform === "linux")("CI", () => {
     const wanted = [
       ...Object.keys(suites).map((name) => `bun tools/test.ts ${name}`),
       ...cited.map((command) => command.replaceAll('"', "")),
-      "npm run planted",
+      "npm run planted -- --workers",
     ];
     expect(wanted.filter((one) => !commands.some((command) => `${command} `.startsWith(`${one} `)))).toEqual(
       [],
@@ -64,7 +64,7 @@ describe.if(process.platform === "linux")("CI", () => {
       "npm test": `printf ' 100 pass\n 0 fail\n(slow)    9.0 s  seed %s\n' "$TEST_SEED"`,
       "bun tools/test.ts long": "printf ' 1000 pass\n 0 fail\n(slow)   10.0 s  long\n'",
     });
-    expect(output).toEndWith("  10.0 s  long\n   9.0 s  seed 7\n\n1115 passed, 0 failed\n");
+    expect(output).toEndWith("  10.0 s  long\n   9.0 s  seed 7\n\n1116 passed, 0 failed\n");
     expect(code).toBe(0);
   });
 
