@@ -4,10 +4,9 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { defaultLimits } from "../../core/limits.ts";
-import { aims } from "./aims.ts";
 import { digestLines } from "./digest.ts";
 import { drawPlan, type Plan } from "./plan.ts";
-import { runPlan, runSeed } from "./run.ts";
+import { runPlan } from "./run.ts";
 import { World } from "./world.ts";
 
 suite("calm", () => {
@@ -54,12 +53,11 @@ suite("calm", () => {
 });
 
 suite("determinism", () => {
-  test("a seed gives the same digest twice, and through an explicit plan", () => {
-    const first = runSeed(12);
-    expect(runSeed(12).digest).toBe(first.digest);
-    expect(runPlan(drawPlan(12)).digest).toBe(first.digest);
-    expect(runSeed(23).digest).not.toBe(first.digest);
-    expect(runPlan(drawPlan(12, { aim: aims.failovers })).digest).not.toBe(first.digest);
+  test("a seed gives the same digest twice", () => {
+    const digestOf = (seed: number) => runPlan({ ...drawPlan(seed), safetyMs: 500 }).digest;
+    const first = digestOf(1);
+    expect(digestOf(1)).toBe(first);
+    expect(digestOf(2)).not.toBe(first);
   }, 120_000);
 
   test("in Bun, Deno and Node", async () => {

@@ -23,4 +23,12 @@ export async function digestLines(): Promise<string[]> {
   return lines;
 }
 
-if (import.meta.main) { for (const line of await digestLines()) console.log(line); }
+if (import.meta.main) {
+  // The simulated clients use this, and Node 20 lacks it.
+  Array.fromAsync ??= (async (items: AsyncIterable<unknown>) => {
+    const all = [];
+    for await (const item of items) all.push(item);
+    return all;
+  }) as typeof Array.fromAsync;
+  for (const line of await digestLines()) console.log(line);
+}
