@@ -36,6 +36,8 @@ const favouredChance = 0.4;
 export const features: readonly Feature[] = sections.flatMap(([some]) => some);
 export const featureNames: readonly string[] = [...layouts, ...features].map(({ name }) => name);
 
+const byName = new Map(features.map((feature) => [feature.name, feature]));
+
 export function choose(prng: Prng, wishes: Wishes): Choice {
   const { only, without = [] } = wishes;
   const wanted = [...only ?? [], ...wishes.with ?? []];
@@ -103,7 +105,7 @@ function isLayout(name: string): boolean {
 }
 
 function named(name: string): Feature {
-  const feature = features.find((one) => one.name === name);
+  const feature = byName.get(name);
   if (feature !== undefined) return feature;
   throw new Error(`Cannot draw a plan: "${name}" is none of ${featureNames.join(", ")}`);
 }

@@ -245,11 +245,19 @@ function thinned<T>(plan: Plan, prng: Prng, all: readonly T[]): T[] {
   return prng.sample(all, Math.ceil(share * all.length));
 }
 
-/** One node receives everything late. */
+/** One node receives everything late. If its clock is behind too, its timestamps follow only what it has received. */
 function laggingNode(plan: Plan, prng: Prng): Fault[] {
   const [to, byMs, at] = [anyNode(plan, prng), prng.pick([40, 150, 400]), prng.range(0, plan.safetyMs / 2)];
-  return plan.topology.nodes.filter(({ id }) => id !== to)
-    .map(({ id: from }) => ({ at, kind: "slow-path", from, to, byMs, lastsMs: plan.safetyMs / 2 }));
+  const slow = plan.topology.nodes.filter(({ id }) => id !== to).map(({ id: from }): Fault => ({
+    at,
+    kind: "slow-path",
+    from,
+    to,
+    byMs,
+    lastsMs: plan.safetyMs / 2,
+  }));
+  const isBehind = !has(plan, "durations") && (has(plan, "far-skew") || prng.chance(0.25));
+  return isBehind ? [{ at: 0, kind: "clock-step", target: to, byMs: -10_000 }, ...slow] : slow;
 }
 
 /** A node falls silent for longer than a read lease, and may have its wall clock set back meanwhile. */

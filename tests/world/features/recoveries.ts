@@ -57,7 +57,16 @@ function drawWipe(plan: Plan, prng: Prng): Wipe {
   const copied = { replicas: [near!.name] };
   // A group that keeps its quorum without these machines needs no recovery.
   const lasting = fate === "destroyed" ? [] : [{ survive: "region" } as const];
-  const policy = prng.pick<Wipe["policy"]>([{}, {}, copied, copied, copied, { replicas: "all" }, ...lasting]);
+  const policy = prng.pick<Wipe["policy"]>([
+    {},
+    {},
+    copied,
+    copied,
+    copied,
+    { replicas: "all" },
+    ...lasting,
+    ...lasting,
+  ]);
   const localReads = !has(plan, "leases") ? "none" : policy.replicas === "all" ? "all" : "home";
   const own = nodesIn(victim.name);
   const most = Math.max(2, own.length - 1);

@@ -10,7 +10,7 @@ import { demand } from "../../sim/oracle/violation.ts";
 import { observeTakes } from "../check/takes.ts";
 import type { Client, Reply } from "../client.ts";
 import type { Api } from "../fronts.ts";
-import { type Kit, newValue, type Users } from "./kit.ts";
+import { type Kit, mayLackGroups, newValue, type Users } from "./kit.ts";
 import { read, save, type Saved, saveInParts, textOf } from "./saved.ts";
 import { accounts } from "./transfers.ts";
 
@@ -118,12 +118,6 @@ export class Backups implements Users {
     return this.#kit.world.plan.topology.groups.slice(0, 2).at(-1)!.name;
   }
 
-  get #mayForward(): boolean {
-    const { topology: { groups, nodes }, orders, founding, wipe } = this.#kit.world.plan;
-    return groups.some(({ learners }) => learners.length < nodes.length) ||
-      (founding ?? wipe) !== undefined || orders.some(({ kind }) => kind === "learners" || kind === "policy");
-  }
-
   /** The idle consumer needs every record, so retention may trim none, here or during a restore. */
   async #create(client: Client): Promise<boolean> {
     const settings = { group: this.#group, retention: { records: 2 }, consumers: [consumer, "idle"] };
@@ -203,7 +197,7 @@ export class Backups implements Users {
       what: `the end of job ${offset}`,
       isIn,
       // A node without the log sends a settlement to the next replica if the first does not respond.
-      ...this.#mayForward && { repeatableSince: done.calledAt },
+      ...mayLackGroups(this.#kit.world) && { repeatableSince: done.calledAt },
     });
   }
 

@@ -44,6 +44,14 @@ export function newValue(world: World, destination: Destination): string {
   return value;
 }
 
+/** Whether a node may be without a replica of some group at some time. */
+export function mayLackGroups(
+  { plan: { topology: { groups, nodes }, orders, founding, wipe } }: World,
+): boolean {
+  return groups.some(({ learners }) => learners.length < nodes.length) || (founding ?? wipe) !== undefined ||
+    orders.some(({ kind }) => kind === "learners" || kind === "policy");
+}
+
 /** The group that orders a key. The plan's topologies split keys by their first letter. */
 export function groupOfKey(world: World, key: string): GroupId {
   const { groups } = world.plan.topology;

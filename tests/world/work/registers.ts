@@ -55,12 +55,11 @@ export class Registers implements Users {
   }
 
   async finish(client: Client): Promise<void> {
-    for (const key of [...this.#keys, ...this.#deletable]) {
-      await this.#mustRead(client, this.#current(key), "linearizable");
-    }
-    for (const key of [...this.#keys, ...this.#deletable]) {
-      await this.#mustRead(client, this.#current(key), "local");
-    }
+    await Promise.all([...this.#keys, ...this.#deletable].map(async (name) => {
+      const key = this.#current(name);
+      await this.#mustRead(client, key, "linearizable");
+      await this.#mustRead(client, key, "local");
+    }));
   }
 
   check(): void {
