@@ -50,6 +50,7 @@ class Cluster {
       limits: { ...defaultLimits, heartbeatMs: 100 },
       checkpoints: { ...plan.checkpoints, lookMs: 1_000, everyMs: 5_000, stateCheckMs: minuteMs },
       clock: { ...plan.clock, drift: 0 },
+      work: { ...plan.work, clients: {} },
     });
   }
 
