@@ -26,7 +26,10 @@ export type Cause =
   /** The cluster carries out an operator's order. */
   | "a change"
   | "lost writes"
+  /** Its limit is small, or nodes do not store it yet. */
   | "a short history"
+  /** The history of moved keys has gone with their old group, or may have been erased there. */
+  | "an erasure"
   | "a short lease"
   | "frequent checkpoints"
   | "few parked commands"
@@ -71,8 +74,9 @@ export class Causes {
   /** The cluster has formed undisturbed, so its start explains nothing from now on. */
   formed(): void {
     this.observe(true);
-    this.#lastAt.delete("a restart");
-    this.#lastAt.delete("a change");
+    for (const cause of ["a restart", "a change", "a short history", "an erasure"] as const) {
+      this.#lastAt.delete(cause);
+    }
     this.#downAt.clear();
   }
 
@@ -99,15 +103,26 @@ export class Causes {
 
   /** Reading the configurations is slow, so a poll does that only now and then. */
   observe(readsConfigs: boolean): void {
-    const { faults, plan } = this.#world;
+    const { faults, plan, retention, residency } = this.#world;
     this.#observeMachines(readsConfigs);
     this.#observeNetworks();
     for (const [kind, cause] of Object.entries(brief)) {
       this.#note(cause, this.#hasGrown(kind, faults.counts[kind as FaultKind] ?? 0));
     }
     // Damage stays until somebody reads it.
-    this.#note("a damaged file", (faults.counts.rot ?? faults.counts.flip) !== undefined);
-    this.#note("a short history", plan.serviceLimits.historyBytes < defaultServiceLimits.historyBytes);
+    this.#note(
+      "a damaged file",
+      (faults.counts.rot ?? faults.counts.flip ?? faults.counts.spoil) !== undefined,
+    );
+    this.#note(
+      "a short history",
+      plan.serviceLimits.historyBytes < defaultServiceLimits.historyBytes || retention.since === null,
+    );
+    const erasesEarly = plan.checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs;
+    this.#note(
+      "an erasure",
+      erasesEarly && this.#lastAt.has("a change") || residency.counts.groupsRemoved > 0,
+    );
     this.#note("lost writes", faults.dataLoss.mayLoseWrites);
     this.#note(
       "few parked commands",

@@ -55,13 +55,19 @@ const delay: readonly Explanation[] = [
   "lost writes",
   "haste",
 ];
-const lostHistory: readonly Cause[] = ["a short history", "a full disk", "a damaged file", "lost writes"];
+const lostHistory: readonly Cause[] = [
+  "a short history",
+  "an erasure",
+  "a full disk",
+  "a damaged file",
+  "lost writes",
+];
 const ofCalls = {
   "timeout": delay,
   "patience": delay,
   "behind": delay,
   "in-progress": [...outage, "a cut to the clients", "an abandoned call"],
-  "no-quorum": [...outage, "a handover", "lost writes"],
+  "no-quorum": [...outage, "a handover", "a wrong clock", "lost writes"],
   "unreachable": [...outage, "a cut to the clients"],
   "joining": [...outage, "lost writes"],
   "overloaded": [...outage, "a handover", "a wrong clock"],
