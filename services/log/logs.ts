@@ -118,7 +118,7 @@ export class Logs {
       if (there.machine.isDeleted(listed.name)) {
         // Another client is deleting the log, or was interrupted while doing so.
         // The removal changes nothing that callers see, so it must not keep the call from continuing on another node.
-        const uncounted = context.peers.has(home) ? rest : carrying({ ...rest }, new Effects());
+        const uncounted = carrying({ ...rest }, new Effects());
         await removeFromCatalog(context, listed, what, uncounted);
         return await this.create(name, options);
       }
