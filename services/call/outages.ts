@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import type { Position } from "../../core/position.ts";
 import { groupName, hasGroup, type Topology } from "../../core/topology.ts";
 import type { GroupOutage, Orderer } from "../replica/orderer.ts";
@@ -98,6 +99,7 @@ export class Outages {
     this.#writes.delete(group);
     for (const { request, start } of held) {
       try {
+        if (!hasGroup(this.#orderer.topology, group)) throw groupGone();
         if (this.#requests.has(request)) start(request);
       } catch (error) {
         this.#requests.fail(request, error as CarillonError);
@@ -127,6 +129,14 @@ export class Outages {
   #error(group: GroupId, outage: GroupOutage, what: () => string): CarillonError {
     return noQuorum(this.#orderer.topology, group, outage, what());
   }
+}
+
+function groupGone(): CarillonError {
+  MARK: mark?.("give-up: a held write has lost its group");
+  const why = "its group was given up or removed while it waited for a quorum";
+  return new CarillonError("no-quorum", `Cannot order a command: ${why}; nothing was written, so try again`, {
+    retryable: true,
+  });
 }
 
 /** The error of a request that needs the group; null unless it is known to have had no quorum for a while. */

@@ -1,7 +1,7 @@
 /** Readers that reach across a recovery, a give-up or a restore are told that history was lost. */
 import { expect, spyOn, test } from "bun:test";
 import type { CarillonError } from "../../../core/errors.ts";
-import { parseTopology } from "../../../core/topology.ts";
+import { hasGroup, parseTopology } from "../../../core/topology.ts";
 import { setGroup } from "../../../edge/cluster/changes.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import type { NodeOptions } from "../../../edge/node/options.ts";
@@ -12,12 +12,15 @@ import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import type { Timers } from "../../../edge/timer.ts";
 import { open as connect } from "../../../mod.ts";
 import type { Kv } from "../../../services/api.ts";
+import { order } from "../../../services/call/order.ts";
 import { Upgraded } from "../../../services/call/upgraded.ts";
 import { positionAt } from "../../../services/kv/as_of.ts";
 import { announceRestore } from "../../../services/losses/announce.ts";
+import { logService } from "../../../services/machines/command.ts";
 import { counterKey, encodeCounter } from "../../../services/machines/kv/etcd_layout.ts";
 import { EtcdRevisions } from "../../../services/machines/kv/etcd_revisions.ts";
 import { Losses } from "../../../services/machines/kv/losses.ts";
+import { encodeDeleteLog } from "../../../services/machines/log/command.ts";
 import stored from "../../data/lost_groups_2.json" with { type: "json" };
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
@@ -280,6 +283,25 @@ test(
     await Promise.all([node.kv.put("a", "1"), node.multicast(["far"], "1"), node.log("events").append("1")]);
     await cluster.sleep(500);
     expect(streams.map(({ events, error }) => error?.message ?? events.length)).toEqual([1, 1, 1, 3]);
+  }),
+);
+
+test(
+  "a held write whose group has gone may be retried",
+  reaching(["give-up: a held write has lost its group"], async () => {
+    await using cluster = await start();
+    const { context, context: { orderer } } = cluster.at("n2");
+    // A node holds writes only while it takes the outage for young, as after its own restart.
+    const young = { forMs: 0, missing: [3], confirmsReads: false };
+    spyOn(orderer, "outage").mockImplementation((id) =>
+      id === 1 && hasGroup(orderer.topology, id) ? young : null
+    );
+    const command = { service: logService, group: 1, bytes: encodeDeleteLog({ name: "events", home: 1 }) };
+    const held = order(context, { ...command, what: () => "write", options: { timeoutMs: 60_000 } }).catch((
+      error,
+    ) => error);
+    await recover(cluster, "give-up");
+    expect(await held).toMatchObject({ code: "no-quorum", outcome: "none", retryable: true });
   }),
 );
 
