@@ -38,7 +38,10 @@ test("a node that lost its journal's tail has recovered once it has promised as 
       leaving: false,
       node: { wholeView: () => ({ groups: [{ group: group.id, voting: true, ...view }] }) },
     }) as unknown as Machine["incarnation"];
-  const disk = { safe: (_: string, copy: number) => encodeCopy(superblock, copy, (bytes) => crc32(bytes)) };
+  const disk = {
+    names: [],
+    safe: (_: string, copy: number) => encodeCopy(superblock, copy, (bytes) => crc32(bytes)),
+  };
   const machine = {
     id,
     disk,

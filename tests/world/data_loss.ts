@@ -259,6 +259,9 @@ export class DataLoss {
       (plan.orders.length > 0 || plan.membership !== undefined);
     if (mayBeOutdated && !this.#followsChanges(machine)) return false;
     if (plan.durability === "memory") return votes();
+    // Until its first journal is confirmed, a founder has to rejoin the groups that the others have begun.
+    const isNew = !this.wipedAt.has(id) && disk.names.some((name) => name.startsWith("unconfirmed-"));
+    if (isNew && !votes()) return false;
     const ends = this.#lost.get(id);
     if (ends !== undefined) {
       const hasAll = ({ group, decided, promised, voting }: GroupView): boolean => {

@@ -69,6 +69,10 @@ export class SimDisk {
     this.#events = events;
   }
 
+  get names(): string[] {
+    return [...this.#files.keys()];
+  }
+
   /** The disk as this process sees it. */
   open(incarnation: Incarnation): Disk {
     return {
