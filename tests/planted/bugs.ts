@@ -56,10 +56,6 @@ export function writeSeedsMax(rule: string, seedsMax: number): void {
 }
 
 export function parseBug(rule: string, text: string): Bug {
-  text = text.replace(/^seeds: test (\S+).*/m, 'found by: test $1 " "').replace(
-    /^seeds: (\w+).*/m,
-    "found by: $1 within 30 seeds",
-  );
   const [, sentence, file, name, args, seedsMax] =
     /^((?:.+\n)+?)found by: (?:test (\S+) "(.+)"|(.+) within ([1-9]\d*) seeds)\n/.exec(text) ?? [];
   if (sentence === undefined) {
