@@ -5,6 +5,7 @@ import type { Limits } from "../../core/limits.ts";
 import { lapsesMs } from "../../core/roster.ts";
 import { type GroupSpec, parseTopology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
+import { reaching } from "../harness/marks.ts";
 
 const all = [1, 2, 3, 4];
 
@@ -213,17 +214,20 @@ test("acceptors change although a holder has just failed, and a holder gets a ne
   expect([env.view(4, 1)!.epoch, env.marked(4)]).toEqual([1, []]);
 });
 
-test("a forced epoch waits for the leases that its survivor has granted", () => {
-  const env = start({}, ["n1", "n2"]);
-  env.crash(2);
-  run(env, 3_000);
-  expect(env.marked(4)).not.toBeNull();
-  cut(env, 4);
-  env.input(1, { kind: "force", group: 1 });
-  run(env, lapsesMs + 100);
-  expect(env.view(1, 1)).toMatchObject({ epoch: 1, acceptors: [1] });
-  expectWriteAfterLease(env);
-});
+test(
+  "a forced epoch waits for the leases that its survivor has granted",
+  reaching(["read lease: a forced epoch has outwaited the holders"], () => {
+    const env = start({}, ["n1", "n2"]);
+    env.crash(2);
+    run(env, 3_000);
+    expect(env.marked(4)).not.toBeNull();
+    cut(env, 4);
+    env.input(1, { kind: "force", group: 1 });
+    run(env, lapsesMs + 100);
+    expect(env.view(1, 1)).toMatchObject({ epoch: 1, acceptors: [1] });
+    expectWriteAfterLease(env);
+  }),
+);
 
 test("a holder with a full disk gives up its lease, and takes a new one when it has space", () => {
   const env = start();
@@ -264,16 +268,19 @@ test("a holder acknowledges a new ballot without a fetch, although it has missed
   expect([coordinates > 0, decided]).toEqual([true, fence]);
 });
 
-test("a successor fetches no entries that it has, although its predecessor has decided more since the transfer", () => {
-  const env = start();
-  env.propose(1, 1, "write");
-  env.deliver(({ from }) => from === 1);
-  env.input(1, { kind: "handover", group: 1, to: 2 });
-  env.deliver(({ to }) => to === 1);
-  expect(env.view(1, 1)!.decided).toBeGreaterThan(env.view(2, 1)!.decided);
-  env.deliver(({ message }) => message.kind !== "fetch");
-  expect(env.view(2, 1)!.coordinates).not.toBe(0);
-});
+test(
+  "a successor fetches no entries that it has, although its predecessor has decided more since the transfer",
+  reaching(["read lease: a candidate learns decisions from a promise"], () => {
+    const env = start();
+    env.propose(1, 1, "write");
+    env.deliver(({ from }) => from === 1);
+    env.input(1, { kind: "handover", group: 1, to: 2 });
+    env.deliver(({ to }) => to === 1);
+    expect(env.view(1, 1)!.decided).toBeGreaterThan(env.view(2, 1)!.decided);
+    env.deliver(({ message }) => message.kind !== "fetch");
+    expect(env.view(2, 1)!.coordinates).not.toBe(0);
+  }),
+);
 
 test("a promise does not decide another ballot's entry at the same instance", () => {
   const env = start();

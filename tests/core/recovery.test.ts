@@ -6,6 +6,7 @@ import { History } from "../../core/group/history.ts";
 import { ballot, ballotRound, type NodeId } from "../../core/ids.ts";
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
+import { reaching } from "../harness/marks.ts";
 import { JournalState } from "../sim/journal_state.ts";
 import { isolate, order, startCores, tickUntil } from "./kit.ts";
 
@@ -130,17 +131,20 @@ test("the survivor takes no entries of a lost acceptor that returns, even before
   expect([1, 2].map((id) => env.view(id, 1)!.isDiverged)).toEqual([true, false]);
 });
 
-test("of two survivors that force the same epoch, one gives way", () => {
-  const env = started();
-  env.crash(1);
-  isolate(env, 3);
-  env.tick(3_000);
-  for (const id of [2, 3]) env.input(id, { kind: "force", group: 1 });
-  env.tick(1_000);
-  env.mend();
-  env.tick(3_000);
-  expect([2, 3, 4].map((id) => env.view(id, 1)!.isDiverged)).toEqual([false, true, false]);
-});
+test(
+  "of two survivors that force the same epoch, one gives way",
+  reaching(["recovery: an epoch is forced", "recovery: a forced epoch prevails over the old quorum"], () => {
+    const env = started();
+    env.crash(1);
+    isolate(env, 3);
+    env.tick(3_000);
+    for (const id of [2, 3]) env.input(id, { kind: "force", group: 1 });
+    env.tick(1_000);
+    env.mend();
+    env.tick(3_000);
+    expect([2, 3, 4].map((id) => env.view(id, 1)!.isDiverged)).toEqual([false, true, false]);
+  }),
+);
 
 test.each([false, true])("a finished recovery outlasts a second survivor (restart: %p)", (restarts) => {
   const env = started();
@@ -165,38 +169,45 @@ test.each([false, true])("a finished recovery outlasts a second survivor (restar
   for (const id of [2, 4]) expect(env.view(id, 1)).toMatchObject({ epoch: 2, isDiverged: false });
 });
 
-test("a first acceptor that began the group again on an empty disk gives way to its successors", () => {
-  const env = started();
-  const quorums = { acceptors: [1, 2, 3], q1: 2, q2: 2 };
-  const founders = { acceptors: [1], q1: 1, q2: 1 };
-  const group = { ...env.topology.groups[0]!, ...quorums, founders, epoch: { number: 1, ...quorums } };
-  const topology = { ...env.topology, groups: [group] };
-  for (const id of everybody) env.input(id, { kind: "configure", topology });
-  env.tick(1_000);
-  env.crash(1);
-  isolate(env, 1);
-  Object.assign(env.nodes.get(1)!, { journal: [], state: new JournalState() });
-  env.start(1);
-  for (let turn = 0; turn < 8; turn++) {
-    env.tick(500);
-    env.propose(1, 1, "forked");
-  }
-  env.mend();
-  env.tick(3_000);
-  env.input(1, { kind: "configure", topology });
-  env.tick(3_000);
-  expect(everybody.map((id) => env.nodes.get(id)!.core!.isUnreliable(1))).toEqual([
-    true,
-    false,
-    false,
-    false,
-  ]);
-  expect(env.view(1, 1)).toMatchObject({ isDiverged: true, voting: false, coordinates: 0, recovering: [] });
-  env.checkpoint(2);
-  env.takeOver(1, 2);
-  env.tick(3_000);
-  expect(env.view(1, 1)).toMatchObject({ isDiverged: false, epoch: 1, voting: true });
-});
+test(
+  "a first acceptor that began the group again on an empty disk gives way to its successors",
+  reaching([
+    "rejoin: a peer knows of a lost vote",
+    "recovery: a log has diverged from the quorum",
+    "recovery: a diverged log is rolled back",
+  ], () => {
+    const env = started();
+    const quorums = { acceptors: [1, 2, 3], q1: 2, q2: 2 };
+    const founders = { acceptors: [1], q1: 1, q2: 1 };
+    const group = { ...env.topology.groups[0]!, ...quorums, founders, epoch: { number: 1, ...quorums } };
+    const topology = { ...env.topology, groups: [group] };
+    for (const id of everybody) env.input(id, { kind: "configure", topology });
+    env.tick(1_000);
+    env.crash(1);
+    isolate(env, 1);
+    Object.assign(env.nodes.get(1)!, { journal: [], state: new JournalState() });
+    env.start(1);
+    for (let turn = 0; turn < 8; turn++) {
+      env.tick(500);
+      env.propose(1, 1, "forked");
+    }
+    env.mend();
+    env.tick(3_000);
+    env.input(1, { kind: "configure", topology });
+    env.tick(3_000);
+    expect(everybody.map((id) => env.nodes.get(id)!.core!.isUnreliable(1))).toEqual([
+      true,
+      false,
+      false,
+      false,
+    ]);
+    expect(env.view(1, 1)).toMatchObject({ isDiverged: true, voting: false, coordinates: 0, recovering: [] });
+    env.checkpoint(2);
+    env.takeOver(1, 2);
+    env.tick(3_000);
+    expect(env.view(1, 1)).toMatchObject({ isDiverged: false, epoch: 1, voting: true });
+  }),
+);
 
 test("a learner that knows a higher ballot of the lost acceptors follows the survivor", () => {
   const env = started();

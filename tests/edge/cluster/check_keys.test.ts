@@ -12,6 +12,7 @@ import {
 } from "../../../services/machines/kv/moves.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { reaching } from "../../harness/marks.ts";
 import {
   before,
   fra,
@@ -311,35 +312,38 @@ test("a missed move in is still reported after another move to that group", asyn
   });
 });
 
-test("a committed move outlasts its given-up source, and no call overlooks its keys meanwhile", async () => {
-  await using cluster = await startLagging();
-  const { admin, kv } = cluster.node("iad");
-  await fill(cluster, "in/");
-  const own = before(cluster, kvService, opOwn);
-  await admin.moveKeys("sin", { from: "in/", to: "in0" });
-  await own;
-  const open = before(cluster, kvService, opOpen);
-  cluster.kill("fra");
-  (await own)("lost");
-  await cluster.sleep(4_000);
-  await cluster.control("iad").giveUp(["fra"], ["fra"]);
-  await open;
-  const range = { prefix: "i" };
-  const calls = [
-    () => kv.get("in/a"),
-    () => kv.scan(range),
-    () => kv.count(range),
-    () => kv.deleteRange(range),
-    async () => await kv.watch(range)[Symbol.asyncIterator]().next(),
-    () => Array.fromAsync(admin.backup()),
-  ];
-  for (const call of calls) {
-    expect(await failure(call())).toMatchObject({ retryable: true, outcome: "none" });
-  }
-  (await open)();
-  await movesEnded(cluster, "iad");
-  expect((await kv.scan(range)).entries.map(({ key }) => key)).toEqual(["in/a", "in/b"]);
-});
+test(
+  "a committed move outlasts its given-up source, and no call overlooks its keys meanwhile",
+  reaching(["move: its source was given up", "move: resumed after its commit"], async () => {
+    await using cluster = await startLagging();
+    const { admin, kv } = cluster.node("iad");
+    await fill(cluster, "in/");
+    const own = before(cluster, kvService, opOwn);
+    await admin.moveKeys("sin", { from: "in/", to: "in0" });
+    await own;
+    const open = before(cluster, kvService, opOpen);
+    cluster.kill("fra");
+    (await own)("lost");
+    await cluster.sleep(4_000);
+    await cluster.control("iad").giveUp(["fra"], ["fra"]);
+    await open;
+    const range = { prefix: "i" };
+    const calls = [
+      () => kv.get("in/a"),
+      () => kv.scan(range),
+      () => kv.count(range),
+      () => kv.deleteRange(range),
+      async () => await kv.watch(range)[Symbol.asyncIterator]().next(),
+      () => Array.fromAsync(admin.backup()),
+    ];
+    for (const call of calls) {
+      expect(await failure(call())).toMatchObject({ retryable: true, outcome: "none" });
+    }
+    (await open)();
+    await movesEnded(cluster, "iad");
+    expect((await kv.scan(range)).entries.map(({ key }) => key)).toEqual(["in/a", "in/b"]);
+  }),
+);
 
 test.each([undefined, "lost"] as const)(
   "a watch of a recovered source's old entries ends when its move resumes (last step: %s)",
@@ -357,9 +361,12 @@ test.each([undefined, "lost"] as const)(
     await cluster.node("iad").admin.forceRecovery(["sin"]);
     const proceed = await resumed;
     const { entry, position: after } = await kv.read("sin/t/a");
-    proceed();
-    await admin.finishRecovery(["sin"]);
-    await movesEnded(cluster);
+    const finish = async (): Promise<void> => {
+      proceed();
+      await admin.finishRecovery(["sin"]);
+      await movesEnded(cluster);
+    };
+    await (fate === "lost" ? reaching(["move: a recovery has undone the hand-over"], finish) : finish)();
     expect([entry?.text(), (await kv.get("sin/t/a"))?.text()]).toEqual(["old", "new"]);
     const watch = kv.watch({ prefix: "sin/t/" }, { after })[Symbol.asyncIterator]();
     expect((await failure(watch.next())).code).toBe("compacted");

@@ -9,6 +9,7 @@ import { LogMoves } from "../../../services/machines/log/moves.ts";
 import { Retentions } from "../../../services/machines/log/retentions.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
+import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 import { asia, eu, Moving, textsOf, us } from "../../services/log/moving.ts";
 import { fra, iad, move, twoSites } from "./two_sites.ts";
@@ -36,37 +37,40 @@ function during(nth: number, act: () => Promise<unknown>): Disposable {
   );
 }
 
-test("a key that is dropped or altered cancels the move, and the source keeps its keys and logs", async () => {
-  await using cluster = await twoSites();
-  const { kv, log, admin } = cluster.node(fra);
-  for (const key of ["t/a", "t/b", "t/c"]) await kv.put(key, key, key === "t/b" ? { ttlMs: hour } : {});
-  await log("t/log").create();
-  const differs = "the copies of the keys differ from the originals";
-  const bugs: [string, (copy: Copy) => Copy | null, string][] = [
-    ["t/a", () => null, "the number of keys is 3 in the source, and 2 in the copy"],
-    ["t/a", (copy) => ({ ...copy, content: { ...copy.content!, bytes: new Uint8Array(3) } }), differs],
-    ["t/b", (copy) => ({ ...copy, deadline: copy.deadline! - 1 }), differs],
-  ];
-  for (const [key, bug, reason] of bugs) {
-    using _ = copying(key, bug);
-    const { code, stderr } = await move(cluster, "iad", "t/");
-    expect(stderr).toContain(
-      `to group iad: ${reason}. The move was cancelled, and group fra keeps the keys.`,
-    );
-    expect(code).not.toBe(0);
-    expect((await kv.scan({ prefix: "t/" })).entries.map((entry) => entry.text())).toEqual([
-      "t/a",
-      "t/b",
-      "t/c",
-    ]);
-    expect((await kv.put("t/c", "t/c")).ok).toBe(true);
-    expect(cluster.at(iad).movingMachines.kvs.get(iad)!.machine.stats().entries).toBe(0);
-    expect((await log("t/log").info()).group).toBe("fra");
-  }
-  expect((await cluster.at(fra).cluster!.get(documentKey))!.json()).toMatchObject(fixture);
-  expect(await admin.config()).toMatchObject(fixture);
-  expect((await move(cluster, "iad", "t/")).code).toBe(0);
-});
+test(
+  "a key that is dropped or altered cancels the move, and the source keeps its keys and logs",
+  reaching(["move: the copy differs from the source", "move: the source takes back its keys"], async () => {
+    await using cluster = await twoSites();
+    const { kv, log, admin } = cluster.node(fra);
+    for (const key of ["t/a", "t/b", "t/c"]) await kv.put(key, key, key === "t/b" ? { ttlMs: hour } : {});
+    await log("t/log").create();
+    const differs = "the copies of the keys differ from the originals";
+    const bugs: [string, (copy: Copy) => Copy | null, string][] = [
+      ["t/a", () => null, "the number of keys is 3 in the source, and 2 in the copy"],
+      ["t/a", (copy) => ({ ...copy, content: { ...copy.content!, bytes: new Uint8Array(3) } }), differs],
+      ["t/b", (copy) => ({ ...copy, deadline: copy.deadline! - 1 }), differs],
+    ];
+    for (const [key, bug, reason] of bugs) {
+      using _ = copying(key, bug);
+      const { code, stderr } = await move(cluster, "iad", "t/");
+      expect(stderr).toContain(
+        `to group iad: ${reason}. The move was cancelled, and group fra keeps the keys.`,
+      );
+      expect(code).not.toBe(0);
+      expect((await kv.scan({ prefix: "t/" })).entries.map((entry) => entry.text())).toEqual([
+        "t/a",
+        "t/b",
+        "t/c",
+      ]);
+      expect((await kv.put("t/c", "t/c")).ok).toBe(true);
+      expect(cluster.at(iad).movingMachines.kvs.get(iad)!.machine.stats().entries).toBe(0);
+      expect((await log("t/log").info()).group).toBe("fra");
+    }
+    expect((await cluster.at(fra).cluster!.get(documentKey))!.json()).toMatchObject(fixture);
+    expect(await admin.config()).toMatchObject(fixture);
+    expect((await move(cluster, "iad", "t/")).code).toBe(0);
+  }),
+);
 
 test("so does a record, a consumer, a delay or a retention limit", async () => {
   await using cluster = await twoSites();
@@ -128,22 +132,25 @@ test("keys may expire and be renewed during a move", async () => {
   expect((await kv.scan({ prefix: "t/" })).entries.map(({ key }) => key)).toEqual(["t/login"]);
 });
 
-test("writers of a large range wait only while its last changes are hashed", async () => {
-  await using cluster = await twoSites();
-  const { kv, txn } = cluster.node(fra);
-  for (let batch = 0; batch < 5; batch++) {
-    const writes = txn();
-    for (let at = 0; at < 900; at++) writes.put(`t/${batch}/${at}`, "");
-    await writes.commit();
-  }
-  using checksum = spyOn(DataFiles.prototype, "checksum");
-  using _ = during(4, () => (checksum.mockClear(), kv.put("t/2/2", "late")));
-  using __ = copying("t/2/2", (copy) => copy.content!.bytes.length === 0 ? copy : null);
-  expect((await move(cluster, "iad", "t/")).stderr).toContain("the copies of the keys differ");
-  expect(checksum.mock.calls.length).toBeLessThan(300);
-  const machines = [fra, iad].map((id) => cluster.at(id).movingMachines.kvs.get(id)!.machine);
-  expect(machines.map(({ digests }) => digests.isEmpty)).toEqual([true, true]);
-});
+test(
+  "writers of a large range wait only while its last changes are hashed",
+  reaching(["move: a large range is hashed while in use"], async () => {
+    await using cluster = await twoSites();
+    const { kv, txn } = cluster.node(fra);
+    for (let batch = 0; batch < 5; batch++) {
+      const writes = txn();
+      for (let at = 0; at < 900; at++) writes.put(`t/${batch}/${at}`, "");
+      await writes.commit();
+    }
+    using checksum = spyOn(DataFiles.prototype, "checksum");
+    using _ = during(4, () => (checksum.mockClear(), kv.put("t/2/2", "late")));
+    using __ = copying("t/2/2", (copy) => copy.content!.bytes.length === 0 ? copy : null);
+    expect((await move(cluster, "iad", "t/")).stderr).toContain("the copies of the keys differ");
+    expect(checksum.mock.calls.length).toBeLessThan(300);
+    const machines = [fra, iad].map((id) => cluster.at(id).movingMachines.kvs.get(id)!.machine);
+    expect(machines.map(({ digests }) => digests.isEmpty)).toEqual([true, true]);
+  }),
+);
 
 test("the source keeps its copies while the target lacks the end of the move, as after a recovery", async () => {
   await using cluster = await twoSites();
@@ -165,18 +172,21 @@ test("the source keeps its copies while the target lacks the end of the move, as
   await until("the copies are deleted", () => stored() === "0 0");
 });
 
-test("a source that has forgotten its batch gives away no logs that were never copied", async () => {
-  await using moving = new Moving();
-  const { log } = moving.a;
-  await log("moved").create({ group: "asia" });
-  await log("other").create({ group: "eu" });
-  await log("other").append("kept");
-  const task = moving.task(asia, us);
-  await moving.finish(task);
-  // Like a recovered source, this group knows nothing of a batch that the target has finished.
-  await moving.within(moving.b.logMover.move({ ...task, source: eu }, new AbortController().signal));
-  expect([(await moving.within(log("other").info())).group, await textsOf(moving.a, "other")]).toEqual([
-    "eu",
-    ["kept"],
-  ]);
-});
+test(
+  "a source that has forgotten its batch gives away no logs that were never copied",
+  reaching(["log move: a recovered source has selected other logs"], async () => {
+    await using moving = new Moving();
+    const { log } = moving.a;
+    await log("moved").create({ group: "asia" });
+    await log("other").create({ group: "eu" });
+    await log("other").append("kept");
+    const task = moving.task(asia, us);
+    await moving.finish(task);
+    // Like a recovered source, this group knows nothing of a batch that the target has finished.
+    await moving.within(moving.b.logMover.move({ ...task, source: eu }, new AbortController().signal));
+    expect([(await moving.within(log("other").info())).group, await textsOf(moving.a, "other")]).toEqual([
+      "eu",
+      ["kept"],
+    ]);
+  }),
+);

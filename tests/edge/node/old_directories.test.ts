@@ -5,6 +5,7 @@ import { basename } from "node:path";
 import { metaId, parseTopology, type Topology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { Cluster, type ClusterOptions, wipe } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
 import { runProgram } from "../../harness/program.ts";
 import { until } from "../../harness/until.ts";
 
@@ -105,15 +106,23 @@ test("a directory does not vote after its node has voted on another, whichever i
   }
 });
 
-test("an old directory serves the group that only it has, and takes part in a recovery", async () => {
-  await using cluster = await start();
-  await cluster.restart([3], unmount);
-  await writeAndSwap(cluster, "lost");
-  expect(await read(cluster, 3, "z")).toBe("old");
-  await recover(cluster, "--lose", "n1");
-  await cluster.node(3).kv.put("b", "new");
-  expect(await read(cluster, 3, "a")).toBe("old");
-});
+test(
+  "an old directory serves the group that only it has, and takes part in a recovery",
+  reaching([
+    "rejoin: an old directory is superseded",
+    "recovery: a survivor is about to force an epoch",
+    "recovery: forced groups get their acceptors back",
+    "recovery: the lost nodes are being removed",
+  ], async () => {
+    await using cluster = await start();
+    await cluster.restart([3], unmount);
+    await writeAndSwap(cluster, "lost");
+    expect(await read(cluster, 3, "z")).toBe("old");
+    await recover(cluster, "--lose", "n1");
+    await cluster.node(3).kv.put("b", "new");
+    expect(await read(cluster, 3, "a")).toBe("old");
+  }),
+);
 
 test("a node that is slow to begin a new cluster still votes after a restart", async () => {
   await using cluster = await Cluster.start(layout(), {
@@ -155,15 +164,26 @@ test("the old directory of a sole acceptor does not undo the writes since a reco
   expect([copiesOf(cluster, 2).length, copiesOf(cluster, 3).length]).toEqual([0, 1]);
 });
 
-test("a group that was given up is set aside when its directory returns", async () => {
-  await using cluster = await start();
-  await cluster.restart([3], unmount);
-  await recover(cluster, "--lose", "n3", "--give-up", "own");
-  await cluster.restart([3], swap);
-  await cluster.sleep(5_000);
-  await openCopy(cluster);
-  expect(await read(cluster, 3, "z")).toBe("old");
-});
+test(
+  "a group that was given up is set aside when its directory returns",
+  reaching([
+    "give-up: an empty group replaces the lost one",
+    "give-up: a node is fenced",
+    "give-up: all nodes are fenced",
+    "give-up: lost logs leave the catalog",
+    "recovery: the data directory is set aside",
+  ], async () => {
+    await using cluster = await start();
+    await cluster.node(3).log("lost").create({ group: "own" });
+    await cluster.restart([3], unmount);
+    await recover(cluster, "--lose", "n3", "--give-up", "own");
+    await cluster.restart([3], swap);
+    await cluster.sleep(5_000);
+    expect(await cluster.node(1).logs()).toEqual([]);
+    await openCopy(cluster);
+    expect(await read(cluster, 3, "z")).toBe("old");
+  }),
+);
 
 test("a group that was given up is not served while its copy waits for space, and doctor shows the copy", async () => {
   await using cluster = await start();

@@ -223,32 +223,35 @@ test("a scan of several groups sees what was written in a group that has just go
   }
 });
 
-test("a local read of keys that a node has not got yet waits for them, and others do not", async () => {
-  const all = cluster({ topology: twoGroups, nodes: 2 });
-  const [a, b] = all.services as [Services, Services];
-  const { topology } = all.sequencer;
-  for (const key of ["f", "g1", "n"]) await a.kv.put(key, `of ${key}`);
-  await settled();
-  const local = { consistency: "local", timeoutMs: 50 } as const;
-  const slow = all.orderers[1]!;
-  for (const [number, source, target] of [[1, eu, us], [2, us, eu]] as const) {
-    slow.pause();
-    await within(all, a.moveKeys(journey(source, target, number), never));
-    const move = journey(source, target, number);
-    const { groups } = switchDocument(move)({ ...topology, move } as unknown as ClusterDocument);
-    replaceTopology(topology, { ...topology, groups });
-    for (const each of all.services) each.remap();
-    expect((await b.kv.get("f", local))!.text()).toBe("of f");
-    expect((await b.kv.get("n", local))!.text()).toBe("of n");
-    expect(await failure(within(all, b.kv.get("g1", local)))).toMatchObject({ code: "timeout" });
-    expect(await failure(within(all, b.kv.scan(local)))).toMatchObject({ code: "timeout" });
-    const reads = Promise.all([b.kv.get("g1", local), b.kv.scan(local)]);
-    slow.resume();
-    const [entry, { entries }] = await within(all, reads);
-    expect([entry!.text(), entries.length]).toEqual(["of g1", 3]);
-    await within(all, a.clearKeys(source, move));
-  }
-});
+test(
+  "a local read of keys that a node has not got yet waits for them, and others do not",
+  reaching(["move: a read waits for the keys to arrive"], async () => {
+    const all = cluster({ topology: twoGroups, nodes: 2 });
+    const [a, b] = all.services as [Services, Services];
+    const { topology } = all.sequencer;
+    for (const key of ["f", "g1", "n"]) await a.kv.put(key, `of ${key}`);
+    await settled();
+    const local = { consistency: "local", timeoutMs: 50 } as const;
+    const slow = all.orderers[1]!;
+    for (const [number, source, target] of [[1, eu, us], [2, us, eu]] as const) {
+      slow.pause();
+      await within(all, a.moveKeys(journey(source, target, number), never));
+      const move = journey(source, target, number);
+      const { groups } = switchDocument(move)({ ...topology, move } as unknown as ClusterDocument);
+      replaceTopology(topology, { ...topology, groups });
+      for (const each of all.services) each.remap();
+      expect((await b.kv.get("f", local))!.text()).toBe("of f");
+      expect((await b.kv.get("n", local))!.text()).toBe("of n");
+      expect(await failure(within(all, b.kv.get("g1", local)))).toMatchObject({ code: "timeout" });
+      expect(await failure(within(all, b.kv.scan(local)))).toMatchObject({ code: "timeout" });
+      const reads = Promise.all([b.kv.get("g1", local), b.kv.scan(local)]);
+      slow.resume();
+      const [entry, { entries }] = await within(all, reads);
+      expect([entry!.text(), entries.length]).toEqual(["of g1", 3]);
+      await within(all, a.clearKeys(source, move));
+    }
+  }),
+);
 
 test("a read at a node that has not learned of a move is not served by the former owner", async () => {
   const all = cluster({ topology: twoGroups, nodes: 2 });
@@ -381,23 +384,26 @@ test("writes during a move wait briefly, and none is lost or applied twice", asy
   }
 });
 
-test("another node resumes a move where the first one stopped, and the first can do no harm", async () => {
-  const all = cluster({ topology: twoGroups, nodes: 2 });
-  const [a, b] = all.services as [Services, Services];
-  for (let n = 0; n < 500; n++) await a.kv.put(`g${n}`, String(n));
-  const first = a.moveKeys(journey(eu, us, 1, 1), never);
-  first.catch(() => {});
-  await a.kv.delete("g7");
-  const second = b.moveKeys(journey(eu, us, 1, 2), never);
-  expect(await failure(within(all, first))).toMatchObject({ code: "in-progress" });
-  await within(all, second);
-  switchKeys(all, us);
-  // A third does not know that it is over.
-  await within(all, a.moveKeys(journey(eu, us, 1, 3), never));
-  await within(all, a.clearKeys(eu, journey(eu, us)));
-  expect(Object.keys(await texts(b, "g")).length).toBe(499);
-  expect(await b.kv.get("g7")).toBe(null);
-});
+test(
+  "another node resumes a move where the first one stopped, and the first can do no harm",
+  reaching(["move: overtaken by another attempt", "move: a step arrives after the end"], async () => {
+    const all = cluster({ topology: twoGroups, nodes: 2 });
+    const [a, b] = all.services as [Services, Services];
+    for (let n = 0; n < 500; n++) await a.kv.put(`g${n}`, String(n));
+    const first = a.moveKeys(journey(eu, us, 1, 1), never);
+    first.catch(() => {});
+    await a.kv.delete("g7");
+    const second = b.moveKeys(journey(eu, us, 1, 2), never);
+    expect(await failure(within(all, first))).toMatchObject({ code: "in-progress" });
+    await within(all, second);
+    switchKeys(all, us);
+    // A third does not know that it is over.
+    await within(all, a.moveKeys(journey(eu, us, 1, 3), never));
+    await within(all, a.clearKeys(eu, journey(eu, us)));
+    expect(Object.keys(await texts(b, "g")).length).toBe(499);
+    expect(await b.kv.get("g7")).toBe(null);
+  }),
+);
 
 test("a watch of keys that have moved ends, and can begin again after them", async () => {
   const all = cluster({ topology: twoGroups, nodes: 1 });

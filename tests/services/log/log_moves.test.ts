@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import type { Services } from "../../../services/services.ts";
 import { failure } from "../../harness/failure.ts";
+import { reaching } from "../../harness/marks.ts";
 import { settled } from "../../harness/sequencer.ts";
 import { asia, atEachStep, eu, Moving, textsOf, us } from "./moving.ts";
 
@@ -45,27 +46,30 @@ async function expectAgreement({ a, b }: Moving): Promise<void> {
   expect(a.digest()).toEqual(b.digest());
 }
 
-test("a log moves with its records, retention and queue, and the source frees them", async () => {
-  await using moving = new Moving();
-  const { a, b } = moving;
-  const { leased } = await fill(a);
-  const before = await stateOf(a);
-  await moving.finish(moving.task(eu, us, { name: "jobs" }));
-  expect([await groupsOf(a), moving.stored]).toEqual([["us", "us", "eu"], [0, 7, 0]]);
-  expect(await stateOf(a)).toEqual(before);
-  const worker = b.log("jobs").consumer("worker");
-  expect((await worker.take({ limit: 9 })).jobs.map((job) => job.text())).toEqual(['{"dated":true}']);
-  expect(await worker.settle({ done: [leased] })).toMatchObject({ lost: [] });
-  moving.cluster.sequencer.pass(2 * hour * 1_000);
-  const due = (await worker.take({ limit: 2 })).jobs;
-  expect(due.map((job) => [job.text(), job.tries])).toEqual([["retried", 2], ["delayed", 1]]);
-  // A program may name the original group at every start.
-  expect(await a.log("jobs").create({ group: "eu" })).toMatchObject({ group: "us", created: false });
-  expect(await failure(a.log("jobs").create({ group: "asia" }))).toMatchObject({
-    code: "exists-differently",
-  });
-  await expectAgreement(moving);
-});
+test(
+  "a log moves with its records, retention and queue, and the source frees them",
+  reaching(["log move: a queue is copied"], async () => {
+    await using moving = new Moving();
+    const { a, b } = moving;
+    const { leased } = await fill(a);
+    const before = await stateOf(a);
+    await moving.finish(moving.task(eu, us, { name: "jobs" }));
+    expect([await groupsOf(a), moving.stored]).toEqual([["us", "us", "eu"], [0, 7, 0]]);
+    expect(await stateOf(a)).toEqual(before);
+    const worker = b.log("jobs").consumer("worker");
+    expect((await worker.take({ limit: 9 })).jobs.map((job) => job.text())).toEqual(['{"dated":true}']);
+    expect(await worker.settle({ done: [leased] })).toMatchObject({ lost: [] });
+    moving.cluster.sequencer.pass(2 * hour * 1_000);
+    const due = (await worker.take({ limit: 2 })).jobs;
+    expect(due.map((job) => [job.text(), job.tries])).toEqual([["retried", 2], ["delayed", 1]]);
+    // A program may name the original group at every start.
+    expect(await a.log("jobs").create({ group: "eu" })).toMatchObject({ group: "us", created: false });
+    expect(await failure(a.log("jobs").create({ group: "asia" }))).toMatchObject({
+      code: "exists-differently",
+    });
+    await expectAgreement(moving);
+  }),
+);
 
 test("another node finishes a move that stopped at any step, and its late steps change nothing", async () => {
   const steps = await atEachStep(async (moving, commands) => {
@@ -107,32 +111,38 @@ test("another node finishes a move that stopped at any step, and its late steps 
   expect(steps).toBeGreaterThan(8);
 });
 
-test("a move that is cancelled at any step leaves the logs in use, and no copies", async () => {
-  const steps = await atEachStep(async (moving, commands) => {
-    const { a } = moving;
-    await fill(a);
-    const task = moving.task(eu, us);
-    await moving.begin(task, commands);
-    const appended = a.log("jobs").append("during");
-    if (!await moving.cancel(task)) {
-      await moving.finish(task);
-      await moving.within(appended);
-      return false;
-    }
-    await moving.within(appended);
-    await moving.repeatSteps();
-    // A driver that does not know of the cancellation.
-    await moving.finish(task);
-    expect([await groupsOf(a), moving.stored]).toEqual([["eu", "eu", "eu"], [8, 0, 0]]);
-    const before = await stateOf(a);
-    await moving.finish(moving.task(eu, us));
-    await moving.repeatSteps();
-    expect([await stateOf(a), moving.stored]).toEqual([before, [0, 8, 0]]);
-    await expectAgreement(moving);
-    return true;
-  });
-  expect(steps).toBeGreaterThan(5);
-});
+test(
+  "a move that is cancelled at any step leaves the logs in use, and no copies",
+  reaching(
+    ["log move: the source takes back its logs", "log move: the target discards its copies"],
+    async () => {
+      const steps = await atEachStep(async (moving, commands) => {
+        const { a } = moving;
+        await fill(a);
+        const task = moving.task(eu, us);
+        await moving.begin(task, commands);
+        const appended = a.log("jobs").append("during");
+        if (!await moving.cancel(task)) {
+          await moving.finish(task);
+          await moving.within(appended);
+          return false;
+        }
+        await moving.within(appended);
+        await moving.repeatSteps();
+        // A driver that does not know of the cancellation.
+        await moving.finish(task);
+        expect([await groupsOf(a), moving.stored]).toEqual([["eu", "eu", "eu"], [8, 0, 0]]);
+        const before = await stateOf(a);
+        await moving.finish(moving.task(eu, us));
+        await moving.repeatSteps();
+        expect([await stateOf(a), moving.stored]).toEqual([before, [0, 8, 0]]);
+        await expectAgreement(moving);
+        return true;
+      });
+      expect(steps).toBeGreaterThan(5);
+    },
+  ),
+);
 
 test("a cancel after the last copy keeps the target from owning the logs", async () => {
   await using moving = new Moving();
@@ -175,27 +185,30 @@ test("a backup at any step has each log once, with its queue", async () => {
   });
 });
 
-test("a log that is deleted at any step stays deleted, and can be created again", async () => {
-  await atEachStep(async (moving, commands) => {
-    const { a } = moving;
-    await fill(a);
-    const task = moving.task(eu, us, { name: "jobs" });
-    const isStopped = await moving.begin(task, commands);
-    const recreated = a.log("jobs").delete({ idempotencyKey: "once" })
-      .then(() => a.log("jobs").create({ group: "asia" })).then(() => a.log("jobs").append("new"));
-    await settled();
-    await moving.finish(task);
-    await moving.within(recreated);
-    await moving.repeatSteps();
-    expect(await a.log("jobs").delete({ idempotencyKey: "once" })).toMatchObject({
-      existed: true,
-      replayed: true,
+test(
+  "a log that is deleted at any step stays deleted, and can be created again",
+  reaching(["log move: a log is deleted during the copy"], async () => {
+    await atEachStep(async (moving, commands) => {
+      const { a } = moving;
+      await fill(a);
+      const task = moving.task(eu, us, { name: "jobs" });
+      const isStopped = await moving.begin(task, commands);
+      const recreated = a.log("jobs").delete({ idempotencyKey: "once" })
+        .then(() => a.log("jobs").create({ group: "asia" })).then(() => a.log("jobs").append("new"));
+      await settled();
+      await moving.finish(task);
+      await moving.within(recreated);
+      await moving.repeatSteps();
+      expect(await a.log("jobs").delete({ idempotencyKey: "once" })).toMatchObject({
+        existed: true,
+        replayed: true,
+      });
+      expect([await textsOf(a, "jobs"), await a.log("jobs").consumers()]).toEqual([["new"], []]);
+      expect([await groupsOf(a), moving.stored]).toEqual([["asia", "us", "eu"], [0, 1, 1]]);
+      return isStopped;
     });
-    expect([await textsOf(a, "jobs"), await a.log("jobs").consumers()]).toEqual([["new"], []]);
-    expect([await groupsOf(a), moving.stored]).toEqual([["asia", "us", "eu"], [0, 1, 1]]);
-    return isStopped;
-  });
-});
+  }),
+);
 
 test("a log that is trimmed past the copied records keeps its offsets", async () => {
   await using moving = new Moving();
@@ -332,25 +345,26 @@ test("retention applies in the new group", async () => {
 
 test.each([2, 3, 5])(
   "a move is complete although every copy number %p is overtaken by the next",
-  async (every) => {
-    await using moving = new Moving();
-    const { a, cluster } = moving;
-    const log = a.log("large");
-    await log.create({ group: "eu" });
-    for (let n = 0; n < 60; n++) await log.append(new Uint8Array(250_000).fill(n));
-    const driver = cluster.orderers[1]!;
-    const propose = driver.propose.bind(driver);
-    let copies = 0;
-    driver.propose = (...args) => {
-      if (args[1].byteLength < 200_000 || ++copies % every > 0) propose(...args);
-      else cluster.timers.after(15, () => propose(...args));
-    };
-    await moving.finish(moving.task(eu, us));
-    const firstBytes: number[] = [];
-    for await (const record of log.tail({ from: 0 })) if (firstBytes.push(record.bytes()[0]!) === 60) break;
-    expect([await groupsOf(a), firstBytes]).toEqual([["us"], Array.from({ length: 60 }, (_, n) => n)]);
-    // Fifteen commands carry the records.
-    expect(copies).toBeGreaterThan(15);
-    expect(copies).toBeLessThanOrEqual(25);
-  },
+  (every) =>
+    reaching(["log move: a copy has overtaken an earlier one"], async () => {
+      await using moving = new Moving();
+      const { a, cluster } = moving;
+      const log = a.log("large");
+      await log.create({ group: "eu" });
+      for (let n = 0; n < 60; n++) await log.append(new Uint8Array(250_000).fill(n));
+      const driver = cluster.orderers[1]!;
+      const propose = driver.propose.bind(driver);
+      let copies = 0;
+      driver.propose = (...args) => {
+        if (args[1].byteLength < 200_000 || ++copies % every > 0) propose(...args);
+        else cluster.timers.after(15, () => propose(...args));
+      };
+      await moving.finish(moving.task(eu, us));
+      const firstBytes: number[] = [];
+      for await (const record of log.tail({ from: 0 })) if (firstBytes.push(record.bytes()[0]!) === 60) break;
+      expect([await groupsOf(a), firstBytes]).toEqual([["us"], Array.from({ length: 60 }, (_, n) => n)]);
+      // Fifteen commands carry the records.
+      expect(copies).toBeGreaterThan(15);
+      expect(copies).toBeLessThanOrEqual(25);
+    })(),
 );

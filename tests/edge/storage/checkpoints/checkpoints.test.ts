@@ -5,6 +5,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { runtime } from "#runtime";
 import type { Disk, Runtime } from "../../../../edge/runtime.ts";
+import { reaching } from "../../../harness/marks.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import {
@@ -126,7 +127,7 @@ for (const durability of ["sync", "memory"] as const) {
 
 test(
   "an acceptor without a replica resumes from a checkpoint's metadata, and stores none of its state",
-  async () => {
+  reaching(["checkpoint transfer: an acceptor without a replica resumes"], async () => {
     await inDirectory(async (directory) => {
       const topology = await topologyOf(3, {
         groups: [{ name: "main", acceptors: ["n1", "n2", "n3"], learners: ["n1", "n2"], keys: [{}] }],
@@ -156,7 +157,7 @@ test(
         [],
       );
     });
-  },
+  }),
   60_000,
 );
 
@@ -397,7 +398,7 @@ test("a slow scrub of data files does not block checkpoints", async () => {
 
 test(
   "a node whose damaged data file no peer has installs a peer's checkpoint",
-  async () => {
+  reaching(["repair: no peer has a damaged data file"], async () => {
     await inDirectory(async (directory) => {
       const topology = await topologyOf(3);
       const start = (self: number, dataFileBytes: number): Promise<Node> =>
@@ -439,7 +440,7 @@ test(
       expect(three!.checkpoints.stats().installed).toBeGreaterThan(0);
       for (const node of nodes) await node.stop();
     });
-  },
+  }),
   120_000,
 );
 

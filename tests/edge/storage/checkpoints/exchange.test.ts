@@ -19,6 +19,7 @@ import type { Checkpointing, CheckpointMessage } from "../../../../edge/storage/
 import type { DataStore } from "../../../../edge/storage/data/store.ts";
 import { encodePut } from "../../../../services/machines/kv/command.ts";
 import { kvService } from "../../../../services/machines/command.ts";
+import { reaching } from "../../../harness/marks.ts";
 import { storeOn, Written } from "../data/kit.ts";
 import { HandClock } from "../journal/kit.ts";
 
@@ -221,24 +222,27 @@ test.each(["whole", "damaged", "torn", "gone"])(
   20_000,
 );
 
-test("a data file is fetched from the peer that still has it, though another has removed it since its offer", async () => {
-  const nodes = [1, 2, 3].map((self) =>
-    exchange(self, (message, to) => {
-      const isGone = self === 1 && message.kind === "piece";
-      const answer = isGone ? { ...message, bytes: new Uint8Array(0) } : message;
-      setImmediate(() => nodes[to - 1]!.exchange.onMessage(self, answer));
-    })
-  );
-  for (const { data } of nodes.slice(0, 2)) {
-    const written = new Written(data, 1_000);
-    written.apply(kvService, encodePut("key", "", new Uint8Array(2_000), "always"));
-    await data.written(written.replica.files.full);
-  }
-  const { data, files, exchange: wants } = nodes[2]!;
-  const [id] = nodes[0]!.data.ids;
-  expect(await wants.obtain(id!, [1, 2, 3])).toBe(true);
-  expect([await files.list(), data.ids]).toEqual([[`data-${id}`], [id!]]);
-});
+test(
+  "a data file is fetched from the peer that still has it, though another has removed it since its offer",
+  reaching(["checkpoint transfer: a download is interrupted"], async () => {
+    const nodes = [1, 2, 3].map((self) =>
+      exchange(self, (message, to) => {
+        const isGone = self === 1 && message.kind === "piece";
+        const answer = isGone ? { ...message, bytes: new Uint8Array(0) } : message;
+        setImmediate(() => nodes[to - 1]!.exchange.onMessage(self, answer));
+      })
+    );
+    for (const { data } of nodes.slice(0, 2)) {
+      const written = new Written(data, 1_000);
+      written.apply(kvService, encodePut("key", "", new Uint8Array(2_000), "always"));
+      await data.written(written.replica.files.full);
+    }
+    const { data, files, exchange: wants } = nodes[2]!;
+    const [id] = nodes[0]!.data.ids;
+    expect(await wants.obtain(id!, [1, 2, 3])).toBe(true);
+    expect([await files.list(), data.ids]).toEqual([[`data-${id}`], [id!]]);
+  }),
+);
 
 // Otherwise a node that has left is asked eight times, for 16 s.
 test.each([[[1], false, 1], [[1, 2], true, 0]])(

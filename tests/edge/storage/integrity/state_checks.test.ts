@@ -10,6 +10,7 @@ import type { StateHealth } from "../../../../edge/health/health.ts";
 import { decodeCheck } from "../../../../edge/storage/integrity/messages.ts";
 import { compareHashes } from "../../../../edge/storage/integrity/comparison.ts";
 import { KvMachine } from "../../../../services/machines/kv/machine.ts";
+import { reaching } from "../../../harness/marks.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { again, digests, inDirectory, Node, topologyOf, write } from "../checkpoints/kit.ts";
@@ -94,22 +95,28 @@ async function restartSpoiled(restart: Cluster["restart"], limits: Partial<Check
   return await restart(3, limits);
 }
 
-test("the minority takes the state of the majority, without any further write", () =>
-  withCluster(3, often, async ({ nodes, directory, restart }) => {
-    const [n1, n2] = nodes as [Node, Node];
-    await write(n1, 0, 100);
-    const n3 = await restartSpoiled(restart, often);
-    await until(
-      "n3 is repaired",
-      () => state(n3).repairs === 1 && nodes.every((node) => !state(node).differs),
-    );
-    expect(await local(n3)).toBe("right");
-    expect(digests(n3)).toEqual(digests(n1));
-    expect([n1, n2].map((node) => state(node).repairs)).toEqual([0, 0]);
-    await until("the file is gone", () => !existsSync(join(directory, "n3/diverged")));
-    // Its own checkpoints had the wrong value.
-    expect(await local(await restart(3, { stateCheckMs: 0 }))).toBe("right");
-  }));
+test(
+  "the minority takes the state of the majority, without any further write",
+  reaching(
+    ["repair: a diverged replica is replaced"],
+    () =>
+      withCluster(3, often, async ({ nodes, directory, restart }) => {
+        const [n1, n2] = nodes as [Node, Node];
+        await write(n1, 0, 100);
+        const n3 = await restartSpoiled(restart, often);
+        await until(
+          "n3 is repaired",
+          () => state(n3).repairs === 1 && nodes.every((node) => !state(node).differs),
+        );
+        expect(await local(n3)).toBe("right");
+        expect(digests(n3)).toEqual(digests(n1));
+        expect([n1, n2].map((node) => state(node).repairs)).toEqual([0, 0]);
+        await until("the file is gone", () => !existsSync(join(directory, "n3/diverged")));
+        // Its own checkpoints had the wrong value.
+        expect(await local(await restart(3, { stateCheckMs: 0 }))).toBe("right");
+      }),
+  ),
+);
 
 test("a diverged replica serves no requests and offers no checkpoints, also after a restart", () =>
   withCluster(3, unhelpful, async ({ nodes, directory, restart }) => {

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import type { JournalRecord } from "../../../../core/effects.ts";
 import { CarillonError } from "../../../../core/errors.ts";
 import { FaultyDisk } from "../../../harness/faulty_disk.ts";
+import { reaching } from "../../../harness/marks.ts";
 import { accept, append, base, entry, everyKind, install, open, random, rebase } from "./kit.ts";
 
 const segment = "journal-00000001";
@@ -47,35 +48,38 @@ test("records of every kind are recovered in order, after a kill and after a clo
   await third.journal.close();
 });
 
-test("a last batch torn at any byte is truncated and overwritten", async () => {
-  const whole = await written([[accept(1, 1), accept(1, 2)], [
-    accept(1, 3),
-    accept(1, 4, 1, 5_000),
-    accept(1, 5),
-  ]]);
-  const end = lastNonZero(whole.bytes(segment)) + 1;
-  const counts = new Set<number>();
-  for (let cut = 4_096; cut < end; cut += cut % 4_096 < 64 || end - cut < 64 ? 1 : 37) {
-    let disk = whole.clone();
-    disk.bytes(segment).fill(0, cut);
-    const first = await open(disk);
-    expect(first.records).toEqual(
-      [accept(1, 1), accept(1, 2), accept(1, 3), accept(1, 4, 1, 5_000), accept(1, 5)].slice(
-        0,
-        first.records.length,
-      ),
-    );
-    expect(first.records.length).toBeGreaterThanOrEqual(2);
-    expect(first.records.length).toBeLessThan(5);
-    counts.add(first.records.length);
-    const next = accept(1, first.records.length + 1, 9);
-    await append(first.journal, next);
-    disk = disk.kill();
-    const second = await open(disk);
-    expect(second.records).toEqual([...first.records, next]);
-  }
-  expect([...counts].sort()).toEqual([2, 3, 4]);
-});
+test(
+  "a last batch torn at any byte is truncated and overwritten",
+  reaching(["repair: the journal has a torn tail"], async () => {
+    const whole = await written([[accept(1, 1), accept(1, 2)], [
+      accept(1, 3),
+      accept(1, 4, 1, 5_000),
+      accept(1, 5),
+    ]]);
+    const end = lastNonZero(whole.bytes(segment)) + 1;
+    const counts = new Set<number>();
+    for (let cut = 4_096; cut < end; cut += cut % 4_096 < 64 || end - cut < 64 ? 1 : 37) {
+      let disk = whole.clone();
+      disk.bytes(segment).fill(0, cut);
+      const first = await open(disk);
+      expect(first.records).toEqual(
+        [accept(1, 1), accept(1, 2), accept(1, 3), accept(1, 4, 1, 5_000), accept(1, 5)].slice(
+          0,
+          first.records.length,
+        ),
+      );
+      expect(first.records.length).toBeGreaterThanOrEqual(2);
+      expect(first.records.length).toBeLessThan(5);
+      counts.add(first.records.length);
+      const next = accept(1, first.records.length + 1, 9);
+      await append(first.journal, next);
+      disk = disk.kill();
+      const second = await open(disk);
+      expect(second.records).toEqual([...first.records, next]);
+    }
+    expect([...counts].sort()).toEqual([2, 3, 4]);
+  }),
+);
 
 test("a last batch with a hole is truncated there, although later frames are intact", async () => {
   let disk = await written([[accept(1, 1)], [
