@@ -50,8 +50,9 @@ class Cluster {
       limits: { ...defaultLimits, heartbeatMs: 100 },
       checkpoints: { ...plan.checkpoints, lookMs: 1_000, everyMs: 5_000, stateCheckMs: minuteMs },
       clock: { ...plan.clock, drift: 0 },
-      work: { ...plan.work, clients: {} },
     });
+    // An etcd port watches its keys, which would keep the links to their group open.
+    this.world.fronts.optionsOf = () => ({ http: false });
   }
 
   /** Starts the nodes that are down, and waits for elections. */
