@@ -4,6 +4,7 @@ import { anySeed, CommandLine, exit } from "../harness/arguments.ts";
 import { compiled } from "../harness/compile.ts";
 import { allRules } from "../planted/bugs.ts";
 import { rerunPlanted } from "../planted/copy.ts";
+import { featureNames } from "../world/features/all.ts";
 import { Report, reportMarks } from "./report.ts";
 import { commandOf, readTarget, targetFlags } from "./target.ts";
 import { fromSource, runTasks, tasksOf, workerScript } from "./workers.ts";
@@ -32,6 +33,8 @@ sim:
 regions:
   --apart           no node has all groups (default: drawn)
   --crossing        hot keys, partial partitions and the checks of independence (default: drawn)
+
+Layouts, features and faults: ${featureNames.join(", ")}
 
 Ctrl-C finishes the seeds in progress, and prints the command that resumes.
 Exit code: 0 if all seeds ran without a violation, 2 for a usage error, and otherwise 1.`;

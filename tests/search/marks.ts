@@ -8,14 +8,14 @@ export function declaredMarks(): string[] {
   return [...new Set(captures("{core,services,edge}/**/*.ts", /^\s*MARK: mark\?\.\(\s*"([^"]+)"/gm))].sort();
 }
 
-/** Each of these has a test that fails unless it reaches the mark. */
+/** Each of these has a test in CI that fails unless it reaches the mark. */
 export function scenarioMarks(): Set<string> {
   const lists = captures("tests/**/*.test.ts", /\breaching\(\s*\[([^\]]*)\]/g);
   return new Set(lists.flatMap((list) => Array.from(list.matchAll(/"([^"]+)"/g), ([, name]) => name!)));
 }
 
 function captures(files: string, pattern: RegExp): string[] {
-  return [...new Bun.Glob(files).scanSync(root)].flatMap((path) =>
-    Array.from(readFileSync(join(root, path), "utf8").matchAll(pattern), ([, capture]) => capture!)
+  return [...new Bun.Glob(files).scanSync(root)].filter((path) => !path.endsWith(".release.test.ts")).flatMap(
+    (path) => Array.from(readFileSync(join(root, path), "utf8").matchAll(pattern), ([, capture]) => capture!),
   );
 }

@@ -1,7 +1,8 @@
 /** What a search runs: a simulator, and the flags that narrow its plans. */
 import type { CommandLine } from "../harness/arguments.ts";
 import { aims } from "../sim/aims.ts";
-import { featureNames } from "../world/features/all.ts";
+import { Prng } from "../sim/prng.ts";
+import { choose, featureNames } from "../world/features/all.ts";
 
 export const simulators = ["world", "sim", "regions", "leases"] as const;
 export type Simulator = typeof simulators[number];
@@ -56,7 +57,14 @@ export function readTarget(commandLine: CommandLine): Target {
   for (const [flag] of given) {
     if (!flagsBySimulator[simulator].includes(flag)) commandLine.complain(`${simulator} has no --${flag}`);
   }
-  return { simulator, ...Object.fromEntries(given) };
+  const target: Target = { simulator, ...Object.fromEntries(given) };
+  try {
+    // Whether features fit together does not depend on the seed.
+    choose(new Prng(1), target);
+  } catch (error) {
+    commandLine.complain((error as Error).message);
+  }
+  return target;
 }
 
 /** The command that runs the target, with these further arguments. */
