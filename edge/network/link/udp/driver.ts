@@ -6,6 +6,7 @@ import { assert } from "../../../../core/assert.ts";
 import type { Envelope } from "../../../../core/effects.ts";
 import type { Millis, NodeId } from "../../../../core/ids.ts";
 import type { Message } from "../../../../core/message.ts";
+import { isPartial } from "../../../../core/topology.ts";
 import type { Datagram, DatagramSocket } from "../../../runtime.ts";
 import { free } from "../../../runtime/free.ts";
 import { Backoff } from "../backoff.ts";
@@ -23,6 +24,7 @@ import {
 } from "../link.ts";
 import { randomBytes } from "../keys/node_key.ts";
 import { Notices } from "../notices.ts";
+import { parted } from "./address.ts";
 import { UdpChannel } from "./channel.ts";
 import type { Connection } from "./connection.ts";
 import { Endpoint } from "./endpoint.ts";
@@ -110,6 +112,7 @@ export class UdpLink implements Driver {
     // must still be sent.
     this.#ignoreKeys = identity.roster.onChange(() => this.#pumpSoon());
     this.#checkLater();
+    if (isPartial(topology)) void this.#expectPeers();
   }
 
   get address(): string {
@@ -235,6 +238,20 @@ export class UdpLink implements Driver {
     // Parts of a handshake message are retained. Of a packet, only the decrypted copy is.
     if (((datagram.bytes[0] ?? 0) & handshakeFlag) === 0) free(datagram.bytes);
     this.#pumpSoon();
+  }
+
+  /**
+   * With links on demand, this node may never dial a peer that has a connection to its previous incarnation. Without a
+   * reset, that peer would wait for the idle timeout. Names are resolved one at a time, so as not to delay dialling.
+   */
+  async #expectPeers(): Promise<void> {
+    const { topology, identity, runtime } = this.#options;
+    for (const { id, link } of topology.nodes) {
+      if (this.#closed || id === identity.self || link === "") continue;
+      const { host, port } = parted(link);
+      const found = await runtime.resolve(host);
+      if (found !== null) this.#endpoint.expect(id, { host: found, port });
+    }
   }
 
   #opened(peer: NodeId, connection: Connection): ConnectionListener {

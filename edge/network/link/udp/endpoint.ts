@@ -4,6 +4,7 @@
  */
 import { assert } from "../../../../core/assert.ts";
 import type { Micros, Millis, NodeId } from "../../../../core/ids.ts";
+import { mark } from "../../../../core/mark.ts";
 import type { Cryptography, Datagram } from "../../../runtime.ts";
 import type { Identity } from "../keys/identity.ts";
 import { type Address, sameAddress } from "./address.ts";
@@ -126,6 +127,11 @@ export class Endpoint {
     if (this.#closed || this.#current.has(peer) || this.#attempts.isUnderWay(peer, address)) return;
     this.#knownAddresses.note(peer, address);
     this.#attempts.begin(peer, address, now);
+  }
+
+  /** Packets of unknown connections from this address get a stateless reset. */
+  expect(peer: NodeId, address: Address): void {
+    this.#knownAddresses.note(peer, address);
   }
 
   disconnect(peer: NodeId): void {
@@ -345,6 +351,7 @@ export class Endpoint {
       if (!sameAddress(connection.address, from) || !this.#resets.ends(bytes, agreement.side.resetToken)) {
         continue;
       }
+      MARK: mark?.("link: a peer resets a connection that it has lost");
       connection.close("the peer reset the connection");
       // The peer could not read a CLOSE.
       this.#held.forget(held);

@@ -1,6 +1,6 @@
 /**
- * The addresses of listed peers that this incarnation has dialled or authenticated. Stateless resets go only
- * to these, so a port scan cannot discover the node.
+ * The addresses of listed peers that are configured, or that this incarnation has authenticated. Stateless resets go
+ * only to these, so a port scan cannot discover the node.
  */
 import type { NodeId } from "../../../../core/ids.ts";
 import type { Roster } from "../keys/identity.ts";

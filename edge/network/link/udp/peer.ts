@@ -8,7 +8,7 @@ import type { Backoff } from "../backoff.ts";
 import type { Lane, PeerStats, UdpPath } from "../link.ts";
 import { Queue, queueBytesMaxOf } from "../queue.ts";
 import { Reachability } from "../reachability.ts";
-import type { Address } from "./address.ts";
+import { type Address, parted } from "./address.ts";
 import type { Connection, ConnectionStats } from "./connection.ts";
 import { PathMonitor } from "./path_monitor.ts";
 import { isWorthRepeating } from "./unreliable.ts";
@@ -293,10 +293,4 @@ export class UdpPeer {
   #now(): Millis {
     return this.#options.clock.now().mono;
   }
-}
-
-function parted(address: string): Address {
-  const colon = address.lastIndexOf(":");
-  const host = address.slice(0, colon);
-  return { host: host.startsWith("[") ? host.slice(1, -1) : host, port: Number(address.slice(colon + 1)) };
 }
