@@ -63,6 +63,8 @@ export interface Plan {
   readonly founding?: Topology;
   /** By group, the only nodes that the operator gives a role; default all. */
   readonly eligible: Readonly<Record<string, readonly string[]>>;
+  /** The number of nodes at which most runs make their final reads; default all. */
+  readonly visitors?: number;
   /** One-way delay between regions, until healing. */
   readonly distanceMs: Millis;
   readonly limits: Limits;

@@ -356,6 +356,10 @@ export class Wipes {
 
   /** Repeats a recovery that fails, or runs the command that its error names, until nothing is left to do. */
   async #insist(flags: Flags): Promise<void> {
+    // The repetition of a step whose response was lost finds the wiped nodes healthy again.
+    const interrupted = this.#plan.interruptMs === undefined
+      ? []
+      : [/it may have been applied, but then a node refused/];
     const { operator, coverage } = this.#world;
     await operator.until(
       "the recovery",
@@ -366,7 +370,7 @@ export class Wipes {
           else if (error.message.includes("nothing is lost")) return;
           throw error;
         }),
-      [...earlyRecovery, /recover --repair/],
+      [...earlyRecovery, /recover --repair/, ...interrupted],
     );
   }
 

@@ -437,6 +437,7 @@ export class World {
   /** A process may only exit for a reason that an injected fault explains. */
   #fatal(incarnation: Incarnation, error: Error): void {
     if (!incarnation.alive) return;
+    incarnation.leaving = true;
     const { machine } = incarnation;
     this.say(() => `n${machine.id} ends: ${error.message}`);
     if (this.members.departs(machine.id) && error.message.includes("the cluster has removed it")) {
@@ -451,7 +452,6 @@ export class World {
     if (!refused && !explained(error)) {
       return this.loop.fail(error instanceof CarillonError ? new Violation("fatal", error.message) : error);
     }
-    incarnation.leaving = true;
     // In a separate event, because the process is still running code.
     this.loop.queue.after(0, () => {
       if (!incarnation.alive) return;

@@ -145,7 +145,7 @@ function regions(prng: Prng, needed: ReadonlySet<Trait>, sizes: readonly number[
   } as const));
   const merge = !needed.has("timestamps") && prng.chance(0.1) ? roundRobin(prng) : {};
   const distanceMs = prng.pick([0, 1, 1, 3, 3, 10, 10, 35]);
-  return { topology: placed({ nodes, regions }, merge), distanceMs, safetyMs: 120 * distanceMs };
+  return { topology: placed({ nodes, regions }, merge), distanceMs, visitors: 1, safetyMs: 120 * distanceMs };
 }
 
 /** Each node is barred from at least one group, also when roles change. */
@@ -160,6 +160,7 @@ function sparse(prng: Prng, needed: ReadonlySet<Trait>): Drawn {
   });
   return {
     topology: written(prng.pick([local(names.length), names.map((_, index) => `r${index % 3}`)]), groups),
+    visitors: 1,
     eligible: Object.fromEntries(eligible.map((able, index) => [`g${index + 1}`, able])),
   };
 }

@@ -41,7 +41,7 @@ import { WriteOnce } from "./write_once.ts";
 
 /** Timeout of the clients that run the final checks. */
 const finalTimeoutMs = 5_000;
-/** The share of runs whose final reads use all nodes. The others save time, and use one. */
+/** The share of runs whose final reads use all nodes, although the layout limits its visitors to save time. */
 const everyNodeChance = 0.25;
 
 const kinds = {
@@ -134,7 +134,9 @@ export class Workload implements Kit {
       if (this.world.faults.dataLoss.mayLoseWrites) return await this.#finishAnew();
       const all = this.world.reachable();
       const prng = this.prng.split("visitors");
-      const nodes = prng.chance(everyNodeChance) ? all : [prng.pick(all)];
+      const nodes = prng.chance(everyNodeChance)
+        ? all
+        : prng.sample(all, this.world.plan.visitors ?? all.length);
       const writers = this.#users.filter(([, users]) => users.finishesFirst);
       await Promise.all(nodes.map((node) => this.#finish(node, writers)));
       await this.#awaited("all nodes to converge", this.#converge());
