@@ -1,10 +1,11 @@
 /**
  * Decides whether a node may answer `compacted`. From command level 3, history survives restarts, checkpoint transfers, lost
- * disks and moves. Only its bound, a full or damaged disk, and the loss of a group may shorten it.
+ * disks and moves. Only its bound, a full or damaged disk, erasure and the loss of a group may shorten it.
  */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { formatPosition, start } from "../../../core/position.ts";
+import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
@@ -67,7 +68,11 @@ export class Retention {
     const isHarmed = counts["full-disk"] ?? counts.flip ?? counts.rot ?? counts.spoil ??
       (dataLoss.mayLoseWrites || this.#world.wipes?.hasStruck);
     const removesGroups = residency.counts.groupsRemoved > 0;
-    return this.since !== null && position >= this.since && fits && !isHarmed && !removesGroups;
+    // Erasure evicts all of a group's history up to the last change of the keys that have left it.
+    const mayBeErased = plan.checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs &&
+      this.haveMoved(everything[0]!, position);
+    return this.since !== null && position >= this.since && fits && !isHarmed && !removesGroups &&
+      !mayBeErased;
   }
 
   /** Whether some of the keys have arrived in a group after the position, and not later than `upTo`. */
