@@ -52,23 +52,34 @@ export function readBug(rule: string): Bug {
 
 export function writeSeedsMax(rule: string, seedsMax: number): void {
   const file = new URL(rule + suffix, folder);
-  writeFileSync(file, readFileSync(file, "utf8").replace(/ within \d+ seeds$/m, ` within ${seedsMax} seeds`));
+  writeFileSync(
+    file,
+    readFileSync(file, "utf8").replace(/ within \d+ seeds(?=\s*$)/m, ` within ${seedsMax} seeds`),
+  );
 }
 
 export function parseBug(rule: string, text: string): Bug {
   const [, sentence, file, name, args, seedsMax] =
-    /^((?:.+\n)+?)found by: (?:test (\S+) "(.+)"|(.+) within ([1-9]\d*) seeds)\n/.exec(text) ?? [];
+    /^((?:.+\n)+?)\n*found by: (?:test (\S+) "(.+)"|(.+) within ([1-9]\d*) seeds)\n/.exec(
+      text.replace(/[ \t\r]+$/gm, "").trimStart(),
+    ) ?? [];
   if (sentence === undefined) {
     throw new Error(
       `Cannot read ${rule}${suffix}: it must begin with a sentence and a line 'found by: test FILE "NAME"' or 'found by: SIMULATOR [FLAGS] within N seeds'`,
     );
   }
+  let changes: Change[];
+  try {
+    changes = parseChanges(text);
+  } catch (error) {
+    throw new Error(`Cannot read ${rule}${suffix}: ${(error as Error).message}`);
+  }
   return {
     rule,
     sentence: sentence.trimEnd().replaceAll("\n", " "),
     foundBy: file === undefined
-      ? { kind: "seeds", args: args!.split(" "), seedsMax: Number(seedsMax) }
+      ? { kind: "seeds", args: args!.trim().split(/ +/), seedsMax: Number(seedsMax) }
       : { kind: "test", file, name: name! },
-    changes: parseChanges(text),
+    changes,
   };
 }

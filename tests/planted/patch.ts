@@ -15,27 +15,32 @@ export interface Change {
   readonly hunks: readonly Hunk[];
 }
 
-/** Text before the first `---` is ignored. */
+/** Reads the output of `git diff`, with any of its one-letter prefixes or none. Text before the first `---` is ignored. */
 export function parseChanges(patch: string): Change[] {
-  const changes: { path: string; hunks: { before: string[]; after: string[] }[] }[] = [];
-  for (const line of patch.replace(/\n$/, "").split("\n")) {
-    const path = /^\+\+\+ b\/(.+)$/.exec(line)?.[1];
-    if (path !== undefined) changes.push({ path, hunks: [] });
-    const hunks = changes.at(-1)?.hunks;
-    if (hunks === undefined || path !== undefined || line.startsWith("--- a/")) continue;
-    if (line.startsWith("@@ ")) {
-      hunks.push({ before: [], after: [] });
-      continue;
+  const text = patch.replaceAll("\r\n", "\n").replace(/^(diff |index |\\ ).*\n?/gm, "");
+  const files = text.split(/^--- .*\n\+\+\+ (?:[a-z]\/)?/m).slice(1);
+  if (files.length === 0) throw new Error("it has no diff. Append the output of git diff");
+  return files.map((file) => {
+    const [header, ...hunks] = file.split(/^(?=@@ )/m);
+    if (hunks.length === 0 || header!.trim().includes("\n")) {
+      throw new Error("a line with @@ must follow the one with +++");
     }
-    const hunk = hunks.at(-1);
-    const text = line.slice(1);
-    if (hunk === undefined || !/^([-+ ]|$)/.test(line)) {
-      throw new Error(`Cannot read this line of a patch: ${JSON.stringify(line)}`);
-    }
-    if (!line.startsWith("+")) hunk.before.push(text);
-    if (!line.startsWith("-")) hunk.after.push(text);
+    return { path: header!.split("\t")[0]!.trim(), hunks: hunks.map(parseHunk) };
+  });
+}
+
+function parseHunk(text: string): Hunk {
+  const [header, ...lines] = text.replace(/\n$/, "").split("\n");
+  const stray = lines.find((line) => !/^([-+ ]|$)/.test(line));
+  if (stray !== undefined) {
+    throw new Error(`this line must begin with +, - or a space: ${JSON.stringify(stray)}`);
   }
-  return changes;
+  const without = (sign: string): string[] =>
+    lines.filter((line) => !line.startsWith(sign)).map((line) => line.slice(1).trimEnd());
+  // Blank lines at the end are context only if the header counts them.
+  const length = Number(/^@@ -\d+,(\d+)/.exec(header!)?.[1] ?? 1);
+  while (lines.at(-1)?.trim() === "" && without("+").length > length) lines.pop();
+  return { before: without("+"), after: without("-") };
 }
 
 /** The file's new text. Throws unless each hunk fits in exactly one place. */
@@ -43,7 +48,7 @@ export function change(text: string, { path, hunks }: Change): string {
   let lines: readonly string[] = text.split("\n");
   for (const { before, after } of hunks) {
     const places = lines.flatMap((_, at) =>
-      before.every((line, index) => lines[at + index] === line) ? [at] : []
+      before.every((line, index) => lines[at + index]?.trimEnd() === line) ? [at] : []
     );
     const [place] = places;
     if (place === undefined || places.length > 1) {

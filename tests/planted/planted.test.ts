@@ -54,6 +54,33 @@ found by: sim --aim lagging within 40 seeds
     expect(change("one\ntwo\nthree\n\nfour\n", parseChanges(patch)[0]!)).toBe("one\ntwo\n3\n\nfour\n");
   });
 
+  test.each([
+    ["a byte order mark and CRLF", `\uFEFF${patch.replaceAll("\n", "\r\n")}`],
+    ["trailing spaces", patch.replaceAll("\n", "  \n")],
+    ["blank lines", `${patch.replace(/found by.*/, "\n$&\n")}\n\n`],
+    ["no prefixes", patch.replace(/ [ab]\//g, " ")],
+    ["mnemonic prefixes", patch.replace("a/", "i/").replace("b/", "w/")],
+    ["timestamps", patch.replaceAll("x.ts", "x.ts\t2020-01-01 00:00:00")],
+    ["git's note on the last line", `${patch}\\ No newline at end of file\n`],
+  ])("means the same with %s", (_, saved) => {
+    expect(parseBug("x", saved)).toEqual(parseBug("x", patch));
+  });
+
+  test("may be git's diff of two files", () => {
+    const second =
+      "diff --git a/y.ts b/y.ts\nindex 1..2 100644\n--- a/y.ts\n+++ b/y.ts\n@@ -1 +1 @@\n-a\n+b\n";
+    expect(parseChanges(patch + second)).toEqual([...parseChanges(patch), {
+      path: "y.ts",
+      hunks: [{ before: ["a"], after: ["b"] }],
+    }]);
+  });
+
+  test("is refused by name if its diff is missing or damaged", () => {
+    for (const text of [patch.split("---")[0]!, patch.replace(/@@.*\n/, ""), `${patch}stray\n`]) {
+      expect(() => parseBug("x", text)).toThrow("Cannot read x.patch");
+    }
+  });
+
   test("may name a test", () => {
     const { foundBy } = parseBug("x", patch.replace(/sim .*/, 'test x.test.ts "says "no""'));
     expect(foundBy).toEqual({ kind: "test", file: "x.test.ts", name: 'says "no"' });
