@@ -1,5 +1,6 @@
 /** Parses the arguments of a test command on every runtime. A usage error prints one line and exits with 2. */
 import { parseArgs } from "node:util";
+import { didYouMean } from "../../edge/suggest.ts";
 
 declare const Deno: { readonly args: string[]; exit(code: number): never } | undefined;
 
@@ -29,6 +30,19 @@ export class CommandLine {
       ...lists.map((name) => [name, { type: "string" as const, multiple: true }] as const),
       ...flags.map((name) => [name, { type: "boolean" as const }] as const),
     ]);
+    const known = Object.keys(options).map((name) => `--${name}`);
+    const given = args.filter((word) => /^--?[a-z]/i.test(word)).map((word) => word.split("=")[0]!);
+    for (const option of given) {
+      if (known.includes(option)) continue;
+      this.complain(`unknown option ${option}${didYouMean(option, known) || `. Use ${known.join(", ")}`}`);
+    }
+    if (given.length === 0 && typeof Deno === "undefined") {
+      // Without `--`, npm passes options as variables, and a long run would begin with the defaults.
+      const taken = Object.keys(options).find((name) =>
+        process.env[`npm_config_${name.replaceAll("-", "_")}`]
+      );
+      if (taken !== undefined) this.complain(`npm has taken --${taken}. Put -- before the options`);
+    }
     try {
       const parsed = parseArgs({
         args: [...args],
@@ -59,7 +73,7 @@ export class CommandLine {
   whole(name: string): number | null {
     const text = this.text(name);
     if (text === null) return null;
-    const value = Number(text);
+    const value = text.trim() === "" ? NaN : Number(text);
     return Number.isSafeInteger(value) && value >= 0
       ? value
       : this.complain(`--${name} needs a whole number`);
@@ -72,14 +86,18 @@ export class CommandLine {
 
   someOf<T extends string>(name: string, known: readonly T[]): T[] {
     const values = this.#values[name] ?? [];
-    return (values as readonly string[]).flatMap((text) => text.split(",")).map((text) =>
+    return (values as readonly string[]).flatMap((text) => text.replace(/,\s*$/, "").split(",")).map((text) =>
       this.#known(name, text.trim(), known)
     );
   }
 
   #known<T extends string>(name: string, text: string, known: readonly T[]): T {
     return known.find((one) => one === text) ??
-      this.complain(`--${name} needs one of these, not ${JSON.stringify(text)}: ${known.join(", ")}`);
+      this.complain(
+        `--${name} has no ${JSON.stringify(text)}${
+          didYouMean(text, known) || `. Use one of ${known.join(", ")}`
+        }`,
+      );
   }
 }
 

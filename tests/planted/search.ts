@@ -1,6 +1,7 @@
 /** Tries the planted bugs. If nothing detects one, its rule is unnecessary or untested. */
-import { join, relative } from "node:path";
+import { basename, join, relative } from "node:path";
 import process from "node:process";
+import { didYouMean } from "../../edge/suggest.ts";
 import { anySeed, CommandLine, exit } from "../harness/arguments.ts";
 import { compiled } from "../harness/compile.ts";
 import { commandOf, simulators } from "../search/target.ts";
@@ -59,9 +60,11 @@ const worker = isCompiled ? await compiled(script) : [process.execPath, script];
 exit(await tryAll());
 
 function select(): Bug[] {
-  const { words } = commandLine;
+  const words = commandLine.words.map((word) => basename(word, ".patch"));
   const unknown = words.find((name) => !allRules.includes(name));
-  if (unknown !== undefined) commandLine.complain(`there is no file tests/planted/${unknown}.patch`);
+  if (unknown !== undefined) {
+    commandLine.complain(`there is no file tests/planted/${unknown}.patch${didYouMean(unknown, allRules)}`);
+  }
   const only = commandLine.oneOf("only", ["test", ...simulators]);
   const share = Number(commandLine.text("sample") ?? 1);
   if (!(share > 0 && share <= 1)) commandLine.complain("--sample needs a number above 0 and at most 1");
@@ -69,7 +72,9 @@ function select(): Bug[] {
     .filter(({ rule }) => words.length === 0 || words.includes(rule))
     .filter(({ foundBy }) => only === null || only === (foundBy.kind === "test" ? "test" : foundBy.args[0]))
     .filter(({ foundBy }) => !isMeasuring || foundBy.kind === "seeds");
-  if (matching.length === 0) commandLine.complain("no bug matches these arguments");
+  if (matching.length === 0) {
+    commandLine.complain(`no bug ${isMeasuring ? "that seeds find " : ""}matches these arguments`);
+  }
   const drawn = new Prng(from).sample(matching, Math.ceil(share * matching.length));
   return matching.filter((bug) => drawn.includes(bug));
 }
@@ -93,7 +98,12 @@ async function tryAll(): Promise<number> {
   };
   await Promise.all(Array.from({ length: workers }, lane));
   console.log(`\n${Math.round(totalMs / 1_000)} s of CPU time`);
-  if (missed.length > 0) console.log(`to repeat: npm run planted -- ${missed.join(" ")} --from ${from}`);
+  const repeated = [
+    ...missed,
+    ...commandLine.has("source") ? ["--source"] : [],
+    ...isMeasuring ? [`--measure --hits ${hitsWanted} --budget ${budgetMs / 1_000}`] : [],
+  ];
+  if (missed.length > 0) console.log(`to repeat: npm run planted -- ${repeated.join(" ")} --from ${from}`);
   console.log(`${bugs.length - missed.length} passed, ${missed.length} failed`);
   return missed.length === 0 ? 0 : 1;
 }

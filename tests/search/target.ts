@@ -40,8 +40,13 @@ export function readTarget(commandLine: CommandLine): Target {
     commandLine.complain(`name a simulator first: ${simulators.join(", ")}`);
   if (extra !== undefined) {
     commandLine.complain(
-      `${JSON.stringify(extra)} is not an option. With npm run, put -- before the options`,
+      `${
+        JSON.stringify(extra)
+      } is not an option. With npm run, put -- before the options. Write lists without spaces`,
     );
+  }
+  if (simulator === "world" && commandLine.text("aim") !== null) {
+    commandLine.complain("world has no --aim. Use --with and the features that --help lists");
   }
   const features = (flag: string): string[] | null => {
     const names = commandLine.someOf(flag, featureNames);
@@ -62,7 +67,7 @@ export function readTarget(commandLine: CommandLine): Target {
     // Whether features fit together does not depend on the seed.
     choose(new Prng(1), target);
   } catch (error) {
-    commandLine.complain((error as Error).message);
+    commandLine.complain((error as Error).message.replace("Cannot draw a plan: ", ""));
   }
   return target;
 }
