@@ -36,13 +36,14 @@ regions:
 
 Layouts, features and faults: ${featureNames.join(", ")}
 
-Ctrl-C finishes the seeds in progress, and prints the command that resumes.
+Ctrl-C stops at once, and prints the command that resumes.
 Exit code: 0 if all seeds ran without a violation, 2 for a usage error, and otherwise 1.`;
 
+const runFlags = ["trace", "shrink", "keep-going", "compiled"];
 const commandLine = new CommandLine("simulate", {
   lists: targetFlags.lists,
   values: [...targetFlags.values, "seed", "seeds", "from", "workers", "planted"],
-  flags: [...targetFlags.flags, "trace", "shrink", "keep-going", "compiled", "help"],
+  flags: [...targetFlags.flags, ...runFlags, "help"],
 });
 if (commandLine.has("help")) {
   console.log(usage);
@@ -55,6 +56,12 @@ const from = seed ?? commandLine.whole("from") ?? anySeed();
 const seeds = seed === null ? commandLine.whole("seeds") ?? 100 : 1;
 const workers = commandLine.whole("workers") ?? 1;
 if (seeds === 0 || workers === 0) commandLine.complain("--seeds and --workers must be at least 1");
+if (seed !== null && (commandLine.text("seeds") ?? commandLine.text("from")) !== null) {
+  commandLine.complain("--seed runs one seed. For several, use --from and --seeds");
+}
+if (commandLine.has("shrink") && target.simulator !== "world") {
+  commandLine.complain(`${target.simulator} has no --shrink`);
+}
 exit(await rerunPlanted(planted, "tests/search/cli.ts") ?? await search());
 
 async function search(): Promise<number> {
@@ -63,20 +70,32 @@ async function search(): Promise<number> {
   const report = new Report(target.simulator, plantedFlags);
   const [trace, shrink] = [commandLine.has("trace"), commandLine.has("shrink")];
   const tasks = tasksOf(target, from, seeds).map((task) => ({ ...task, trace, shrink }));
-  let isInterrupted = false;
-  for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => isInterrupted = true);
-  if (seeds > 1) console.log(`seeds ${from} to ${from + seeds - 1}`);
+  const finished = new Set<number>();
+  const conclude = (): number => {
+    let next = from;
+    while (finished.has(next)) next++;
+    const left = from + seeds - next;
+    report.printCoverage();
+    // After an early stop, the long list of marks would only hide the violation.
+    if (seeds > 1 && left === 0) reportMarks([report]);
+    console.log(report.summary());
+    if (left > 0) {
+      const flags = [
+        ...plantedFlags,
+        ...runFlags.filter((flag) => commandLine.has(flag)).map((flag) => `--${flag}`),
+        ...workers > 1 ? [`--workers ${workers}`] : [],
+      ];
+      console.log(`to resume: ${commandOf(target, ...flags, `--from ${next} --seeds ${left}`)}`);
+    }
+    return report.failedSeeds.length === 0 && left === 0 ? 0 : 1;
+  };
+  for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => exit(conclude()));
+  if (seed === null) console.log(`seeds ${from} to ${from + seeds - 1}`);
   await runTasks({ command, workers }, tasks, (result) => {
     report.add(result);
+    finished.add(result.task.seed);
     if (seeds === 1 && result.digest !== undefined) console.log(`digest: ${result.digest}`);
-    return !isInterrupted && (result.failure === null || commandLine.has("keep-going"));
+    return result.failure === null || commandLine.has("keep-going");
   });
-  report.printCoverage();
-  if (seeds > 1) reportMarks([report]);
-  console.log(report.summary());
-  if (report.seeds < seeds) {
-    const rest = `--from ${from + report.seeds} --seeds ${seeds - report.seeds}`;
-    console.log(`to resume: ${commandOf(target, ...plantedFlags, rest)}`);
-  }
-  return report.failedSeeds.length === 0 && report.seeds === seeds ? 0 : 1;
+  return conclude();
 }

@@ -3,8 +3,6 @@ import process from "node:process";
 import { runTask, type Task } from "./simulators.ts";
 import type { Result } from "./workers.ts";
 
-// A signal may reach the whole process group, but the parent decides when to stop.
-for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => {});
 process.on("disconnect", () => process.exit(0));
 process.on("message", async (message) => {
   const task = message as Task;

@@ -59,7 +59,8 @@ class Worker {
     const { command: [program, ...args], env, timeoutMs = 300_000 } = this.#pool;
     const child = this.#child ??= spawn(program!, args, {
       stdio: ["ignore", "inherit", "inherit", "ipc"],
-      env: { ...process.env, ...env },
+      // A worker in an endless loop would not notice that its parent has gone.
+      env: { ...process.env, ...env, BUN_FEATURE_FLAG_NO_ORPHANS: "1" },
     });
     return new Promise((resolve) => {
       const finish = (result: Result): void => {
@@ -70,8 +71,11 @@ class Worker {
       };
       const fail = (check: string, message: string): void =>
         finish({ task, failure: { check, message, stack: "" }, counts: {}, cpuMs: 0 });
-      const onExit = (code: number | null, signal: string | null): void =>
-        fail("crash", `its process ended with ${code ?? signal}`);
+      const onExit = (code: number | null, signal: string | null): void => {
+        // Ctrl-C reaches the whole process group, and may end a worker first. The seed is not to blame.
+        if (signal === "SIGINT" || signal === "SIGTERM") process.kill(process.pid, signal);
+        else fail("crash", `its process ended with ${code ?? signal}`);
+      };
       const timer = setTimeout(() => fail("hang", `no result after ${timeoutMs / 1_000} s`), timeoutMs);
       // A trace may wait for a pager, and shrinking makes many runs.
       if (task.trace || task.shrink) clearTimeout(timer);
