@@ -1,6 +1,6 @@
 /** The executables that are compared. */
 import { existsSync, statSync } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import process from "node:process";
 import { OlderRelease } from "../../tests/harness/older_release.ts";
 import { compilerFlags, withoutMarksFlag } from "../../tools/compiler.ts";
@@ -16,7 +16,8 @@ const root = join(import.meta.dir, "../..");
 export async function executableOf(what: string): Promise<string> {
   if (existsSync(what)) {
     const file = statSync(what).isDirectory() ? join(what, "dist/carillon") : what;
-    return existsSync(file) ? file : usageError(`run npm run build in ${what} first`);
+    if (!existsSync(file)) usageError(`run npm run build in ${what} first`);
+    return Bun.which(resolve(file)) ?? usageError(`${file} is not executable. Unpack it, or use chmod +x`);
   }
   const revision = what === lastRelease.version ? lastRelease.commit : what;
   if (!OlderRelease.exists(revision)) {
