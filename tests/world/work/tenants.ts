@@ -189,10 +189,11 @@ export class Tenants implements Users {
   #ask(client: Client, token: string, name: string, prefix: string): Promise<Reply<unknown>> {
     // The callers compare these refusals with the grants.
     const refusals = ["unauthenticated", "forbidden", "not-found"] as const;
+    const lacksTimestamps = this.#kit.world.plan.topology.order.merge === "rr";
     return client.askAs(
       token,
       (api) => attempts[name]![1](api, prefix, { timeoutMs: client.timeoutMs }),
-      refusals,
+      lacksTimestamps ? [...refusals, /^Cannot commit a transaction .* requires cluster.merge/] : refusals,
     );
   }
 }
