@@ -148,8 +148,13 @@ export type Input =
   | { readonly kind: "force"; readonly group: GroupId; readonly command?: Uint8Array | undefined }
   /** The node is about to stop. It gives up its read leases, so that no write has to wait for them to expire. */
   | { readonly kind: "stopping" }
-  /** Transfers leadership to `to` (0: the best candidate). */
-  | { readonly kind: "handover"; readonly group: GroupId; readonly to: NodeId }
+  /** Transfers leadership to `to` (0: the best candidate). Without a candidate, one of `fallbacks` may end its cooldown. */
+  | {
+    readonly kind: "handover";
+    readonly group: GroupId;
+    readonly to: NodeId;
+    readonly fallbacks?: readonly NodeId[];
+  }
   /**
    * The journal now records that the next incarnation need not rejoin. Groups that waited for this
    * may vote.

@@ -310,7 +310,7 @@ export class CoreNode {
       case "stopping":
         return void (this.#context.isStopping = true);
       case "handover":
-        return this.#groups.get(input.group)?.election.handOver(input.to);
+        return this.#groups.get(input.group)?.election.handOver(input.to, input.fallbacks);
       case "rejoined":
         for (const group of this.#groups.values()) group.rejoining.begin();
         return;

@@ -344,11 +344,11 @@ export class Election {
    * Leadership transfer: stops proposing and lets `to` (0: the best placed acceptor) take over
    * without waiting for the lease.
    */
-  handOver(to: NodeId): void {
+  handOver(to: NodeId, fallbacks: readonly NodeId[] = []): void {
     const { context, coordinator, lease, id } = this.#group;
     const of = coordinator.ballot;
     if (of === 0) return;
-    const target = to !== 0 && to !== context.self ? to : this.transfer.bestPlaced();
+    const target = to !== 0 && to !== context.self ? to : this.transfer.bestPlaced(fallbacks);
     if (target === 0 || !this.#group.spec.acceptors.includes(target) || !this.transfer.wouldReach(target)) {
       return;
     }

@@ -4,6 +4,7 @@
  * up leadership is exempt for a while.
  */
 import { type Ballot, ballotNode, type Instance, type Lsn, type Millis, type NodeId } from "../ids.ts";
+import { mark } from "../mark.ts";
 import type { Beat } from "../message.ts";
 import type { Group } from "./group.ts";
 import { SlowDiskDetector } from "./slow_disk.ts";
@@ -86,19 +87,19 @@ export class LeadershipTransfer {
     return !peers.suspected(node, now) && !peers.deaf(node, now);
   }
 
-  bestPlaced(): NodeId {
+  /** An acceptor that is cooling down is chosen only if it is among `fallbacks`, and there is no other. */
+  bestPlaced(fallbacks: readonly NodeId[] = []): NodeId {
     const { context, spec } = this.#group;
     let best: { node: NodeId; beat: Beat } | null = null;
+    let fallback: NodeId = 0;
     for (const node of spec.acceptors) {
       const beat = this.#group.beatOf(node);
-      if (
-        node === context.self || !beat || !beat.voting || !this.wouldReach(node) || this.#isCoolingDown(node)
-      ) {
-        continue;
-      }
+      if (node === context.self || !beat || !beat.voting || !this.wouldReach(node)) continue;
       if (this.#group.catchUp.needsCheckpoint(node)) continue;
-      if (!best || beat.last > best.beat.last) best = { node, beat };
+      if (this.#isCoolingDown(node)) fallback = fallbacks.includes(node) ? node : fallback;
+      else if (!best || beat.last > best.beat.last) best = { node, beat };
     }
-    return best?.node ?? 0;
+    MARK: mark?.("election: a drain ends a cooldown", best === null && fallback !== 0);
+    return best?.node ?? fallback;
   }
 }

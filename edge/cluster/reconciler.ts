@@ -29,7 +29,8 @@ const stablePolls = 8;
 export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions, "survey"> {
   /** This node's current keys and addresses. */
   readonly facts: () => NodeInfo;
-  readonly handOver: (group: GroupId) => void;
+  /** `fallbacks` may take over even if they have recently handed the group over themselves. */
+  readonly handOver: (group: GroupId, fallbacks: readonly NodeId[]) => void;
   readonly services:
     & MoveDriverOptions["services"]
     & Pick<Services, "barrier" | "context" | "hasLoggedCommits" | "replicas">;
@@ -144,8 +145,10 @@ export class Reconciler {
     if (this.#hasNewInfo(document)) await configStore.change(announce(self, facts()));
     const { groups } = view();
     if (own?.isDrained) {
+      // Two drained nodes would pass a group back and forth.
+      const undrained = document.nodes.filter(({ isDrained }) => !isDrained).map(({ id }) => id);
       for (const { group, coordinates } of groups) {
-        if (coordinates !== 0) handOver(group);
+        if (coordinates !== 0) handOver(group, undrained);
       }
     }
     for (const group of document.groups) {

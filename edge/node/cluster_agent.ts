@@ -103,7 +103,7 @@ export class ClusterAgent {
       },
       view,
       survey: (nodes) => node.survey(nodes),
-      handOver: (group) => node.orderer.handover(group, 0),
+      handOver: (group, fallbacks) => node.orderer.handover(group, 0, fallbacks),
       services,
       makeCheckpoints: () => checkpoints.makeAll(),
       logsIn,

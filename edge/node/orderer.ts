@@ -385,8 +385,8 @@ export class HostOrderer implements Orderer {
    * Transfers leadership of the group to `to`, or to the best candidate if that is 0. Does nothing unless this node
    * is the coordinator.
    */
-  handover(group: GroupId, to: NodeId): void {
-    this.#host?.submit({ kind: "handover", group, to });
+  handover(group: GroupId, to: NodeId, fallbacks: readonly NodeId[] = []): void {
+    this.#host?.submit({ kind: "handover", group, to, fallbacks });
   }
 
   // ── What the host calls ──────────────────────────────────────────────────────────────────────────────────
