@@ -154,6 +154,8 @@ export class Wipes {
     if (!this.#world.faults.dataLoss.mayLoseWrites) this.counts.rejoinedUnaided++;
     if (this.#isGivingUp && this.#backup !== null) await this.#restore(this.#backup);
     await this.#readEverywhere();
+    // As after healing: with small pages, the final reads take hundreds of round trips.
+    this.#world.addDistance(-prelude.delayMs);
     this.#isOver = true;
   }
 
