@@ -62,6 +62,7 @@ suite("determinism", () => {
 
   test("in Bun, Deno and Node", async () => {
     const here = digestLines();
+    for (const line of here) expect(line, "a run without a violation").toEndWith(" events");
     const folder = mkdtempSync(join(tmpdir(), "carillon-digest-"));
     try {
       const script = new URL("digest.ts", import.meta.url).pathname;

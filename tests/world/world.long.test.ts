@@ -37,6 +37,7 @@ suite("determinism", () => {
 
   test("in Bun, Deno and Node", async () => {
     const here = await digestLines();
+    for (const line of here) expect(line, "a run without a violation").toEndWith(" events");
     const folder = mkdtempSync(join(tmpdir(), "carillon-world-"));
     try {
       const script = new URL("digest.ts", import.meta.url).pathname;
