@@ -260,19 +260,6 @@ export class Cluster implements AsyncDisposable {
     return () => paths.forEach(([from, to]) => network.mend(from, to));
   }
 
-  /** Delays what `senders` send to `receivers`, until the returned function is called. */
-  delay(senders: readonly Node[], receivers: readonly Node[], byMs: Millis): () => void {
-    const add = (ms: Millis): void => {
-      for (const from of senders) {
-        for (const to of receivers) {
-          this.#simulation!.network.slow(this.machine(from).id, this.machine(to).id, ms);
-        }
-      }
-    };
-    add(byMs);
-    return () => add(-byMs);
-  }
-
   /** From now on, calls back for every packet, or part of a stream, that one node receives from another. */
   onArrival(callback: (from: NodeId, to: NodeId, bytes: number) => void): void {
     const nodes = new Map([...this.#machines].map(([node, { id }]) => [id, node]));

@@ -7,7 +7,6 @@ import { World } from "./world.ts";
 
 export interface Outcome {
   readonly seed: number;
-  readonly aim: Aim | null;
   /** Null for a clean run. */
   readonly failure: Failure | null;
   readonly digest: string;
@@ -19,16 +18,12 @@ export interface Failure {
   readonly oracle: string;
   readonly message: string;
   readonly stack: string;
-  /** The last lines of the trace before the failure; empty unless the run was traced. */
-  readonly tail: readonly string[];
 }
 
 export interface RunOptions {
   readonly aim?: Aim;
   /** Called with every line of the trace. */
   readonly trace?: (line: string) => void;
-  /** Keeps the last lines of the trace for a failure. */
-  readonly tail?: number;
 }
 
 export function runSeed(seed: number, options: RunOptions = {}): Outcome {
@@ -37,40 +32,17 @@ export function runSeed(seed: number, options: RunOptions = {}): Outcome {
 }
 
 export function runPlan(plan: Plan, options: RunOptions = {}): Outcome {
-  const tail: string[] = [];
-  const keep = options.tail ?? 0;
-  const trace = options.trace !== undefined || keep > 0
-    ? (line: string): void => {
-      options.trace?.(line);
-      if (keep === 0) return;
-      tail.push(line);
-      if (tail.length > 2 * keep) tail.splice(0, keep);
-    }
-    : null;
-  const world = new World(plan, trace);
+  const world = new World(plan, options.trace ?? null);
   let failure: Failure | null = null;
   try {
     world.run();
   } catch (error) {
-    failure = { ...toFailure(error), tail: tail.slice(-keep) };
+    failure = toFailure(error);
   }
-  return {
-    seed: plan.seed,
-    aim: options.aim ?? null,
-    failure,
-    digest: world.digest,
-    counts: countsOf(world),
-  };
+  return { seed: plan.seed, failure, digest: world.digest, counts: countsOf(world) };
 }
 
-/** The command that replays this run. */
-export function replay(outcome: Outcome): string {
-  return `bun tests/sim/cli.ts --seed ${outcome.seed}${
-    outcome.aim === null ? "" : ` --aim ${outcome.aim}`
-  } --trace`;
-}
-
-function toFailure(error: unknown): { oracle: string; message: string; stack: string } {
+function toFailure(error: unknown): Failure {
   const stack = error instanceof Error ? error.stack ?? "" : "";
   if (error instanceof Violation) return { oracle: error.oracle, message: error.message, stack };
   if (error instanceof AssertionError) return { oracle: "assertion", message: error.message, stack };
