@@ -6,8 +6,7 @@ import type { Feature } from "./feature.ts";
 const timed = { traits: ["timestamps"] } as const;
 const appendsInTransactions = { traits: ["timestamps", "independent groups"] } as const;
 
-/** A seed that draws none gets the first. */
-export const workloads: readonly Feature[] = [
+const kinds: readonly Feature[] = [
   workload("registers", 0.25, [2, 6]),
   workload("pipelines", 0.75, [2, 3]),
   workload("logs", 0.25, [1, 4]),
@@ -41,6 +40,22 @@ export const workloads: readonly Feature[] = [
   workload("deno-kv", 0.12, [2, 2]),
   workload("tenants", 0.1, [1, 1], { needs: ["tokens"] }),
 ];
+
+/** A seed that draws none gets the first. */
+export const workloads: readonly Feature[] = [...kinds, {
+  // Checks that a short history keeps all that fits it.
+  name: "history-bound",
+  chance: 0.025,
+  needs: ["history", "short-history"],
+  excludes: {
+    "it must know all changes, to tell which fit the history": [
+      ...kinds.map(({ name }) => name).filter((name) => name !== "history"),
+      "region-loss",
+      "restore",
+    ],
+  },
+  apply: () => ({}),
+}];
 
 export function withClients({ work }: Plan, clients: Plan["work"]["clients"]): Pick<Plan, "work"> {
   return { work: { ...work, clients: { ...work.clients, ...clients } } };
