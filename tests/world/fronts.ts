@@ -75,11 +75,12 @@ export class Fronts {
   }
 
   optionsOf(node: NodeId): Pick<NodeOptions, "http" | "etcd" | "token"> {
-    const { fronts: { token }, topology } = this.#world.plan;
+    const { fronts: { token }, features, work: { clients } } = this.#world.plan;
+    const servesEtcd = features.includes("etcd-port") || "etcd" in clients || "survivals" in clients;
     const host = hostOf(node);
     return {
       http: { host, port: ports.http },
-      ...topology.order.merge === "ts" && { etcd: { host, port: ports.etcd } },
+      ...servesEtcd && { etcd: { host, port: ports.etcd } },
       ...token !== "none" && { token: tokens.root },
     };
   }

@@ -48,6 +48,8 @@ export const fronts: readonly Feature[] = [
     chance: 0.4,
     apply: ({ fronts }, prng) => ({ fronts: { ...fronts, token: prng.pick(["root", "scoped"]) } }),
   },
+  // Even without clients, the port has a watch that keeps on-demand links open.
+  { name: "etcd-port", chance: 0.15, traits: ["timestamps"], apply: () => ({}) },
   // A short timeout leaves the outcome of a write unknown, so that its client retries it.
   {
     name: "hasty",
