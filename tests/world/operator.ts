@@ -23,7 +23,10 @@ import type { World } from "./world.ts";
 export type Flags = Readonly<Record<string, string | boolean>>;
 
 /** The operator tries to recover without waiting until the nodes can tell who is lost. */
-export const earlyRecovery: Expected = [/^Cannot recover( yet)?: .*Nothing was changed/];
+export const earlyRecovery: Expected = [
+  /^Cannot recover( yet)?: .*Nothing was changed/,
+  /but then a node refused \(Cannot recover: /,
+];
 
 export const pollMs: Millis = 100;
 

@@ -38,6 +38,7 @@ import { Operator } from "./operator.ts";
 import { beginOrders, owedChanges } from "./orders.ts";
 import type { Plan } from "./plan.ts";
 import { simulatedRuntime } from "./runtime.ts";
+import { resetStreams } from "./stream_resets.ts";
 import { Wipes } from "./wipes.ts";
 import type { BackupFile } from "./work/saved.ts";
 import { Workload } from "./work/workload.ts";
@@ -399,6 +400,7 @@ export class World {
     if (this.plan.durability !== "memory") this.#listen(incarnation.machine.id, node);
     this.residency.started(node, topology);
     this.coverage.started(node);
+    if (has(this.plan, "stream-resets")) resetStreams(this, incarnation, node);
     const { unvoted } = this.plan;
     if (unvoted > 0) {
       const { multiGroup, multiGroup: { propose } } = node.orderer;

@@ -185,7 +185,7 @@ export const changes: readonly Feature[] = [
   },
   {
     name: "replicas",
-    favours: ["watches", "break"],
+    favours: ["watches", "stream-resets"],
     chance: 0.3,
     traits: ["manual roles"],
     apply: (plan, prng) =>
@@ -221,7 +221,7 @@ export const changes: readonly Feature[] = [
   },
   {
     name: "policies",
-    favours: ["watches", "break"],
+    favours: ["watches", "stream-resets"],
     chance: 0.3,
     traits: ["region policies", "timestamps"],
     apply: (plan, prng) =>

@@ -72,6 +72,7 @@ export const conditions: readonly Feature[] = [
   { name: "bootstrap", chance: 0.15, apply: () => ({}) },
   // Each kind of fault strikes several times a second.
   { name: "storm", chance: 0.06, apply: () => ({}) },
+  { name: "stream-resets", chance: 0.4, ...peers, favours: ["watches"], apply: () => ({}) },
   {
     name: "permanent-fault",
     chance: 0.07,
