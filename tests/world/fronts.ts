@@ -76,7 +76,8 @@ export class Fronts {
 
   optionsOf(node: NodeId): Pick<NodeOptions, "http" | "etcd" | "token"> {
     const { fronts: { token }, features, work: { clients } } = this.#world.plan;
-    const servesEtcd = features.includes("etcd-port") || "etcd" in clients || "survivals" in clients;
+    const servesEtcd = features.includes("etcd-port") ||
+      ["etcd", "survivals", "full-restore"].some((kind) => kind in clients);
     const host = hostOf(node);
     return {
       http: { host, port: ports.http },
