@@ -199,7 +199,7 @@ export class DataLoss {
 
   #isElsewhere(file: string, machine: Machine): boolean {
     return [...this.#world.machines.values()].some((other) =>
-      other !== machine && !this.#world.faults.broken.has(other.id) && other.disk.hasWhole(file)
+      other !== machine && this.#world.reachable().includes(other.id) && other.disk.hasWhole(file)
     );
   }
 

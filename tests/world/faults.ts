@@ -25,6 +25,7 @@ export interface FaultEnvironment {
   readonly samples: Samples;
   readonly promises: Promises;
   readonly faults: Faults;
+  reachable(): readonly NodeId[];
   start(machine: Machine): void;
   /** Ends the process; with `power`, the machine loses its power too. */
   crash(machine: Machine, how: "power" | "kill"): void;

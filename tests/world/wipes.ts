@@ -3,6 +3,7 @@
  * ones, at first perhaps cut off. No node may deny an acknowledged key before the operator has given up its group, and
  * the operator may be needed only if a quorum was wiped.
  */
+import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { groupById, groupName, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
@@ -380,7 +381,15 @@ export class Wipes {
     const { operator, coverage } = this.#world;
     const { region } = this.#plan;
     const flags = { group: region, existing: "keep" };
-    await operator.until("the restore", () => operator.restore(this.#survivor, backup, flags));
+    await operator.until(
+      "the restore",
+      () =>
+        operator.restore(this.#survivor, backup, flags).catch((error: CarillonError) => {
+          // Other clients create their lost logs anew. The restore reports those, and leaves them unchanged.
+          const logs = error.code === "exists-differently" ? error.facts["logs"] : null;
+          if (!Array.isArray(logs) || logs.some(Survivals.owns)) throw error;
+        }),
+    );
     const { topology } = this.#at(this.#survivor);
     const keys = [...(await read(backup)).entries.keys()];
     this.#restored = new Set(keys.filter((key) => groupName(topology, ownerOf(topology, key)) === region));

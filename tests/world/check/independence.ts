@@ -26,7 +26,8 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
       return hasCatalog(services) && services.logMover.list({ prefix: "" });
     });
   }
-  await operator.until("all nodes to vote", () => world.faults.dataLoss.allRecovered);
+  // A recovery has waited for this, and may have destroyed machines.
+  await operator.until("all nodes to vote", () => world.wipes !== null || world.faults.dataLoss.allRecovered);
   const deadline = loop.queue.now + outageMs;
   const bringBack = takeAway(world, away, prng.pick(["power", "pause", "cut"]));
   await loop.sleep(200);

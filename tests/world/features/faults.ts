@@ -114,7 +114,15 @@ export const faults: readonly Feature[] = [
   kind("failed-sync", 0.08, { favours: ["slow-disk"] }),
   kind("failed-write", 0.06),
   kind("wipe", 0.11, redundancy),
-  kind("flip", 0.08, redundancy),
+  kind("flip", 0.08, {
+    ...redundancy,
+    excludes: {
+      "a node may find the damage only when it restarts, while a second one is away": [
+        "region-loss",
+        "independence",
+      ],
+    },
+  }),
   kind("cut-tail", 0.04, redundancy),
   kind("spoil", 0.05, { needs: ["short-logs"] }),
   kind("rot", 0.06, { ...peers, needs: ["small-files"], favours: ["scrubs"] }),

@@ -3,6 +3,7 @@
  * order of etcd's keys, and refuse to read the past of its source.
  */
 import { parsePosition } from "../../../core/position.ts";
+import { unixMillis } from "../../../edge/runtime.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
@@ -27,7 +28,12 @@ export class FullRestore implements Users {
     const { operator, coverage } = this.#kit.world;
     const source = await read(this.#file);
     const target = await read(await save(operator.at(client.node).components.services, {}));
-    const [expected, found] = [linesOf(source), linesOf(target)];
+    // This cluster's clock is ahead, so some entries have expired.
+    const nowMs = unixMillis(this.#kit.world.machines.get(client.node)!.clock.now(client.now).wall);
+    const lasting = [...source.entries].filter(([key, { expiresAtMs = Infinity }]) =>
+      expiresAtMs > nowMs || target.entries.has(key)
+    );
+    const [expected, found] = [linesOf({ ...source, entries: new Map(lasting) }), linesOf(target)];
     const odd = [...expected, ...found].find((line) => expected.includes(line) !== found.includes(line));
     demand(odd === undefined, "restore", () => `only one of the two clusters has ${odd}`);
     const at = new Date(timeOfMajor(parsePosition(source.head.position)!.major)).toISOString();

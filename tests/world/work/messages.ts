@@ -94,7 +94,7 @@ export class Messages implements Users {
     while (!client.closing) {
       await client.pause(this.#kit.thinkMs);
       const names = this.#names;
-      const several = names.length > (this.#chains ? 1 : 2) && client.prng.chance(0.5);
+      const several = (this.#chains ? names.length > 1 : names.includes("all")) && client.prng.chance(0.5);
       const groups = !several
         ? [client.prng.pick(names)]
         : this.#chains

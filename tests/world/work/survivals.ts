@@ -117,6 +117,10 @@ export class Survivals implements Users {
     );
   }
 
+  static owns(log: string): boolean {
+    return tenants.some((tenant) => log.startsWith(tenant));
+  }
+
   get #wipes(): Wipes {
     return this.#kit.world.wipes!;
   }
