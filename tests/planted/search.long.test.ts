@@ -4,6 +4,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
+import { testSeed } from "../harness/seed.ts";
 import { tasksOf } from "../search/workers.ts";
 import { allRules, type Bug, parseBug, readBug } from "./bugs.ts";
 import { trySeeds } from "./seeds.ts";
@@ -35,7 +36,10 @@ process.on("message", (task) => {
 };
 
 function bug(rule: string, hunk: string): Bug {
-  return parseBug(rule, `A rule.\nfound by: sim within 1 seeds\n+++ b/sum.ts\n@@ -1 +1 @@\n${hunk}\n`);
+  return parseBug(
+    rule,
+    `A rule.\nfound by: sim within 1 seeds\n--- a/sum.ts\n+++ b/sum.ts\n@@ -1 +1 @@\n${hunk}\n`,
+  );
 }
 
 const bugs = [
@@ -116,6 +120,7 @@ test("the command finds one bug by a test and one by seeds", () => {
     "read-lease-drift",
     "park-conflicts",
     "--source",
+    `--from=${testSeed}`,
   ];
   const { stdout, exitCode } = Bun.spawnSync(command, { cwd: root });
   expect(stdout.toString()).toEndWith("\n2 passed, 0 failed\n");
