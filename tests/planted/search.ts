@@ -27,7 +27,7 @@ A bug is found if a test or seed fails with it and passes without it.
     --budget S       or after this many seconds of CPU time (default: 30)
     --write          stores the numbers in the patches
 
-Exit code: 0 if all were found, 1 if one was not, 2 for a usage error.`;
+Exit code: 0 if all were found, 1 if one was not or a seed failed without any, 2 for a usage error.`;
 
 /** A measurement normally ends earlier, by its hits or its budget. */
 const measuredSeedsMax = 100_000;
@@ -57,6 +57,8 @@ const tests = new TestTrials(tree.folder);
 const script = join(tree.folder, relative(root, workerScript));
 const isCompiled = !commandLine.has("source") && bugs.some(({ foundBy }) => foundBy.kind === "seeds");
 const worker = isCompiled ? await compiled(script) : [process.execPath, script];
+/** The commands of the seeds that have found a real bug. */
+const realFailures = new Set<string>();
 exit(await tryAll());
 
 function select(): Bug[] {
@@ -104,8 +106,10 @@ async function tryAll(): Promise<number> {
     ...isMeasuring ? [`--measure --hits ${hitsWanted} --budget ${budgetMs / 1_000}`] : [],
   ];
   if (missed.length > 0) console.log(`to repeat: npm run planted -- ${repeated.join(" ")} --from ${from}`);
-  console.log(`${bugs.length - missed.length} passed, ${missed.length} failed`);
-  return missed.length === 0 ? 0 : 1;
+  for (const command of realFailures) console.log(`(fail) without a planted bug: ${command}`);
+  const failed = missed.length + realFailures.size;
+  console.log(`${bugs.length - missed.length} passed, ${failed} failed`);
+  return failed === 0 ? 0 : 1;
 }
 
 async function tryBug({ rule, foundBy }: Bug): Promise<Verdict> {
@@ -146,9 +150,9 @@ async function measure(rule: string, foundBy: BySeeds): Promise<Verdict> {
 async function runSeeds(rule: string, foundBy: BySeeds, isEnough: (tally: Tally) => boolean): Promise<Tally> {
   const tally = await trySeeds(worker, rule, tasksOf(targetOf(foundBy), from, foundBy.seedsMax), isEnough);
   for (const { task, failure } of tally.violations) {
-    console.log(
-      `violates "${failure!.check}" without a planted bug: ${commandOf(task.target, `--seed ${task.seed}`)}`,
-    );
+    const command = commandOf(task.target, `--seed ${task.seed}`);
+    realFailures.add(command);
+    console.log(`violates "${failure!.check}" without a planted bug: ${command}`);
   }
   return tally;
 }
