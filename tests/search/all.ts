@@ -31,7 +31,8 @@ if (commandLine.words.length > 0) commandLine.complain(`it takes only options:\n
 const times = commandLine.whole("times") ?? 1;
 const workers = commandLine.whole("workers") ?? availableParallelism();
 if (times === 0 || workers === 0) commandLine.complain("--times and --workers must be at least 1");
-exit(await rerunPlanted(commandLine.oneOf("planted", allRules), "tests/search/all.ts") ?? await search());
+const planted = commandLine.oneOf("planted", allRules);
+exit(await rerunPlanted(planted, "tests/search/all.ts") ?? await search());
 
 async function search(): Promise<number> {
   const verdict = await judge({
@@ -40,6 +41,7 @@ async function search(): Promise<number> {
     compiled: { command: await compiled(workerScript), workers },
     source: { command: fromSource, workers },
     marks: declaredMarks(),
+    replayFlags: planted === null ? [] : [`--planted ${planted}`],
   });
   return conclude(verdict);
 }

@@ -20,17 +20,23 @@ export interface Search {
   readonly source: Pool;
   /** A seed or a scenario must reach each of these. */
   readonly marks: readonly string[];
+  /** What the printed commands need to give the same runs. */
+  readonly replayFlags?: readonly string[];
 }
 
 /** For the name of each check, its problems. */
 export type Verdict = ReadonlyMap<string, readonly string[]>;
 
-export async function judge({ quotas, from, compiled, source, marks }: Search): Promise<Verdict> {
+export async function judge(
+  { quotas, from, compiled, source, marks, replayFlags = [] }: Search,
+): Promise<Verdict> {
   const verdict = new Map<string, readonly string[]>();
   const reports: Report[] = [];
   for (const { simulator, seeds, repeated, least } of quotas) {
-    console.log(`\n${commandOf({ simulator }, `--from ${from} --seeds ${seeds} --compiled`)}`);
-    const report = new Report(simulator);
+    console.log(
+      `\n${commandOf({ simulator }, ...replayFlags, `--from ${from} --seeds ${seeds} --compiled`)}`,
+    );
+    const report = new Report(simulator, replayFlags);
     const toRepeat: Result[] = [];
     await runTasks(compiled, tasksOf({ simulator }, from, seeds), (result) => {
       report.add(result);
@@ -42,7 +48,7 @@ export async function judge({ quotas, from, compiled, source, marks }: Search): 
     reports.push(report);
     verdict.set(
       `${simulator} finds no violation`,
-      report.failedSeeds.map((seed) => commandOf({ simulator }, `--seed ${seed}`)),
+      report.failedSeeds.map((seed) => commandOf({ simulator }, ...replayFlags, `--seed ${seed}`)),
     );
     verdict.set(
       `${simulator} covers enough`,
