@@ -123,15 +123,16 @@ export class Messages implements Users {
     this.#sent.set(mark, sent);
     const options = { timeoutMs: client.timeoutMs, ...(answers === null ? {} : { idempotencyKey: mark }) };
     using key = answers === null ? null : await keys.use(client);
-    let [told, unknown, last] = [0, false, ""];
+    let [told, unknown, last, isRepeated] = [0, false, "", false];
     for (let tries = 0; told < (answers ?? 1) && tries < (answers === null ? 1 : triesMax); tries++) {
       if (tries > 0) await client.pause(20);
       if (key !== null && !keys.mayRepeat(key)) break;
+      isRepeated = tries > 0;
       const reply = await client.ask(async (api) => {
-        // A repetition may get the position of an earlier attempt.
+        // An attempt may get the position of another. At a paused node, even the first may begin after a repetition.
         const places = [api, ...groups];
         const earlier = places.map((place) =>
-          tries === 0 && this.#chains ? this.#latest.get(place) ?? "" : ""
+          !isRepeated && this.#chains ? this.#latest.get(place) ?? "" : ""
         );
         const { position } = await api.multicast(groups, value, options);
         places.forEach((place, index) => {
