@@ -12,6 +12,7 @@ import {
   groupName,
   type GroupSpec,
   groupsReaching,
+  hasGroup,
   isOpen,
   metaId,
   replicates,
@@ -445,8 +446,8 @@ export class Replicas {
 
   /** A node that is still catching up on a new replica must not serve it, because its state is stale. */
   #hosted<M>(hosts: ReadonlyMap<GroupId, Hosted<M>>, group: GroupId): Hosted<M> {
-    const hosted = learns(this.#orderer, group) ? hosts.get(group) : undefined;
-    if (hosted === undefined) throw unreachableGroup(this.#orderer, group);
+    const hosted = hosts.get(group);
+    if (hosted === undefined || !learns(this.#orderer, group)) throw unreachableGroup(this.#orderer, group);
     if (hosted.replica.withheld !== null) throw withheldError(hosted.replica.withheld);
     return hosted;
   }
@@ -470,6 +471,7 @@ export function learns(orderer: Orderer, group: GroupId): boolean {
 
 export function unreachableGroup(orderer: Orderer, id: GroupId): CarillonError {
   const { topology, self } = orderer;
+  if (!hasGroup(topology, id)) return unknownGroup(id);
   const group = groupById(topology, id);
   const learners = group.learners.filter((node) =>
     groupsReaching(topology, id).every((other) => isLearner(topology, other, node))
@@ -484,6 +486,15 @@ export function unreachableGroup(orderer: Orderer, id: GroupId): CarillonError {
         nodes: learners.map((node) => nodeName(topology, node)),
       },
     },
+  );
+}
+
+/** A peer or the catalog may name a group before this node has adopted it, or after its removal. */
+function unknownGroup(id: GroupId): CarillonError {
+  return new CarillonError(
+    "joining",
+    `Cannot serve group ${id} here: it is being added or removed; try again`,
+    { retryable: true },
   );
 }
 

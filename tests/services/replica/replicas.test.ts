@@ -4,6 +4,7 @@ import fc from "fast-check";
 import { commandPosition } from "../../../core/position.ts";
 import { Prng } from "../../../core/prng.ts";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
+import { backupStream } from "../../../services/backup/source.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import {
   catalogService,
@@ -149,4 +150,10 @@ test("stats report what each replica holds", async () => {
     log: { logs: 1, records: 1, bytes: 20 },
   });
   expect(a!.stats()).toMatchObject({ waiting: 0, streams: 0 });
+});
+
+test("a peer's call for a group that this node does not know is refused, so that another replica is tried", async () => {
+  const { context } = servicesCluster({ nodes: 3, topology: twoGroups }).services[0]!;
+  const opening = backupStream.open(context, { group: 9 }, new AbortController().signal);
+  await expect(opening).rejects.toMatchObject({ code: "joining", retryable: true });
 });
