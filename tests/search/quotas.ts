@@ -4,8 +4,42 @@ import type { Quota } from "./verdict.ts";
 const each = (count: number, names: readonly string[]): Record<string, number> =>
   Object.fromEntries(names.map((name) => [name, count]));
 
+const under = (topic: string, names: readonly string[]): string[] => names.map((name) => `${topic}: ${name}`);
+
+/** Each occurs in more than 2 % of the seeds, so only a feature that has stopped working misses one. */
+const ofWorld: readonly string[] = [
+  ...["promises", "stateChecks", "trims", "peerRequests", "residentValues", "restrictedValues"],
+  ...["records", "changes", "resumed", "delivered", "restarted", "repeated", "crossGroupCommits"],
+  ...["worked", "workedAgain", "deletions", "ended", "renewed", "longLeases", "toldNone"],
+  ...["rangeCommits", "rangeConflicts", "logsCreated", "deletionsRepeated", "transacted"],
+  ...["leased", "eagerReads", "boundedReads", "staleReads", "sessionReads", "expired"],
+  ...["backups", "partialBackups", "backupsInParts", "restoresBegun"],
+  ...["keyMovesCompleted", "logMovesCompleted", "members: joined"],
+  ...["recoveries", "wipedDisks", "callsInOutage", "cluster checks: complete"],
+  ...under("calls by front", ["embedded", "client", "batching client", "etcd", "deno"]),
+  ...under("calls by client", ["register", "pipeline", "lister", "transferrer", "counter", "tenant"]),
+  ...under("calls by client", ["sequence reader", "writer of a-once-"]),
+  ...under("HTTP requests", ["POST /v1/batch", "GET /v1/watch"]),
+  ...under("orders", ["cancel-keys", "cancel-logs", "learners", "votes", "drain", "retire", "policy"]),
+  ...under("orders", ["add-global", "remove-global"]),
+  ...under("history", ["compacted", "retained items moved", "reads from disk", "followers across a move"]),
+  ...under("history", ["reads across a restart", "watches across a restart"]),
+  ...under("history", ["reads across a move", "watches across a move"]),
+  ...under("faults", ["at-mark", "crash", "black-out", "pause", "slow-replica", "handover", "clock-step"]),
+  ...under("faults", ["cut", "client-cut", "break", "slow-path", "wipe", "flip", "spoil", "rot"]),
+  ...under("faults", ["slow-disk", "full-disk", "failed-write", "failed-sync"]),
+  ...under("runtime faults", ["late-alarm", "late-turn", "slow-sync", "slow-read", "slow-preallocate"]),
+  ...under("runtime faults", ["split-chunk", "held-chunk", "early-full", "stillborn-stream"]),
+  ...under("runtime faults", ["late-answer", "full-socket", "told-refused"]),
+];
+
 export const quotas: readonly Quota[] = [
-  { simulator: "world", seeds: 600, repeated: 20, least: { calls: 30_000, faults: 600, statesMet: 12_000 } },
+  {
+    simulator: "world",
+    seeds: 600,
+    repeated: 20,
+    least: { calls: 250_000, acknowledged: 40_000, faults: 3_000, statesMet: 100_000, ...each(1, ofWorld) },
+  },
   { simulator: "sim", seeds: 400, repeated: 20, least: { deliveries: 80_000, crashes: 40 } },
   {
     simulator: "regions",

@@ -9,7 +9,7 @@ import { withClients } from "./workloads.ts";
 export const recoveries: readonly Feature[] = [
   {
     name: "region-loss",
-    chance: 0.11,
+    chance: 0.13,
     traits: ["region policies", "timestamps"],
     favours: ["growth", "full-restore"],
     excludes: { "its victims and survivors are chosen before the run": ["departure"] },
@@ -42,7 +42,7 @@ export const recoveries: readonly Feature[] = [
     apply: (plan) => withClients(plan, { restore: 1 }),
   },
   // See check/independence.ts.
-  { name: "independence", chance: 0.06, traits: ["region policies"], apply: () => ({}) },
+  { name: "independence", chance: 0.12, traits: ["region policies"], apply: () => ({}) },
 ];
 
 function drawWipe(plan: Plan, prng: Prng): Wipe {
