@@ -8,6 +8,7 @@ import type { NodeOptions } from "../../../edge/node/options.ts";
 import { storedKey } from "../../../edge/protocols/facades/deno/keys.ts";
 import { Watch } from "../../../edge/protocols/facades/deno/messages.ts";
 import { watch as denoWatch } from "../../../edge/protocols/facades/deno/watch.ts";
+import { Revisions } from "../../../edge/protocols/facades/etcd/revisions.ts";
 import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import type { Timers } from "../../../edge/timer.ts";
 import { open as connect } from "../../../mod.ts";
@@ -304,6 +305,27 @@ test(
     expect(await held).toMatchObject({ code: "no-quorum", outcome: "none", retryable: true });
   }),
 );
+
+test("etcd's first call succeeds although a loss is announced just after its counter has begun", async () => {
+  await using cluster = await start();
+  const { kv, context } = cluster.at("n3");
+  const get: Kv["get"] = async (key, options) => {
+    await announceRestore(context, undefined, true);
+    return await kv.get(key, options);
+  };
+  const service = {
+    kv: { get, read: kv.read.bind(kv), scan: kv.scan.bind(kv) },
+    txn: () => cluster.at("n3").txn(),
+    supports: () => true,
+  };
+  const revisions = new Revisions({
+    own: { service } as never,
+    clock: { after: context.after } as Timers,
+    home: () => 1,
+  });
+  await revisions.prepare({ options: () => ({}) });
+  expect(revisions.isPrepared).toBe(true);
+});
 
 test("a Deno KV watch shows that its key was given up", async () => {
   await using cluster = await start();

@@ -87,7 +87,9 @@ export class Revisions {
       const result = await service.txn().etcd(counterKey, begin).commit(call.options());
       // A parked command holds etcd's keys.
       if (!result.ok) await sleep(this.#host.clock, beginRetryMs);
-      else if (await this.#counterAt(result.position, call.options()) !== null) found();
+      else if (await this.#counterAt(result.position, call.options()).catch(nullIfCompacted) !== null) {
+        found();
+      }
     }
   }
 
@@ -273,6 +275,12 @@ function interpolate(a: Counter, b: Counter, revision: number): Micros {
   return Math.floor(
     b.writtenAt + (revision - b.revision) * (a.writtenAt - b.writtenAt) / (a.revision - b.revision),
   );
+}
+
+/** The announcement of lost history may follow the counter's first write. The caller then reads the current counter. */
+function nullIfCompacted(error: unknown): null {
+  if (hasCode(error, "compacted")) return null;
+  throw error;
 }
 
 function compacted(revision: number): CarillonError {
