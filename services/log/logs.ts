@@ -2,7 +2,7 @@
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition, parsePosition } from "../../core/position.ts";
-import { groupById, groupsReaching, isOpen } from "../../core/topology.ts";
+import { groupById, groupName, groupsReaching, isOpen } from "../../core/topology.ts";
 import type {
   Appended,
   CallOptions,
@@ -42,6 +42,7 @@ import {
   plainName,
   storedName,
 } from "../machines/log/command.ts";
+import { unreachableGroup } from "../replica/replicas.ts";
 import { removeFromCatalog } from "./delete.ts";
 import {
   checked,
@@ -102,7 +103,8 @@ export class Logs {
     const what = () => `create log "${name}"`;
     const consumers = options?.consumers ?? [];
     checkConsumers(context, consumers);
-    const result = await this.#list(name, home, what, options);
+    const result = await this.#listedElsewhere(name, home, what, options) ??
+      await this.#list(name, home, what, options);
     const stored = storedName(name, result.generation);
     const now = knownLog(context, name);
     const listed = now?.name === stored && now.home === result.home
@@ -128,7 +130,7 @@ export class Logs {
       }
     }
     if (result.kind === "differs") {
-      const group = groupById(context.orderer.topology, result.home).name;
+      const group = groupName(context.orderer.topology, result.home);
       throw new CarillonError(
         "exists-differently",
         `Cannot create log "${name}" in group "${options?.group}": it is in "${group}"`,
@@ -148,6 +150,24 @@ export class Logs {
     // A log that has already reached `first` needs no command.
     if (log.machine.extent(log.name).next < first) await beginAt(context, log, first, rest);
     return { ...await this.changed(log, rest), created: isNew };
+  }
+
+  /**
+   * A node that lacks the chosen group gets the call if its catalog lists the log in another. It must not create the log,
+   * because the call could then no longer be redirected. Returns null in all other cases.
+   */
+  async #listedElsewhere(
+    name: string,
+    home: GroupId,
+    what: () => string,
+    options: (LogSettings & CallOptions) | undefined,
+  ): Promise<Exclude<CatalogResult, BadRequest> | null> {
+    const { context, context: { peers } } = this;
+    const fits = (log: Homed | undefined): boolean => log?.home === home || log?.moved?.origin === home;
+    if (options?.group === undefined || peers.has(home) || fits(knownLog(context, name))) return null;
+    const log = (await readCatalog(context, withoutConsistency(options), what)).find(name);
+    if (log === undefined) throw unreachableGroup(context.orderer, home);
+    return fits(log) ? null : { kind: "differs", home: log.home, generation: generationOf(log.name) };
   }
 
   /**

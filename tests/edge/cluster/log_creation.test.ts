@@ -6,13 +6,16 @@ import { hasLeftFirstGroup, orderInCatalog } from "../../../services/log/catalog
 import { removeFromCatalog } from "../../../services/log/delete.ts";
 import { find, orderIn } from "../../../services/log/find.ts";
 import { encodeCreate } from "../../../services/machines/log/catalog.ts";
-import { encodeDeleteLog } from "../../../services/machines/log/command.ts";
+import { encodeDeleteLog, type Homed } from "../../../services/machines/log/command.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
 
-test("a creation that finishes a deletion follows the log to another group", async () => {
+const step = { what: () => "replace the log", options: undefined };
+
+/** The log "events" has been deleted in group `near`, but is still listed. */
+async function halfDeleted(): Promise<readonly [Cluster, Homed]> {
   const topology = withMeta(parseTopology({
     nodes: [{ name: "n1" }, { name: "n2" }],
     groups: [
@@ -20,19 +23,36 @@ test("a creation that finishes a deletion follows the log to another group", asy
       { name: "far", acceptors: ["n2"], learners: ["n2"], keys: [{ from: "m" }] },
     ],
   }));
-  await using cluster = await Cluster.start(topology, { delayMs: () => 5 });
+  const cluster = await Cluster.start(topology, { delayMs: () => 5 });
   const { context } = cluster.at("n1");
   while (!hasLeftFirstGroup(context)) await cluster.sleep(50);
-  const log = cluster.node("n1").log("events");
-  await log.create({ group: "near" });
-  // Another client has deleted the log in its group. Its remaining steps reach the catalog first.
-  const step = { what: () => "replace the log", options: undefined };
+  await cluster.node("n1").log("events").create({ group: "near" });
   const old = await find(context, "events", undefined);
   await orderIn(context, old, { ...step, encode: encodeDeleteLog });
+  return [cluster, old];
+}
+
+test("a node with a stale catalog passes a creation on to the chosen group", async () => {
+  const [started, old] = await halfDeleted();
+  await using cluster = started;
+  const [, info] = await Promise.all([
+    removeFromCatalog(cluster.at("n1").context, old, step.what, undefined),
+    cluster.node("n1").log("events").create({ group: "far" }),
+  ]);
+  expect(info).toMatchObject({ group: "far", generation: 1, created: true });
+  const again = cluster.node("n2").log("events").create({ group: "near" });
+  expect(await again.catch(({ code }) => code)).toBe("exists-differently");
+});
+
+test("a creation that finishes a deletion follows the log to another group", async () => {
+  const [started, old] = await halfDeleted();
+  await using cluster = started;
+  const { context } = cluster.at("n1");
+  // The steps of another client reach the catalog first.
   const [, , info] = await Promise.all([
     removeFromCatalog(context, old, step.what, undefined),
     orderInCatalog(context, { ...step, bytes: encodeCreate("events", 2, true) }),
-    log.create(),
+    cluster.node("n1").log("events").create(),
   ]);
   expect(info).toMatchObject({ group: "far", generation: 1, created: false });
 });
