@@ -6,6 +6,7 @@ import type { Feature, Layout } from "./feature.ts";
 import { layouts } from "./layouts.ts";
 import { recoveries } from "./recoveries.ts";
 import { fronts, settings } from "./settings.ts";
+import { shuttles } from "./shuttles.ts";
 import { workloads } from "./workloads.ts";
 
 /** Names of layouts and features. */
@@ -29,6 +30,7 @@ const sections: readonly (readonly [readonly Feature[], factors: readonly number
   [changes, [0, 1, 1, 1, 1.5]],
   [recoveries, [1]],
   [[...conditions, ...faults], [0, 0.5, 0.5, 1, 1, 1, 1, 1, 1, 2]],
+  [[shuttles], [1]],
 ];
 const favouredChance = 0.4;
 

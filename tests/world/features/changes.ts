@@ -124,25 +124,6 @@ export const changes: readonly Feature[] = [
       ),
   },
   {
-    // Each move begins while some replicas may still lack the one before.
-    name: "shuttles",
-    chance: 0.25,
-    needs: ["key-moves", "write-once", "slow-replica"],
-    favours: ["at-mark", "registers"],
-    leastMs: 2_000,
-    apply: (plan, prng) =>
-      ordering(
-        plan,
-        ["a", "z"].map((side) => ({
-          at: prng.range(0, 500),
-          kind: "shuttle",
-          from: `${side}-`,
-          to: `${side}.`,
-          groups: prng.sample(targetsOf(plan), prng.pick([2, 2, 3])),
-        })),
-      ),
-  },
-  {
     name: "log-moves",
     chance: 0.2,
     traits: ["timestamps", "independent groups"],
