@@ -152,7 +152,7 @@ export class Rejoining {
 
   /** This node may have acknowledged more than it now has. */
   forget(memory: Exclude<Memory, "whole">): void {
-    MARK: mark?.("rejoin: an acceptor has lost its state");
+    MARK: mark?.("rejoin: an acceptor has lost its state", memory !== "empty");
     this.#memory = memory;
     this.isNew = false;
     this.#witnesses.clear();

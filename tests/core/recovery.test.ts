@@ -173,6 +173,7 @@ test(
   "a first acceptor that began the group again on an empty disk gives way to its successors",
   reaching([
     "rejoin: a peer knows of a lost vote",
+    "rejoin: an acceptor has lost its state",
     "recovery: a log has diverged from the quorum",
     "recovery: a diverged log is rolled back",
   ], () => {
