@@ -51,8 +51,6 @@ class Cluster {
       checkpoints: { ...plan.checkpoints, lookMs: 1_000, everyMs: 5_000, stateCheckMs: minuteMs },
       clock: { ...plan.clock, drift: 0 },
     });
-    // An etcd port watches its keys, which would keep the links to their group open.
-    this.world.fronts.optionsOf = () => ({ http: false });
   }
 
   /** Starts the nodes that are down, and waits for elections. */
