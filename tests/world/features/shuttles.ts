@@ -5,9 +5,6 @@ import type { Order } from "../orders.ts";
 import { targetsOf } from "./changes.ts";
 import type { Feature } from "./feature.ts";
 
-/** The other faults and orders begin this much later. Among them, two moves rarely complete in a row. */
-const headStartMs: Millis = 1_500;
-
 export const shuttles: Feature = {
   name: "shuttles",
   chance: 0.18,
@@ -17,6 +14,9 @@ export const shuttles: Feature = {
   favours: ["registers"],
   excludes: { "its faults must begin immediately": ["bootstrap"] },
   apply(plan, prng) {
+    // The other faults and orders begin this much later. Among them, two moves rarely complete in a row.
+    const headStartMs = 1_500 + 60 * plan.distanceMs;
+    const delayed = <T extends { readonly at: Millis }>(one: T): T => ({ ...one, at: one.at + headStartMs });
     // The first of them lags, so it must not be g1, which may have all the keys.
     const pair = prng.sample(targetsOf(plan), 2).sort().reverse();
     const orders = ["a", "z"].map((side): Order => ({
@@ -33,7 +33,7 @@ export const shuttles: Feature = {
       kind: "slow-replica",
       target: 0,
       choice,
-      lastsMs: prng.range(900, 1_400),
+      lastsMs: prng.range(0.7, 0.9) * headStartMs,
     };
     return {
       safetyMs: plan.safetyMs + headStartMs,
@@ -42,7 +42,3 @@ export const shuttles: Feature = {
     };
   },
 };
-
-function delayed<T extends { readonly at: Millis }>(planned: T): T {
-  return { ...planned, at: planned.at + headStartMs };
-}
