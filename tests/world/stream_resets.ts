@@ -3,7 +3,7 @@ import type { RunningNode } from "../../edge/node/start_node.ts";
 import type { Incarnation } from "./machine.ts";
 import type { World } from "./world.ts";
 
-/** Streams resume by themselves, so this goes on after healing, when most changes of the cluster are complete. */
+/** Streams resume by themselves, so a reset explains no error. Resets go on after healing, when most changes complete. */
 export function resetStreams(world: World, incarnation: Incarnation, { peers }: RunningNode): void {
   const prng = incarnation.prng.split("stream resets");
   const send = peers.send.bind(peers);
@@ -18,9 +18,7 @@ export function resetStreams(world: World, incarnation: Incarnation, { peers }: 
       // The first reply only opens the stream. With the second, every attempt makes progress.
       if (++replies === 2) {
         incarnation.after(prng.range(50, 500), () => {
-          if (world.work.finished || reset.signal.aborted) return;
-          world.network.breaks++;
-          reset.abort();
+          if (!world.work.finished) reset.abort();
         });
       }
       yield reply;
