@@ -12,6 +12,7 @@ import { canVote, groupNamed, namesOf } from "../../edge/cluster/refusals.ts";
 import type { RegionUpdate } from "../../edge/cluster/regions/arguments.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
+import type { Plan } from "./plan.ts";
 import type { World } from "./world.ts";
 
 interface Move {
@@ -58,6 +59,16 @@ export function beginOrders(world: World): void {
     if (spec.kind === "shuttle") world.loop.queue.after(at, () => shuttle(world, spec));
     else schedule(world, at, spec);
   }
+}
+
+/** Whether a node may come to vote in a group in which its configuration file gives it no vote. */
+export function mayGainVotes({ orders, founding, loss, wipe, topology }: Plan): boolean {
+  const isNew = (group: string): boolean => topology.groups.every(({ name }) => name !== group);
+  // Once the configuration is stored, policies move votes by themselves.
+  return (founding ?? loss ?? wipe) !== undefined ||
+    orders.some((order) =>
+      topology.regions !== undefined || order.kind === "votes" || "group" in order && isNew(order.group)
+    );
 }
 
 /** The incomplete changes, as the remaining nodes see them. */

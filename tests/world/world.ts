@@ -35,7 +35,7 @@ import { type Incarnation, Machine } from "./machine.ts";
 import { Members } from "./members.ts";
 import { addressOf, Network } from "./network.ts";
 import { Operator } from "./operator.ts";
-import { beginOrders, owedChanges } from "./orders.ts";
+import { beginOrders, mayGainVotes, owedChanges } from "./orders.ts";
 import type { Plan } from "./plan.ts";
 import { simulatedRuntime } from "./runtime.ts";
 import { resetStreams } from "./stream_resets.ts";
@@ -97,7 +97,7 @@ export class World {
     this.#trace = trace;
     const prng = new Prng(plan.seed);
     this.#buggify = new Buggify(prng.split("buggify"));
-    this.promises = new Promises(this.#changes);
+    this.promises = new Promises(mayGainVotes(plan));
     this.residency = new Residency(plan);
     this.acknowledged = new Acknowledged(plan, this.residency);
     for (const { id } of plan.topology.nodes) {
