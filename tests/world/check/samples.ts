@@ -61,6 +61,10 @@ export class Samples {
     if (!nodes.every((node) => servicesOf(node))) return false;
     // Positions are quick to compare, and digests are not.
     const stats = new Map(nodes.map((node) => [node, servicesOf(node)!.stats().replicas]));
+    // With `rr`, a checkpoint's frontier may be a skipped slot, which looks like the position of a command.
+    const frontiers = this.#world.plan.topology.order.merge === "ts"
+      ? []
+      : nodes.flatMap((node) => servicesOf(node)!.replicas.map(({ restoredAt }) => restoredAt));
     // Other groups may have ordered nothing, so their replicas can be at any position.
     for (const { name } of groups) {
       const learners = this.#world.learnersOf(name);
@@ -70,7 +74,9 @@ export class Samples {
       if (replicas.length === 0) return false;
       for (const merged of new Set(replicas.map(({ merges }) => merges.join()))) {
         const found = replicas.filter(({ merges }) => merges.join() === merged);
-        if (found.length !== learners.length || !areCaughtUp(found.map(({ position }) => position))) {
+        if (
+          found.length !== learners.length || !areCaughtUp(found.map(({ position }) => position), frontiers)
+        ) {
           return false;
         }
       }
@@ -201,10 +207,11 @@ export class Samples {
 
 /**
  * Whether replicas have applied the same commands. A replica that resumed from a checkpoint may be past the last
- * command, at the frontier of that checkpoint. No command has such a position.
+ * command, at the frontier of that checkpoint.
  */
-function areCaughtUp(positions: readonly Position[]): boolean {
-  const isCommand = ({ minor }: Position): boolean => minor !== 0xff;
+function areCaughtUp(positions: readonly Position[], frontiers: readonly Position[]): boolean {
+  const isCommand = (position: Position): boolean =>
+    position.minor !== 0xff && frontiers.every((one) => comparePositions(one, position) !== 0);
   const last = positions.find(isCommand);
   return last === undefined || positions.every((position) => {
     const order = comparePositions(position, last);
