@@ -3,7 +3,7 @@ import { nodesToStart } from "../founding.ts";
 import { type NodeId, originNode } from "../ids.ts";
 import { type Position, slotPosition, start } from "../position.ts";
 import type { GroupReport } from "../message.ts";
-import { metaId } from "../topology.ts";
+import { metaId, replicates } from "../topology.ts";
 import type { GroupView } from "../view.ts";
 import type { Group } from "./group.ts";
 
@@ -129,7 +129,13 @@ function emptiedIn(group: Group): readonly NodeId[] {
  */
 function fullestOf(group: Group): NodeId {
   const { spec, log, context: { self, peers, now } } = group;
-  const logs = [{ node: self, decided: log.decided, logBallot: log.ballot, last: log.last }];
+  const logs = [{
+    node: self,
+    decided: log.decided,
+    logBallot: log.ballot,
+    last: log.last,
+    trimmed: log.trimmed,
+  }];
   for (const node of spec.members) {
     const beat = group.beatOf(node);
     if (beat === null || peers.suspected(node, now)) continue;
@@ -141,5 +147,7 @@ function fullestOf(group: Group): NodeId {
     b.decided - a.decided || b.logBallot - a.logBallot || b.last - a.last ||
     Number(recovering.includes(a.node)) - Number(recovering.includes(b.node)) || a.node - b.node
   );
-  return logs[0]!.node;
+  // A node without a replica has no checkpoint either. If it has trimmed entries that every replica lacks, none could follow it.
+  const replica = logs.find(({ node, last }) => last > 0 && replicates(spec, node));
+  return logs.find((one) => one === replica || one.trimmed <= (replica?.decided ?? Infinity))!.node;
 }

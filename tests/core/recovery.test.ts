@@ -318,3 +318,20 @@ test.each([1, 2, 3])(
     tickUntil(env, () => env.view(3, 1)!.isDiverged);
   },
 );
+
+test("a survivor without a replica is chosen only while a replica can follow its log", () => {
+  for (const isTrimmed of [false, true]) {
+    const group = { name: "g", acceptors: ["n1", "n2", "n3"], learners: ["n1", "n2", "n4"] };
+    const env = startCores(4, { groups: [group] }, { suffixBytes: 0, retainBytes: 0, sparseIndexEvery: 2 });
+    isolate(env, 4);
+    order(env, 1, 1, [..."abcdefgh"]);
+    if (isTrimmed) {
+      for (const id of [1, 2]) env.checkpoint(id);
+      tickUntil(env, () => env.view(3, 1)!.trimmed > env.view(4, 1)!.decided);
+    }
+    for (const id of [1, 2]) env.crash(id);
+    env.mend();
+    env.tick(3_000);
+    expect([3, 4].map((id) => env.view(id, 1)!.fullest)).toEqual(isTrimmed ? [4, 4] : [3, 3]);
+  }
+});
