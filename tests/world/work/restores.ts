@@ -119,7 +119,11 @@ export class Restores implements Users {
     same("the list of logs", namesOf(source.logs), namesOf(target.logs));
     for (const name of namesOf(source.logs)) {
       const [a, b] = [source.logs.get(name)!, target.logs.get(name)!];
-      same(name, [a.next, a.retention, a.consumers], [b.next, b.retention, b.consumers]);
+      // A backup lists consumers in no particular order.
+      const [before, after] = [a, b].map(({ consumers }) =>
+        consumers.toSorted((x, y) => x.name < y.name ? -1 : 1)
+      );
+      same(name, [a.next, a.retention, before], [b.next, b.retention, after]);
       // Retention may have deleted what no consumer needs.
       const needed = Math.min(...a.consumers.flatMap(({ next, unfinished }) => [next, ...unfinished]));
       demand(
