@@ -129,7 +129,7 @@ function removeOrReplace(name: string, successor: string): Change {
     try {
       return removeNode(name)(document, down);
     } catch (error) {
-      if (!/try: carillon nodes replace|is the only acceptor/.test(String(error))) throw error;
+      if (!/try: carillon nodes replace|is the only (acceptor|learner)/.test(String(error))) throw error;
       return replaceNode(name, successor)(document, down);
     }
   };
