@@ -12,6 +12,7 @@ import { withMeta } from "../../edge/cluster/document.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
 import { readGlobal, readGroups, readNodes, readRegions } from "../../edge/config/tables.ts";
 import { parseToml } from "../../edge/config/toml.ts";
+import type { ClusterAgent } from "../../edge/node/cluster_agent.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Expected } from "./check/errors.ts";
@@ -33,6 +34,8 @@ export const pollMs: Millis = 100;
 export class Operator {
   /** What it waits for, and what it was last told. */
   stage: string = "the start";
+  /** Orders that a node has yet to answer. One that is catching up may carry them out seconds after healing. */
+  readonly unanswered = new Set<{ readonly what: string; readonly member: ClusterAgent | undefined }>();
   readonly #world: World;
   readonly #prng: Prng;
 

@@ -83,6 +83,9 @@ export function owedChanges(world: World): string[] {
     ).map(({ id }) => id);
     return [
       ...config.pending,
+      ...[...world.operator.unanswered].filter(({ member }) =>
+        member === world.machines.get(node)!.incarnation!.member
+      ).map(({ what }) => `${what} has no response`),
       ...members.join() === staying.join() ? [] : [`the members are ${members}`],
       ...configs.some((other) => other && other.version > config.version) ? ["the configuration is old"] : [],
     ].map((sentence) => `n${node}, where ${sentence}`);
@@ -102,6 +105,8 @@ export async function order(
   const member = members[Math.floor(queue.now) % Math.max(1, members.length)];
   // Orders are drawn blindly. For example, one move cannot take keys from several groups.
   const attempt = { who: `an operator (${what})`, calledAt: queue.now, expects: ["bad-request"] } as const;
+  const given = { what, member };
+  world.operator.unanswered.add(given);
   try {
     if (member !== undefined) {
       const pending = await give(member.control);
@@ -111,6 +116,8 @@ export async function order(
     if (!(error instanceof CarillonError)) return world.loop.fail(error);
     world.errors.judge(attempt, error);
     if (error.code === "bad-request") return;
+  } finally {
+    world.operator.unanswered.delete(given);
   }
   if (!world.isHealed) queue.after(retryMs, () => void order(world, what, give));
 }

@@ -66,8 +66,11 @@ export class Restores implements Users {
     this.counts.restoresBegun++;
     const incarnation: Incarnation = client.incarnation()!;
     // The command ends with the node's process.
-    const pause = (ms: number): Promise<void> =>
-      new Promise((resolve) => void incarnation.after(ms, resolve));
+    const pause = async (ms: number): Promise<void> => {
+      await new Promise<void>((resolve) => void incarnation.after(ms, resolve));
+      // At a node that stays cut off, it would retry for a minute.
+      if (this.#kit.world.faults.broken.has(incarnation.machine.id)) throw interrupted();
+    };
     const wait: Retry = (work) => withRetries(work, 60_000, { nowMs: () => client.now, pause });
     const wallMs = (): number => unixMillis(incarnation.machine.clock.now(client.now).wall);
     const options = { keep: true, timeoutMs: 1_000 };
@@ -78,9 +81,7 @@ export class Restores implements Users {
       withRetries: wait,
       async onProgress() {
         await pause(client.prng.range(0, 300));
-        if (--stopAfter <= 0) {
-          throw new CarillonError("cancelled", "Cannot continue: the operator has interrupted it");
-        }
+        if (--stopAfter <= 0) throw interrupted();
       },
     });
     await restore.run(partsOf(this.#file));
@@ -139,6 +140,10 @@ export class Restores implements Users {
       this.counts.trimmedAfterRestore = b.first - a.first;
     }
   }
+}
+
+function interrupted(): CarillonError {
+  return new CarillonError("cancelled", "Cannot continue: the operator has interrupted it");
 }
 
 /** Those of the file that concern `restored`, with its records in several parts. */
