@@ -91,6 +91,12 @@ const ofCalls = {
 /** No fault explains a code that is missing here, such as `bad-position`, `bad-request`, `corrupt` or `internal`. */
 const explanations = {
   "call": ofCalls,
+  /** Its caller has gone on, and may have deleted or replaced what the call names. */
+  "abandoned call": {
+    ...ofCalls,
+    "not-found": ["an abandoned call"],
+    "exists-differently": ["an abandoned call"],
+  },
   /** A node's stream that knows its position waits through outages, unless the node loses or withholds its replica. */
   "established stream": {
     "closed": ["its restart"],
@@ -120,6 +126,8 @@ const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   // Votes are late while a group waits for its clock.
   [/an earlier command on the same data waits for/, ["a wrong clock", "a damaged file"]],
   [/this group has lost writes that it depends on/, ["lost writes"]],
+  // Like `compacted`, for an etcd call that looks up its revision while a loss is announced.
+  [/revision has been compacted.*(lost when the group was given up|lost in a recovery)/, ["lost writes"]],
 ];
 
 /**
@@ -176,7 +184,7 @@ export class Errors {
     const { expects = [], kind = "call" } = attempt;
     if (isExpected(expects, failure)) return "the caller";
     const table: Table = explanations[kind];
-    const special = kind === "call" ? byMessage.find(([pattern]) => pattern.test(message))?.[1] : [];
+    const special = kind.endsWith("call") ? byMessage.find(([pattern]) => pattern.test(message))?.[1] : [];
     const fitting = [...table[code] ?? [], ...special ?? []];
     const find = (): Explanation | undefined => fitting.find((one) => this.#applies(one, attempt));
     if (find() === undefined) this.causes.observe(true);
