@@ -251,7 +251,13 @@ export class Client {
                   if (!done) return fail(error.code, outcomeOf(error), error);
                   // The client has stopped waiting, but the error still needs an explanation.
                   errors.judge(
-                    { who: `${this.name} at n${node}`, calledAt, expects, embeddedIn: node },
+                    {
+                      who: `${this.name} at n${node}`,
+                      calledAt,
+                      expects,
+                      embeddedIn: node,
+                      kind: "abandoned call",
+                    },
                     error,
                   );
                 },
