@@ -126,6 +126,8 @@ const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   // Votes are late while a group waits for its clock.
   [/an earlier command on the same data waits for/, ["a wrong clock", "a damaged file"]],
   [/this group has lost writes that it depends on/, ["lost writes"]],
+  // One group has lost its record of the idempotency key.
+  [/not all groups remember the/, ["lost writes"]],
   // Like `compacted`, for an etcd call that looks up its revision while a loss is announced.
   [/revision has been compacted.*(lost when the group was given up|lost in a recovery)/, ["lost writes"]],
 ];
