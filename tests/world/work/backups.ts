@@ -215,8 +215,10 @@ export class Backups implements Users {
   async #save(client: Client, partial: boolean, inParts = false): Promise<boolean> {
     // A partial backup continues after one timeout.
     const options = { partial, timeoutMs: client.timeoutMs / 4 };
-    const reply = await client.askEmbedded(({ components: { services } }) =>
-      inParts ? saveInParts(services, options) : save(services, options)
+    const reply = await client.askEmbedded(
+      ({ components: { services } }) => inParts ? saveInParts(services, options) : save(services, options),
+      // A group may be removed after it has been listed.
+      inParts ? [/^Cannot back up "(spare|global)": the groups that have data/] : [],
     );
     if (!reply.ok) return false;
     const saved = await read(reply.value);
