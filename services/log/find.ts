@@ -3,7 +3,7 @@
  * reports that the log is deleted or has moved. It may have been recreated since, possibly in another group.
  */
 import { CarillonError } from "../../core/errors.ts";
-import { isOpen, metaId, nextGroupOf } from "../../core/topology.ts";
+import { hasGroup, isOpen, metaId, nextGroupOf } from "../../core/topology.ts";
 import type { CallOptions, GenerationOptions, IdempotentOptions, ReadOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { carrying, effectsOf } from "../call/effects.ts";
@@ -16,7 +16,7 @@ import { logClaim } from "../machines/parking/claims.ts";
 import { ready } from "../call/ready.ts";
 import { logService } from "../machines/command.ts";
 import { timerOf, withTimer } from "../phases.ts";
-import type { Hosted } from "../replica/replicas.ts";
+import { type Hosted, unreachableGroup } from "../replica/replicas.ts";
 import { readCatalog } from "./catalog_calls.ts";
 import { asCreated, generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
@@ -65,6 +65,9 @@ async function lookUp(
   const log = (await readCatalog(context, options, what)).find(name);
   const isKnown = (): boolean => log === undefined || log.home < nextGroupOf(context.orderer.topology);
   if (!isKnown()) await polled(context, what, withoutConsistency(options), isKnown);
+  // The logs of a group that was given up stay listed for a moment.
+  const { orderer } = context;
+  if (log !== undefined && !hasGroup(orderer.topology, log.home)) throw unreachableGroup(orderer, log.home);
   return log;
 }
 

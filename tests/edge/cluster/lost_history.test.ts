@@ -16,11 +16,13 @@ import type { Kv } from "../../../services/api.ts";
 import { order } from "../../../services/call/order.ts";
 import { Upgraded } from "../../../services/call/upgraded.ts";
 import { positionAt } from "../../../services/kv/as_of.ts";
+import { orderInCatalog } from "../../../services/log/catalog_calls.ts";
 import { announceRestore } from "../../../services/losses/announce.ts";
 import { logService } from "../../../services/machines/command.ts";
 import { counterKey, encodeCounter } from "../../../services/machines/kv/etcd_layout.ts";
 import { EtcdRevisions } from "../../../services/machines/kv/etcd_revisions.ts";
 import { Losses } from "../../../services/machines/kv/losses.ts";
+import { encodeCreate } from "../../../services/machines/log/catalog.ts";
 import { encodeDeleteLog } from "../../../services/machines/log/command.ts";
 import stored from "../../data/lost_groups_2.json" with { type: "json" };
 import { Cluster } from "../../harness/cluster.ts";
@@ -325,6 +327,22 @@ test("etcd's first call succeeds although a loss is announced just after its cou
   });
   await revisions.prepare({ options: () => ({}) });
   expect(revisions.isPrepared).toBe(true);
+});
+
+test("calls may be retried while the catalog still lists a log of a group that was given up", async () => {
+  await using cluster = await start();
+  await recover(cluster, "give-up");
+  const listing = { bytes: encodeCreate("lost", 1, true), what: () => "list a log", options: undefined };
+  await orderInCatalog(cluster.at("n1").context, listing);
+  const node = cluster.node("n1");
+  const calls = [
+    node.txn().append("lost", "1").commit(),
+    node.append(["lost"], ["1"]),
+    node.log("lost").read(),
+  ];
+  expect(await Promise.all(calls.map((call) => call.catch(({ code }) => code)))).toEqual(
+    calls.map(() => "joining"),
+  );
 });
 
 test("a Deno KV watch shows that its key was given up", async () => {
