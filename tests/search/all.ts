@@ -36,8 +36,11 @@ exit(await rerunPlanted(planted, "tests/search/all.ts") ?? await search());
 
 async function search(): Promise<number> {
   const verdict = await judge({
-    quotas: quotas.map((quota) => ({ ...quota, seeds: quota.seeds * times })),
-    from: commandLine.whole("from") ?? contentSeed(),
+    quotas: quotas.map((quota) => ({
+      ...quota,
+      seeds: quota.seeds * times,
+      from: commandLine.whole("from") ?? contentSeed(quota.simulator),
+    })),
     compiled: { command: await compiled(workerScript), workers },
     source: { command: fromSource, workers },
     marks: declaredMarks(),

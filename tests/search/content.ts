@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import type { Simulator } from "./target.ts";
 
 /** A hash of the script and all that it imports, except packages. Comments, types and the checkout's path do not count. */
 export function contentHash(script: string): string {
@@ -18,7 +19,14 @@ export function contentHash(script: string): string {
   return hash.digest("hex");
 }
 
-/** The first seed for this state of the product and the simulators. */
-export function contentSeed(): number {
-  return parseInt(contentHash(join(import.meta.dir, "worker.ts")).slice(0, 12), 16) % 1_000_000_000;
+const entries: Readonly<Record<Simulator, string>> = {
+  world: "../world/run.ts",
+  sim: "../sim/run.ts",
+  regions: "../regions/run.ts",
+  leases: "../regions/run.ts",
+};
+
+/** The first seed for this state of a simulator, and of the code that it runs. */
+export function contentSeed(simulator: Simulator = "world"): number {
+  return parseInt(contentHash(join(import.meta.dir, entries[simulator])).slice(0, 12), 16) % 1_000_000_000;
 }

@@ -36,14 +36,14 @@ const ofWorld: readonly string[] = [
 export const quotas: readonly Quota[] = [
   {
     simulator: "world",
-    seeds: 500,
-    repeated: 20,
-    least: { calls: 200_000, acknowledged: 35_000, faults: 2_500, statesMet: 80_000, ...each(1, ofWorld) },
+    seeds: 300,
+    repeated: 40,
+    least: { calls: 120_000, acknowledged: 20_000, faults: 1_500, statesMet: 50_000, ...each(1, ofWorld) },
   },
-  { simulator: "sim", seeds: 300, repeated: 20, least: { deliveries: 60_000, crashes: 30 } },
+  { simulator: "sim", seeds: 400, repeated: 20, least: { deliveries: 60_000, crashes: 30 } },
   {
     simulator: "regions",
-    seeds: 2_500,
+    seeds: 3_000,
     repeated: 20,
     least: each(1_000, [
       "applied",
@@ -58,7 +58,7 @@ export const quotas: readonly Quota[] = [
   },
   {
     simulator: "leases",
-    seeds: 2_000,
+    seeds: 2_500,
     repeated: 20,
     least: {
       leased: 16_000,

@@ -43,8 +43,7 @@ test.each([
   ]],
 ])("the verdict when %s", async (_, compiled, source, failed) => {
   const verdict = await judge({
-    quotas: [{ simulator: "world", seeds: 4, repeated: 2, least: { calls: 3 } }],
-    from: 1,
+    quotas: [{ simulator: "world", from: 1, seeds: 4, repeated: 2, least: { calls: 3 } }],
     compiled: scripted(compiled),
     source: scripted(source),
     marks: ["a: b"],

@@ -14,8 +14,7 @@ export interface Quota {
 }
 
 export interface Search {
-  readonly quotas: readonly Quota[];
-  readonly from: number;
+  readonly quotas: readonly (Quota & { readonly from: number })[];
   readonly compiled: Pool;
   readonly source: Pool;
   /** A seed or a scenario must reach each of these. */
@@ -28,11 +27,11 @@ export interface Search {
 export type Verdict = ReadonlyMap<string, readonly string[]>;
 
 export async function judge(
-  { quotas, from, compiled, source, marks, replayFlags = [] }: Search,
+  { quotas, compiled, source, marks, replayFlags = [] }: Search,
 ): Promise<Verdict> {
   const verdict = new Map<string, readonly string[]>();
   const reports: Report[] = [];
-  for (const { simulator, seeds, repeated, least } of quotas) {
+  for (const { simulator, from, seeds, repeated, least } of quotas) {
     console.log(
       `\n${commandOf({ simulator }, ...replayFlags, `--from ${from} --seeds ${seeds} --compiled`)}`,
     );
