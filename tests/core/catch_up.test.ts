@@ -20,7 +20,7 @@ interface Options {
   readonly chunkMs?: Millis;
   readonly limits?: Partial<Limits>;
   /** Replaces a message from or to n3; null loses it. */
-  readonly change?: (message: Message) => Message | null;
+  readonly change?: (message: Message, from: NodeId) => Message | null;
   /** Each message from or to n3 arrives again after this time. */
   readonly againMs?: Millis;
 }
@@ -113,7 +113,7 @@ class Far {
   #post(from: NodeId, to: NodeId, sent: Message): void {
     const { roundTripMs = 160, chunkMs = 0, change = (same) => same, againMs } = this.#options;
     const isFar = from === 3 || to === 3;
-    const message = isFar ? change(sent) : sent;
+    const message = isFar ? change(sent, from) : sent;
     if (message === null || !this.#nodes.has(to)) return;
     if (message.kind === "fetch") this.#firstFetchAt = Math.min(this.#firstFetchAt, this.now);
     const leavesAt = message.kind === "entries"
@@ -161,13 +161,19 @@ test("an earlier release, which asks for or serves one chunk at a time, takes a 
 });
 
 test.each([["entries", 1], ["fetch", 16]])("lost %s cost a timeout and at most one window", (kind, lost) => {
-  let count = 0;
-  const isLost = (message: Message): boolean => message.kind === kind && ++count > 50 && count <= 50 + lost;
-  // Nothing that arrives after a gap is kept.
-  const limits = { aheadBytes: 0 };
-  const far = new Far({ limits, change: (message) => isLost(message) ? null : message });
-  expect(far.catchUp()).toBeLessThanOrEqual(27);
-  expect(far.chunks).toBeLessThanOrEqual(far.lacking + 17);
+  // After the timeout, n3 asks whichever peer it hears first. With n2 silent, that is the same one again.
+  for (const silent of [null, 2]) {
+    let count = 0;
+    const isLost = (message: Message): boolean => message.kind === kind && ++count > 50 && count <= 50 + lost;
+    // Nothing that arrives after a gap is kept.
+    const limits = { aheadBytes: 0 };
+    const far = new Far({
+      limits,
+      change: (message, from) => from === silent || isLost(message) ? null : message,
+    });
+    expect(far.catchUp()).toBeLessThanOrEqual(27);
+    expect(far.chunks).toBeLessThanOrEqual(far.lacking + 17);
+  }
 });
 
 test("a path on which a chunk takes longer than the timeout is not filled with repetitions", () => {

@@ -52,16 +52,14 @@ test("a new coordinator adopts the log of the highest ballot, although another i
   ]);
   expect(env.view(1, 1)!.last).toBeGreaterThan(env.view(third, 1)!.last);
   env.drop(() => true);
+  // A handover starts the campaign at once. After a timeout, the candidate might suspect both peers and not stand.
+  env.input(second, { kind: "handover", group: 1, to: third });
   env.crash(second);
   env.mend();
   // No heartbeat or vote arrives, because n1 would then catch up before it promises.
-  for (let step = 0; step < 1_000 && !coordinates(env, third); step++) {
-    env.now += 10;
-    env.input(third, { kind: "wake" });
-    env.deliver(({ to, message: { kind } }) =>
-      (to === 1 ? ["prepare", "fetch"] : ["promise", "entries"]).includes(kind)
-    );
-  }
+  env.deliver(({ to, message: { kind } }) =>
+    (to === 1 ? ["prepare", "fetch"] : ["release", "promise", "entries"]).includes(kind)
+  );
   expect(coordinates(env, third)).toBe(true);
   env.drop(() => true);
   env.tick(1_000);
@@ -76,10 +74,13 @@ test("an acceptor takes the log of a new ballot only as a whole", () => {
   const lengths: number[] = [];
   env.mend();
   env.tick(10_000, () => {
+    // n3 must not win: a coordinator does not receive its log entry by entry.
+    env.drop(({ from, message }) => from === 3 && message.kind === "prepare");
     const view = env.view(3, 1)!;
     if (view.logBallot > logBallot) lengths.push(view.last);
     return lengths.length > 0;
   }, (id) => id === 1);
+  expect(coordinates(env, 1)).toBe(true);
   expect(lengths).toEqual([last + 1]);
 });
 
