@@ -6,6 +6,10 @@ import type { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
 import { fill, now, started, state } from "../../services/revert/kit.ts";
+// The command imports these on first use. Virtual time would race ahead meanwhile, and move "10s ago".
+import "../../../edge/cli/connect.ts";
+import "../../../edge/cli/data/options.ts";
+import "../../../edge/cli/data/revert.ts";
 
 onVirtualTime();
 
@@ -37,7 +41,7 @@ const general = (text: string): string =>
   );
 
 test("a dry run shows the changes and the command that makes them, which prints its undo", async () => {
-  await using cluster = await started(1, { simulation: { stepMs: 100 } });
+  await using cluster = await started(1);
   const node = cluster.node("n1");
   await node.txn().put("tenant/42/plan", "pro").put("tenant/42/owner", "ada").put("tenant/43/plan", "pro")
     .commit();

@@ -4,6 +4,8 @@ import { run } from "../../../edge/cli/run.ts";
 import type { System } from "../../../edge/cli/system.ts";
 import type { Incarnation, Machine } from "../../world/machine.ts";
 import type { Simulation } from "./simulation.ts";
+// `kv revert` imports this after asking for its runtime, when virtual time would pass during the import.
+import "../../../edge/cli/data/revert.ts";
 
 export type Signal = "SIGKILL" | "SIGTERM" | "SIGINT" | "SIGHUP" | "SIGSTOP" | "SIGCONT";
 

@@ -26,6 +26,9 @@ import "../../../edge/protocols/facades/deno/connect.ts";
 import "../../../edge/protocols/facades/etcd/server.ts";
 import "../../../edge/node/open.ts";
 import "../../../edge/node/option_warnings.ts";
+import "../../../edge/backups/encryption.ts";
+import "../../../edge/backups/schedule.ts";
+import "../../../edge/security/tls/load.ts";
 
 export interface SimulationOptions {
   /** How long a tick, a packet and a disk write each take. With 0, a loop of calls would keep time from passing. */
