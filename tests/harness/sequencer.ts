@@ -44,6 +44,8 @@ export class Sequencer {
   readonly ordered: Ordered[] = [];
   /** Proposals are lost without a response. */
   losing = false;
+  /** Old batches are repeated at random, so a replica's position may be past the version of the last write. */
+  repeating = true;
   /** Groups vote on commands for several of them, which replicas park meanwhile. */
   votes = false;
   /** The next proposals are refused with this. */
@@ -136,7 +138,7 @@ export class Sequencer {
       const before = this.ordered.findLast((other) => other.group === group);
       // As in the core, a voted command has an entry of its own.
       const hasCommitVotes = this.votes && before?.entry.batches[0]?.isMultiGroup === true;
-      if (before !== undefined && this.random.unit() < 0.2 && !hasCommitVotes) {
+      if (this.repeating && before !== undefined && this.random.unit() < 0.2 && !hasCommitVotes) {
         const at = this.random.below(batches.length + 1);
         batches.splice(at, 0, before.entry.batches[0]!);
         repeated.add(at);
@@ -162,6 +164,12 @@ export class Sequencer {
     };
     this.#stamp += count + this.random.below(3);
     this.ordered.push({ group, entry, repeated });
+  }
+
+  /** The number of commands ordered so far, without the batches that the sequencer has repeated at random. */
+  get commands(): number {
+    return this.ordered.flatMap(({ entry, repeated }) => entry.batches.filter((_, at) => !repeated?.has(at)))
+      .reduce((sum, { count }) => sum + count, 0);
   }
 
   /** Advances the clock of the order. */

@@ -22,7 +22,8 @@ function version(result: WriteResult): string {
 }
 
 test("what one node writes every node reads", async () => {
-  const { services: [a, b] } = cluster();
+  const { services: [a, b], sequencer } = cluster();
+  sequencer.repeating = false;
   const put = await a!.kv.put("user/ada", "hello");
   expect(put).toEqual({ ok: true, version: expect.stringMatching(/^[0-9a-f]{20}$/), created: true });
   expect(shown(await b!.kv.get("user/ada"))).toEqual([

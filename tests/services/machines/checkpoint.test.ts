@@ -375,6 +375,8 @@ test("a watch that would miss changes covered by a checkpoint without history ge
   cluster.orderers[1]!.pause();
   places.push((await a.kv.put("a", "3") as { version: string }).version);
   places.push((await a.kv.put("b", "4") as { version: string }).version);
+  // The checkpoint is to be exactly at this write.
+  cluster.sequencer.repeating = false;
   const later = await a.kv.put("b", "5") as { version: string };
   for (const [name, watch] of Object.entries({ heard, quiet })) asked[name] = failure(watch!.next());
   const ahead = b.kv.watch({ prefix: "b" }, { after: later.version })[Symbol.asyncIterator]();

@@ -87,12 +87,11 @@ test("one record does not make every waiting take order a command", async () => 
   const { services: [a, b], sequencer } = await cluster(0);
   const takes = Array.from({ length: 20 }, () => b!.log("jobs").consumer("c").take({ waitMs: 5_000 }));
   await settled();
-  const commands = (): number => sequencer.ordered.reduce((sum, { entry }) => sum + entry.count, 0);
-  const before = commands();
+  const before = sequencer.commands;
   await a!.log("jobs").append("one");
   await Promise.race(takes);
   await settled();
-  expect(commands() - before).toBeLessThan(5);
+  expect(sequencer.commands - before).toBeLessThan(5);
   await a!.log("jobs").appendAll(Array(19).fill("more"));
   expect(new Set((await Promise.all(takes)).flatMap(({ jobs }) => ids(jobs))).size).toBe(20);
 });
@@ -188,7 +187,7 @@ test("a loop gets one record after the other, and what it has not looked at goes
 
 test("several workers of one loop finish many records with few commands", async () => {
   const { services: [a], sequencer } = await cluster(500);
-  const before = sequencer.ordered.reduce((sum, { entry }) => sum + entry.count, 0);
+  const before = sequencer.commands;
   const stop = new AbortController();
   const jobs = a!.log("jobs").consume("c", { batch: 100, signal: stop.signal });
   let done = 0;
@@ -201,7 +200,7 @@ test("several workers of one loop finish many records with few commands", async 
   const ends = await Promise.allSettled(Array.from({ length: 50 }, work));
   expect(done).toBe(500);
   expect(ends.filter(({ status }) => status === "rejected")).toHaveLength(1);
-  expect(sequencer.ordered.reduce((sum, { entry }) => sum + entry.count, 0) - before).toBeLessThan(100);
+  expect(sequencer.commands - before).toBeLessThan(100);
 });
 
 test("a job reports that its lease has expired, and the loop holds no record that it has not yielded", async () => {

@@ -36,7 +36,7 @@ async function cluster(
       sequencer.pass(ms * 1_000);
       await timers.advance(ms);
     },
-    commands: () => sequencer.ordered.reduce((sum, { entry }) => sum + entry.count, 0),
+    commands: () => sequencer.commands,
     retain: () => a!.applyRetention(0, () => orderers[0]!.self),
   };
 }
