@@ -4,6 +4,7 @@
  * finishes group removals, and places the configuration group and the groups of regions.
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { allGroups, type GroupSpec, type LostGroup, metaId } from "../../core/topology.ts";
 import { announceLoss } from "../../services/losses/announce.ts";
 import type { Replica } from "../../services/replica/replica.ts";
@@ -193,14 +194,17 @@ export class Reconciler {
 
   /** Acknowledges that this node creates no more logs in the group. Once all nodes have, checks that it has none. */
   async #close(document: ClusterDocument, { id, name, closed = [] }: GroupSpec): Promise<void> {
-    const { configStore, self, view, logsIn, services } = this.#options;
+    const { configStore, self, view, logsIn, services, makeCheckpoints } = this.#options;
     if (!closed.includes(self)) {
       // A log creation may be in flight to the catalog's group, and pending commands for this group need their
       // results.
       const catalog = document.groups.find(({ spans }) => spans.length === 0)!.id;
       const both = view().groups.filter(({ group }) => [catalog, metaId, id].includes(group));
       if (both.every(({ pendingCommands }) => pendingCommands === 0)) {
-        await configStore.change(closeGroup(id, self));
+        // Transactions from before 3731bca9 can be replayed only with the state of all their groups.
+        await makeCheckpoints();
+        MARK: mark?.("group removal: a node has checkpointed the other groups");
+        if (!this.#closing.signal.aborted) await configStore.change(closeGroup(id, self));
       }
     } else if (unacknowledgedBy(document, closed).length === 0 && this.#removes(document)) {
       // Only this group's log records the outcome of its multi-group commands, so the other groups must learn it

@@ -26,6 +26,7 @@ test("a group is removed only when this node's commands for it are answered, and
     }),
     services: { replicas: [], barrier: () => applied.promise },
     logsIn: () => Promise.resolve([]),
+    makeCheckpoints: () => Promise.resolve(),
     after: (_: number, callback: () => void) => timers.push(callback),
   } as unknown as ReconcilerOptions).wake();
   const later = async () => {
