@@ -31,6 +31,8 @@ export type Cause =
   /** The history of moved keys has gone with their old group, or may have been erased there. */
   | "an erasure"
   | "a short lease"
+  /** A replica that is slightly behind needs a checkpoint, which lacks the results of its node's pending writes. */
+  | "a short log"
   | "frequent checkpoints"
   | "few parked commands"
   /** A caller has stopped waiting for a call that may still be running. */
@@ -129,6 +131,7 @@ export class Causes {
       plan.serviceLimits.parkedCommands < defaultServiceLimits.parkedCommands,
     );
     this.#note("frequent checkpoints", plan.checkpoints.everyBytes < defaultCheckpointLimits.everyBytes);
+    this.#note("a short log", plan.limits.retainEntries < defaultLimits.retainEntries);
     this.#note("a short lease", plan.limits.leaseMs < hiccupMs);
   }
 

@@ -54,6 +54,7 @@ const delay: readonly Explanation[] = [
   "a damaged file",
   "lost writes",
   "haste",
+  "a short log",
 ];
 const lostHistory: readonly Cause[] = [
   "a short history",
@@ -73,6 +74,7 @@ const ofCalls = {
   "overloaded": [...outage, "a handover", "a wrong clock"],
   "unavailable": [
     ...outage,
+    "a short log",
     "a handover",
     "a wrong clock",
     "a damaged file",
