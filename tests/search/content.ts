@@ -5,18 +5,18 @@ import { dirname, join } from "node:path";
 import type { Simulator } from "./target.ts";
 
 /** A hash of the script and all that it imports, except packages. Comments, types and the checkout's path do not count. */
-export function contentHash(script: string): string {
+export function contentHash(script: string, ignored?: RegExp): string {
   const transpiler = new Bun.Transpiler({ loader: "ts", target: "bun" });
-  const hash = createHash("sha256");
+  const codes: string[] = [];
   const files = new Set([script]);
   for (const file of files) {
     const code = transpiler.transformSync(readFileSync(file, "utf8"));
-    hash.update(code);
+    if (!ignored?.test(file)) codes.push(code);
     for (const { path } of transpiler.scanImports(code)) {
       if (/^[.#]/.test(path)) files.add(Bun.resolveSync(path, dirname(file)));
     }
   }
-  return hash.digest("hex");
+  return createHash("sha256").update(codes.sort().join("")).digest("hex");
 }
 
 const entries: Readonly<Record<Simulator, string>> = {
@@ -26,7 +26,11 @@ const entries: Readonly<Record<Simulator, string>> = {
   leases: "../regions/run.ts",
 };
 
+/** A corrected oracle must face the seeds that it failed on. The clients in `work` are mostly oracles too. */
+const oracles = /\/tests\/(world\/(check|work)|sim\/oracle)\/[^/]+$/;
+
 /** The first seed for this state of a simulator, and of the code that it runs. */
 export function contentSeed(simulator: Simulator = "world"): number {
-  return parseInt(contentHash(join(import.meta.dir, entries[simulator])).slice(0, 12), 16) % 1_000_000_000;
+  return parseInt(contentHash(join(import.meta.dir, entries[simulator]), oracles).slice(0, 12), 16) %
+    1_000_000_000;
 }

@@ -64,16 +64,17 @@ test("seeds that hang fail, and a search that stops has run a prefix of its seed
 });
 
 test("the content is the imported code, wherever it lies and whatever its comments say", () => {
-  const hashOf = (name: string, imported: string): string => {
+  const hashOf = (name: string, imported: string, ignored?: RegExp): string => {
     mkdirSync(join(folder, name));
     writeFileSync(join(folder, name, "main.ts"), `export { a } from "./a.ts";`);
     writeFileSync(join(folder, name, "a.ts"), `export const a = () => import("./b.ts");`);
     writeFileSync(join(folder, name, "b.ts"), imported);
-    return contentHash(join(folder, name, "main.ts"));
+    return contentHash(join(folder, name, "main.ts"), ignored);
   };
   const first = hashOf("first", "export const b = 1;\n");
   expect(hashOf("commented", "// Why.\r\nexport const b: number = 1;\r\n")).toBe(first);
   expect(hashOf("changed", "export const b = 2;\n")).not.toBe(first);
+  expect(hashOf("one", "export const b = 1;", /b\.ts$/)).toBe(hashOf("two", "export const b = 2;", /b\.ts$/));
 });
 
 test("a scenario fails unless it reaches its mark", async () => {
