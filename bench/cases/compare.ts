@@ -13,6 +13,9 @@ import { onExit, removeDirectory, scratchDirectory, syncDisk } from "../systems/
 
 type Name = keyof typeof workloads;
 
+const attemptsMax = 4;
+const retryMs = 2_000;
+
 const options = parseFlags(
   "compare",
   {
@@ -74,11 +77,24 @@ async function measureRun(run: number): Promise<void> {
     );
     await syncDisk(directory);
     for (const name of names) {
-      const micros = await measureTogether(stages, workloads[name], options.seconds);
+      const micros = await measure(stages, name);
       samples.get(name)!.push(executables.map((_, at) => micros[order.indexOf(at)]!));
     }
   }
   await removeDirectory(directory);
+}
+
+/** An overloaded machine can fail a call. That must neither count as cheap nor discard the earlier runs. */
+async function measure(stages: readonly Stage[], name: Name): Promise<number[]> {
+  for (let attempt = 1;; attempt++) {
+    try {
+      return await measureTogether(stages, workloads[name], options.seconds);
+    } catch (error) {
+      if (attempt === attemptsMax) throw error;
+      printLine(`repeating ${name}, because a call failed: ${(error as Error).message}`);
+      await Bun.sleep(retryMs);
+    }
+  }
 }
 
 function report(): void {
