@@ -77,6 +77,9 @@ const kinds = {
 
 export type Kind = keyof typeof kinds;
 
+/** Some clients pause up to eight times as long, and must still end before the deadline of liveness. */
+const thinkMsMax: Millis = 1_500;
+
 export class Workload implements Kit {
   readonly world: World;
   readonly prng: Prng;
@@ -95,9 +98,8 @@ export class Workload implements Kit {
     this.prng = prng;
     this.keys = new Keys(world, serviceLimits.idempotencyKeys);
     const busyMs = bursts.reduce((sum, { from, until }) => sum + Math.min(until, safetyMs) - from, 0);
-    this.thinkMs = Math.ceil(
-      busyMs * Object.values(work.clients).reduce((sum, count) => sum + count, 0) / work.turns,
-    );
+    const clients = Object.values(work.clients).reduce((sum, count) => sum + count, 0);
+    this.thinkMs = Math.min(Math.ceil(busyMs * clients / work.turns), thinkMsMax);
   }
 
   get counts(): Users["counts"][] {
