@@ -42,7 +42,8 @@ function listed(
   const log = context.replicas.catalog().machine.find(name);
   if (log === undefined) return lookUp(context, name, options);
   // The catalog may be older or newer than the topology.
-  return isOpen(context.orderer.topology, log.home)
+  const { topology } = context.orderer;
+  return hasGroup(topology, log.home) && isOpen(topology, log.home)
     ? log
     : lookUp(context, name, withoutConsistency(options));
 }

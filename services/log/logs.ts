@@ -2,7 +2,7 @@
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition, parsePosition } from "../../core/position.ts";
-import { groupById, groupName, groupsReaching, isOpen } from "../../core/topology.ts";
+import { groupById, groupName, groupsReaching, hasGroup, isOpen } from "../../core/topology.ts";
 import type {
   Appended,
   CallOptions,
@@ -353,6 +353,10 @@ export class Logs {
     const rest = withoutConsistency(options);
     let logs = await Promise.all(names.map((name) => find(context, name, rest)));
     for (;;) {
+      // While one log was awaited, another may have left its group, and that group may have been removed.
+      while (logs.some(({ home }) => !hasGroup(context.orderer.topology, home))) {
+        logs = await Promise.all(names.map((name) => find(context, name, rest)));
+      }
       const appended = await this.#appendTo(logs, records, options);
       if (appended !== null) return appended;
       logs = await Promise.all(logs.map((log) => checked(context, log, rest)));

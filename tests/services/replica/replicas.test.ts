@@ -1,10 +1,11 @@
 /** Replicas compared with each other: equal state from equal commands, restarts, and routing of responses. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import fc from "fast-check";
 import { commandPosition } from "../../../core/position.ts";
 import { Prng } from "../../../core/prng.ts";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
 import { backupStream } from "../../../services/backup/source.ts";
+import { Logs } from "../../../services/log/logs.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import {
   catalogService,
@@ -157,3 +158,17 @@ test("a peer's call for a group that this node does not know is refused, so that
   const opening = backupStream.open(context, { group: 9 }, new AbortController().signal);
   await expect(opening).rejects.toMatchObject({ code: "joining", retryable: true });
 });
+
+test.each(["before", "after"])(
+  "an append finds its log again if the group is unknown %s the lookup",
+  async (when) => {
+    const node = servicesCluster({ nodes: 3, topology: twoGroups }).services[0]!;
+    await node.log("a").create({ group: "eu" });
+    const { machine } = node.context.replicas.catalog();
+    const entry = { ...machine.find("a")!, ...when === "before" && { home: 9 } };
+    using _ = spyOn(machine, "find").mockReturnValueOnce(entry);
+    const appending = new Logs(node.context).append(["a"], ["record"], undefined);
+    entry.home = 9;
+    expect(await appending).toMatchObject([{ log: "a", first: 0 }]);
+  },
+);
