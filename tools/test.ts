@@ -49,7 +49,8 @@ function flagsOf({ workers, loading }: Suite): string[] {
     "--update-timings",
     ...workers > 1 ? [`--parallel=${workers}`] : [],
     ...loading === "shared" ? ["--no-isolate"] : [],
-    ...loading === "compiled" && isAheadOfTime() ? ["--aot"] : [],
+    // The libraries of earlier releases are loaded from disk.
+    ...loading === "compiled" && isAheadOfTime() ? ["--aot", "--aot-allow-code-from-disk"] : [],
   ];
 }
 
