@@ -50,7 +50,9 @@ withMounts(
 
       expect((await fetch(`${n3.url}/v1/kv?prefix=large/`, { method: "DELETE" })).status).toBe(200);
       expect((await answered(`${n3.url}/v1/kv/small/b`, { method: "PUT", body: "b" })).status).toBe(201);
-      expect(await (await fetch(`${n3.url}/v1/kv/small/a?consistency=local`)).text()).toBe("newest");
+      // A peer may have served that write while n3 was still catching up.
+      const local = async () => (await fetch(`${n3.url}/v1/kv/small/a?consistency=local`)).text();
+      await until("n3 has the key itself", async () => await local() === "newest", 30_000);
     } finally {
       await n3.kill();
       unmount(n3.directory);
@@ -90,7 +92,8 @@ withMounts(
       expect((await n3.kv.get("small"))!.text()).toBe("newest");
       expect(await n3.kv.get("small", { consistency: "local" })).toBeNull();
       expect(await n3.kv.get("none")).toBeNull();
-      const listed = await Array.fromAsync(n3.kv.list({ prefix: "large/6" }));
+      // The three nodes share one thread, so on a busy machine these pages can outlast the default timeout.
+      const listed = await Array.fromAsync(n3.kv.list({ prefix: "large/6", timeoutMs: 60_000 }));
       expect(listed.map((entry) => Buffer.compare(entry.bytes(), large))).toEqual(Array(11).fill(0));
       expect((await n3.logs()).map(({ name, next }) => [name, next])).toEqual([["events", 1]]);
       const waiting = n3.log("events").read({ from: 1, waitMs: 30_000 });
