@@ -92,8 +92,8 @@ withMounts(
       expect((await n3.kv.get("small"))!.text()).toBe("newest");
       expect(await n3.kv.get("small", { consistency: "local" })).toBeNull();
       expect(await n3.kv.get("none")).toBeNull();
-      // The three nodes share one thread, so on a busy machine these pages can outlast the default timeout.
-      const listed = await Array.fromAsync(n3.kv.list({ prefix: "large/6", timeoutMs: 60_000 }));
+      // The three nodes share one thread, so on a busy machine a peer that encodes these pages can seem silent.
+      const listed = await again(() => Array.fromAsync(n3.kv.list({ prefix: "large/6" })));
       expect(listed.map((entry) => Buffer.compare(entry.bytes(), large))).toEqual(Array(11).fill(0));
       expect((await n3.logs()).map(({ name, next }) => [name, next])).toEqual([["events", 1]]);
       const waiting = n3.log("events").read({ from: 1, waitMs: 30_000 });
