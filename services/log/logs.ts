@@ -380,13 +380,18 @@ export class Logs {
     const needsIdentity = options?.idempotencyKey !== undefined &&
       logs.some(({ moved }) => moved !== undefined);
     const identity = needsIdentity ? encodeAppend(created, records, null) : command.bytes;
-    const replies = await orderParts<LogResult>(context, { ...command, identity }, homes);
+    const replies = await orderParts<LogResult | { readonly kind: "repeated" }>(context, {
+      ...command,
+      identity,
+    }, homes);
     if ([...replies.values()].some(({ result: { kind } }) => kind === "gone" || kind === "moved")) {
       return null;
     }
     const appended = new Map<Homed, Appended>();
     for (const [home, reply] of replies) {
       const { result } = reply;
+      // Only other groups know the idempotency key. They may have had all the logs at that time.
+      if (result.kind === "repeated") continue;
       if (result.kind !== "appended") throw unexpectedResult(what(), home, result);
       const position = formatPosition(reply.position);
       // A replayed result has the logs that the group had at that time. Those of earlier releases do not list them.

@@ -1,5 +1,5 @@
 /** Logs change their group while clients use them: nothing is lost, nothing is duplicated, and no read is stale. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { Services } from "../../../services/services.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -236,6 +236,21 @@ test("a log and a queue that need many commands arrive whole", async () => {
   expect([await log.consumers(), moving.stored]).toEqual([[before], [0, 9_004, 0]]);
   expect(before).toMatchObject({ delayed: 9_000, leased: 4 });
   expect((await log.read({ from: 3, limit: 1 })).records[0]!.bytes().at(-1)).toBe(3);
+});
+
+test("a repeated append gets its offsets although one of its groups lacks the idempotency key", async () => {
+  await using moving = new Moving();
+  const { a, b } = moving;
+  for (const name of ["x", "y"]) await a.log(name).create({ group: "eu" });
+  const append = () => a.append(["x", "y"], ["1"], { idempotencyKey: "once" });
+  const original = await append();
+  await moving.finish(moving.task(eu, us, { name: "y" }));
+  // So it is in a group that the log had left before the append, and that a stale catalog still names.
+  for (const { context } of [a, b]) {
+    spyOn(context.replicas.log(us).replica.idempotency, "find").mockReturnValue([]);
+  }
+  expect(await append()).toMatchObject(original);
+  expect((await a.log("y").read()).records).toHaveLength(1);
 });
 
 test("requests that are repeated after moves get their original results", async () => {
