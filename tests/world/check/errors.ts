@@ -126,6 +126,8 @@ const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
     /not every group has passed its position in time|^Cannot make a whole backup: (a command waits|the conf)/,
     delay,
   ],
+  // The real client throttles itself after nodes have refused its calls as overloaded.
+  [/calls of this client are waiting for the cluster/, ["frequent checkpoints", "few parked commands"]],
   // Votes are late while a group waits for its clock.
   [/an earlier command on the same data waits for/, ["a wrong clock", "a damaged file"]],
   [/this group has lost writes that it depends on/, ["lost writes"]],
