@@ -36,9 +36,9 @@ const ofWorld: readonly string[] = [
 export const quotas: readonly Quota[] = [
   {
     simulator: "world",
-    seeds: 300,
+    seeds: 500,
     repeated: 40,
-    least: { calls: 120_000, acknowledged: 20_000, faults: 1_500, statesMet: 50_000, ...each(1, ofWorld) },
+    least: { calls: 200_000, acknowledged: 35_000, faults: 2_500, statesMet: 80_000, ...each(1, ofWorld) },
   },
   { simulator: "sim", seeds: 400, repeated: 20, least: { deliveries: 60_000, crashes: 30 } },
   {
