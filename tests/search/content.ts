@@ -27,7 +27,7 @@ const entries: Readonly<Record<Simulator, string>> = {
 };
 
 /** A corrected oracle must face the seeds that it failed on. The clients in `work` are mostly oracles too. */
-const oracles = /\/tests\/(world\/(check|work)|sim\/oracle)\/[^/]+$/;
+const oracles = /\/tests\/((world\/(check|work)|sim\/oracle)\/[^/]+|sim\/oracles\.ts)$/;
 
 /** The first seed for this state of a simulator, and of the code that it runs. */
 export function contentSeed(simulator: Simulator = "world"): number {

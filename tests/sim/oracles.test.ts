@@ -371,6 +371,9 @@ suite("claims", () => {
   });
 
   test("bounded", () => {
+    // An open batch and a multi-group part have filled the limit, and each then gets 24 bytes of overhead.
+    twoGroups().view(1, { pendingBytes: defaultLimits.pendingBytes + 48 });
+    caught("bounded", () => twoGroups().view(1, { pendingBytes: defaultLimits.pendingBytes + 49 }));
     caught("bounded", () => twoGroups().view(1, { pendingCommands: defaultLimits.pendingCommands + 1 }));
     caught("bounded", () => twoGroups().view(1, { coordinates: b1, last: 1_000 }));
   });

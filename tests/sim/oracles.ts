@@ -177,9 +177,9 @@ export class Oracles {
       "bounded",
       () => `${who} has ${view.pendingCommands} commands pending`,
     );
-    // The last admitted command may exceed the limit by its accounting overhead.
+    // A batch's overhead is counted after its admission: that of the open batch, and of a multi-group part beside it.
     demand(
-      view.pendingBytes <= this.#limits.pendingBytes + 4 + batchOverheadBytes,
+      view.pendingBytes <= this.#limits.pendingBytes + 2 * batchOverheadBytes,
       "bounded",
       () => `${who} has ${view.pendingBytes} bytes pending`,
     );
