@@ -356,6 +356,14 @@ suite("claims", () => {
     caught("abstains", () => retired(b2).says(1, vote(1, 1)));
   });
 
+  test("a voter may get a ballot's log in the step in which an epoch retires it", () => {
+    const step = (voting: boolean, epoch: number) =>
+      twoGroups().view(1, { logBallot: 0, voting }).view(1, { logBallot: 0, voting: false, epoch });
+    step(true, 1).says(1, vote(1, 1));
+    caught("abstains", () => step(true, 0).says(1, vote(1, 1)));
+    caught("abstains", () => step(false, 1).says(1, vote(1, 1)));
+  });
+
   test("retreat and ballots (I2, I4)", () => {
     caught("ballots", () => twoGroups().view(1, { promised: 0 }));
     caught("retreat", () => twoGroups().view(1, { promised: b2 }).view(1, { promised: b1 }));

@@ -29,6 +29,8 @@ interface GroupClaims {
   promised: Ballot;
   decided: Instance;
   voting: boolean;
+  /** As of the last view of this incarnation; Infinity before the first. */
+  epoch: number;
   /** The greatest clock value stated by any incarnation. A diskless node resets it. */
   clock: Stamp;
   readonly votes: Map<Ballot, Instance>;
@@ -68,6 +70,7 @@ export class NodeClaims {
       claims.promised = 0;
       claims.decided = 0;
       claims.voting = this.#remembers;
+      claims.epoch = Infinity;
       claims.rights.clear();
       if (!this.#remembers) this.#claims.delete(group);
     }
@@ -144,8 +147,11 @@ export class NodeClaims {
     );
     claims.promised = view.promised;
     claims.decided = view.decided;
-    claims.voting = view.voting;
+    // In one step, a voter can install a ballot's log, vote for it, and so decide the epoch that ends its right.
+    if (claims.voting && !view.voting && view.epoch > claims.epoch) claims.rights.add(view.promised);
     if (view.voting) claims.rights.add(view.logBallot);
+    claims.voting = view.voting;
+    claims.epoch = view.epoch;
   }
 
   #voteLeaves(message: Vote): void {
@@ -269,6 +275,7 @@ export class NodeClaims {
           promised: 0,
           decided: 0,
           voting: this.#remembers,
+          epoch: Infinity,
           clock: 0,
           votes: new Map(),
           coordinated: new Map(),
