@@ -358,7 +358,12 @@ suite("claims", () => {
 
   test("a voter may get a ballot's log in the step in which an epoch retires it", () => {
     const step = (voting: boolean, epoch: number) =>
-      twoGroups().view(1, { logBallot: 0, voting }).view(1, { logBallot: 0, voting: false, epoch });
+      twoGroups().view(1, { promised: b1, logBallot: 0, voting }).view(1, {
+        promised: b1,
+        logBallot: 0,
+        voting: false,
+        epoch,
+      });
     step(true, 1).says(1, vote(1, 1));
     caught("abstains", () => step(true, 0).says(1, vote(1, 1)));
     caught("abstains", () => step(false, 1).says(1, vote(1, 1)));
