@@ -6,7 +6,7 @@ import type { GroupId, Millis } from "../../core/ids.ts";
 import { type CommandId, nameOf } from "../machines/parking/parked.ts";
 import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { LocalVotes } from "./local_votes.ts";
-import { absent, hasVoted, isFinal, type VoteStatus } from "./votes.ts";
+import { absent, hasVoted, isFinal, unknown, type VoteStatus } from "./votes.ts";
 
 /** An entry is kept for one or two periods after its last use. A period ends early when it has this many. */
 const periodMs = 2_000;
@@ -95,8 +95,12 @@ export class Ledger {
     if (entry.isRefreshed || entry.participants.length <= 2) return false;
     entry.isRefreshed = true;
     const { reports } = entry;
-    const kept = reports.filter(({ status, atMs }) => status.kind !== "yes" || this.nowMs - atMs < oldVoteMs);
-    return reports.splice(0, Infinity, ...kept).length > kept.length;
+    const old = reports.filter(({ status, atMs }) => status.kind === "yes" && this.nowMs - atMs >= oldVoteMs);
+    for (const report of old) {
+      // Without a recent report, the group would count as silent before it has been asked again.
+      reports[reports.indexOf(report)] = { group: report.group, status: unknown, atMs: this.nowMs };
+    }
+    return old.length > 0;
   }
 
   tick(ms: Millis): void {

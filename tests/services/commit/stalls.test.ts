@@ -2,10 +2,10 @@
 import { expect, test } from "bun:test";
 import type { GroupId } from "../../../core/ids.ts";
 import { start } from "../../../core/position.ts";
-import type { Ledger } from "../../../services/commit/ledger.ts";
+import { Ledger } from "../../../services/commit/ledger.ts";
 import type { LocalVotes } from "../../../services/commit/local_votes.ts";
 import { blockedMs, Stalls } from "../../../services/commit/stalls.ts";
-import type { VoteStatus } from "../../../services/commit/votes.ts";
+import { absent, unknown, type VoteStatus } from "../../../services/commit/votes.ts";
 import { readParked } from "../../../services/machines/parking/parked.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
@@ -38,4 +38,28 @@ test("a group that cannot say why it waits is blamed only once it is silent", ()
 
 test("a group without a quorum is blamed although its replicas respond", () => {
   expect(blamed(0, [2])).toEqual([2]);
+});
+
+test("a group whose old vote is dropped gets time to respond again", () => {
+  const command = { position: start, origin: 7, participants: [1, 2, 3], bytes: new Uint8Array(32) };
+  const parked = readParked({ ...command, isShared: false, isDelegated: true }, null, new Reader())!;
+  const parking = { block: (_: unknown, groups: GroupId[] | null) => parked.blockedBy = groups };
+  const local = {
+    isLeaderless: () => false,
+    isRemoved: () => false,
+    healthy: () => undefined,
+    statusOf: () => unknown,
+    lost: { includesAny: () => false },
+  } as unknown as LocalVotes;
+  const ledger = new Ledger(local);
+  const blamedAfter = (ms: number) => {
+    ledger.tick(ms);
+    const replica = { home: 1, parking } as unknown as Replica;
+    new Stalls(local, ledger).mark(replica, parked, { sinceMs: 0, missedMs: 0 }, false, new Map());
+    return parked.blockedBy;
+  };
+  ledger.record(2, parked, { kind: "yes" });
+  expect(blamedAfter(blockedMs)).toEqual([3]);
+  expect(ledger.dropOldVotes(ledger.record(3, parked, absent))).toBe(true);
+  expect([blamedAfter(50), blamedAfter(blockedMs)]).toEqual([null, [2]]);
 });
