@@ -33,6 +33,7 @@ export type Cause =
   | "an erasure"
   /** An emptied node has restarted before it had learned the command level. See docs/store.md. */
   | "a checkpoint without history"
+  | "the older protocol"
   | "a short lease"
   /** A replica that is slightly behind needs a checkpoint, which lacks the results of its node's pending writes. */
   | "a short log"
@@ -126,6 +127,7 @@ export class Causes {
       "a short history",
       plan.serviceLimits.historyBytes < defaultServiceLimits.historyBytes || retention.since === null,
     );
+    this.#note("the older protocol", plan.features.includes("legacy-commit"));
     const erasesEarly = plan.checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs;
     this.#note(
       "an erasure",

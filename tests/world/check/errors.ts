@@ -131,8 +131,9 @@ const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   // Votes are late while a group waits for its clock.
   [/an earlier command on the same data waits for/, ["a wrong clock", "a damaged file"]],
   [/this group has lost writes that it depends on/, ["lost writes"]],
-  // One group has lost its record of the idempotency key.
-  [/not all groups remember the/, ["lost writes"]],
+  // One group has lost its record of the idempotency key. Or it has none yet, since a retry without votes cannot be
+  // parked behind the first attempt. No supported node sends such a retry.
+  [/not all groups remember the/, ["lost writes", "the older protocol"]],
   // Like `compacted`, for an etcd call that looks up its revision while a loss is announced.
   [/revision has been compacted.*(lost when the group was given up|lost in a recovery)/, ["lost writes"]],
 ];
