@@ -1,5 +1,5 @@
 /** Values that have moved away leave every file of the old region within 30 minutes, with the default limits. */
-import { expect, test } from "bun:test";
+import { expect, setDefaultTimeout, test } from "bun:test";
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import type { NodeOptions } from "../../../../mod.ts";
@@ -9,6 +9,8 @@ import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 
 onVirtualTime();
+// Half an hour of four nodes takes about 35 s of CPU time, and other files share the cores.
+setDefaultTimeout(240_000);
 
 const secret = "ONLY-IN-THE-US";
 const minutes = (count: number): number => count * 60_000;
