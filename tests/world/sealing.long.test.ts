@@ -76,7 +76,9 @@ suite("long plans", () => {
     expect(first.failure).toBeNull();
     expect(first.counts["virtualMs"]).toBeGreaterThan(20_000);
     expect(await runPlan(drawPlan(14, { only: ["crash"], longSeconds: 20 }))).toEqual(first);
-    const calls = (await runPlan({ ...plan, bursts: [{ from: 0, until: Infinity }] })).counts["calls"]!;
-    expect(first.counts["calls"]!).toBeLessThan(calls / 2);
+    // The final checks make as many calls in both runs.
+    const name = "calls by client: register";
+    const calls = (await runPlan({ ...plan, bursts: [{ from: 0, until: Infinity }] })).counts[name]!;
+    expect(first.counts[name]!).toBeLessThan(calls / 2);
   }, 120_000);
 });
