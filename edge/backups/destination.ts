@@ -9,10 +9,17 @@ export interface Destination {
   list(folder: string): Promise<string[]>;
   /** Throws `not-found` if there is no such file. */
   read(file: string): AsyncIterable<Uint8Array>;
+  /** In bytes, without reading the file. Null if there is no such file. */
+  size(file: string): Promise<number | null>;
   /** The file appears only when it is complete and durable. `aboutBytes`: its approximate size. */
   write(file: string, chunks: Chunks, aboutBytes?: number): Promise<void>;
   /** Removes a file, or a folder that has become empty. One that does not exist is no error. */
   remove(name: string): Promise<void>;
+  /**
+   * What the operator should change although backups succeed, each with the remedy. It knows most after a write and a
+   * removal, and never throws. `data`: the node's data directory, which the backups should outlast.
+   */
+  warnings(data?: string): Promise<string[]>;
   close(): Promise<void>;
 }
 

@@ -1,7 +1,8 @@
 /** A directory as a destination. Several nodes may share it, as a network mount. */
 import { CarillonError } from "../../core/errors.ts";
-import { makeDirectoryDurably, namesIn, removeEntry } from "../runtime/directories.ts";
+import { makeDirectoryDurably, namesIn, removeEntry, sizeOfFile } from "../runtime/directories.ts";
 import { fileChunks, newFile } from "../runtime/large_files.ts";
+import { type Mount, mountOf } from "../runtime/mounts.ts";
 import { directoryOf, joinPath } from "../runtime/system.ts";
 import { describeSystemError, isDiskFull } from "../runtime/system_errors.ts";
 import type { Chunks, Destination } from "./destination.ts";
@@ -43,6 +44,10 @@ export class Directory implements Destination {
     }
   }
 
+  size(file: string): Promise<number | null> {
+    return this.#at("read", file, (path) => inTurn(() => sizeOfFile(path)));
+  }
+
   write(file: string, chunks: Chunks): Promise<void> {
     return this.#at("write", file, async (path) => {
       await inTurn(() => makeDirectoryDurably(directoryOf(path)));
@@ -60,6 +65,12 @@ export class Directory implements Destination {
     return this.#at("remove", name, (path) => inTurn(() => removeEntry(path)));
   }
 
+  async warnings(data?: string): Promise<string[]> {
+    const mount = await inTurn(() => mountOf(this.name));
+    const why = mount && whyDiscarded(mount, data === undefined ? null : await mountOf(data));
+    return why === null ? [] : [`"${this.name}" ${why}; set backup.to to storage that outlasts the machine`];
+  }
+
   close(): Promise<void> {
     return Promise.resolve();
   }
@@ -72,6 +83,23 @@ export class Directory implements Destination {
       throw failure(verb, path, error);
     }
   }
+}
+
+const inMemory = "is in memory, so a reboot deletes the backups";
+/** By the type of the file system. */
+const volatile: Readonly<Record<string, string>> = {
+  tmpfs: inMemory,
+  ramfs: inMemory,
+  overlay: "is not on a volume, so the backups are deleted with the container",
+};
+
+/** Null if the files on this mount last. `data`: the mount of the node's own data. */
+export function whyDiscarded({ root, type }: Mount, data: Mount | null): string | null {
+  if (root.includes("/systemd-private-")) {
+    return "is in the unit's PrivateTmp, so systemd deletes the backups whenever the node stops";
+  }
+  // A node whose own data does not last is only a trial.
+  return data === null || data.type in volatile ? null : volatile[type] ?? null;
 }
 
 function failure(verb: string, path: string, cause: unknown): CarillonError {

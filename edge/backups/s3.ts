@@ -2,7 +2,8 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Chunks, Destination, DestinationOptions } from "./destination.ts";
 import { describeLocation, type S3Location } from "./location.ts";
-import { elements, S3Client } from "./s3_client.ts";
+import { S3Client } from "./s3_client.ts";
+import { blocks, elements } from "./xml.ts";
 
 /** S3 needs at least 5 MiB in every piece of an upload but the last. */
 const pieceBytesMin = 8 << 20;
@@ -16,6 +17,8 @@ export class Bucket implements Destination {
   readonly name: string;
   readonly #prefix: string;
   readonly #client: S3Client;
+  /** Whether a removal has only hidden an object. */
+  #keepsVersions = false;
 
   constructor(location: S3Location, options: DestinationOptions) {
     this.name = describeLocation(location);
@@ -60,6 +63,21 @@ export class Bucket implements Destination {
       at += bytes.byteLength;
       yield bytes;
     }
+  }
+
+  /** A listing also has archived objects, and unlike HEAD it gives the reason of an error. */
+  async size(file: string): Promise<number | null> {
+    const { action, key } = this.#about("find", file);
+    const query = { "list-type": "2", delimiter: "/", prefix: key };
+    const { bytes } = await this.#client.send({
+      action,
+      method: "GET",
+      key: "",
+      query,
+      root: "ListBucketResult",
+    });
+    const entry = blocks(bytes, "Contents").find((entry) => elements(entry, "Key")[0] === key);
+    return entry === undefined ? null : Number(elements(entry, "Size")[0]);
   }
 
   async write(file: string, chunks: Chunks, aboutBytes: number = 0): Promise<void> {
@@ -107,10 +125,34 @@ export class Bucket implements Destination {
     }
   }
 
+  /** It never names a version: versions protect the backups from whoever has the nodes' access key. */
   async remove(name: string): Promise<void> {
-    await this.#client.send({ ...this.#about("remove", name), method: "DELETE" }).catch((error: unknown) => {
+    try {
+      const { headers } = await this.#client.send({ ...this.#about("remove", name), method: "DELETE" });
+      this.#keepsVersions ||= headers.get("x-amz-delete-marker") === "true" &&
+        headers.get("x-amz-version-id") !== "null";
+    } catch (error) {
       if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-    });
+    }
+  }
+
+  async warnings(): Promise<string[]> {
+    const setting = (name: string): Promise<Uint8Array | string> =>
+      this.#client.send({
+        action: `read the ${name} of ${this.name}`,
+        method: "GET",
+        key: "",
+        query: { [name]: "" },
+      })
+        .then(({ bytes }) => bytes, () => "");
+    if (!this.#keepsVersions && elements(await setting("versioning"), "Status")[0] !== "Enabled") return [];
+    const expires = blocks(await setting("lifecycle"), "Rule").some((rule) =>
+      elements(rule, "Status")[0] === "Enabled" && rule.includes("<NoncurrentVersionExpiration>") &&
+      this.#prefix.startsWith(elements(rule, "Prefix")[0] ?? "")
+    );
+    return expires ? [] : [
+      `${this.name} is in a versioned bucket, so deleted backups still take space; add a lifecycle rule that expires noncurrent versions`,
+    ];
   }
 
   close(): Promise<void> {

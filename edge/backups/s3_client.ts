@@ -10,6 +10,7 @@ import { tlsFailureOf } from "../client/tls_failure.ts";
 import { isLoopback } from "../security/credentials/issuer.ts";
 import type { DestinationOptions } from "./destination.ts";
 import type { S3Location } from "./location.ts";
+import { elements } from "./xml.ts";
 
 /** The usual advice for these names the settings of a node's own port. */
 const tlsReasons: Readonly<Record<string, string>> = {
@@ -163,21 +164,6 @@ export class S3Client {
     }).sign();
     return { url, headers: Object.fromEntries(signed.headers) };
   }
-}
-
-const entities: Readonly<Record<string, string>> = { amp: "&", lt: "<", gt: ">", quot: '"', apos: "'" };
-
-/** The texts of the XML elements with this name that have no children. That is all that S3's responses need. */
-export function elements(xml: Uint8Array, name: string): string[] {
-  return Array.from(
-    new TextDecoder().decode(xml).matchAll(new RegExp(`<${name}>([^<]*)</${name}>`, "g")),
-    ([, text]) =>
-      text!.replace(
-        /&(?:#(x[\da-f]{1,4}|\d{1,5})|(\w+));/gi,
-        (all, code?: string, word?: string) =>
-          code ? String.fromCodePoint(Number(`0${code}`)) : entities[word!] ?? all,
-      ),
-  );
 }
 
 function refusal(action: string, endpoint: string, status: number, body: Uint8Array): CarillonError {

@@ -1,5 +1,5 @@
 /** Lists, removes and syncs directory entries: a name survives a crash only once its directory has been synced. */
-import { mkdir, open, readdir, rmdir, unlink } from "node:fs/promises";
+import { mkdir, open, readdir, rmdir, stat, unlink } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { platform } from "node:process";
 import { withReservedFiles } from "./files.ts";
@@ -41,6 +41,14 @@ export async function makeDirectoryDurably(path: string): Promise<void> {
 export function namesIn(directory: string): Promise<string[]> {
   return readdir(directory).catch((error) => {
     if (["ENOENT", "ENOTDIR"].includes(error.code)) return [];
+    throw error;
+  });
+}
+
+/** Null if there is no such file. */
+export function sizeOfFile(path: string): Promise<number | null> {
+  return stat(path).then((found) => found.isFile() ? found.size : null, (error) => {
+    if (["ENOENT", "ENOTDIR"].includes(error.code)) return null;
     throw error;
   });
 }

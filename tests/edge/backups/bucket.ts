@@ -29,7 +29,7 @@ export async function startBucket(): Promise<FakeBucket> {
     const body = new Uint8Array(await request.arrayBuffer());
     const instead = await bucket.intercept(request.method, key);
     if (instead !== undefined) return instead;
-    if (key === "") return listing([...objects.keys()], searchParams);
+    if (key === "") return listing(objects, searchParams);
     if (request.method === "GET") {
       return objects.has(key) ? new Response(objects.get(key)!.slice()) : s3Error(404, "NoSuchKey");
     }
@@ -42,16 +42,16 @@ export async function startBucket(): Promise<FakeBucket> {
 }
 
 /** Its pages are short, so that clients must continue them. */
-function listing(keys: readonly string[], query: URLSearchParams): Response {
-  const prefix = query.get("prefix")!;
-  const names = keys.filter((key) => key.startsWith(prefix))
+function listing(objects: ReadonlyMap<string, Uint8Array>, query: URLSearchParams): Response {
+  const prefix = query.get("prefix") ?? "";
+  const names = [...objects.keys()].filter((key) => key.startsWith(prefix))
     .map((key) => prefix + key.slice(prefix.length).replace(/\/.*/, "/"));
   const rest = [...new Set(names)].sort().filter((name) => name > (query.get("continuation-token") ?? ""));
   const page = rest.slice(0, 3);
   const items = page.map((name) =>
     name.endsWith("/")
       ? `<CommonPrefixes><Prefix>${name}</Prefix></CommonPrefixes>`
-      : `<Contents><Key>${name}</Key></Contents>`
+      : `<Contents><Key>${name}</Key><Size>${objects.get(name)!.byteLength}</Size></Contents>`
   );
   const next = rest.length > 3 ? `<NextContinuationToken>${page.at(-1)}</NextContinuationToken>` : "";
   return new Response(
