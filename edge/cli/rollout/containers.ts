@@ -94,8 +94,10 @@ abstract class ContainerDriver implements Driver {
   }
 
   #docker(node: DeployNode, words: readonly string[], options?: RunOptions): Promise<Ran> {
-    return this.workspace.run(["docker", ...words], {
-      variables: this.variablesOf(node),
+    const variables = this.variablesOf(node);
+    const machine = "DOCKER_HOST" in variables ? machineOf(node) : null;
+    return this.workspace.runFor(machine, ({ prefix }) => [...prefix, "docker", ...words], {
+      variables,
       limitMs: commandMs,
       ...options,
     });

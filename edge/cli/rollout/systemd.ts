@@ -1,5 +1,6 @@
 /** The driver for systemd: shell commands on the node's machine, over ssh unless it is this one. */
 import { formatAddress, isLoopback } from "../../config/read.ts";
+import type { Connection } from "../../runtime/ssh.ts";
 import { isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
 import { configFile, invitationOf, nodeFilesDirectory, secretPaths } from "../deploy/files.ts";
 import { type DeployNode, machineOf, type Plan, portOf, schemeOf, tlsFilesIn } from "../deploy/platform.ts";
@@ -179,11 +180,13 @@ if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
       "tar -xof -",
       ...steps,
     ].join("\n");
-    const receive = this.#commandFor(node, this.#asRoot(node, script));
-    const pipeline = `tar -chf - ${files.map(quote).join(" ")} | ${receive.map(quote).join(" ")}`;
+    const pipeline = (connection: Connection): string[] => {
+      const receive = this.#commandFor(node, this.#asRoot(node, script), connection);
+      return ["sh", "-c", `tar -chf - ${files.map(quote).join(" ")} | ${receive.map(quote).join(" ")}`];
+    };
     const machine = machineOf(node);
     const turn = (this.#turns.get(machine) ?? Promise.resolve()).then(() =>
-      this.#workspace.run(["sh", "-c", pipeline], { limitMs: slowMs })
+      this.#workspace.runFor(this.#isLocal(node) ? null : machine, pipeline, { limitMs: slowMs })
     );
     this.#turns.set(machine, turn);
     outputOf(`${action} ${node.name} on ${machine}`, await turn);
@@ -195,7 +198,12 @@ if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
   }
 
   #run(node: DeployNode, script: string, options?: RunOptions): Promise<Ran> {
-    return this.#workspace.run(this.#commandFor(node, script), options);
+    const machine = this.#isLocal(node) ? null : machineOf(node);
+    return this.#workspace.runFor(
+      machine,
+      (connection) => this.#commandFor(node, script, connection),
+      options,
+    );
   }
 
   /** Only on this machine can sudo ask for a password. */
@@ -204,8 +212,10 @@ if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
     return `set -- sh -c ${quote(script)}; [ "$(id -u)" = 0 ] || set -- ${sudo} "$@"; exec "$@"`;
   }
 
-  #commandFor(node: DeployNode, script: string): string[] {
-    return this.#isLocal(node) ? ["sh", "-c", script] : [...ssh, machineOf(node), `sh -c ${quote(script)}`];
+  #commandFor(node: DeployNode, script: string, { options }: Connection): string[] {
+    return this.#isLocal(node)
+      ? ["sh", "-c", script]
+      : [...ssh, ...options, machineOf(node), `sh -c ${quote(script)}`];
   }
 
   #isLocal(node: DeployNode): boolean {

@@ -1,6 +1,7 @@
 /** What drivers work with: the files of a deployment directory, and tools that run in it. */
 import { CarillonError } from "../../../core/errors.ts";
 import { printable } from "../../escape.ts";
+import { type Connection, withConnection } from "../../runtime/ssh.ts";
 import { fileDigest, namesIn, type Ran, type RunOptions, runTool } from "../../runtime/subprocess.ts";
 import { isThere, joinPath, readTextIfThere } from "../../runtime/system.ts";
 import { hashOf } from "../../security/credentials/secret.ts";
@@ -65,6 +66,18 @@ export class Workspace {
   /** Runs a tool in the directory. Never throws. */
   run(command: readonly string[], options: RunOptions = {}): Promise<Ran> {
     return runTool(command, { directory: this.directory, ...options });
+  }
+
+  /** Runs a tool that reaches a machine over ssh, by the connection that all such tools share. Null is this machine. */
+  runFor(
+    machine: string | null,
+    command: (connection: Connection) => readonly string[],
+    options?: RunOptions,
+  ): Promise<Ran> {
+    const use = (connection: Connection): Promise<Ran> => this.run(command(connection), options);
+    return machine === null
+      ? use({ options: [], prefix: [] })
+      : withConnection(machine, (words) => this.run(words), use);
   }
 
   /** Returns what the tool prints. If it fails, throws an error that begins with "Cannot `action`". */
