@@ -1,5 +1,6 @@
 /** carillon rollout …: applies a directory that `carillon deploy` has generated. The steps are in `rollout/`. */
 import { CarillonError, restated } from "../../core/errors.ts";
+import { onStopSignals } from "../runtime/program.ts";
 import { isAlive } from "../runtime/subprocess.ts";
 import { hostName, processId } from "../runtime/system.ts";
 import { describeSystemError } from "../runtime/system_errors.ts";
@@ -156,8 +157,20 @@ async function running(
     say: (line) =>
       void (output.format === "text" ? output.line(line) : output.line(JSON.stringify({ progress: line }))),
   });
+  // The terminal or the pipe may close before the lock is released.
+  call.system.onOutputLost(() => {});
+  let stopping: Promise<never> | undefined;
+  let off = (): void => {};
+  const interrupted = new Promise<never>((_, reject) => {
+    off = onStopSignals((signal) => {
+      // A second Ctrl-C does not wait for a machine that hangs.
+      if (stopping !== undefined && signal === "SIGINT") call.system.exit(exits.interrupted);
+      (stopping ??= rollout.interrupt()).catch(reject);
+    });
+  });
   try {
-    await steps(rollout);
+    // Ctrl-C also ends the tool that a step runs, whose failure is then not the reason.
+    await Promise.race([steps(rollout).finally(() => stopping), interrupted]);
     return exits.fine;
   } catch (error) {
     if (!(error instanceof CarillonError) || error.message.includes("; try: ")) throw error;
@@ -171,7 +184,7 @@ async function running(
       `${error.message}; try: carillon ${again}   (continues where this run has stopped)`,
     );
   } finally {
-    await rollout.end();
+    await rollout.end().finally(off);
   }
 }
 

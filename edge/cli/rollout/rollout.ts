@@ -4,6 +4,7 @@ import { sleep, type Timers } from "../../timer.ts";
 import type { DeployNode, Plan } from "../deploy/platform.ts";
 import { span } from "../io/units.ts";
 import type { Driver } from "./driver.ts";
+import { Interruption } from "./interruption.ts";
 import { Lock, type Owner } from "./lock.ts";
 import { obstacleTo } from "./quorum.ts";
 import {
@@ -61,18 +62,24 @@ export class Rollout {
   readonly say: (line: string) => void;
   readonly #limitMs: number;
   readonly #lock: Lock;
+  readonly #interruption = new Interruption();
   #locked: readonly DeployNode[] = [];
   #lockedAt = 0;
   #unreachable: { readonly seen: Survey["seen"]; readonly until: number } | null = null;
 
   constructor({ driver, records, owner, clock, limitMs, isDryRun, say }: RolloutOptions) {
-    this.driver = driver;
+    this.driver = this.#interruption.guarding(driver);
     this.records = records;
     this.clock = clock;
     this.isDryRun = isDryRun;
-    this.say = say;
+    this.say = (line) => this.#interruption.isStopped ? undefined : say(line);
     this.#limitMs = limitMs;
     this.#lock = new Lock(driver, owner, records.label);
+  }
+
+  /** Lets no step use the driver again, and throws `cancelled` when `end` may follow. */
+  interrupt(): Promise<never> {
+    return this.#interruption.stop(this.clock);
   }
 
   /** Must follow the last step, also after an error. */
@@ -191,12 +198,12 @@ export class Rollout {
 
   /** Announces a step. False in a dry run, which must skip it. */
   begins(doing: string, would: string): boolean {
-    this.say(this.isDryRun ? `would ${would}` : doing);
+    this.#interruption.guard(() => this.say(this.isDryRun ? `would ${would}` : doing));
     return !this.isDryRun;
   }
 
   async #hold(nodes: readonly DeployNode[]): Promise<void> {
-    this.#locked = await this.#lock.hold(nodes);
+    this.#locked = await this.#interruption.guard(() => this.#lock.hold(nodes));
     this.#lockedAt = this.clock.mono();
   }
 
@@ -205,7 +212,7 @@ export class Rollout {
       try {
         return await check();
       } catch (error) {
-        if (attempt === attemptsMax) throw error;
+        if (attempt === attemptsMax || this.#interruption.isStopped) throw error;
         if (attempt === 1 && error instanceof CarillonError) this.say(`trying again: ${error.message}`);
         await sleep(this.clock, pollMs);
       }
