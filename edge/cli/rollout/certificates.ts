@@ -1,5 +1,5 @@
 /** Gives running nodes the certificates of the directory, without a restart, and checks that they serve them. */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import { exits } from "../command.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { allOf } from "./lock.ts";
@@ -11,21 +11,30 @@ import { complaintOf } from "./workspace.ts";
 export async function renew(rollout: Rollout, issue: () => Promise<void>): Promise<void> {
   const members = ({ config }: Survey): readonly DeployNode[] =>
     rollout.records.nodes.filter(({ name }) => config?.nodes.some((node) => node.name === name) ?? true);
-  const found = await rollout.lookAlone((found) =>
-    members(found).filter(({ name }) => {
-      const sighting = found.seen.get(name)!;
-      // Without the members, an unreachable machine may be that of a removed node. It must not keep the others expired.
-      return found.config !== null && !(sighting.kind === "failed" && sighting.error.facts["certificate"]);
-    })
-  );
+  // A dead machine must not let the certificates of the others expire.
+  const found = await rollout.lookAlone();
   const running = members(found).filter(({ name }) => !isDown(found.seen.get(name)));
   const names = running.map(({ name }) => name).join(", ") || "no running node";
   if (!rollout.begins("issuing certificates", `issue certificates, and send them to ${names}`)) return;
   await issue();
-  await serveCertificates(rollout, running);
+  const failures = new Map<DeployNode, CarillonError>();
+  await allOf(running.map((node) =>
+    serveCertificates(rollout, [node]).catch((error: unknown) => {
+      if (!(error instanceof CarillonError) || error.code === "check-failed") throw error;
+      failures.set(node, error);
+    })
+  ));
   for (const { name } of members(found).filter((node) => !running.includes(node))) {
     rollout.say(`${name} is not running; it gets its certificate from: carillon rollout up`);
   }
+  const missed = running.filter((node) => failures.has(node));
+  if (missed.length === 0) return;
+  const first = failures.get(missed[0]!)!;
+  const others = missed.length < running.length ? "The other running nodes have theirs. " : "";
+  throw restated(
+    first,
+    `Cannot give ${missed.map(({ name }) => name).join(", ")} a new certificate. ${others}${first.message}`,
+  );
 }
 
 export async function serveCertificates(rollout: Rollout, nodes: readonly DeployNode[]): Promise<void> {
