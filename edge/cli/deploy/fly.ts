@@ -6,6 +6,7 @@ import { refuse } from "../../config/read.ts";
 import { configFile, nodeFilesDirectory } from "./files.ts";
 import {
   configDirectory,
+  copy,
   dockerfile,
   dockerignore,
   storeInvitation,
@@ -44,8 +45,7 @@ export const fly: Platform = {
       ...withConfig,
       "",
       "# Fly creates volumes owned by root, so the script starts as root and then switches to the node's user.",
-      `COPY --chmod=755 ${startFile} ${configDirectory}/`,
-      "USER root",
+      ...copy(startFile, configDirectory, 755),
       `ENTRYPOINT ["${configDirectory}/${startFile}"]`,
     ]),
     ".dockerignore": dockerignore("carillon", configFile, startFile),

@@ -28,11 +28,20 @@ export function dockerfile(plan: Pick<Plan, "image" | "isTls">, extra: readonly 
   ].join("\n");
 }
 
-/** The configuration becomes part of the image, so it reaches every machine that runs the image. */
+/** Needs root. Docker's classic builder has no `COPY --chmod`, and a needless `chmod` would store the file in a second layer. */
+export function copy(file: string, directory: string, mode: 644 | 755): string[] {
+  return [
+    `COPY ${file} ${directory}/`,
+    `RUN find ${directory}/${file} ! -perm ${mode} -exec chmod ${mode} {} +`,
+  ];
+}
+
+/** The configuration becomes part of the image, so it reaches every machine that runs the image. The user is root afterwards. */
 export const withConfig: readonly string[] = [
   "",
   "# up.sh rebuilds the image after a configuration change.",
-  `COPY --chmod=644 ${configFile} ${configDirectory}/`,
+  "USER root",
+  ...copy(configFile, configDirectory, 644),
 ];
 
 export const secretsInVolume: string = `${volume}/secrets`;
@@ -43,8 +52,8 @@ export const withSecrets: readonly string[] = [
   `# A rollout copies the files of secrets/node into the volume, and rebuilds the image after a configuration change.`,
   "USER root",
   `RUN rm -rf ${configDirectory} && ln -s ${secretsInVolume} ${configDirectory}`,
+  ...copy(configFile, "/usr/local/etc", 644),
   `USER ${user}:${user}`,
-  `COPY --chmod=644 ${configFile} /usr/local/etc/`,
   `ENV CARILLON_CONFIG=/usr/local/etc/${configFile}`,
 ];
 
@@ -61,8 +70,8 @@ const fromExecutable = [
   ` && useradd --uid ${user} --gid carillon --home-dir ${volume} --no-create-home --shell /usr/sbin/nologin carillon \\`,
   ` && install --directory --owner=carillon --group=carillon --mode=700 ${volume}`,
   "",
-  "# The Linux executable. If the next step fails, it was built for another operating system or CPU architecture.",
-  "COPY --chmod=755 carillon /usr/local/bin/",
+  "# The Linux executable. If it does not run, it was built for another operating system or CPU architecture.",
+  ...copy("carillon", "/usr/local/bin", 755),
   "RUN carillon --version",
   "",
   "# A node refuses a data directory that contains foreign files, as the root of a volume often does.",

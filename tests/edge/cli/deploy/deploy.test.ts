@@ -170,7 +170,7 @@ test(
 test("--image is the image of every platform", async () => {
   const image = async (platform: string, name: string): Promise<string> => {
     const { code, stdout } = await deploy([platform, "--print", "--image", name], root);
-    expect([code, stdout.includes("COPY --chmod=755 carillon ")]).toEqual([0, false]);
+    expect([code, stdout.includes("COPY carillon ")]).toEqual([0, false]);
     return /^FROM .*|newName: .* }$/m.exec(stdout)![0];
   };
   for (const platform of ["docker", "compose", "fly"]) {

@@ -70,16 +70,16 @@ function build(context: string): void {
       case "FROM":
         break;
       case "RUN":
-        if (!done.has(step)) run("sh", ["-c", rest!]);
+        if (!done.has(step) || step.includes("chmod")) run("sh", ["-c", rest!]);
         break;
       case "COPY": {
-        const [, mode, file, folder] = /^--chmod=(\d+) (\S+) (\S+\/)$/.exec(rest!)!;
+        const [, mode, file, folder] = /^(?:--chmod=(\d+) )?(\S+) (\S+\/)$/.exec(rest!)!;
         if (!ignored.includes(`!${file}`)) throw new Error(`${file} is not in the context`);
         mkdirSync(folder!, { recursive: true });
         // A program that runs cannot be written to, but replaced.
         const to = join(folder!, basename(file!));
         copyFileSync(join(context, file!), `${to}.new`);
-        chmodSync(`${to}.new`, parseInt(mode!, 8));
+        chmodSync(`${to}.new`, parseInt(mode ?? "600", 8));
         run("mv", [`${to}.new`, to]);
         break;
       }
