@@ -22,6 +22,7 @@ import {
   secretsDirectory,
 } from "./deploy/files.ts";
 import { fly } from "./deploy/fly.ts";
+import { imageIn } from "./deploy/kept_image.ts";
 import { kubernetes } from "./deploy/kubernetes.ts";
 import { layoutNotes, regroupingNotes } from "./deploy/layout_notes.ts";
 import { checkPlainText } from "./deploy/plain_text.ts";
@@ -69,10 +70,11 @@ export async function deploy(call: Call): Promise<number> {
   const loaded = loadAsNode({ path: cluster.file?.path ?? joinPath(directory, configFile), text: config });
   checkSafety(loaded, false);
   const program = await ownProgram();
+  const image = call.text("image") ?? (name === "systemd" ? null : await imageIn(directory));
   const plan: Plan = {
     ...cluster,
     command: commandHere(program),
-    image: call.text("image") ?? null,
+    image: image === "none" ? null : image,
     backupDirectories: [loaded.backup?.to ?? "", ...Object.values(loaded.backup?.regions ?? {})]
       .filter((to) => to.startsWith("/")).map((to) => to.replace(/\/[^/]*\{region\}.*/, "") || "/"),
     isTls,
@@ -122,6 +124,9 @@ export async function deploy(call: Call): Promise<number> {
   const notes = [
     ...cluster.notes,
     ...regrouping,
+    ...image === null || call.text("image") !== undefined
+      ? []
+      : [`the image is still ${image}; to upgrade, name another with --image`],
     ...layoutNotes(cluster, {
       directory,
       anew: commandLine(call, ["name", "hosts", "no-tls", "out", "image"]),

@@ -86,7 +86,7 @@ export const regionFlags: readonly Flag[] = flags.filter(({ name }) =>
 const image: Flag = {
   name: "image",
   value: "IMAGE",
-  help: "container image of a node (default: build one from the executable)",
+  help: "container image of a node; none builds one from the executable (default: as before, else none)",
 };
 
 interface Row {
