@@ -5,7 +5,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
-import type { Kv } from "../../services/api.ts";
+import type { BackupState, Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
 import type { RegionalTopology } from "../cluster/regions/policy.ts";
 import type { Happening } from "../health/event.ts";
@@ -14,6 +14,7 @@ import type { Runtime } from "../runtime.ts";
 import type { BackupFile, Service } from "../security/access/service.ts";
 import type { Destination } from "./destination.ts";
 import { Ledger } from "./ledger.ts";
+import { lossesIn } from "./losses.ts";
 import { openDestination } from "./open.ts";
 import { type Part, partsOf } from "./parts.ts";
 import type { BackupPlan } from "./plan.ts";
@@ -82,6 +83,10 @@ export class Schedule {
     };
   }
 
+  state(): Omit<BackupState, "losses"> {
+    return this.#series === null ? {} : { series: this.#series };
+  }
+
   /** Abandons the parts in progress, which other writers then store. */
   async close(): Promise<void> {
     this.#closing.abort();
@@ -142,6 +147,10 @@ export class Schedule {
           part: part.name,
           parts: parts.map(({ name }) => name),
           partial: file.isPartial,
+          losses: lossesIn(topology),
+          groups: topology.groups.filter(({ name, spans }) =>
+            part.groups?.includes(name) ?? spans.length === 0
+          ),
           recipients: plan.recipients,
         };
         const store = (): Promise<Manifest> => storePart(destination, about, this.#paced(file));

@@ -5,12 +5,14 @@
  *     2026-01-31T120000Z-5f3a9c1e/fra/part.json             the manifest; written last, so it proves the data complete
  */
 import { CarillonError } from "../../core/errors.ts";
+import type { DataLoss } from "../../services/api.ts";
+import { newSha256 } from "../runtime/digest.ts";
 import { type Head, readBackup } from "../storage/backup/content.ts";
 import { joined } from "../text.ts";
 import type { Destination } from "./destination.ts";
 import { encrypted } from "./encryption.ts";
 
-/** It is not encrypted, so that backups can be listed without the key. */
+/** It is not encrypted, so that backups can be listed without the key. 0.2.0 wrote none of the optional fields. */
 export interface Manifest {
   readonly format: 1;
   readonly cluster: string;
@@ -26,6 +28,18 @@ export interface Manifest {
   readonly encrypted: boolean;
   /** Some of its own data was unavailable. */
   readonly partial: boolean;
+  /** Of the data file as it is stored, in hexadecimal. */
+  readonly sha256?: string;
+  /** The groups whose data it has. */
+  readonly groups?: readonly { readonly name: string; readonly id: number }[];
+  /** The losses that preceded it. Its writer may not have known those of other parts' groups yet. */
+  readonly losses?: readonly DataLoss[];
+  /** For a manual backup: the series of its cluster. */
+  readonly series?: string;
+  /** The backup that its cluster was restored from. */
+  readonly restoredFrom?: string;
+  /** The tokens and issuers could not be read. */
+  readonly lacksCredentials?: true;
 }
 
 export interface BackupName {
@@ -40,6 +54,8 @@ export const manualSeries = "manual";
 export const wholePart = "all";
 
 export const manifestFile: string = "part.json";
+/** In the folder of a backup that retention spares: `{ losses }`, which it precedes. */
+export const keptFile: string = "kept.json";
 
 export function formatName({ atMs, series }: BackupName): string {
   return `${new Date(atMs).toISOString().replace(/:|\.\d+/g, "")}-${series}`;
@@ -53,7 +69,8 @@ export function parseName(name: string): BackupName | null {
   return Number.isNaN(atMs) ? null : { atMs, series: series! };
 }
 
-export interface NewPart extends Pick<Manifest, "cluster" | "part" | "parts"> {
+export interface NewPart
+  extends Pick<Manifest, "cluster" | "part" | "parts" | "groups" | "losses" | "series" | "restoredFrom"> {
   readonly backup: string;
   /** Two writers of one part must not share a file. */
   readonly writer: string;
@@ -69,21 +86,24 @@ export interface NewPart extends Pick<Manifest, "cluster" | "part" | "parts"> {
  */
 export async function storePart(
   destination: Destination,
-  { backup, writer, recipients, ...about }: NewPart,
+  { backup, writer, recipients, groups, ...about }: NewPart,
   chunks: AsyncIterable<Uint8Array>,
 ): Promise<Manifest> {
   const read: Uint8Array[] = [];
   const sections = readBackup(keeping(chunks, read), "the new backup");
-  const { keys, logs, bytes: aboutBytes, missing } = (await sections.next()).value.content as Head;
+  const { keys, logs, bytes: aboutBytes, missing, layout, credentials } = (await sections.next()).value
+    .content as Head;
   const plain = (async function* (): AsyncGenerator<Uint8Array> {
     for await (const _ of sections) yield* read.splice(0);
     yield* read;
   })();
   const isEncrypted = recipients.length > 0;
+  const hash = newSha256();
   let bytes = 0;
   const counted = async function* (): AsyncGenerator<Uint8Array> {
     for await (const chunk of isEncrypted ? encrypted(plain, recipients) : plain) {
       bytes += chunk.byteLength;
+      hash.update(chunk);
       yield chunk;
     }
   };
@@ -99,6 +119,14 @@ export async function storePart(
     keys,
     logs,
     encrypted: isEncrypted,
+    sha256: hash.digest("hex"),
+    ...groups && {
+      groups: groups.filter(({ name }) => !missing?.groups.includes(name)).map(({ name, id }) => ({
+        name,
+        id,
+      })),
+    },
+    ...layout && !credentials && { lacksCredentials: true },
   };
   const other = manifest.partial ? await readManifest(destination, backup, about.part) : null;
   if (other?.partial === false) return other;

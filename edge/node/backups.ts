@@ -1,4 +1,7 @@
 /** A node's scheduled backups. Their code and libraries are loaded only if they are configured. */
+import type { Topology } from "../../core/topology.ts";
+import type { BackupState, ClusterStatus } from "../../services/api.ts";
+import { lossesIn } from "../backups/losses.ts";
 import type { Schedule, ScheduleOptions } from "../backups/schedule.ts";
 import type { BackupSettings } from "../config/backup.ts";
 import { backupPlanOf } from "../config/backup_values.ts";
@@ -13,7 +16,13 @@ export interface NodeBackups {
   ): void;
   /** Null until it has started. */
   status(): BackupStatus | null;
+  state(): Omit<BackupState, "losses">;
   close(): Promise<void>;
+}
+
+export function backupState(backups: NodeBackups | null, topology: Topology): Pick<ClusterStatus, "backup"> {
+  const losses = lossesIn(topology);
+  return backups === null && losses.length === 0 ? {} : { backup: { ...backups?.state(), losses } };
 }
 
 /** Throws `config` for a mistake in the settings. A destination that is down does not keep a node from starting. */
@@ -38,6 +47,7 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
       schedule = new Schedule({ ...node, plan, ca, nowMs, shiftMs: () => shiftMs(health), take });
     },
     status: () => schedule?.status() ?? null,
+    state: () => schedule?.state() ?? {},
     close: async () => await schedule?.close(),
   };
 }

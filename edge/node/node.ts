@@ -32,7 +32,7 @@ import { sleep } from "../timer.ts";
 import type { RunningNode } from "./start_node.ts";
 import { version } from "../version.ts";
 import { keyText } from "../network/link/keys/key.ts";
-import type { NodeBackups } from "./backups.ts";
+import { backupState, type NodeBackups } from "./backups.ts";
 import { drainRequests } from "./drain.ts";
 import { type EtcdServer, openEtcdPort } from "./etcd_port.ts";
 import { staggered } from "./gc.ts";
@@ -415,6 +415,7 @@ export class LocalNode implements LocalCarillon {
       blocked: this.#services.blocked(),
       memory: this.#memory.status(),
       history: this.#history.status(),
+      ...backupState(this.#resolved.backups, this.#resolved.topology),
     });
   }
 

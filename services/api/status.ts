@@ -115,6 +115,8 @@ export interface ClusterStatus {
   readonly memory?: MemoryStatus;
   /** Of the responding node, for each group that it replicates. Older nodes omit it. */
   readonly history?: readonly HistoryStatus[];
+  /** Absent if there is neither a schedule nor a loss. Older nodes omit it. */
+  readonly backup?: BackupState;
   /** The uptime of the responding node. */
   readonly upMs: number;
   /**
@@ -124,4 +126,27 @@ export interface ClusterStatus {
   readonly commandLevel?: number;
   /** Why the node is not ready; empty when it is. */
   readonly notReady: readonly string[];
+}
+
+/** A give-up or a recovery. What the group has lost is only in backups from before it. */
+export interface DataLoss {
+  readonly cause: "give-up" | "recovery";
+  /** Empty for the configuration group. */
+  readonly group: string;
+  /** The group that replaces a given-up one has its name, but another id. */
+  readonly id: number;
+  /** The epoch that a recovery has forced. */
+  readonly epoch?: number;
+  /** The time of a give-up, as in the names of backups. 0.2.0 did not record it. */
+  readonly atMs?: number;
+}
+
+export interface BackupState {
+  /** Ends the names of this cluster's scheduled backups. Absent without a schedule, and just after a start. */
+  readonly series?: string;
+  readonly losses: readonly DataLoss[];
+  /** For each loss, the last complete backup from before it, if that is known. It never expires. */
+  readonly kept?: readonly { readonly loss: DataLoss; readonly backup?: string }[];
+  /** About the latest backup that the node has made. */
+  readonly warnings?: readonly string[];
 }

@@ -75,6 +75,14 @@ const blocked = maybe(
 );
 const checks = maybe(Readiness.entries.checks);
 
+const dataLoss = object({
+  cause: one("give-up", "recovery"),
+  group: about(text, "Empty for the configuration group."),
+  id: count,
+  epoch: maybe(count, "The epoch that a recovery has forced."),
+  atMs: maybe(count, "The time of a give-up."),
+});
+
 export const clusterSchemas = {
   Group,
   Groups: object({ groups: list(Group), position }),
@@ -129,6 +137,18 @@ export const clusterSchemas = {
         cutShortBy: maybe(one("memory", "disk", "damage"), "Why it is shorter than its settings ask for."),
       })),
       "The history of each group that the responding node replicates.",
+    ),
+    backup: maybe(
+      object({
+        series: maybe(text, "Ends the names of this cluster's scheduled backups."),
+        losses: list(dataLoss),
+        kept: maybe(
+          list(object({ loss: dataLoss, backup: maybe(text, "Absent if none is known.") })),
+          "The last complete backup from before each loss. It never expires.",
+        ),
+        warnings: maybe(texts, "About the latest backup of the responding node."),
+      }),
+      "Absent if there is neither a schedule of backups nor a loss of data.",
     ),
     upMs: number,
     commandLevel: maybe(
