@@ -136,6 +136,7 @@ const catalogs = byOp(catalog, {
   opWhich: (reader) => ({ kind: "find-log", logs: [logName(reader)] }),
   opSeal: () => ({ kind: "move-catalog" }),
   opCopy: () => ({ kind: "move-catalog" }),
+  opRemember: () => ({ kind: "move-catalog" }),
   opRehome: (reader) => {
     reader.skip(2);
     const logs: string[] = [];

@@ -5,16 +5,24 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
+import { start } from "../../core/position.ts";
 import { groupById, type GroupSpec, metaId, type NodeSpec, type Topology } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
 import { ready } from "../call/ready.ts";
-import { catalogService } from "../machines/command.ts";
-import { type CopyResult, encodeCopy, encodeSeal } from "../machines/log/catalog.ts";
+import { catalogService, keyedBit, withFingerprint } from "../machines/command.ts";
+import {
+  type CopyResult,
+  encodeCopy,
+  encodeRemember,
+  encodeSeal,
+  isOutcomeOfWhich,
+} from "../machines/log/catalog.ts";
 
 /** An entry takes at most 162 bytes. */
 const entriesPerCommand = 500;
+const recordsAtOnce = 100;
 /** Nodes start at staggered times, so that usually one does all the work. */
 const turnMs = 500;
 const stepMs = 2_000;
@@ -100,11 +108,30 @@ function isWorthwhile({ nodes, groups, meta }: Topology, first: GroupSpec): bool
 /** Completes the move. This node's replica of the first group must have applied the seal. */
 export async function copyCatalog(context: Context, options: CallOptions): Promise<void> {
   const [first, own] = [context.replicas.firstCatalog().machine, context.replicas.ownCatalog().machine];
+  if (!own.hasMoved) await copyDeletions(context, options);
   while (!own.hasMoved) {
     // The configuration group holds a prefix of the entries in name order, whichever nodes sent them.
     const after = own.lastCopied;
     const entries = first.entries(after, entriesPerCommand);
     const bytes = encodeCopy(after, entries, entries.length < entriesPerCommand);
     await order<CopyResult>(context, { service: catalogService, group: metaId, bytes, what, options });
+  }
+}
+
+/** Copies the idempotency records of deletions, so that a node without the first group recognises a retry. */
+async function copyDeletions(context: Context, options: CallOptions): Promise<void> {
+  const { replicas, upgraded } = context;
+  const copied = replicas.ownCatalog().replica.idempotency.ofHome;
+  const records = [...replicas.firstCatalog().replica.idempotency.ofHome.from(start)]
+    .filter(({ key, outcome }) => isOutcomeOfWhich(outcome) && copied.find(key, start) === undefined);
+  if (records.length === 0 || !await upgraded.supports(4, options, true)) return;
+  MARK: mark?.("catalog move: deletions can still be retried");
+  const command = { service: catalogService + keyedBit, group: metaId, what, options };
+  while (records.length > 0) {
+    await Promise.all(
+      records.splice(0, recordsAtOnce).map(({ key, fingerprint, outcome }) =>
+        order(context, { ...command, bytes: withFingerprint(encodeRemember(outcome), key, fingerprint) })
+      ),
+    );
   }
 }

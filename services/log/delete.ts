@@ -84,7 +84,7 @@ async function which(
   return { log, wasReplayed: replayed(reply) };
 }
 
-/** Returns the first group's reply, if it recorded the idempotency key while it held the catalog. */
+/** Returns the first group's reply, if it recorded the idempotency key. Below command level 4, the catalog moves without those. */
 async function whichBeforeMove(
   context: Context,
   name: string,

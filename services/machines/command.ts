@@ -58,8 +58,13 @@ export function withKey(
   key: string,
   identity: Uint8Array = command,
 ): Uint8Array {
-  const body = command.subarray(headerBytes);
   const fingerprint = new Hash().number(service).bytes(identity.subarray(headerBytes)).digest();
+  return withFingerprint(command, key, fingerprint);
+}
+
+/** Like `withKey`, for a request of which only the fingerprint is known. */
+export function withFingerprint(command: Uint8Array, key: string, fingerprint: string): Uint8Array {
+  const body = command.subarray(headerBytes);
   const writer = new Writer(shortLived(headerBytes + fingerprintBytes + 1 + key.length + body.byteLength));
   writer.at = headerBytes;
   return writer.binary(fingerprint).u8(key.length).binary(key).bytes(body)

@@ -11,6 +11,7 @@
  *   seal:   5
  *   copy:   6 · is the last u8 · length u8 · name of the entry before · entries as in a checkpoint
  *   rehome: 7 · home group u16 · logs u16 · each: name length u8 · stored name · earlier moves u32
+ *   remember: 8 · the outcome of a `which` in the first group, which is thereby stored under its idempotency key
  *
  * `remove` follows the deletion in the home group, and `generation` identifies the log; see `storedName`. `which`
  * changes nothing. Its result is stored under the idempotency key of a deletion, so that a retry refers to the same
@@ -55,6 +56,8 @@ export const opWhich = 4;
 export const opSeal = 5;
 export const opCopy = 6;
 export const opRehome = 7;
+/** Command level 4. */
+export const opRemember = 8;
 
 /** This group does not have the catalog. Nothing has changed. */
 export interface Moved {
@@ -142,7 +145,18 @@ export function encodeRehome(home: GroupId, logs: readonly MovingLog[]): Uint8Ar
   return writer.out;
 }
 
-/** Only `which` carries an idempotency key. */
+export function encodeRemember(outcome: string): Uint8Array {
+  const writer = new Writer(headerBytes + 1 + outcome.length);
+  writer.at = headerBytes;
+  return writer.u8(opRemember).binary(outcome).out;
+}
+
+/** An idempotency record does not name its service. Other services have such an outcome only for a malformed command. */
+export function isOutcomeOfWhich(outcome: string): boolean {
+  return outcome === "\0" || outcome.length === 10 && outcome[0] === "\x01";
+}
+
+/** Only `which` and `remember` carry an idempotency key. */
 const outcomes: Outcomes = {
   write(result) {
     const which = result as WhichResult | Moved;
@@ -208,12 +222,18 @@ export class Catalog implements Machine {
     const op = reader.u8();
     if (op === opSeal) return this.#seal(reader);
     if (op === opCopy) return this.#copy(reader);
+    if (op === opRemember) return this.#remember(reader);
     if (this.#hasMoved !== this.#isTarget) return { kind: "moved" };
     if (op === opRetain) return this.#isTarget ? badRequest : this.#retain(reader);
     if (op === opRemove) return this.#remove(reader);
     if (op === opWhich) return this.#which(reader);
     if (op === opRehome) return this.#rehome(reader);
     return this.#create(op, reader);
+  }
+
+  #remember(reader: Reader): WhichResult {
+    const result = outcomes.read(reader) as WhichResult;
+    return this.#isTarget && reader.done ? result : badRequest;
   }
 
   #seal(reader: Reader): SealResult {

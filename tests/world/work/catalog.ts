@@ -2,14 +2,12 @@
  * Clients that create, change and delete logs while the catalog moves to the meta group. A name has one log at a time,
  * no acknowledged change is lost, and a retried deletion never deletes a newer log.
  */
-import { metaId } from "../../../core/topology.ts";
 import type { CallOptions, LogInfo } from "../../../services/api.ts";
-import { Catalog } from "../../../services/machines/log/catalog.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Expected } from "../check/errors.ts";
 import type { Client, Reply } from "../client.ts";
 import type { Api } from "../fronts.ts";
-import { type Kit, mayLackGroups, type Users } from "./kit.ts";
+import type { Kit, Users } from "./kit.ts";
 import { targetsOf } from "../features/changes.ts";
 
 const contested = ["contested-1", "contested-2"];
@@ -155,8 +153,6 @@ export class CatalogUsers implements Users {
   async #replace(client: Client, mine: Owned[], owned: Owned): Promise<void> {
     if (owned.keeps === 0) return;
     for (const list of [mine, this.#owned]) list.splice(list.indexOf(owned), 1);
-    // A node without the first group does not see the keys from before the catalog moved (decision 0072).
-    const mayRepeat = !mayLackGroups(this.#kit.world) || this.#hasMoved;
     const idempotencyKey = `delete ${owned.name} ${owned.generation}`;
     const reply = await this.#ask(
       client,
@@ -169,17 +165,8 @@ export class CatalogUsers implements Users {
       ...owned,
       group,
       generation: owned.generation + 1,
-      deletionKey: mayRepeat ? idempotencyKey : null,
+      deletionKey: idempotencyKey,
     });
-  }
-
-  get #hasMoved(): boolean {
-    return [...this.#kit.world.machines.values()].flatMap(({ incarnation }) =>
-      incarnation?.services?.replicas ?? []
-    )
-      .some(({ home, sections }) =>
-        home === metaId && sections.some(({ state }) => state instanceof Catalog && state.hasMoved)
-      );
   }
 
   async #repeatDeletion(client: Client, owned: Owned): Promise<void> {
