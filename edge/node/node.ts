@@ -198,6 +198,7 @@ export class LocalNode implements LocalCarillon {
       crc32: runtime.crc32,
       tell: (event) => this.tell(event),
       isReclaiming: () => this.#history.isReclaiming,
+      awaitsLevel: () => node.standing !== "trusted" && this.#services.commandLevel() < 3,
       collectGarbage: staggered(resolved.self, () => runtime.collectGarbage()),
       limits: { ...budget.checkpoints, ...options.checkpoints },
       log: (message) => options.onNotice?.(message),

@@ -71,6 +71,8 @@ export interface CheckpointOptions {
   readonly collectGarbage?: (() => void) | undefined;
   /** Whether history has been dropped for disk space. Compaction then proceeds as on a full disk. */
   readonly isReclaiming?: () => boolean;
+  /** As in `Circumstances`. */
+  readonly awaitsLevel?: () => boolean;
   /** Receives the events of state checks and erasures. */
   readonly tell?: (event: Happening) => void;
   /** Receives log messages for the operator. */
@@ -393,6 +395,7 @@ export class Checkpoints {
       isThrottled: this.#journal.isThrottled,
       keepsUp: this.#data.keepsUp,
       isQuiet: this.#journal.isQuiet,
+      awaitsLevel: this.#options.awaitsLevel?.() === true,
     });
   }
 

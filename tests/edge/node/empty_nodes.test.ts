@@ -5,6 +5,7 @@ import { parseTopology, type Topology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
 import { adoptDirectory } from "../../../edge/storage/journal/superblock.ts";
+import { Upgraded } from "../../../services/call/upgraded.ts";
 import { Decider } from "../../../services/replica/unvoted/decider.ts";
 import { failure } from "../../harness/failure.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
@@ -143,4 +144,24 @@ test("the groups of a new cluster vote on its very first transaction", async () 
   })));
   await Promise.all(cluster.ids.map((node) => cluster.at(node).txn().put("0", "").put("1", "").commit()));
   expect(unvoted.mock.calls.filter(([, operations]) => operations.length > 1)).toHaveLength(0);
+});
+
+test("a wiped node that learns the command level late keeps its history across a restart", async () => {
+  await using cluster = await Cluster.start(oneGroup("aaa", { acceptors }), {
+    durability: "sync",
+    options: (name) => name === "n3" ? { checkpoints: { everyMs: 200, lookMs: 100 } } : {},
+  });
+  const { version } = await cluster.node(1).kv.put("key", "first");
+  await cluster.node(1).kv.put("key", "second");
+  await cluster.sleep(1_000);
+  {
+    using _ = spyOn(Upgraded.prototype, "start").mockReturnValue();
+    await cluster.restart([3], wipe);
+    await cluster.sleep(3_000);
+    expect((await cluster.node(3).kv.get("key", { consistency: "local" }))?.text()).toBe("second");
+    expect(cluster.at(3).commandLevel()).toBe(2);
+  }
+  await cluster.restart([3]);
+  await cluster.ready(3);
+  expect((await cluster.node(3).kv.get("key", { at: version }))?.text()).toBe("first");
 });

@@ -7,7 +7,6 @@ import { defaultLimits } from "../../../core/limits.ts";
 import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import type { FaultKind } from "../fault.ts";
-import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
 
 export type Cause =
@@ -31,8 +30,6 @@ export type Cause =
   | "a short history"
   /** The history of moved keys has gone with their old group, or may have been erased there. */
   | "an erasure"
-  /** An emptied node has restarted before it had learned the command level. See docs/store.md. */
-  | "a checkpoint without history"
   | "the older protocol"
   | "a short lease"
   /** A replica that is slightly behind needs a checkpoint, which lacks the results of its node's pending writes. */
@@ -66,8 +63,6 @@ export class Causes {
   readonly #downAt = new Map<NodeId, Millis>();
   /** The counters as of the last poll. */
   readonly #counters = new Map<string, number>();
-  /** The processes on emptied disks that did not know the command level at the last poll. */
-  readonly #unaware = new Set<Incarnation>();
   #roundMs: Millis = 0;
 
   constructor(world: World) {
@@ -114,7 +109,6 @@ export class Causes {
     const { faults, plan, retention, residency } = this.#world;
     this.#observeMachines(readsConfigs);
     this.#observeNetworks();
-    this.#observeEmptied();
     for (const [kind, cause] of Object.entries(brief)) {
       this.#note(cause, this.#hasGrown(kind, faults.counts[kind as FaultKind] ?? 0));
     }
@@ -158,17 +152,6 @@ export class Causes {
       this.#note("a change", this.#hasGrown(`version ${id}`, version) || pending.length > 0);
     }
     this.#note("a wrong clock", Math.max(...walls) - Math.min(...walls) > 1_000 * plan.limits.stallMs);
-  }
-
-  #observeEmptied(): void {
-    const { machines, faults } = this.#world;
-    for (const id of faults.dataLoss.wipedAt.keys()) {
-      const { incarnation } = machines.get(id)!;
-      if (!incarnation?.up) continue;
-      if (incarnation.services!.commandLevel() < 3) this.#unaware.add(incarnation);
-      else this.#unaware.delete(incarnation);
-    }
-    this.#note("a checkpoint without history", [...this.#unaware].some(({ alive }) => !alive));
   }
 
   #observeNetworks(): void {

@@ -59,7 +59,6 @@ const delay: readonly Explanation[] = [
 const lostHistory: readonly Cause[] = [
   "a short history",
   "an erasure",
-  "a checkpoint without history",
   "a full disk",
   "a damaged file",
   "lost writes",
