@@ -1,4 +1,4 @@
-/** Finds the backups in some destinations, and chooses the one to restore. */
+/** Finds the backups in some destinations. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Destination } from "./destination.ts";
 import {
@@ -12,14 +12,25 @@ import {
 
 export interface StoredPart extends Manifest {
   readonly destination: Destination;
+  /** Why its data file is not the one that the manifest describes. */
+  readonly damage?: string;
 }
 
 export interface StoredBackup extends BackupName {
   readonly name: string;
   readonly parts: readonly StoredPart[];
-  /** The names of the parts that none of the destinations has, or only with a damaged manifest. */
+  /** The names of the parts that none of the destinations has, or only with a damaged or unreadable manifest. */
   readonly missing: readonly string[];
+  /** Why a destination did not deliver one of those manifests. */
+  readonly failure?: CarillonError;
   readonly isComplete: boolean;
+}
+
+interface Found {
+  readonly name: string;
+  /** Null stands for a damaged or unreadable manifest. */
+  readonly parts: Map<string, StoredPart | null>;
+  failure?: CarillonError;
 }
 
 const readsAtOnce = 16;
@@ -29,71 +40,68 @@ export async function listBackups(
   destinations: readonly Destination[],
   only?: string,
 ): Promise<StoredBackup[]> {
-  /** By backup and part. Null stands for a damaged manifest. */
-  const found = new Map<string, Map<string, StoredPart | null>>();
+  const found = new Map<string, Found>();
   for (const destination of destinations) {
     const names = (await destination.list("")).filter((name) => parseName(name) && name === (only ?? name));
     const work = async (): Promise<void> => {
       for (let name = names.pop(); name !== undefined; name = names.pop()) {
-        for (const part of await destination.list(name)) {
-          const manifest = await readManifest(destination, name, part);
-          if (manifest === null && !(await destination.list(`${name}/${part}`)).includes(manifestFile)) {
-            continue;
-          }
-          const parts = found.get(name) ?? new Map();
-          // Of several copies, the first whole one is used.
-          const known = parts.get(part);
-          if (known && (!known.partial || manifest?.partial !== false)) continue;
-          found.set(name, parts.set(part, manifest && { ...manifest, destination }));
-        }
+        // Two clusters may have saved one by hand in the same second.
+        const key = parseName(name)!.series === manualSeries ? `${name} ${destination.name}` : name;
+        if (!found.has(key)) found.set(key, { name, parts: new Map() });
+        await addParts(found.get(key)!, destination);
       }
     };
     await Promise.all(Array.from({ length: readsAtOnce }, work));
   }
-  return [...found.keys()].sort().map((name) => {
-    const byName = found.get(name)!;
-    const parts = [...byName.keys()].sort().flatMap((part) => byName.get(part) ?? []);
-    const expected = new Set([...byName.keys(), ...parts.flatMap(({ parts }) => parts)]);
-    const missing = [...expected].filter((part) => !byName.get(part));
-    const isComplete = missing.length === 0 && !parts.some(({ partial }) => partial);
-    return { name, ...parseName(name)!, parts, missing, isComplete };
-  });
+  return [...found.keys()].sort().map((key) => found.get(key)!)
+    .filter(({ parts, failure }) => parts.size > 0 || failure).map(backupOf);
 }
 
-/**
- * The newest complete backup. A cluster that is started after a disaster makes backups too, which are newer and worthless:
- * empty, or with a few new writes, or with half of a restore. So series without data are ignored, and the choice among
- * several with data is left to the user. `backups`: oldest first, and at least one.
- */
-export function latestOf(backups: readonly StoredBackup[], where: string): StoredBackup {
-  const hasData = ({ parts }: StoredBackup): boolean => parts.some(({ keys, logs }) => keys + logs > 0);
-  const withData = new Set(backups.filter(hasData).map(({ series }) => series));
-  const candidates = withData.size === 0
-    ? backups
-    : backups.filter((backup) =>
-      backup.series === manualSeries ? hasData(backup) : withData.has(backup.series)
-    );
-  const complete = candidates.filter(({ isComplete }) => isComplete);
-  const scheduled = [...withData].filter((series) => series !== manualSeries);
-  if (scheduled.length > 1) {
-    const choices = scheduled.map((series) => {
-      const isOf = (backup: StoredBackup): boolean => backup.series === series;
-      const { name, parts } = complete.findLast(isOf) ?? candidates.findLast(isOf)!;
-      return `${name} (keys: ${parts.reduce((sum, { keys }) => sum + keys, 0)})`;
-    });
-    throw new CarillonError(
-      "config",
-      `Cannot choose a backup in ${where}: it has backups of ${scheduled.length} clusters, such as one that was lost ` +
-        `and its successor. Their latest are ${choices.join(" and ")}; name one with --backup`,
-    );
+/** As `backup ls` shows it. */
+export function stateOf({ isComplete, failure, missing, parts }: StoredBackup): string {
+  if (isComplete) return "complete";
+  if (failure !== undefined) return "unreadable";
+  if (missing.length > 0) return `lacks ${missing.join(",")}`;
+  return parts.some(({ damage }) => damage) ? "damaged" : "partial";
+}
+
+async function addParts(backup: Found, destination: Destination): Promise<void> {
+  const { name, parts } = backup;
+  const unreadable = (error: unknown): null => {
+    if (!(error instanceof CarillonError) || error.code === "cancelled") throw error;
+    backup.failure = error;
+    return null;
+  };
+  const rank = (copy: StoredPart | null | undefined): number =>
+    copy === undefined ? 0 : copy === null ? 1 : copy.damage ? 2 : copy.partial ? 3 : 4;
+  for (const part of await destination.list(name).catch(unreadable) ?? []) {
+    const copy = await readPart(destination, name, part).catch(unreadable);
+    // Of several copies, the first whole one is used.
+    if (rank(copy) > rank(parts.get(part))) parts.set(part, copy!);
   }
-  if (complete.length > 0) return complete.at(-1)!;
-  const { name, missing } = candidates.at(-1)!;
-  throw new CarillonError(
-    "not-found",
-    `Cannot find a complete backup in ${where}: the latest, ${name}, lacks ${
-      missing.join(", ") || "some data"
-    }; name the locations ` +
-      `of all regions, or accept the loss with --backup ${name} --partial`,
-  );
+}
+
+/** Undefined if it has no manifest yet, and null if that is damaged. */
+async function readPart(
+  destination: Destination,
+  backup: string,
+  part: string,
+): Promise<StoredPart | null | undefined> {
+  const folder = `${backup}/${part}`;
+  const manifest = await readManifest(destination, backup, part);
+  if (manifest === null) return (await destination.list(folder)).includes(manifestFile) ? null : undefined;
+  const file = `${folder}/${manifest.file}`;
+  const bytes = await destination.size(file);
+  if (bytes === manifest.bytes || Number.isNaN(bytes)) return { ...manifest, destination };
+  const why = bytes === null ? "is absent" : `has ${bytes} bytes instead of ${manifest.bytes}`;
+  return { ...manifest, destination, damage: `"${destination.name}/${file}" ${why}` };
+}
+
+function backupOf({ name, parts: byName, failure }: Found): StoredBackup {
+  const parts = [...byName.keys()].sort().flatMap((part) => byName.get(part) ?? []);
+  const expected = new Set([...byName.keys(), ...parts.flatMap(({ parts }) => parts)]);
+  const missing = [...expected].filter((part) => !byName.get(part));
+  const hasAll = parts.length > 0 && missing.length === 0;
+  const isComplete = hasAll && !parts.some(({ partial, damage }) => partial || damage);
+  return { name, ...parseName(name)!, parts, missing, ...!hasAll && failure && { failure }, isComplete };
 }

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
+import { inputOf } from "../../edge/cli/backup/locations.ts";
 import { restoreFrom } from "../../edge/cli/backup/restore.ts";
 import { exportConfig } from "../../edge/cli/cluster/export.ts";
 import { recover } from "../../edge/cli/cluster/recover.ts";
@@ -76,7 +77,7 @@ export class Operator {
 
   restore(node: NodeId, file: BackupFile, flags: Flags = {}): Promise<string> {
     const source = { name: "the backup", open: () => chunksOf(file) };
-    return this.#run(node, "backup restore", flags, (call) => restoreFrom(call, [source]));
+    return this.#run(node, "backup restore", flags, (call) => restoreFrom(call, inputOf([source])));
   }
 
   /** What a node makes of the output of `carillon config export`. */

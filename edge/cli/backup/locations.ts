@@ -1,15 +1,17 @@
 /** What the operands of the backup commands name: files, or the directories and buckets of scheduled backups. */
 import { CarillonError, restated } from "../../../core/errors.ts";
-import { latestOf, listBackups, type StoredBackup } from "../../backups/catalog.ts";
+import { listBackups, stateOf } from "../../backups/catalog.ts";
+import type { Choice, Wanted } from "../../backups/choice.ts";
 import type { Destination } from "../../backups/destination.ts";
-import { decrypted, identitiesIn } from "../../backups/encryption.ts";
+import { identitiesIn } from "../../backups/encryption.ts";
 import { type Location, parseLocation, regionMark } from "../../backups/location.ts";
 import { openDestination } from "../../backups/open.ts";
+import { findBackup, plain, type Search, whereToLook } from "../../backups/reading.ts";
 import { parseName } from "../../backups/stored.ts";
 import { isReadOnce } from "../../runtime/pipes.ts";
 import { isDirectory } from "../../runtime/system.ts";
 import { loadAuthorities } from "../../security/tls/load.ts";
-import type { BackupSource } from "../../storage/backup/parts.ts";
+import { type BackupSource, type Joined, joinParts, type OnProgress } from "../../storage/backup/parts.ts";
 import { decodeText } from "../../text.ts";
 import { type Call, exits } from "../command.ts";
 import { word } from "../failure.ts";
@@ -17,18 +19,23 @@ import { size } from "../io/content.ts";
 import { bytesOf, chunksOf, nameOf } from "../io/input.ts";
 import { count } from "../io/units.ts";
 
-/** `backup`: the name of the backup that was chosen in a directory or bucket. */
-type Use<T> = (sources: readonly BackupSource[], backup?: string) => Promise<T>;
-
-/** The beginning of an encrypted file. */
-const ageMark = "age-";
-const whereToLook = `name the location that backup.to has, including any ${regionMark}`;
+/** The backup that the operands name. */
+export interface Input {
+  /** Absent for a directory or bucket. */
+  readonly files?: readonly BackupSource[];
+  /** The name of the backup that was chosen there. */
+  readonly name?: string;
+  /** A pipe is verified only while it is read. */
+  verify(onProgress?: OnProgress): Promise<Joined>;
+}
 
 /** carillon backup ls */
 export async function list(call: Call): Promise<number> {
   const { output } = call;
   const backups = await withDestinations(call, (destinations, named) => listBackups(destinations, named));
-  const rows = backups.map(({ name, atMs, parts, missing, isComplete }) => {
+  const rows = backups.map((backup) => {
+    const { name, atMs, parts, missing, isComplete, failure } = backup;
+    const problem = failure?.message ?? parts.find(({ damage }) => damage)?.damage;
     const sum = (field: "keys" | "logs" | "bytes"): number =>
       parts.reduce((sum, part) => sum + part[field], 0);
     return {
@@ -36,12 +43,14 @@ export async function list(call: Call): Promise<number> {
       at: new Date(atMs).toISOString(),
       cluster: parts[0]?.cluster ?? "",
       complete: isComplete,
+      state: stateOf(backup),
+      ...problem && { problem },
       parts: parts.map(({ part }) => part),
       missing,
       keys: sum("keys"),
       logs: sum("logs"),
       bytes: sum("bytes"),
-      encrypted: parts.every(({ encrypted }) => encrypted),
+      encrypted: parts.length > 0 && parts.every(({ encrypted }) => encrypted),
     };
   });
   if (output.format !== "text") await output.json({ backups: rows });
@@ -57,30 +66,36 @@ export async function list(call: Call): Promise<number> {
         row.logs,
         size(row.bytes),
         row.encrypted ? "yes" : "no",
-        row.complete ? "complete" : row.missing.length > 0 ? `lacks ${row.missing.join(",")}` : "partial",
+        row.state,
       ]),
     );
+    for (const { problem } of rows) if (problem !== undefined) await output.note(`! ${problem}`);
   }
   return exits.fine;
 }
 
-/** Calls `use` with the files that the operands name, or with the parts of one backup in these locations. */
-export async function withSources<T>(call: Call, use: Use<T>): Promise<T> {
+export function inputOf(files: readonly BackupSource[]): Input {
+  return { files, verify: (onProgress) => joinParts(files, onProgress) };
+}
+
+/** Calls `use` with the files that the operands name, or with the backup in these locations that is `wanted`. */
+export async function withInput<T>(
+  call: Call,
+  use: (input: Input) => Promise<T>,
+  wanted: () => Promise<Wanted & Pick<Search, "name">> = () => Promise.resolve({}),
+): Promise<T> {
   const { operands } = call;
   const identities = await identitiesOf(call);
-  const source = (name: string, open: () => AsyncIterable<Uint8Array>): BackupSource => ({
-    name,
-    open: () => plain(open(), identities, name),
-  });
   const areLocations = await Promise.all(operands.map(isLocation));
   if (!areLocations.includes(true)) {
     if (call.text("backup") !== undefined) {
       call.fail("--backup chooses among the backups in a directory or bucket");
     }
-    return await use(operands.map((path) => ({
-      ...source(nameOf(path), () => chunksOf(call, path)),
+    return await use(inputOf(operands.map((path) => ({
+      name: nameOf(path),
+      open: () => plain(chunksOf(call, path), identities, nameOf(path)),
       isReadOnce: isReadOnce(path),
-    })));
+    }))));
   }
   const other = operands[areLocations.indexOf(false)];
   if (other !== undefined) {
@@ -92,14 +107,11 @@ export async function withSources<T>(call: Call, use: Use<T>): Promise<T> {
     throw error instanceof CarillonError ? restated(error, `${error.message}; try: ${ls}`) : error;
   };
   return await withDestinations(call, async (destinations, named) => {
-    const { name, parts } = await chosen(call, destinations, call.text("backup") ?? named).catch(
-      atDestination,
-    );
-    const sources = parts.map(({ destination, part, file }) => {
-      const path = `${name}/${part}/${file}`;
-      return source(`"${destination.name}/${path}"`, () => destination.read(path));
-    });
-    return await use(sources, name).catch((error: unknown) => {
+    const search = { ...await wanted(), identities, where: placesOf(call) };
+    const name = call.text("backup") ?? named ?? search.name;
+    const found = await findBackup(destinations, { ...search, name }).catch(atDestination);
+    await noteChoice(call, found);
+    return await use({ name: found.backup.name, verify: found.verify }).catch((error: unknown) => {
       if (error instanceof CarillonError && ["corrupt", "not-found"].includes(error.code)) {
         atDestination(error);
       }
@@ -117,30 +129,13 @@ async function isLocation(operand: string): Promise<boolean> {
   return /^\w\w+:\/\//.test(operand) || operand.includes(regionMark) || await isDirectory(operand);
 }
 
-async function chosen(
-  call: Call,
-  destinations: readonly Destination[],
-  name?: string,
-): Promise<StoredBackup> {
-  const backups = await listBackups(destinations, name);
-  if (backups.length > 0) {
-    const backup = name === undefined ? latestOf(backups, placesOf(call)) : backups[0]!;
-    if (backup.parts.length === 0) {
-      throw new CarillonError(
-        "corrupt",
-        `Cannot read the backup ${name}: its manifest is damaged; use another backup`,
-      );
-    }
-    const newer = backups.length - 1 - backups.indexOf(backup);
-    const skipped = newer === 0 ? "" : `; skipped ${count(newer, "newer backup")}, incomplete or empty`;
-    await call.output.note(`backup ${backup.name}${skipped}`);
-    return backup;
-  }
-  throw new CarillonError(
-    "not-found",
-    `Cannot find ${name === undefined ? "a backup" : `the backup ${name}`} in ${placesOf(call)}; ` +
-      whereToLook,
+export async function noteChoice({ output }: Call, { backup, skipped, warnings }: Choice): Promise<void> {
+  const reasons = Array.from(
+    new Set(skipped.map(({ why }) => why)),
+    (why) => `; skipped ${count(skipped.filter((one) => one.why === why).length, "newer backup")}, ${why}`,
   );
+  await output.note(`backup ${backup.name}${reasons.join("")}`);
+  for (const warning of warnings) await output.note(`! ${warning}`);
 }
 
 function placesOf({ operands }: Call): string {
@@ -148,14 +143,15 @@ function placesOf({ operands }: Call): string {
 }
 
 /** `named`: the backup that an operand ends with. */
-async function withDestinations<T>(
+export async function withDestinations<T>(
   call: Call,
   use: (destinations: readonly Destination[], named?: string) => Promise<T>,
+  operands: readonly string[] = call.operands,
 ): Promise<T> {
   const destinations: Destination[] = [];
   const names = new Set<string>();
   try {
-    for (const operand of call.operands) {
+    for (const operand of operands) {
       let location = locationOf(call, operand);
       const last = location.path.split("/").at(-1)!;
       if (parseName(last) !== null) {
@@ -234,31 +230,4 @@ async function identitiesOf(call: Call): Promise<string[]> {
     identities.push(...identitiesIn(decoded.text, path));
   }
   return identities;
-}
-
-/** Decrypts the file if it is encrypted. */
-async function* plain(
-  chunks: AsyncIterable<Uint8Array>,
-  identities: readonly string[],
-  name: string,
-): AsyncGenerator<Uint8Array> {
-  const source = chunks[Symbol.asyncIterator]();
-  const first = await source.next();
-  if (first.done) return;
-  const all = (async function* (): AsyncGenerator<Uint8Array> {
-    try {
-      for (let next: IteratorResult<Uint8Array> = first; !next.done; next = await source.next()) {
-        yield next.value;
-      }
-    } finally {
-      await source.return?.();
-    }
-  })();
-  if (new TextDecoder().decode(first.value.subarray(0, ageMark.length)) !== ageMark) return yield* all;
-  if (identities.length > 0) return yield* decrypted(all, identities, name);
-  await source.return?.();
-  throw new CarillonError(
-    "config",
-    `Cannot read ${name}: it is encrypted; pass the file of its key as --identity`,
-  );
 }

@@ -13,7 +13,7 @@ import { quoted } from "../../cluster/refusals.ts";
 import type { NewEntry } from "../../protocols/formats/entries.ts";
 import { advancingCounter } from "../../storage/backup/etcd_counter.ts";
 import { refusePartial } from "../../storage/backup/missing.ts";
-import { type BackupSource, type Joined, joinParts } from "../../storage/backup/parts.ts";
+import type { Joined } from "../../storage/backup/parts.ts";
 import { some } from "../../storage/backup/plan.ts";
 import { Restore, type RestoreOptions, type Selection } from "../../storage/backup/restore.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
@@ -25,21 +25,20 @@ import { noteMissing } from "./save.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { undatedNote } from "./import.ts";
-import { withSources } from "./locations.ts";
+import { type Input, withInput } from "./locations.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { Progress } from "../io/progress.ts";
 import { count } from "../io/units.ts";
 
 export function restore(call: Call): Promise<number> {
-  return withSources(call, (sources, name) => restoreFrom(call, sources, name));
+  return withInput(call, (input) => restoreFrom(call, input));
 }
 
-/** `sources`: one backup, or its parts. */
 export async function restoreFrom(
   call: Call,
-  sources: readonly BackupSource[],
-  name?: string,
+  input: Input,
 ): Promise<number> {
+  const { name } = input;
   const request = requestOf(call);
   // A suggested command needs these too, or it would restore something else.
   const flags = ["identity", "endpoint", "prefix", "layout", "credentials"].flatMap((name) =>
@@ -49,7 +48,7 @@ export async function restoreFrom(
   if (name !== undefined) flags.push("--backup", name);
   if (call.on("dry-run")) flags.push("--dry-run");
   try {
-    return await withNode(call, (carillon) => restoreInto(call, carillon, sources, request, flags));
+    return await withNode(call, (carillon) => restoreInto(call, carillon, input, request, flags));
   } catch (error) {
     const onlyGroup = call.text("group");
     if (!(error instanceof CarillonError)) throw error;
@@ -85,13 +84,13 @@ function requestOf(call: Call): Request {
 async function restoreInto(
   call: Call,
   carillon: CarillonWithAdmin,
-  sources: readonly BackupSource[],
+  input: Input,
   request: Request,
   flags: string[],
 ): Promise<number> {
   const { existing, partial } = request;
   // A damaged file is refused before anything is written. A pipe can be read only once.
-  const backup = await verified(call, sources);
+  const backup = await verified(call, input);
   const { head } = backup;
   if (!partial) refusePartial(head);
   const only = await selection(call, carillon, backup);
@@ -218,10 +217,10 @@ async function noteStale({ output }: Call, { staleKeys }: Joined): Promise<void>
   );
 }
 
-async function verified(call: Call, sources: readonly BackupSource[]): Promise<Joined> {
+async function verified(call: Call, input: Input): Promise<Joined> {
   const progress = new Progress(call, 0);
   try {
-    return await joinParts(sources, (name, bytes) => progress.show(`verifying ${name}`, bytes));
+    return await input.verify((name, bytes) => progress.show(`verifying ${name}`, bytes));
   } finally {
     await progress.clear();
   }

@@ -11,7 +11,6 @@ import {
   type Totals,
 } from "../../storage/backup/content.ts";
 import { describeMissing } from "../../storage/backup/missing.ts";
-import { type BackupSource, joinParts } from "../../storage/backup/parts.ts";
 import { randomId } from "../../timer.ts";
 import { isStandardOutput, newFile } from "../../runtime/large_files.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
@@ -20,7 +19,7 @@ import { timeoutOf, withNode } from "../connect.ts";
 import { size } from "../io/content.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { Progress } from "../io/progress.ts";
-import { destinationOf, withSources } from "./locations.ts";
+import { destinationOf, withInput } from "./locations.ts";
 
 /** A backup's metadata, without the keys and records. */
 export interface Summary extends Head, Pick<Totals, "records"> {
@@ -113,11 +112,10 @@ function unsaved(error: unknown): never {
 }
 
 export function inspect(call: Call): Promise<number> {
-  return withSources(call, async (sources) => {
-    const [{ open, name }] = sources as [BackupSource];
+  return withInput(call, async ({ files, verify }) => {
     const summary = await summaryOf(
       call,
-      sources.length === 1 ? readBackup(open(), name) : (await joinParts(sources)).sections(),
+      files?.length === 1 ? readBackup(files[0]!.open(), files[0]!.name) : (await verify()).sections(),
     );
     await show(call, summary);
     await noteMissing(call, summary.missing);

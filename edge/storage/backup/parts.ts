@@ -7,6 +7,7 @@ import { KeyHashes } from "../../../services/backup/key_hashes.ts";
 import type { LogCopy } from "../../../services/backup/logs.ts";
 import { type Missing, unionOf } from "../../../services/backup/missing.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
+import { BlockWriter } from "./blocks.ts";
 import { type BackupSection, type Head, readBackup, type SavedEntry, type SavedLog } from "./content.ts";
 import { findStaleKeys, type KeysFile, type StaleKeys } from "./stale_keys.ts";
 
@@ -22,8 +23,8 @@ export interface BackupSource {
 export interface Joined {
   /** Its `missing` names the groups that no part has. */
   readonly head: Head;
-  /** Absent for a pipe. */
-  readonly logs?: readonly SavedLog[];
+  /** Absent for a pipe, unless `joinedFile` has written it. */
+  readonly logs?: readonly Pick<SavedLog, "name" | "group">[];
   /** The entries that `head` and `sections` omit because their group did not own them. Absent for a pipe. */
   readonly staleKeys?: StaleKeys;
   /** Begins with `head`. For a pipe, it may be called once. */
@@ -39,7 +40,7 @@ interface Survey {
   readonly moves: ReadonlyMap<number, number>;
 }
 
-type OnProgress = (name: string, bytes: number) => Promise<void>;
+export type OnProgress = (name: string, bytes: number) => Promise<void>;
 
 /** Verifies all files, except for a pipe. Throws `corrupt`, or `bad-request` if they are not parts of one backup. */
 export async function joinParts(sources: readonly BackupSource[], onProgress?: OnProgress): Promise<Joined> {
@@ -82,6 +83,18 @@ export async function joinParts(sources: readonly BackupSource[], onProgress?: O
   return { head, logs, staleKeys, sections };
 }
 
+/** One file that restores from a pipe as the verified parts would. */
+export async function* joinedFile(
+  { head, logs, sections }: Joined,
+  backup: string,
+): AsyncGenerator<Uint8Array> {
+  const writer = new BlockWriter(head.missing !== undefined);
+  const joined = { backup, logs: logs!.map(({ name, group }) => ({ name, group })) };
+  for await (const { kind, content } of sections()) {
+    yield writer.block(kind, kind === "head" ? [{ ...content, joined } satisfies Head] : [content].flat());
+  }
+}
+
 function keysFile({ head, source }: Survey, isValid: (entry: SavedEntry) => boolean): KeysFile {
   return {
     head,
@@ -104,6 +117,7 @@ async function fromPipe({ name, open }: BackupSource, hasOthers: boolean): Promi
   if (head.part !== undefined && head.missing !== undefined) refuse();
   return {
     head,
+    ...head.joined && { logs: head.joined.logs },
     async *sections() {
       yield { kind: "head", content: head };
       yield* head.groups.length > 1 ? withoutDuplicates(rest, name) : rest;
