@@ -76,6 +76,7 @@ export type {
   RegionUpdate,
   RepairReport,
   RestoreOptions,
+  RestoringOptions,
   RevokeOptions,
   TokenCredential,
   TokenTerms,

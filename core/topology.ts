@@ -84,6 +84,8 @@ export interface GroupSpec extends Quorums {
    * keys.
    */
   readonly arrivals?: readonly Arrival[];
+  /** The group is closed to applications until this backup is restored. Needs command level 4. */
+  readonly restoring?: string;
 }
 
 /** A group that was removed after all its copies were lost. */
@@ -94,6 +96,8 @@ export interface LostGroup {
   readonly successor?: GroupId;
   /** The timestamp at which it was given up. Recorded with `successor`. */
   readonly until?: number;
+  /** A restore has covered it, or an operator has accepted the loss. */
+  readonly isRestored?: true;
   /** The nodes that have logged their commits with it, and decide no more. Absent once all have. */
   readonly fenced?: readonly NodeId[];
 }
@@ -112,6 +116,10 @@ export interface Topology {
   readonly nextGroup?: GroupId;
   /** Needs command level 2. Entries stay, because a replica may replay commands of these groups at any time. */
   readonly lostGroups?: readonly LostGroup[];
+  /** The backup for which the cluster was bootstrapped. */
+  readonly restoredFrom?: string;
+  /** Like that of a group, for all groups, including those that are added later. */
+  readonly restoring?: string;
   /** Whether acceptors may change while the cluster runs (default: no). */
   readonly changes?: boolean;
   /**
@@ -125,6 +133,8 @@ export interface Topology {
 export interface TopologyInput {
   /** Default `carillon`. */
   readonly cluster?: string;
+  /** The name of a backup. The new cluster is closed to applications until that has been restored. */
+  readonly restoredFrom?: string;
   /** Default `ts`. */
   readonly merge?: "ts" | "rr";
   /** The paper's M (default 1, at most 256), λ in slots per second (9 000) and Δ (5 ms); only for `rr`. */
@@ -189,6 +199,7 @@ export function parseTopology(input: TopologyInput): Topology {
     order: merge === "ts" ? { merge } : { merge, turn },
     skipRate: positive(input.skipRate ?? 9_000, "skipRate"),
     skipIntervalMs: positive(input.skipIntervalMs ?? 5, "skipIntervalMs"),
+    ...input.restoredFrom && { restoredFrom: input.restoredFrom, restoring: input.restoredFrom },
     nodes,
     groups,
   };
@@ -363,6 +374,10 @@ export function groupsOf(topology: Topology, node: NodeId): GroupSpec[] {
  * atomically.
  */
 export function replaceTopology(topology: Topology, next: Topology): void {
+  // These may come from the configuration file, which `next` overrides.
+  for (const field of ["restoredFrom", "restoring"]) {
+    if (!(field in next)) Reflect.deleteProperty(topology, field);
+  }
   Object.assign(topology, next);
   indexes.delete(topology);
 }

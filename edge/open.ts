@@ -1,4 +1,5 @@
 /** `open` starts an embedded node or connects over HTTP. Both have the same interface. */
+import { type Outgoing, withHeaders } from "./client/send.ts";
 import type { CarillonWithAdmin } from "./admin/api.ts";
 import { type ClientOptions, connect } from "./client.ts";
 import { neverSent } from "./client/failure.ts";
@@ -66,7 +67,10 @@ export async function connectFromHere(
   urls: string | readonly string[],
   given: ClientOptions,
   on: Runtime = runtime,
-  { waitsForRate = false }: { readonly waitsForRate?: boolean } = {},
+  { waitsForRate = false, headers }: {
+    readonly waitsForRate?: boolean;
+    readonly headers?: Outgoing["headers"] | undefined;
+  } = {},
 ): Promise<CarillonWithAdmin> {
   // `connect` refuses a CA, which is right if the caller's own `send` would ignore it.
   const { ca, ...options } = given;
@@ -82,8 +86,13 @@ export async function connectFromHere(
   const { nearest = options.send === undefined } = options;
   return connect(
     urls,
-    { send: detectingTlsPorts(on.clock, send, pass, neverSent), ...options, nearest, onClose },
-    detectingTlsPorts(on.clock, pass, pass, neverSent),
+    {
+      send: detectingTlsPorts(on.clock, withHeaders(send, headers), pass, neverSent),
+      ...options,
+      nearest,
+      onClose,
+    },
+    detectingTlsPorts(on.clock, withHeaders(pass, headers), pass, neverSent),
     { platform: on, waitsForRate, isObserved: () => options.send !== undefined || usesWrappedFetch() },
   );
 }

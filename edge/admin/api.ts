@@ -30,6 +30,7 @@ import type {
   MoveRange,
   RecoveryOptions,
   RestoreOptions,
+  RestoringOptions,
   RevokeOptions,
   TokenTerms,
 } from "./arguments.ts";
@@ -130,6 +131,10 @@ export interface AdminChanges {
   repair(options?: AdminOptions): Promise<RepairReport>;
   /** Call before restoring a backup. Reads from before the cluster's first write then get `compacted`. False during an upgrade. */
   announceRestore(options?: RestoreOptions): Promise<{ readonly announced: boolean }>;
+  /** Refuses the calls of applications until `finishRestore`. `backup`: the name of the backup that they wait for. */
+  beginRestore(backup: string, options?: RestoringOptions): Promise<ClusterConfig>;
+  /** Opens what is closed for a restore to applications, with whatever data it has. Safe to repeat. */
+  finishRestore(options?: RestoringOptions): Promise<ClusterConfig>;
 }
 
 /** The methods that change credentials. Adding one needs a root token at the node. */

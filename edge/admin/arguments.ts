@@ -118,6 +118,8 @@ export const RestoreOptions = object({
   ),
 });
 
+export const backupName = matching("the name of a backup", /^[ -~]{1,200}$/);
+
 export type RecoveryOptions = Static<typeof RecoveryOptions>;
 export const RecoveryOptions = object({
   ...call,
@@ -125,6 +127,21 @@ export const RecoveryOptions = object({
     rule("a list of one or more regions or groups", commaList),
     "The regions or groups that only the lost nodes had. They continue empty: all their keys and logs are lost.",
     "gone",
+  ),
+  restoring: optional(
+    backupName,
+    "The name of a backup. The groups that are given up stay closed to applications until it is restored.",
+    "monday",
+  ),
+});
+
+export type RestoringOptions = Static<typeof RestoringOptions>;
+export const RestoringOptions = object({
+  ...call,
+  groups: optional(
+    rule("a list of one or more regions or groups", commaList),
+    "The regions or groups. Default: the whole cluster.",
+    "main",
   ),
 });
 

@@ -30,6 +30,7 @@ const descriptionsAt = (nowMs: () => number): {
   },
   repair: () => ["cluster", {}],
   announceRestore: (options) => ["cluster", { replaces: options?.replaces }],
+  finishRestore: (options) => ["cluster", { groups: options?.groups }],
   splitKeys: (key, group) => [group, { key }],
   // These validate first, because malformed input could have a token in any field.
   createToken: (name, terms) => {

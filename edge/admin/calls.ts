@@ -110,6 +110,10 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   check: call("GET /v1/check"),
   repair: call("POST /v1/repair"),
   announceRestore: call("POST /v1/restores", {}, args.RestoreOptions),
+  beginRestore: call("PUT /v1/restores", {
+    backup: about(args.backupName, "The name of the backup.", "monday"),
+  }, args.RestoringOptions),
+  finishRestore: call("DELETE /v1/restores", {}, args.RestoringOptions),
   whoami: call("GET /v1/whoami"),
   credentials: call("GET /v1/credentials", {}, args.ListOptions),
   audit: call("GET /v1/audit", {}, args.AuditOptions),

@@ -145,7 +145,7 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     async finishRecovery(lost, options) {
       const cluster = control(options);
       const kv = cluster.wasForcedUnannounced(counterKey) ? sources.carillon.kv : undefined;
-      const config = await cluster.finishRecovery(lost, options?.giveUp);
+      const config = await cluster.finishRecovery(lost, options?.giveUp, options?.restoring);
       // Not earlier: a transaction that waits for a lost group may hold the counter.
       if (kv !== undefined) await skipLostRevisions(kv);
       return config;
@@ -154,6 +154,8 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     announceRestore: async (options) => ({
       announced: await control(options).announceRestore(options?.replaces),
     }),
+    beginRestore: async (backup, options) => await control(options).beginRestore(backup, options?.groups),
+    finishRestore: async (options) => await control(options).finishRestore(options?.groups),
     repair: async (options) => await control(options).repair(),
 
     links: () => linkReport(sources),

@@ -2,6 +2,7 @@
 import { CarillonError, restated } from "../../core/errors.ts";
 import type { Value } from "../../services/api.ts";
 import type { CarillonWithAdmin } from "../admin/api.ts";
+import { type Outgoing, restoreHeader } from "../client/send.ts";
 import { isLoopback } from "../config/read.ts";
 import { connectFromHere } from "../open.ts";
 import { type Call, UsageError } from "./command.ts";
@@ -41,6 +42,7 @@ export async function withNode<T>(
   call: Call,
   work: (carillon: CarillonWithAdmin) => Promise<T>,
   urls: readonly string[] = urlsOf(call),
+  headers?: Outgoing["headers"],
 ): Promise<T> {
   const token = tokenOf(call);
   const ca = await authoritiesOf(call, urls);
@@ -48,13 +50,21 @@ export async function withNode<T>(
     urls,
     { ca, ...token === undefined ? {} : { token } },
     call.runtime,
-    { waitsForRate: true },
+    { waitsForRate: true, headers },
   );
   try {
     return await work(carillon);
   } catch (error) {
     throw namingProxy(proxyFor(urls, call), error);
   }
+}
+
+/** Like `withNode`, with a client that may use data that is closed for a restore. */
+export function withRestoringNode<T>(
+  call: Call,
+  work: (carillon: CarillonWithAdmin) => Promise<T>,
+): Promise<T> {
+  return withNode(call, work, urlsOf(call), { [restoreHeader]: "1" });
 }
 
 /**

@@ -9,6 +9,7 @@ import { checkFindings } from "./doctor/check.ts";
 import { configurationFindings } from "./doctor/configuration.ts";
 import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
+import { restoringFindings } from "./doctor/restoring.ts";
 import { historyFindings } from "./doctor/history.ts";
 import { backupFindings, backupsIn } from "./doctor/backups.ts";
 import { issuerFindings, issuersIn } from "./doctor/issuers.ts";
@@ -58,6 +59,7 @@ export async function doctor(call: Call): Promise<number> {
     ...certificateFindings(reports, call.clock.unixMs()),
     ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), call.clock.unixMs()),
     ...(cluster === null ? [] : [
+      ...restoringFindings(cluster, urlFlag),
       ...membershipFindings(cluster),
       ...configurationFindings(cluster, status, reports),
       ...regionFindings(cluster, status),

@@ -94,6 +94,8 @@ export function remoteAdmin(transport: Transport): Admin {
       ({ announced }) =>
         typeof announced === "boolean" ? { announced } : malformed('"announced" is not a boolean'),
     ),
+    beginRestore: call("beginRestore", configOf),
+    finishRestore: call("finishRestore", configOf),
     whoami: call("whoami", identityOf),
     credentials: call("credentials", withLists<CredentialList>("credentials", "configured")),
     audit: call("audit", withLists<AuditPage>("records")),

@@ -19,6 +19,18 @@ export interface HttpClient {
   close(): Promise<void>;
 }
 
+/** Lets a caller with the right `admin` use data that is closed for a restore. */
+export const restoreHeader = "carillon-restore";
+
+/** Adds headers to every request. */
+export function withHeaders<T>(
+  send: (url: string, outgoing: Outgoing) => T,
+  headers: Outgoing["headers"] | undefined,
+): (url: string, outgoing: Outgoing) => T {
+  if (headers === undefined) return send;
+  return (url, outgoing) => send(url, { ...outgoing, headers: { ...outgoing.headers, ...headers } });
+}
+
 /** Whether the request is a stream or a long poll. */
 export function isLongLived(url: string, { headers }: Outgoing): boolean {
   return /event-stream|ndjson/.test(headers["accept"] ?? "") ||

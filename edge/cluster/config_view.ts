@@ -44,6 +44,10 @@ export const GroupConfig = object({
   leadMs: number,
   spans: texts,
   keys,
+  restoring: maybe(
+    text,
+    "The backup for which this group was closed when it was given up. Absent once it is open.",
+  ),
   leaseHolders: maybe(texts, "The nodes that should hold a read lease. Absent if there are none."),
 });
 
@@ -154,6 +158,15 @@ export const ClusterConfig = object({
     GlobalConfig,
     "The data that survives any region and is read locally in all, if there is any.",
   ),
+  restoring: maybe(
+    object({ backup: text, groups: maybe(texts) }),
+    "Present while these groups, or else the whole cluster, are closed to applications until a backup is restored.",
+  ),
+  lostGroups: maybe(
+    list(object({ name: text, id: count, untilMs: maybe(number), isRestored: maybe(flag) })),
+    "The groups that were given up, oldest first. `isRestored`: a restore has covered it, or an operator has accepted the loss.",
+  ),
+  restoredFrom: maybe(text, "The backup for which the cluster was bootstrapped."),
   pending: about(texts, "One sentence for each change that is committed but not complete."),
 });
 

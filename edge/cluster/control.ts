@@ -2,29 +2,21 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { lapsesMs } from "../../core/roster.ts";
-import {
-  allGroups,
-  groupById,
-  groupName,
-  type GroupSpec,
-  metaId,
-  newcomersOf,
-  type Topology,
-} from "../../core/topology.ts";
+import { allGroups, groupById, groupName, metaId, newcomersOf, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { CallOptions } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
 import { Partitions } from "../../services/call/partitions.ts";
+import { restoringOf } from "../../services/call/restoring.ts";
 import { etcdKeys } from "../protocols/facades/etcd/prefix.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
 import type { ClusterCheck } from "./check/check.ts";
 import type { CheckReport, RecoveryResult, RepairReport } from "./check/report.ts";
-import type { ClusterConfig, Emptied, GroupConfig, QuorumLoss } from "./config_view.ts";
+import type { ClusterConfig, Emptied, QuorumLoss } from "./config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
 import { addGroup, keepingTogether, type NewGroup, startMove } from "./keys.ts";
-import { learnersOf } from "./learners.ts";
 import { followKeys, startLogMoves } from "./log_moves.ts";
 import { isPending, logMoveStatuses, moveStatuses } from "./move_status.ts";
 import { removeGroup, unacknowledgedBy } from "./removal.ts";
@@ -39,7 +31,8 @@ import { addGlobal, removeGlobal } from "./regions/global.ts";
 import { checkingLeases } from "./regions/leases.ts";
 import { defaultPrefix, isGlobal, titleOf } from "./regions/policy.ts";
 import { placed } from "./regions/roles.ts";
-import { globalConfig, regionConfigs } from "./regions/view.ts";
+import { configOf } from "./config_of.ts";
+import { checkCanClose, close, closing, open } from "./restoring.ts";
 import { hasSettled } from "./voters.ts";
 import {
   checkNamed,
@@ -123,6 +116,11 @@ export class ClusterControl {
   get isDrained(): boolean {
     const { configStore, self } = this.#options;
     return configStore?.document?.nodes.some(({ id, isDrained }) => id === self && isDrained) ?? false;
+  }
+
+  /** Whether some data is closed for a restore. */
+  get isRestoring(): boolean {
+    return "restoring" in restoringOf(this.#options.topology);
   }
 
   /** Invited nodes that have not joined yet, and on whose votes no group depends. */
@@ -362,7 +360,11 @@ export class ClusterControl {
   }
 
   /** Like `removeLost`, but empty groups replace those that only the lost nodes had. `names`: these, or their regions. */
-  async giveUp(lost: readonly string[], names: readonly string[]): Promise<ClusterConfig> {
+  async giveUp(
+    lost: readonly string[],
+    names: readonly string[],
+    restoring?: string,
+  ): Promise<ClusterConfig> {
     const { topology, view, self, homesOf } = this.#options;
     if (!topology.nodes.some(({ name }) => lost.includes(name))) return await this.removeLost(lost);
     await this.surveyLosses();
@@ -378,17 +380,23 @@ export class ClusterControl {
       { self, now: view().groups[0]!.clock, incarnations: this.#incarnations },
       situation.emptied,
     );
-    return this.#configOf(await this.#configStore.change(change, { lost }));
+    return this.#configOf(await this.#configStore.change(closing(change, restoring), { lost }));
   }
 
   /** Removes the lost nodes, and brings the groups into line with the cluster. */
-  async finishRecovery(lost: readonly string[], giveUp?: readonly string[]): Promise<RecoveryResult> {
-    const { check, effects } = this.#options;
+  async finishRecovery(
+    lost: readonly string[],
+    giveUp?: readonly string[],
+    restoring?: string,
+  ): Promise<RecoveryResult> {
+    const { check, effects, commandLevel } = this.#options;
+    if (restoring !== undefined) checkCanClose(commandLevel?.() ?? currentLevel);
     if (giveUp !== undefined) await this.surveyLosses();
     checkSilent(lost, this.#situation);
     await this.#untilForced(lost, giveUp);
     await check.beforeRecovery(lost);
-    const config = await (giveUp === undefined ? this.removeLost(lost) : this.giveUp(lost, giveUp));
+    const config =
+      await (giveUp === undefined ? this.removeLost(lost) : this.giveUp(lost, giveUp, restoring));
     effects?.add();
     return { ...config, ...await check.afterRecovery() };
   }
@@ -419,6 +427,16 @@ export class ClusterControl {
   async announceRestore(replaces = false): Promise<boolean> {
     const { announceRestore, effects, signal } = this.#options;
     return await announceRestore?.(carrying({ ...signal && { signal } }, effects), replaces) ?? false;
+  }
+
+  async beginRestore(backup: string, names?: readonly string[]): Promise<ClusterConfig> {
+    checkCanClose(this.#options.commandLevel?.() ?? currentLevel);
+    return await this.change(close(backup, names), false);
+  }
+
+  /** Opens these groups to applications, or all that are closed. */
+  async finishRestore(names?: readonly string[]): Promise<ClusterConfig> {
+    return await this.change(open(names), false);
   }
 
   check(): Promise<CheckReport> {
@@ -553,48 +571,4 @@ export class ClusterControl {
         .map(({ name }) => `${node.name} is handing over group ${name}`);
     });
   }
-}
-
-export function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves" | "pending"> {
-  const { version, cluster, order, skipRate, skipIntervalMs, nodes, groups } = document;
-  const nodeNames = new Map(nodes.map(({ id, name }) => [id, name]));
-  const groupNames = new Map(groups.map(({ id, name }) => [id, name]));
-  const named = (ids: readonly NodeId[]): string[] => ids.map((id) => nodeNames.get(id) ?? String(id));
-  const groupConfig = (group: GroupSpec): GroupConfig => ({
-    name: group.name,
-    id: group.id,
-    acceptors: named(group.acceptors),
-    learners: named(learnersOf(group)),
-    proposers: named(group.proposers),
-    ring: named(group.members),
-    q1: group.q1,
-    q2: group.q2,
-    shape: group.shape,
-    leadMs: group.leadMicros / 1_000,
-    spans: group.spans.map((id) => groupNames.get(id) ?? String(id)),
-    keys: group.keys,
-    ...group.leaseHolders && { leaseHolders: named(group.leaseHolders) },
-  });
-  const config: Omit<ClusterConfig, "moves" | "pending"> = {
-    version,
-    cluster,
-    ...order,
-    ...(order.merge === "rr" ? { skipRate, skipIntervalMs } : {}),
-    nodes: nodes.map((node) => ({
-      name: node.name,
-      id: node.id,
-      region: node.region,
-      link: node.link,
-      http: node.http,
-      keys: node.keys,
-      state: node.isLeaving ? "leaving" : isInvited(node) ? "invited" : node.isDrained ? "drained" : "member",
-    })),
-    groups: groups.map(groupConfig),
-    ...document.failedMoves && { failedMoves: document.failedMoves },
-    // A cluster has no configuration group if a data group uses its id.
-    ...document.meta !== undefined && { configurationGroup: { ...groupConfig(document.meta), keys: [] } },
-  };
-  const { regions = [] } = document;
-  const global = globalConfig(config, regions);
-  return { ...config, regions: regionConfigs(config, regions), ...global && { global } };
 }

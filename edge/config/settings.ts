@@ -213,6 +213,11 @@ export const settingsByKey = {
     "PEM file with CAs; clients of listen.etcd then need one of their certificates (default: none)",
   ),
   "cluster.name": setting(text, "carillon", "name of the cluster; nodes of other clusters are refused"),
+  "cluster.restoredFrom": setting(
+    text,
+    null,
+    "name of a backup; a new cluster refuses applications until that is restored",
+  ),
   "cluster.merge": setting(
     oneOf("ts", "rr"),
     "ts",

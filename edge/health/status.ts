@@ -2,6 +2,7 @@
  * Builds a node's status from the core's view. The CLI, including that of earlier releases, matches on two prefixes
  * of the reasons in `notReady`: "group NAME " and "this node is drained: ".
  */
+import { restoringOf } from "../../services/call/restoring.ts";
 import { unconfirmedReason } from "../../core/founding.ts";
 import { ballotNode, ballotRound, type NodeId, type Now } from "../../core/ids.ts";
 import type { Durability } from "../../core/node.ts";
@@ -112,6 +113,7 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
     waits: waitsOf(sources),
     journalBytes,
     upMs: Math.round(upMs),
+    ...restoringOf(topology),
     ...sources.commandLevel !== undefined && { commandLevel: sources.commandLevel },
     notReady: [
       ...(isRemoved

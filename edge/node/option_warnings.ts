@@ -22,6 +22,7 @@ const topology: Known<ClusterInput> = {
   turn: true,
   skipRate: true,
   skipIntervalMs: true,
+  restoredFrom: true,
   nodes: nested<TopologyInput["nodes"][number]>("nodes", {
     name: true,
     id: true,

@@ -1,6 +1,6 @@
 /** What a restore changes in a cluster whose operator has laid it out in another way. */
 import { expect, test } from "bun:test";
-import { configOf } from "../../edge/cluster/control.ts";
+import { configOf } from "../../edge/cluster/config_of.ts";
 import { prefixRange } from "../../edge/cluster/prefixes.ts";
 import { savedLayout } from "../../edge/storage/backup/layout.ts";
 import { planLayout, type Scope } from "../../edge/storage/backup/plan.ts";

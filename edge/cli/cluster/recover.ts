@@ -15,6 +15,7 @@ import {
   uncopiedGroups,
 } from "../../cluster/recovery.ts";
 import { quote, quoted } from "../../cluster/refusals.ts";
+import { checkCanClose } from "../../cluster/restoring.ts";
 import { unconfirmedReason } from "../../../core/founding.ts";
 import { type Call, exits, UsageError } from "../command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "../connect.ts";
@@ -32,11 +33,23 @@ const suggestion =
 
 export function recover(call: Call): Promise<number> {
   return (call.on("repair") ? repair(call) : recoverLost(call)).catch((error) => {
-    if (!(error instanceof CarillonError) || call.text("url") === undefined) throw error;
+    if (!(error instanceof CarillonError)) throw error;
     // A node does not know the address at which it was reached.
-    const message = error.message.replace(suggestion, (command, url) => url ? command : at(call, command));
+    const located = (command: string): string => call.text("url") === undefined ? command : at(call, command);
+    const message = error.message.replace(
+      suggestion,
+      (command, url) => url ? command : located(closed(call, command)),
+    );
     throw message === error.message ? error : restated(error, message);
   });
+}
+
+/** Without the flag, a suggested give-up would open the empty group. */
+function closed(call: Call, command: string): string {
+  const backup = call.text("restoring");
+  return backup === undefined || !command.includes("--give-up")
+    ? command
+    : `${command} --restoring ${quoted(backup)}`;
 }
 
 function recoverLost(call: Call): Promise<number> {
@@ -46,6 +59,11 @@ function recoverLost(call: Call): Promise<number> {
     const lost = call.text("lose");
     const named = call.text("give-up");
     const giveUp = named === undefined ? undefined : namesIn(named);
+    const restoring = call.text("restoring");
+    if (restoring !== undefined) {
+      if (giveUp === undefined) call.fail("--restoring needs --give-up");
+      checkCanClose((await node.status(timeoutOf(call))).commandLevel ?? 0);
+    }
     const config = await admin.config(timeoutOf(call));
     const status = await settledStatus(call, admin, config);
     const { losses, silent, emptied, forced = [] } = status;
@@ -82,6 +100,7 @@ function recoverLost(call: Call): Promise<number> {
         ...uncopied.flatMap(({ holders }) => holders),
       ];
       for (const group of uncopied) await output.note(lossText(group, emptied));
+      for (const { label } of uncopied) await output.note(restoreAdvice(config, label));
       const others = silent.filter((name) => !missing.includes(name));
       if (others.length > 0) {
         await output.note(
@@ -122,7 +141,7 @@ function recoverLost(call: Call): Promise<number> {
       await regainQuorums(call, admin, lost, giveUp);
       const result = await retry(
         call,
-        () => admin.finishRecovery(namesIn(lost), { ...timeoutOf(call), giveUp }),
+        () => admin.finishRecovery(namesIn(lost), { ...timeoutOf(call), giveUp, restoring }),
       ).catch(async (error) => {
         if (!(error instanceof CarillonError) || error.code !== "bad-request") throw error;
         // The refusal may be that of a retry, at a node that has restarted since it applied the request.
@@ -172,8 +191,8 @@ function recoverLost(call: Call): Promise<number> {
         group.name === name
       )!;
       await output.note(
-        `Group ${name} continues empty on ${
-          acceptors.join(", ")
+        `Group ${name} continues empty on ${acceptors.join(", ")}${
+          restoring === undefined ? "" : ", closed to applications"
         }. To restore its keys and logs from the file backup.carillon:\n` +
           `  carillon backup restore backup.carillon --group ${quoted(name)} --existing keep --url ${
             quoted(urlsOf(call)[0])
@@ -209,7 +228,7 @@ function checkLost(lost: readonly string[], { nodes }: ClusterConfig, status: Re
 }
 
 function repair(call: Call): Promise<number> {
-  if (call.text("lose") !== undefined || call.text("give-up") !== undefined) {
+  if (["lose", "give-up", "restoring"].some((flag) => call.text(flag) !== undefined)) {
     throw new UsageError(
       "Cannot use --repair with --lose or --give-up: every recovery ends with a repair",
       "carillon recover --help",
@@ -314,6 +333,15 @@ async function checkCoordinators(call: Call, node: Pick<Carillon, "status">): Pr
   );
 }
 
+function restoreAdvice({ regions = [] }: ClusterConfig, label: string): string {
+  const byHand =
+    `If you have a backup of ${label}, add --restoring BACKUP to the command below, so that applications wait for its data.`;
+  if (!regions.some(({ name }) => name === label)) return byHand;
+  return `${byHand} In a deployment directory, one command does all steps: carillon rollout restore --region ${
+    quoted(label)
+  }`;
+}
+
 function lossText(group: Uncopied, emptied?: Emptied): string {
   const { name, label, keys } = group;
   return `Data is at risk: no other node has a copy of group ${name}. ${
@@ -382,7 +410,12 @@ async function regainQuorums(
       for (const urls of survivors) {
         const { groups } = await withNode(
           call,
-          (node) => node.admin.forceRecovery(namesIn(lost), { ...timeoutOf(call), giveUp }),
+          (node) =>
+            node.admin.forceRecovery(namesIn(lost), {
+              ...timeoutOf(call),
+              giveUp,
+              restoring: call.text("restoring"),
+            }),
           urls,
         );
         hasBegun ||= groups.length > 0;

@@ -116,6 +116,27 @@ export const backupCommands: readonly Command[] = [
     run: async (call) => (await import("../backup/restore.ts")).restore(call),
   },
   {
+    words: ["backup", "close"],
+    summary: "refuse the calls of applications until a backup is restored",
+    operands: [{ name: "BACKUP", help: "the name of the backup, for messages" }],
+    flags: [{ name: "group", value: "GROUP,…", help: "close only these groups or regions" }],
+    client: true,
+    examples: ["backup close monday.carillon --group sin"],
+    notes: ["It deletes nothing, and backup open undoes it."],
+    run: async (call) => (await import("../backup/closing.ts")).close(call),
+  },
+  {
+    words: ["backup", "open"],
+    summary: "let applications use the data that is closed for a restore",
+    flags: [{ name: "group", value: "GROUP,…", help: "open only these groups or regions" }],
+    client: true,
+    examples: ["backup open", "backup open --group sin"],
+    notes: [
+      "A complete restore opens the data itself. After this command, whatever has not been restored reads as absent.",
+    ],
+    run: async (call) => (await import("../backup/closing.ts")).open(call),
+  },
+  {
     words: ["etcd", "import"],
     summary: "copy the keys and leases of a running etcd into the cluster, and verify the copy",
     operands: [{ name: "ENDPOINT", help: "a client URL of etcd, or host:port" }],

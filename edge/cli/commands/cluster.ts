@@ -108,6 +108,10 @@ export const clusterCommands: readonly Command[] = [
       value: "REGION,…",
       help: "regions or groups with no copy left; they continue empty",
     }, {
+      name: "restoring",
+      value: "BACKUP",
+      help: "with --give-up, refuse applications there until the backup of this name is restored",
+    }, {
       name: "repair",
       help: "only repair what doctor finds among the groups, as every recovery does",
     }],
@@ -116,6 +120,7 @@ export const clusterCommands: readonly Command[] = [
       "recover  # shows what is missing, and changes nothing",
       "recover --lose fra-1,fra-2",
       "recover --lose sin-1,sin-2,sin-3 --give-up sin",
+      "recover --lose sin-1,sin-2,sin-3 --give-up sin --restoring monday.carillon",
       "recover --repair",
     ],
     notes: [

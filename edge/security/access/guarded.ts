@@ -216,6 +216,8 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     finishRecovery: guard("finishRecovery", toAdminister),
     repair: guard("repair", toAdminister),
     announceRestore: guard("announceRestore", toAdminister),
+    beginRestore: guard("beginRestore", toAdminister),
+    finishRestore: guard("finishRestore", toAdminister),
     whoami: guard("whoami", toIdentify),
     credentials: guard("credentials", toInspectAccess),
     writes: guard("writes", toInspectAccess),

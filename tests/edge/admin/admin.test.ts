@@ -302,6 +302,8 @@ describe("a client whose node misbehaves", () => {
     finishRecovery: [["n"]],
     repair: [],
     announceRestore: [],
+    beginRestore: ["monday"],
+    finishRestore: [],
   };
 
   test("a change whose response is unusable has an unknown outcome, and is sent once", async () => {

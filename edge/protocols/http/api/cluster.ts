@@ -111,6 +111,21 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     errors,
     curl: "curl -X POST localhost:4100/v1/restores",
   },
+  "PUT /v1/restores": {
+    id: "beginRestore",
+    summary: "Close data for a restore",
+    details:
+      "Calls for it then get 503 `joining`, unless they have the header `Carillon-Restore` and the right `admin`.",
+    ...changes,
+    curl: 'curl -X PUT "localhost:4100/v1/restores?backup=monday"',
+  },
+  "DELETE /v1/restores": {
+    id: "finishRestore",
+    summary: "Open what is closed for a restore",
+    details: "Applications then see whatever data it has. It changes nothing if nothing is closed.",
+    ...changes,
+    curl: "curl -X DELETE localhost:4100/v1/restores",
+  },
   "POST /v1/regions": {
     id: "addRegion",
     summary: "Give a region a group and a key prefix",

@@ -151,6 +151,7 @@ export const clusterSchemas = {
       "Absent if there is neither a schedule of backups nor a loss of data.",
     ),
     upMs: number,
+    restoring: ClusterConfig.entries.restoring,
     commandLevel: maybe(
       count,
       "The newest command level that all nodes support. It rises when the last node is upgraded.",

@@ -253,6 +253,8 @@ test("changes of the cluster that cannot be made now", async () => {
       finishRecovery: wait,
       repair: wait,
       announceRestore: wait,
+      beginRestore: wait,
+      finishRestore: wait,
       wasForcedUnannounced: () => false,
       move: wait,
       moveLogs: wait,
