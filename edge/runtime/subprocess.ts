@@ -5,6 +5,7 @@ import { createReadStream } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { hostname, networkInterfaces } from "node:os";
 import process from "node:process";
+import type { Writable } from "node:stream";
 
 export interface Ran {
   /** As a shell reports it: 127 if there is no such program, and 124 after the time limit. */
@@ -18,6 +19,8 @@ export interface RunOptions {
   /** Added to this process's environment. */
   readonly variables?: Readonly<Record<string, string>>;
   readonly input?: string;
+  /** Instead of `input`, and without a time limit. If it throws, the program's input ends early. */
+  readonly stream?: AsyncIterable<Uint8Array> | undefined;
   /** After `input`, the program reads this process's input. It writes to this process's output, and has no time limit. */
   readonly isAttached?: boolean;
   /** Default: a minute. */
@@ -26,7 +29,7 @@ export interface RunOptions {
 
 /** Never throws. */
 export function runTool([program, ...args]: readonly string[], options: RunOptions = {}): Promise<Ran> {
-  const { directory, variables, input = "", isAttached = false, limitMs = 60_000 } = options;
+  const { directory, variables, input = "", stream, isAttached = false, limitMs = 60_000 } = options;
   return new Promise((resolve) => {
     const output = isAttached ? "inherit" : "pipe";
     const forwards = isAttached && input !== "";
@@ -41,7 +44,7 @@ export function runTool([program, ...args]: readonly string[], options: RunOptio
       if (forwards) process.stdin.destroy();
       resolve({ code, stdout, stderr: stderr + reason });
     };
-    const timer = isAttached ? undefined : setTimeout(() => {
+    const timer = isAttached || stream !== undefined ? undefined : setTimeout(() => {
       child.kill();
       end(124, `\n${program} did not finish within ${limitMs / 1_000} s`);
     }, limitMs);
@@ -51,10 +54,22 @@ export function runTool([program, ...args]: readonly string[], options: RunOptio
     child.once("close", (code) => end(code ?? 1));
     // A program need not read its input.
     child.stdin?.on("error", () => {});
+    if (stream !== undefined) return void feed(child.stdin!, stream);
     if (!forwards) return void child.stdin?.end(input);
     child.stdin!.write(input);
     process.stdin.pipe(child.stdin!);
   });
+}
+
+async function feed(input: Writable, stream: AsyncIterable<Uint8Array>): Promise<void> {
+  try {
+    for await (const chunk of stream) {
+      if (await new Promise((written) => input.write(chunk, written))) break;
+    }
+  } catch {
+    // The stream's owner knows the reason.
+  }
+  input.end();
 }
 
 /** Whether this machine has a process with the id. */

@@ -3,7 +3,7 @@
  * node reads: in the nodes' configuration, they would change the groups that follow from it.
  */
 import { parseCluster } from "../../cluster/regions/input.ts";
-import { onlyKeys, refuse } from "../../config/read.ts";
+import { names, onlyKeys, read, refuse } from "../../config/read.ts";
 import { readNodes, readRegions } from "../../config/tables.ts";
 import { parseToml } from "../../config/toml.ts";
 import { joinPath, readTextIfThere } from "../../runtime/system.ts";
@@ -24,6 +24,19 @@ export async function withAdded(cluster: Cluster, directory: string): Promise<Cl
   const path = joinPath(directory, addedFile);
   const text = await readTextIfThere(path);
   return text === null ? cluster : extended(cluster, { path, text });
+}
+
+/** The nodes of the configuration file that a restore has invited again. */
+export function rebuiltIn(file: ConfigFile): readonly string[] {
+  const { rebuilt } = parseToml(file);
+  return rebuilt === undefined ? [] : read(names, rebuilt, `${file.path}, rebuilt`);
+}
+
+/** `text`: that of the file, if there is one. */
+export function withRebuilt(text: string | null, rebuilt: readonly string[]): string {
+  const rest = (text ?? `${heading}\n`).replace(/^[ \t]*rebuilt\s*=\s*\[[^\]]*\].*\s*/m, "");
+  const remark = '# "carillon rollout restore" has invited these nodes again.';
+  return rebuilt.length === 0 ? rest : `rebuilt = ${JSON.stringify(rebuilt)} ${remark}\n\n${rest}`;
 }
 
 export interface Addition {
@@ -86,7 +99,7 @@ export async function additionOf(
 /** Ignores what the cluster has already, as it does after its configuration was exported. */
 function extended(cluster: Cluster, file: ConfigFile): Cluster {
   const table = parseToml(file);
-  onlyKeys(table, ["nodes", "regions"], file.path);
+  onlyKeys(table, ["nodes", "regions", "rebuilt"], file.path);
   const isNew = (known: readonly { readonly name: string }[]) => ({ name }: { readonly name: string }) =>
     known.every((one) => one.name !== name);
   const invited = readNodes(table.nodes ?? []).filter(isNew(cluster.nodes)).map((node): Member => ({

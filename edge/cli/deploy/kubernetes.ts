@@ -187,15 +187,12 @@ spec:
 ${sets.map((set) => statefulSet(plan, set)).join("---\n")}`;
 }
 
-/** The script of the container that gives a node its key or, in an added region, its invitation. */
-function identityScript({ nodes }: StatefulSet): string {
-  const secret = `${secretsDirectory}/$CARILLON_NODE_NAME`;
-  return nodes.some(({ isInvited }) => isInvited)
-    ? `if [ -e "${secret}.invitation" ]; then (${storeInvitation}) < "${secret}.invitation";
-              else [ -s ${volume}/node.key ]; fi`
-    : `[ -s ${volume}/node.key ] ||
-              install -m 600 "${secret}.key" ${volume}/node.key`;
-}
+const ownSecret = `${secretsDirectory}/$CARILLON_NODE_NAME`;
+/** The script of the container that gives a node its key or, in an added or restored region, its invitation. */
+const identityScript =
+  `if [ -e "${ownSecret}.invitation" ]; then (${storeInvitation}) < "${ownSecret}.invitation";
+              else [ -s ${volume}/node.key ] ||
+              install -m 600 "${ownSecret}.key" ${volume}/node.key; fi`;
 
 function resources({ memoryMb }: Plan): string {
   if (memoryMb === undefined) return "            requests: { cpu: 500m, memory: 1Gi }";
@@ -250,7 +247,7 @@ ${placement(label, set)}
           command:
             - sh
             - -c
-            - '${identityScript(set)}'
+            - '${identityScript}'
           env:
             - name: CARILLON_NODE_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

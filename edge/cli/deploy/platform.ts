@@ -16,6 +16,8 @@ export interface DeployNode extends Endpoint {
   readonly region?: string;
   /** It was added to the running cluster, so it has an invitation instead of a key. */
   readonly isInvited?: true;
+  /** The configuration file lists it, but a restore has removed that node and invited this one. Only rollouts know this. */
+  readonly isRebuilt?: true;
 }
 
 /** The input from which the files are generated. */

@@ -23,7 +23,12 @@ import { configOf, ownIn } from "./settings.ts";
 import { runtime } from "#runtime";
 
 export async function check(call: Call): Promise<number> {
-  const { config, file } = await configOf(call, await ownIn(call));
+  const own = await ownIn(call);
+  const { config, file } = await configOf(call, own);
+  // The file has the key of an earlier node of this name, which the cluster has removed.
+  const isSuccessor = own !== undefined &&
+    parseCluster(config.topology).nodes.some(({ id, name }) => name === own.name && id !== own.id) &&
+    !own.keys.some((key) => config.keys.get(own.name)?.includes(key));
   checkSafety(config, call.on("insecure"));
   const { output } = call;
   const warnings = [
@@ -32,9 +37,9 @@ export async function check(call: Call): Promise<number> {
     ...keylessGroups(config),
     ...gaps(config),
     ...expiredJoins(config),
-    ...await keyWarnings(config),
+    ...isSuccessor ? [] : await keyWarnings(config),
     ...await tlsWarnings(config),
-    ...await memberWarnings(call, config),
+    ...isSuccessor ? [] : await memberWarnings(call, config),
   ];
   if (output.format !== "text") {
     await output.json({ ok: true, file, warnings });

@@ -1,5 +1,6 @@
 /** The drivers for Docker and Compose. A node's secrets are in its volume, because the image is shared and may be pushed. */
 import { isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
+import { superblockFile } from "../../storage/journal/superblock.ts";
 import { configFile, invitationOf, secretPaths } from "../deploy/files.ts";
 import { keepKey, secretsInVolume, storeInvitation, tlsInVolume, volume } from "../deploy/image.ts";
 import {
@@ -12,7 +13,7 @@ import {
   stopSeconds,
   tlsFilesIn,
 } from "../deploy/platform.ts";
-import type { Driver, NodeState } from "./driver.ts";
+import type { Driver, ExecOptions, NodeState } from "./driver.ts";
 import { allOf } from "./lock.ts";
 import { commandMs, outputOf, slowMs, type Workspace } from "./workspace.ts";
 
@@ -44,6 +45,12 @@ abstract class ContainerDriver implements Driver {
   async stateOf(node: DeployNode): Promise<NodeState> {
     const state = (await this.must(node, "check", this.stateArguments(node))).trim();
     return state === "" ? "absent" : state === "running" || state === "paused" ? "running" : "stopped";
+  }
+
+  /** A volume outlasts its container. */
+  async mayHaveData(node: DeployNode): Promise<boolean> {
+    const script = `[ -e ${volume}/data/${superblockFile} ] || echo empty`;
+    return !/^empty$/m.test((await this.#docker(node, [...this.shellArguments(node), "-c", script])).stdout);
   }
 
   async isCurrent(node: DeployNode): Promise<boolean> {
@@ -80,8 +87,8 @@ abstract class ContainerDriver implements Driver {
     await this.#store(node, `${own}.crt`, tls.cert);
   }
 
-  exec(node: DeployNode, script: string, { isAttached = false } = {}): Promise<Ran> {
-    return this.#docker(node, [...this.execArguments(node), "sh", "-c", script], { isAttached });
+  exec(node: DeployNode, script: string, options: ExecOptions = {}): Promise<Ran> {
+    return this.#docker(node, [...this.execArguments(node), "sh", "-c", script], options);
   }
 
   protected async must(
@@ -124,6 +131,12 @@ export class DockerDriver extends ContainerDriver {
     await allOf(
       [...oneEach].map((node) => this.must(node, "build the image for", build, { limitMs: slowMs })),
     );
+  }
+
+  /** A new machine has no image with which to look into a volume. */
+  override async mayHaveData(node: DeployNode): Promise<boolean> {
+    const volumes = await this.must(node, "check", ["volume", "ls", "--quiet"]);
+    return volumes.split("\n").includes(containerOf(node)) && await super.mayHaveData(node);
   }
 
   async retire(node: DeployNode): Promise<void> {

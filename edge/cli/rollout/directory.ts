@@ -15,7 +15,7 @@ import { factsOf } from "../../runtime/x509.ts";
 import { Call } from "../command.ts";
 import { deployCommands } from "../commands/deploy.ts";
 import { deploy, platforms } from "../deploy.ts";
-import { withAdded } from "../deploy/added.ts";
+import { rebuiltIn, withAdded, withRebuilt } from "../deploy/added.ts";
 import { certificatesOf } from "../deploy/certificates.ts";
 import { type Cluster, clusterOf } from "../deploy/cluster.ts";
 import { addedFile, configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
@@ -68,7 +68,24 @@ export class Directory implements Records {
       );
     }
     const listed = await clusterOf(deployCall(call, platform, path), platforms[platform]!, path);
-    return new Directory(call, path, platform, await withAdded(listed, path));
+    const cluster = await withAdded(listed, path);
+    const added = joinPath(path, addedFile);
+    const rebuilt = rebuiltIn({ path: added, text: await readTextIfThere(added) ?? "" });
+    const nodes = cluster.nodes.map((node) =>
+      rebuilt.includes(node.name) && !node.isInvited
+        ? { ...node, isInvited: true, isRebuilt: true } as const
+        : node
+    );
+    return new Directory(call, path, platform, { ...cluster, nodes });
+  }
+
+  /** Records which nodes of the configuration file join by invitation. Read the directory again afterwards. */
+  async setRebuilt(names: readonly string[]): Promise<void> {
+    const before = this.nodes.filter(({ isRebuilt }) => isRebuilt).map(({ name }) => name);
+    if (before.join() === names.join()) return;
+    for (const name of before) if (!names.includes(name)) await this.saveInvitation(name, null);
+    const path = joinPath(this.path, addedFile);
+    await replaceText(path, withRebuilt(await readTextIfThere(path), names));
   }
 
   hasInvitation(node: string): Promise<boolean> {
@@ -134,7 +151,7 @@ export class Directory implements Records {
     const http = isOwn ? node.http.replace(/\/\/(\[.*\]|[^:/]*)/, `//${to}`) : node.http;
     const taken = this.nodes.find((other) => other !== node && other.link === link);
     if (taken !== undefined) this.#call.fail(`${taken.name} has the address ${link}`);
-    const file = joinPath(this.path, node.isInvited ? addedFile : configFile);
+    const file = joinPath(this.path, node.isInvited && !node.isRebuilt ? addedFile : configFile);
     const text = await readTextIfThere(file) ?? "";
     const moved = swapped(swapped(text, node.link, link), node.http, http);
     if (moved === text) refuse(`${file}: it has no link = "${node.link}" for ${node.name}; add that line`);
@@ -167,7 +184,7 @@ function swapped(text: string, before: string, after: string): string {
   return text.replaceAll(`"${before}"`, `"${after}"`).replaceAll(`'${before}'`, `'${after}'`);
 }
 
-async function replaceText(path: string, text: string): Promise<void> {
+export async function replaceText(path: string, text: string): Promise<void> {
   await replacePrivateText(path, text);
   await makeReadable(path);
 }

@@ -3,15 +3,19 @@
  * the order, the checks and the waits are the engine's. Every call is safe to repeat, and throws if it fails. Calls for
  * different nodes may overlap.
  */
-import type { Ran } from "../../runtime/subprocess.ts";
+import type { Ran, RunOptions } from "../../runtime/subprocess.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 
 /** `absent`: it was never installed, or was retired. `stopped` includes a node that is pending or keeps crashing. */
 export type NodeState = "absent" | "stopped" | "running";
 
+export type ExecOptions = Pick<RunOptions, "isAttached" | "stream">;
+
 export interface Driver {
   /** Throws if the platform cannot be asked: that says nothing about the node. */
   stateOf(node: DeployNode): Promise<NodeState>;
+  /** For a node that does not respond. False only if its data is known to be gone. */
+  mayHaveData(node: DeployNode): Promise<boolean>;
   /** Whether the running node was started from the directory's present files. Its certificate does not count. */
   isCurrent(node: DeployNode): Promise<boolean>;
   /**
@@ -31,7 +35,7 @@ export interface Driver {
    * Runs a shell script beside the node. There, `carillon` reaches that node with its root token, and `${TMPDIR:-/tmp}` is
    * writable. A failure is returned, not thrown. `isAttached`: the script gets this process's input and output, and no time limit.
    */
-  exec(node: DeployNode, script: string, options?: { readonly isAttached?: boolean }): Promise<Ran>;
+  exec(node: DeployNode, script: string, options?: ExecOptions): Promise<Ran>;
   /** Stops the node permanently, and takes its data away, so that the next `install` and `restart` give an empty node. */
   retire(node: DeployNode): Promise<void>;
   /** What the operator should know about where the nodes run. */

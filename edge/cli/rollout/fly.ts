@@ -55,6 +55,7 @@ export function flyDriver(workspace: Workspace): Driver {
       if (machine === null) return "absent";
       return machine.state === "started" && machine.host_status !== "unreachable" ? "running" : "stopped";
     },
+    mayHaveData: (node) => apps.hasVolume(node),
     isCurrent: async (node) => (await apps.machineOf(node))?.config?.env?.[variable] === await digestOf(node),
     async prepare(nodes) {
       // One after the other, because each volume avoids the hosts of the earlier ones.
@@ -76,7 +77,7 @@ export function flyDriver(workspace: Workspace): Driver {
       const command = ["fly", "secrets", "import", "--app", appOf(node), "--stage"];
       await workspace.must(`set the secrets of ${node.name}`, command, { input });
       await stage(node, {
-        NODE_KEY: `${secretsDirectory}/${node.name}.key`,
+        ...!node.isInvited && { NODE_KEY: `${secretsDirectory}/${node.name}.key` },
         INVITATION: invitationOf(node.name),
         ...workspace.plan.shipsCertificates && certificateOf(node),
       });
@@ -106,8 +107,8 @@ export function flyDriver(workspace: Workspace): Driver {
       const { script, input } = await certificateTransfer(workspace, node, tlsInVolume);
       await workspace.must(`send ${node.name} its certificate`, ssh(node, script), { input });
     },
-    async exec(node, script, { isAttached = false } = {}) {
-      const ran = await workspace.run(ssh(node, script), { isAttached, limitMs: commandMs });
+    async exec(node, script, options = {}) {
+      const ran = await workspace.run(ssh(node, script), { ...options, limitMs: commandMs });
       // flyctl exits with 1 for every failure, and names the script's code in its message.
       const code = /Process exited with status (\d+)/.exec(ran.stderr)?.[1];
       return ran.code === 1 && code !== undefined ? { ...ran, code: Number(code) } : ran;

@@ -73,7 +73,11 @@ export class FlyApps {
     }
   }
 
-  /** Destroys the node's machine and volumes. The app keeps its addresses. */
+  async hasVolume(node: DeployNode): Promise<boolean> {
+    return (await this.#list<Volume>("volumes", node) ?? []).length > 0;
+  }
+
+  /** Destroys the node's machine, volumes, key and invitation. The app keeps its addresses. */
   async empty(node: DeployNode): Promise<void> {
     const machine = await this.machineOf(node);
     if (machine !== null) {
@@ -81,6 +85,14 @@ export class FlyApps {
       await this.#workspace.must(`destroy the machine of ${node.name}`, command);
     }
     for (const volume of await this.#list<Volume>("volumes", node) ?? []) await this.#destroy(node, volume);
+    // The field's name depends on the release of flyctl.
+    const secrets = await this.#list<{ readonly name?: string; readonly Name?: string }>("secrets", node) ??
+      [];
+    for (const secret of ["NODE_KEY", "INVITATION"]) {
+      if (!secrets.some(({ name, Name }) => (name ?? Name) === secret)) continue;
+      const command = ["fly", "secrets", "unset", secret, "--app", appOf(node), "--stage"];
+      await this.#workspace.must(`delete the secret ${secret} of ${node.name}`, command);
+    }
   }
 
   /** A warning for each host that has several nodes, as a deployment of an earlier release may. */
@@ -151,7 +163,7 @@ export class FlyApps {
   }
 
   /** Null if the app does not exist. A failure does not show that, so the list of apps has to confirm it. */
-  async #list<T>(what: "machine" | "volumes", node: DeployNode): Promise<readonly T[] | null> {
+  async #list<T>(what: "machine" | "volumes" | "secrets", node: DeployNode): Promise<readonly T[] | null> {
     const app = appOf(node);
     const action = `ask Fly for the ${what} of ${node.name}`;
     const ran = await this.#workspace.run(["fly", what, "list", "--app", app, "--json"]);

@@ -34,6 +34,11 @@ interface Manifest {
 interface Pod {
   readonly metadata: Metadata;
   readonly status?: {
+    readonly initContainerStatuses?: readonly {
+      readonly name: string;
+      readonly state?: { readonly terminated?: { readonly exitCode: number } };
+      readonly lastState?: { readonly terminated?: { readonly exitCode: number } };
+    }[];
     readonly containerStatuses?: readonly {
       readonly name: string;
       readonly state?: { readonly running?: object };
@@ -71,6 +76,11 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       await command("get", "pod", name, "--ignore-not-found", "--output=json"),
     );
     return text.trim() === "" ? null : jsonOf<Pod>(action, text);
+  }
+
+  async function exists(kind: string, name: string): Promise<boolean> {
+    const words = await command("get", kind, name, "--ignore-not-found", "--output=name");
+    return (await workspace.must(`get the ${kind} ${name}`, words)).trim() !== "";
   }
 
   /** The template names the image and, by its hash, the configuration. */
@@ -150,6 +160,12 @@ export function kubernetesDriver(workspace: Workspace): Driver {
         ? "running"
         : "stopped";
     },
+    async mayHaveData(node) {
+      if (!await exists("pvc", `data-${node.name}`)) return false;
+      // This container fails only on a volume that has never had a node.
+      const key = (await podOf(node))?.status?.initContainerStatuses?.find(({ name }) => name === "key");
+      return (key?.state?.terminated ?? key?.lastState?.terminated)?.exitCode !== 1;
+    },
     isCurrent: async (node) => await isMadeFromFiles(node, await podOf(node)),
     async prepare(nodes) {
       await workspace.require("apply the secrets", [secretPaths.token]);
@@ -160,7 +176,9 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       await apply("apply the secrets", [
         await secretOf("secrets", [
           secretPaths.token,
-          ...names().flatMap((name) => [`${secretsDirectory}/${name}.key`, invitationOf(name)]),
+          ...workspace.plan.nodes.map(({ name, isInvited }) =>
+            isInvited ? invitationOf(name) : `${secretsDirectory}/${name}.key`
+          ),
         ]),
         await secretOf("files", (await workspace.nodeSecrets()).map((name) => `${secretPaths.node}/${name}`)),
         ...await certificates(),
@@ -190,17 +208,24 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       const { script, input } = await certificateTransfer(workspace, node, tlsDirectory);
       await workspace.must(`send ${node.name} its certificate`, await inPod(node, script, true), { input });
     },
-    async exec(node, script, { isAttached = false } = {}) {
+    async exec(node, script, { isAttached = false, stream } = {}) {
       const withToken = `export CARILLON_TOKEN="$(cat ${tokenFile})"\n${script}`;
-      return workspace.run(await inPod(node, withToken, isAttached), { isAttached, limitMs: commandMs });
+      return workspace.run(await inPod(node, withToken, isAttached || stream !== undefined), {
+        isAttached,
+        stream,
+        limitMs: commandMs,
+      });
     },
     async retire(node) {
-      // The next pod starts immediately. Without the used invitation, it leaves its volume empty until there is a new one.
-      const patch = `--patch=${JSON.stringify({ data: { [`${node.name}.invitation`]: null } })}`;
-      await workspace.must(
-        `retire ${node.name}`,
-        await command("patch", "secret", `${label}-secrets`, "--type=merge", patch),
-      );
+      // The next pod starts immediately. Without its key or the used invitation, it leaves its volume empty until `prepare`.
+      const data = { [`${node.name}.invitation`]: null, [`${node.name}.key`]: null };
+      const patch = `--patch=${JSON.stringify({ data })}`;
+      if (await exists("secret", `${label}-secrets`)) {
+        await workspace.must(
+          `retire ${node.name}`,
+          await command("patch", "secret", `${label}-secrets`, "--type=merge", patch),
+        );
+      }
       // The claim goes when its pod has gone, and the StatefulSet then creates both anew.
       const claim = await command("delete", "pvc", `data-${node.name}`, "--ignore-not-found", "--wait=false");
       await workspace.must(`delete the volume of ${node.name}`, claim);

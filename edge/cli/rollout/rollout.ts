@@ -183,9 +183,9 @@ export class Rollout {
     });
   }
 
-  /** Runs a `carillon` command on a node that is in service, and returns its result. */
-  async command(words: readonly string[]): Promise<unknown> {
-    const [via] = (await this.look()).responding;
+  /** Runs a `carillon` command on `via` or on a node that is in service, and returns its result. */
+  async command(words: readonly string[], via?: DeployNode): Promise<unknown> {
+    via ??= (await this.look()).responding[0];
     const action = `run "carillon ${words.join(" ")}"`;
     if (via === undefined) throw new CarillonError("unreachable", `Cannot ${action}: no node responds`);
     const script = `carillon ${words.map(quote).join(" ")} --ndjson`;
@@ -194,6 +194,22 @@ export class Rollout {
     if (ran.code === 0) return said;
     const reason = said?.error?.message ?? complaintOf({ ...ran, stdout: "" });
     throw new CarillonError("internal", `Cannot ${action} on ${via.name}: ${reason}`);
+  }
+
+  /** Keeps the lock during a step that may outlast it. */
+  async during<T>(step: Promise<T>): Promise<T> {
+    let renewal: Promise<unknown> = Promise.resolve();
+    const renew = (): void => {
+      renewal = this.#hold(this.#locked).catch(() => {});
+      cancel = this.clock.after(renewLockMs, renew);
+    };
+    let cancel = this.clock.after(renewLockMs, renew);
+    try {
+      return await step;
+    } finally {
+      cancel();
+      await renewal;
+    }
   }
 
   /** Announces a step. False in a dry run, which must skip it. */

@@ -2,10 +2,11 @@
 import { formatAddress, isLoopback } from "../../config/read.ts";
 import type { Connection } from "../../runtime/ssh.ts";
 import { isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
+import { superblockFile } from "../../storage/journal/superblock.ts";
 import { configFile, invitationOf, nodeFilesDirectory, secretPaths } from "../deploy/files.ts";
 import { type DeployNode, machineOf, type Plan, portOf, schemeOf, tlsFilesIn } from "../deploy/platform.ts";
 import { configPath, dataPath, tlsDirectory, tokenPath, unitFile } from "../deploy/systemd.ts";
-import type { Driver, NodeState } from "./driver.ts";
+import type { Driver, ExecOptions, NodeState } from "./driver.ts";
 import { commandMs, outputOf, quote, slowMs, type Workspace } from "./workspace.ts";
 
 const programs = "/usr/local/bin";
@@ -39,6 +40,11 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
       : "absent";
   }
 
+  async mayHaveData(node: DeployNode): Promise<boolean> {
+    const script = `[ -e ${dataOf(node)}/${superblockFile} ] || echo empty`;
+    return !/^empty$/m.test(await this.#must(node, "check", script));
+  }
+
   async isCurrent(node: DeployNode): Promise<boolean> {
     const said = await this.#must(
       node,
@@ -54,7 +60,8 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
     const pair = this.#pairOf(node);
     const secrets = (await this.#workspace.nodeSecrets()).map((file) => `${secretPaths.node}/${file}`);
     const flags = pair.length === 0 ? "" : ` --tls.ca ${pair[0]} --tls.key ${pair[1]} --tls.cert ${pair[2]}`;
-    const identity = await this.#workspace.present([key, invitation]);
+    // An invited node creates its own key.
+    const identity = (await this.#workspace.present([invitation, key])).slice(0, 1);
     // A node gets no other node's key, and not the CA's.
     await this.#send(node, "install", [...shared, ...identity, ...pair, ...secrets], [
       `id carillon >/dev/null 2>&1 ||
@@ -104,7 +111,11 @@ echo ${await this.#workspace.digestOf(shared)} > ${record}.digest`;
   }
 
   /** The token is never an argument, because every user of a machine can read those. */
-  async exec(node: DeployNode, script: string, { isAttached = false } = {}): Promise<Ran> {
+  async exec(
+    node: DeployNode,
+    script: string,
+    { isAttached = false, stream }: ExecOptions = {},
+  ): Promise<Ran> {
     const setUp = `export PATH=${programs}:$PATH CARILLON_TOKEN CARILLON_URL
 CARILLON_URL=$(cat ${startedPath}/${node.name}.url 2>/dev/null) || CARILLON_URL=${quote(this.#urlOf(node))}
 ca=$(cat ${startedPath}/${node.name}.ca 2>/dev/null) || ca=${
@@ -114,7 +125,7 @@ ca=$(cat ${startedPath}/${node.name}.ca 2>/dev/null) || ca=${
     if (!isAttached) {
       // Until it is installed again, a node has its previous token.
       const rooted = `${setUp}\nCARILLON_TOKEN=$(cat ${tokenPath}); export TMPDIR=/run\n${script}`;
-      return await this.#run(node, this.#asRoot(node, rooted), { limitMs: commandMs });
+      return await this.#run(node, this.#asRoot(node, rooted), { limitMs: commandMs, stream });
     }
     // An operator's command needs no root. `read` leaves the rest of the input to it.
     const input = `${(await this.#workspace.read(secretPaths.token))?.trim() ?? ""}\n`;

@@ -10,6 +10,7 @@ import {
   existsSync,
   mkdirSync,
   openSync,
+  readdirSync,
   readFileSync,
   writeFileSync,
 } from "node:fs";
@@ -251,6 +252,8 @@ else if (verb === "ps") {
   const name = words[0] ?? /^name=\^\/\?(.*)\$$/.exec(all("--filter")[0]!)![1];
   const container = load<Container | null>(`${name}.container`, null);
   console.log(container === null ? "" : existsSync(`/proc/${container.pid}/root/etc`) ? "running" : "exited");
+} else if (verb === "volume" && rest[0] === "ls") {
+  if (existsSync(join(home, "volumes"))) console.log(readdirSync(join(home, "volumes")).join("\n"));
 } else if (verb === "volume") run("rm", ["-rf", join(home, "volumes", rest.at(-1)!)]);
 else if (verb === "stop") stop(words[0]!);
 else if (verb === "rm") {

@@ -72,6 +72,11 @@ async function inApp(app: App): Promise<void> {
         app.secrets[key!] = value!;
       }
       return save(app);
+    case "secrets list":
+      return console.log(JSON.stringify(Object.keys(app.secrets).map((name) => ({ name }))));
+    case "secrets unset":
+      delete app.secrets[word];
+      return save(app);
     case "secrets set":
       app.secrets[word.replace(/=-$/, "")] = readFileSync(0, "utf8") || fail("the secret is empty");
       return save(app);

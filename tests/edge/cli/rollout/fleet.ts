@@ -162,6 +162,10 @@ export class Fleet implements Driver, Records {
     return this.#on(name, (box) => box.state);
   }
 
+  mayHaveData({ name }: DeployNode): Promise<boolean> {
+    return this.#on(name, (box) => box.runs > 0);
+  }
+
   isCurrent({ name }: DeployNode): Promise<boolean> {
     return this.#on(name, (box) => box.runs === this.release);
   }
