@@ -132,7 +132,9 @@ export function loadConfig(sources: ConfigSources): Config {
   deriveHttp(values, listed);
   const members = nodes.length > 0 ? nodes : [{ name: self, region: values.get("node.region") }];
   const merge = values.get("cluster.merge");
+  const restoredFrom = values.get("cluster.restoredFrom");
   const topology: ClusterInput = {
+    ...restoredFrom && { restoredFrom },
     cluster: values.get("cluster.name"),
     merge,
     ...(merge === "rr"

@@ -69,7 +69,8 @@ function recoverLost(call: Call): Promise<number> {
     const { losses, silent, emptied, forced = [] } = status;
     const uncopied = uncopiedGroups(config, [...silent, ...emptied?.nodes ?? []], emptied);
     if (
-      losses.length + uncopied.length === 0 && !(lost !== undefined && await isUnfinished(call, admin, lost))
+      losses.length + uncopied.length === 0 &&
+      !(lost !== undefined && (call.on("force") || await isUnfinished(call, admin, lost)))
     ) {
       await checkCoordinators(call, node);
       await checkUndamaged(call, admin);

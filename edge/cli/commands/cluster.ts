@@ -112,6 +112,9 @@ export const clusterCommands: readonly Command[] = [
       value: "BACKUP",
       help: "with --give-up, refuse applications there until the backup of this name is restored",
     }, {
+      name: "force",
+      help: "remove the lost nodes although every group has a quorum without them",
+    }, {
       name: "repair",
       help: "only repair what doctor finds among the groups, as every recovery does",
     }],
@@ -124,7 +127,7 @@ export const clusterCommands: readonly Command[] = [
       "recover --repair",
     ],
     notes: [
-      "Without --repair, recovery is refused while every group has a quorum.",
+      "Without --repair or --force, recovery is refused while every group has a quorum.",
       "It is also refused while a node that --lose does not name is unreachable.",
       "Named nodes are removed, unless they are up with an empty disk.",
     ],
