@@ -5,13 +5,13 @@ import { dirname, join } from "node:path";
 import type { Simulator } from "./target.ts";
 
 /** A hash of the script and all that it imports, except packages. Comments, types and the checkout's path do not count. */
-export function contentHash(script: string, ignored?: RegExp): string {
+export function contentHash(script: string, ignored: readonly RegExp[] = []): string {
   const transpiler = new Bun.Transpiler({ loader: "ts", target: "bun" });
   const codes: string[] = [];
   const files = new Set([script]);
   for (const file of files) {
     const code = transpiler.transformSync(readFileSync(file, "utf8"));
-    if (!ignored?.test(file)) codes.push(code);
+    if (!ignored.some((pattern) => pattern.test(file))) codes.push(code);
     for (const { path } of transpiler.scanImports(code)) {
       if (/^[.#]/.test(path)) files.add(Bun.resolveSync(path, dirname(file)));
     }
@@ -29,8 +29,11 @@ const entries: Readonly<Record<Simulator, string>> = {
 /** A corrected oracle must face the seeds that it failed on. The clients in `work` are mostly oracles too. */
 const oracles = /\/tests\/((world\/(check|work)|sim\/oracle)\/[^/]+|sim\/oracles\.ts)$/;
 
+/** The command line imports these, but no simulator runs them. */
+const deployment = /\/edge\/cli\/(commands\/)?(deploy|rollout)[./]/;
+
 /** The first seed for this state of a simulator, and of the code that it runs. */
 export function contentSeed(simulator: Simulator = "world"): number {
-  return parseInt(contentHash(join(import.meta.dir, entries[simulator]), oracles).slice(0, 12), 16) %
-    1_000_000_000;
+  const hash = contentHash(join(import.meta.dir, entries[simulator]), [oracles, deployment]);
+  return parseInt(hash.slice(0, 12), 16) % 1_000_000_000;
 }
