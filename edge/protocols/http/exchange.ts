@@ -214,6 +214,7 @@ export class Exchange implements Arrival {
 
   #observeLatency(status: number, totalMs: number): void {
     const { access } = this.#server;
+    if (status >= 500) access.latency.observeFailure(this.#timer);
     if (!access.latency.observe(this.#timer, totalMs)) return;
     const { servedBy } = this.#session!.trail;
     access.latency.log(this.#timer, totalMs, {

@@ -201,6 +201,11 @@ export class Access {
     return this.#node.nodes ?? [];
   }
 
+  /** Whether an operator has drained this node. It still serves the requests that reach it. */
+  get isDrained(): boolean {
+    return this.#node.cluster?.isDrained ?? false;
+  }
+
   liveness(): readonly Check[] {
     return liveness(this.#node);
   }
@@ -244,6 +249,7 @@ function backends(
     credentials: quotas.usage,
     eventCounts: events.counts,
     latency: [...latency.series],
+    failedRequests: latency.failed,
   });
   const data: Parameters<typeof callerBackends>[0] = {
     ...carillon,

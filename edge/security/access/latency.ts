@@ -53,6 +53,7 @@ export class Latency {
   /** When the log would have room for a whole burst again. */
   #restedAtMs: Millis = -Infinity;
   #skipped = 0;
+  #failed = 0;
 
   constructor(options: LatencyOptions) {
     this.#options = options;
@@ -89,6 +90,15 @@ export class Latency {
     if (slowMs === 0 || totalMs < slowMs) return false;
     series.slow++;
     return this.#hasRoom(timer.startedMs + totalMs);
+  }
+
+  get failed(): number {
+    return this.#failed;
+  }
+
+  /** Counts a request that has ended with a server error, if it was for data. */
+  observeFailure({ kind }: PhaseTimer): void {
+    if (kind !== null) this.#failed++;
   }
 
   log(timer: PhaseTimer, totalMs: Millis, { request, status, servedBy, traceparent }: SlowRequest): void {

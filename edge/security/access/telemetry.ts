@@ -33,6 +33,7 @@ export interface Telemetry extends NodeFigures {
   /** By kind, since the process started. */
   readonly eventCounts: ReadonlyMap<string, number>;
   readonly latency: readonly Readonly<LatencySeries>[];
+  readonly failedRequests: number;
 }
 
 /** Figures of the journal. A journal in memory has only some of them. */

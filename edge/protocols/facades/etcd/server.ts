@@ -206,7 +206,9 @@ export class EtcdServer {
         )));
       await wire.reply(method.response, await method.run(call, request, peer));
     } catch (error) {
-      status = error instanceof ClientGone ? "cancelled" : `gRPC code ${toRpcError(error).code}`;
+      const code = error instanceof ClientGone ? null : toRpcError(error).code;
+      status = code === null ? "cancelled" : `gRPC code ${code}`;
+      if (code === codes.unavailable || code === codes.internal) latency.observeFailure(timer);
       throw error;
     } finally {
       const totalMs = clock.mono() - timer.startedMs;

@@ -4,6 +4,7 @@
  */
 import { ballotNode } from "../../../../core/ids.ts";
 import { phases } from "../../../../services/phases.ts";
+import { type Availability, writeAvailability } from "./availability.ts";
 import { writeLinks } from "./links.ts";
 import { Page, seconds } from "./page.ts";
 import { timeAt } from "../../../health/health.ts";
@@ -14,7 +15,7 @@ import type { RequestSeries } from "../context.ts";
 export function metricsText(
   telemetry: Telemetry,
   requests: Iterable<RequestSeries>,
-  isReady: boolean,
+  availability: Availability,
 ): string {
   const page = new Page();
   const { version, runtime = "", nodeName } = telemetry;
@@ -22,7 +23,7 @@ export function metricsText(
     { version, runtime, node: nodeName },
     1,
   ]]);
-  page.gauge("carillon_ready", "1 while /readyz succeeds.", isReady);
+  writeAvailability(page, availability);
   page.histogram(
     "carillon_http_request_duration_seconds",
     "Time until the response headers are sent.",
@@ -45,7 +46,7 @@ export function metricsText(
   return page.toString();
 }
 
-function writeLatency(page: Page, { latency }: Telemetry): void {
+function writeLatency(page: Page, { latency, failedRequests }: Telemetry): void {
   page.histogram(
     "carillon_request_duration_seconds",
     "Duration of requests for data, of all protocols, without streams and long polls.",
@@ -63,6 +64,7 @@ function writeLatency(page: Page, { latency }: Telemetry): void {
     "Those that took longer than node.slowRequest, whether or not they were logged.",
     latency.map(({ group, kind, slow }) => [{ group, kind }, slow] as const),
   );
+  page.counter("carillon_failed_requests_total", "Those that ended with a server error.", failedRequests);
 }
 
 function writeGroups(page: Page, { view, names }: Telemetry): void {

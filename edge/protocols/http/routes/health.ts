@@ -61,7 +61,11 @@ export const healthRoutes: Routes = {
       body: metricsText(
         await service.telemetry(),
         server.series(),
-        (await server.access.readiness(null)).checks.every(({ ok }) => ok),
+        {
+          isReady: (await server.access.readiness(null)).checks.every(({ ok }) => ok),
+          isDrained: server.access.isDrained,
+          status: await service.status(),
+        },
       ),
     }),
   }),
