@@ -18,6 +18,7 @@ export const etcdVersion = "3.5.26";
 const serving = 1, notServing = 2, serviceUnknown = 3;
 /** Anyone may open these streams, so they must leave room for the others. */
 const healthWatchesMax = 256;
+const healthPollMs = 1_000;
 
 /** Resolves with the reason of a failure, or "". */
 type Check = () => string | Promise<string>;
@@ -79,7 +80,7 @@ export class Probes {
         throw error;
       }
     };
-    return () => pending ??= read().finally(() => pending = null);
+    return () => withdrawalOf(this.#facade) || (pending ??= read().finally(() => pending = null));
   }
 }
 
@@ -107,9 +108,14 @@ function failureOf({ options }: Facade): string {
   return options.access.liveness().find(({ ok }) => !ok)?.name ?? "";
 }
 
+/** Why load balancers should avoid a node that still works, or "". */
+function withdrawalOf({ options: { access } }: Facade): string {
+  return access.isDraining() ? "draining" : access.isDrained ? "drained" : "";
+}
+
 /** As in etcd, a node without a quorum is serving: clients would otherwise fail their calls instead of waiting. */
 function statusOf(facade: Facade): number {
-  return failureOf(facade) === "" && !facade.options.access.isDraining() ? serving : notServing;
+  return failureOf(facade) === "" && withdrawalOf(facade) === "" ? serving : notServing;
 }
 
 export function checkHealth({ facade }: Call, { service }: HealthRequest): Promise<HealthResponse> {
@@ -119,7 +125,7 @@ export function checkHealth({ facade }: Call, { service }: HealthRequest): Promi
 
 const healthWatches = new WeakMap<Facade, number>();
 
-/** A node whose status changes is stopping, which ends the stream. */
+/** Sends the status, and then each change of it. */
 export async function watchHealth(
   { facade }: Call,
   stream: Duplex<HealthRequest, Encodable<HealthResponse>>,
@@ -135,10 +141,27 @@ export async function watchHealth(
       throw new RpcError(codes.unimplemented, `Cannot serve more than ${healthWatchesMax} health watches`);
     }
     const request = await stream.next();
-    await stream.send({ status: request?.service ? serviceUnknown : statusOf(facade) });
-    if (stream.signal.aborted) return;
-    await new Promise((resolve) => stream.signal.addEventListener("abort", resolve));
+    let sent: number | null = null;
+    do {
+      const status = request?.service ? serviceUnknown : statusOf(facade);
+      if (status !== sent) await stream.send({ status });
+      sent = status;
+      await nextPoll(facade, stream.signal);
+    } while (!stream.signal.aborted);
   } finally {
     count(-1);
   }
+}
+
+function nextPoll({ clock }: Facade, signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    if (signal.aborted) return resolve();
+    const end = (): void => {
+      cancel();
+      signal.removeEventListener("abort", end);
+      resolve();
+    };
+    const cancel = clock.after(healthPollMs, end);
+    signal.addEventListener("abort", end);
+  });
 }
