@@ -3,6 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Chunks, Destination, DestinationOptions } from "./destination.ts";
 import { describeLocation, type S3Location } from "./location.ts";
 import { S3Client } from "./s3_client.ts";
+import { S3Refusal } from "./s3_errors.ts";
 import { blocks, elements } from "./xml.ts";
 
 /** S3 needs at least 5 MiB in every piece of an upload but the last. */
@@ -15,6 +16,8 @@ const joiningMsMax = 900_000;
 
 export class Bucket implements Destination {
   readonly name: string;
+  readonly #location: S3Location;
+  readonly #options: DestinationOptions;
   readonly #prefix: string;
   readonly #client: S3Client;
   /** Whether a removal has only hidden an object. */
@@ -22,61 +25,55 @@ export class Bucket implements Destination {
 
   constructor(location: S3Location, options: DestinationOptions) {
     this.name = describeLocation(location);
+    this.#location = location;
+    this.#options = options;
     this.#prefix = location.path === "" ? "" : `${location.path}/`;
     this.#client = new S3Client(location, options);
   }
 
   async list(folder: string): Promise<string[]> {
     const prefix = folder === "" ? this.#prefix : `${this.#prefix}${folder}/`;
-    const action = `list ${this.name}/${folder}`;
-    const names = new Set<string>();
-    let token: string | undefined;
-    do {
-      const query = { "list-type": "2", delimiter: "/", prefix, ...token && { "continuation-token": token } };
-      const { bytes } = await this.#client.send({
-        action,
-        method: "GET",
-        key: "",
-        query,
-        root: "ListBucketResult",
-      });
-      for (const key of [...elements(bytes, "Key"), ...elements(bytes, "Prefix")]) {
-        names.add(key.slice(prefix.length).replace(/\/$/, ""));
-      }
-      token = elements(bytes, "NextContinuationToken")[0];
-    } while (token);
-    names.delete("");
-    return [...names];
+    const pages = await this.#listing(`list ${this.name}/${folder}`, prefix).catch((error: unknown) => {
+      if (this.#location.isFormer && error instanceof S3Refusal && error.response.status === 403) return "";
+      throw error;
+    });
+    const keys = [...elements(pages, "Key"), ...elements(pages, "Prefix")];
+    return [...new Set(keys.map((key) => key.slice(prefix.length).replace(/\/$/, "")))].filter((name) =>
+      name !== ""
+    );
   }
 
   /** One request for each piece, so that a slow reader keeps no connection open, and a retry repeats little. */
   async *read(file: string): AsyncGenerator<Uint8Array> {
+    const about = this.#about("read", file);
+    let version: string | null = null;
     for (let at = 0, size = Infinity; at < size;) {
       const { bytes, headers } = await this.#client.send({
-        ...this.#about("read", file),
+        ...about,
         method: "GET",
         headers: { range: `bytes=${at}-${at + pieceBytesMin - 1}` },
       });
       // A server that ignores the range sends the whole file.
-      size = Number(/\/(\d+)$/.exec(headers.get("content-range") ?? "")?.[1] ?? 0);
-      if (bytes.byteLength === 0) return;
-      at += bytes.byteLength;
-      yield bytes;
+      const [, from = 0, total = bytes.byteLength] =
+        /(\d+)-\d+\/(\d+)$/.exec(headers.get("content-range") ?? "") ?? [];
+      if (at === 0) [size, version] = [Number(total), headers.get("etag")];
+      if (size === 0) return;
+      const piece = bytes.subarray(at - Number(from));
+      if (Number(total) !== size || headers.get("etag") !== version || piece.byteLength === 0) {
+        const message = `Cannot ${about.action}: it was replaced or cut short during the download`;
+        throw new CarillonError("unreachable", message, { retryable: true });
+      }
+      at += piece.byteLength;
+      yield piece;
     }
   }
 
   /** A listing also has archived objects, and unlike HEAD it gives the reason of an error. */
   async size(file: string): Promise<number | null> {
     const { action, key } = this.#about("find", file);
-    const query = { "list-type": "2", delimiter: "/", prefix: key };
-    const { bytes } = await this.#client.send({
-      action,
-      method: "GET",
-      key: "",
-      query,
-      root: "ListBucketResult",
-    });
-    const entry = blocks(bytes, "Contents").find((entry) => elements(entry, "Key")[0] === key);
+    const entry = blocks(await this.#listing(action, key), "Contents").find((entry) =>
+      elements(entry, "Key")[0] === key
+    );
     return entry === undefined ? null : Number(elements(entry, "Size")[0]);
   }
 
@@ -87,6 +84,7 @@ export class Bucket implements Destination {
     const pieceBytes = Math.max(pieceBytesMin, Math.ceil(aboutBytes / piecesExpectedMax));
     const parts: string[] = [];
     let uploadId: string | undefined;
+    let crc = 0;
     try {
       for await (const body of pieces(chunks, pieceBytes)) {
         if (uploadId === undefined) {
@@ -102,6 +100,7 @@ export class Bucket implements Destination {
           query: { partNumber, uploadId },
           body,
         });
+        crc = this.#options.runtime.crc32(body, crc);
         parts.push(`<Part><PartNumber>${partNumber}</PartNumber><ETag>${headers.get("etag")}</ETag></Part>`);
       }
       await client.send({
@@ -113,6 +112,9 @@ export class Bucket implements Destination {
         ),
         root: "CompleteMultipartUploadResult",
         workMs: Math.min(joiningMsMax, parts.length * pieceBytes / joinedBytesPerMs),
+      }).catch(async (error: unknown) => {
+        // If only the response was lost, the repetition finds no upload. A file of that name may also be an older one.
+        if (!(error instanceof S3Refusal) || await this.#crcOf(file).catch(() => null) !== crc) throw error;
       });
     } catch (error) {
       // The pieces are invisible, but take space until the upload is aborted.
@@ -127,6 +129,8 @@ export class Bucket implements Destination {
 
   /** It never names a version: versions protect the backups from whoever has the nodes' access key. */
   async remove(name: string): Promise<void> {
+    // Even the removal of a folder, or of a file that is gone, would leave a delete marker.
+    if (this.#keepsVersions && await this.size(name) === null) return;
     try {
       const { headers } = await this.#client.send({ ...this.#about("remove", name), method: "DELETE" });
       this.#keepsVersions ||= headers.get("x-amz-delete-marker") === "true" &&
@@ -137,26 +141,91 @@ export class Bucket implements Destination {
   }
 
   async warnings(): Promise<string[]> {
-    const setting = (name: string): Promise<Uint8Array | string> =>
-      this.#client.send({
-        action: `read the ${name} of ${this.name}`,
-        method: "GET",
-        key: "",
-        query: { [name]: "" },
-      })
-        .then(({ bytes }) => bytes, () => "");
-    if (!this.#keepsVersions && elements(await setting("versioning"), "Status")[0] !== "Enabled") return [];
-    const expires = blocks(await setting("lifecycle"), "Rule").some((rule) =>
-      elements(rule, "Status")[0] === "Enabled" && rule.includes("<NoncurrentVersionExpiration>") &&
-      this.#prefix.startsWith(elements(rule, "Prefix")[0] ?? "")
-    );
-    return expires ? [] : [
-      `${this.name} is in a versioned bucket, so deleted backups still take space; add a lifecycle rule that expires noncurrent versions`,
-    ];
+    const found = [this.#versionWarnings(), this.#formerWarnings()];
+    return (await Promise.all(found.map((one) => one.catch(() => [])))).flat();
   }
 
   close(): Promise<void> {
     return this.#client.close();
+  }
+
+  async #versionWarnings(): Promise<string[]> {
+    if (
+      !this.#keepsVersions && elements(await this.#setting("versioning") ?? "", "Status")[0] !== "Enabled"
+    ) return [];
+    const rules = await this.#setting("lifecycle");
+    // A backup's files have no tags, and one version each.
+    const expires = blocks(rules ?? "", "Rule").some((rule) =>
+      elements(rule, "Status")[0] === "Enabled" && rule.includes("<NoncurrentVersionExpiration>") &&
+      !/<Tag>|<(NewerNoncurrentVersions|ObjectSizeLessThan)>[1-9]/.test(rule) &&
+      this.#prefix.startsWith(elements(rule, "Prefix")[0] ?? "")
+    );
+    return expires ? [] : [
+      `${this.name} is in a versioned bucket, so deleted backups still take space; add a lifecycle rule that expires ` +
+      `noncurrent versions${
+        rules === null ? ", and let the access key read the bucket's lifecycle rules" : ""
+      }`,
+    ];
+  }
+
+  async #formerWarnings(): Promise<string[]> {
+    const { formerPath: path } = this.#location;
+    if (path === undefined) return [];
+    const name = describeLocation({ ...this.#location, path });
+    if (!(await this.#listing(`list ${name}`, `${path}/`)).includes("<CommonPrefixes>")) return [];
+    return [
+      `release 0.2.0 has stored backups in ${name}, because the endpoint names the bucket; they can be restored, ` +
+      "but never expire, so delete them when you no longer need them",
+    ];
+  }
+
+  /** Empty if the bucket has none, and null if the server does not show it. */
+  async #setting(name: string): Promise<Uint8Array | string | null> {
+    const action = `read the ${name} of ${this.name}`;
+    try {
+      return (await this.#client.send({
+        action,
+        method: "GET",
+        key: "",
+        query: { [name]: "" },
+        isOptional: true,
+      })).bytes;
+    } catch (error) {
+      if (!(error instanceof S3Refusal) || error.retryable) throw error;
+      return error.response.status === 404 ? "" : null;
+    }
+  }
+
+  /** The XML of all pages. */
+  async #listing(action: string, prefix: string): Promise<string> {
+    let pages = "";
+    let token: string | undefined;
+    do {
+      const query = { "list-type": "2", delimiter: "/", prefix, ...token && { "continuation-token": token } };
+      const { bytes } = await this.#client.send({
+        action,
+        method: "GET",
+        key: "",
+        query,
+        root: "ListBucketResult",
+      });
+      pages += new TextDecoder().decode(bytes);
+      token = elements(bytes, "NextContinuationToken")[0];
+      // The newest backups come last, so a part of the list must not pass for all of it.
+      if (!token && elements(bytes, "IsTruncated")[0] === "true") {
+        throw new CarillonError(
+          "config",
+          `Cannot ${action}: the server sends only a part of the list; it must support ListObjectsV2`,
+        );
+      }
+    } while (token);
+    return pages;
+  }
+
+  async #crcOf(file: string): Promise<number> {
+    let crc = 0;
+    for await (const chunk of this.read(file)) crc = this.#options.runtime.crc32(chunk, crc);
+    return crc;
   }
 
   #about(verb: string, file: string): { readonly action: string; readonly key: string } {

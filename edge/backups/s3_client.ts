@@ -1,16 +1,19 @@
 /** Signed requests to one S3 bucket, with time limits, retries and readable errors. It contacts only the endpoint. */
 import { directly, trusting } from "#runtime";
 import { AwsV4Signer } from "aws4fetch";
-import { CarillonError, type ErrorCode } from "../../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
 import { sleep } from "../../services/call/activities.ts";
 import { reasonOf } from "../client/failure.ts";
 import { newHttp1Client } from "../client/http_client.ts";
-import type { HttpClient } from "../client/send.ts";
+import type { HttpClient, Outgoing } from "../client/send.ts";
 import { tlsFailureOf } from "../client/tls_failure.ts";
+import { md5Of } from "../runtime/md5.ts";
+import { systemAuthorities } from "../runtime/system_authorities.ts";
 import { isLoopback } from "../security/credentials/issuer.ts";
-import type { DestinationOptions } from "./destination.ts";
+import type { DestinationOptions, S3Credentials } from "./destination.ts";
 import type { S3Location } from "./location.ts";
-import { elements } from "./xml.ts";
+import { providerOf } from "./providers.ts";
+import { regionIn, retryAfterMs, S3Refusal, type S3Response, serverTimeMs } from "./s3_errors.ts";
 
 /** The usual advice for these names the settings of a node's own port. */
 const tlsReasons: Readonly<Record<string, string>> = {
@@ -32,75 +35,104 @@ export interface S3Request {
   readonly root?: string;
   /** The time that the server may need for its own work. */
   readonly workMs?: number;
+  /** Its failure does no harm, so it is not worth waiting for the server. */
+  readonly isOptional?: boolean;
   /** It gets one short attempt, even after the signal. */
   readonly isCleanup?: boolean;
 }
 
-export interface S3Response {
-  readonly headers: Headers;
-  readonly bytes: Uint8Array;
+/** All that a signature depends on besides the request. */
+interface Signing {
+  readonly credentials: S3Credentials;
+  readonly region: string | undefined;
+  /** How far the server's clock is ahead. */
+  readonly skewMs: number;
 }
 
-const retryDelaysMs = [250, 1_000, 4_000];
+type Http = Pick<HttpClient, "pass" | "close">;
+
+const retryDelaysMs = [250, 1_000, 4_000, 5_000, 5_000, 5_000];
+/** Further retries are only for a server that has responded before, so that a wrong endpoint is reported soon. */
+const retriesMin = 3;
+/** The longest wait for a retry, and the time after which none of the further ones begins. */
+const retryMsMax = 60_000;
+/** One for each field of `Signing`. */
+const correctionsMax = 3;
+const skewMsMax = 60_000;
 const requestMs = 20_000;
 const cleanupMs = 2_000;
 /** A request with a large body or response gets the time that this rate needs. */
 const slowBytesPerMs = 64;
 const rangeMs = 120_000;
 
-const checkCredentials = "check the access key ID and the secret access key";
-const makeRoom = "the destination is full; add space, or lower backup.keep";
-/** By S3's error code. */
-const refusals: Readonly<Record<string, readonly [ErrorCode, string]>> = {
-  NoSuchKey: ["not-found", "there is no such object"],
-  NoSuchBucket: ["config", "the bucket does not exist; create it first"],
-  InvalidAccessKeyId: ["config", checkCredentials],
-  SignatureDoesNotMatch: ["config", checkCredentials],
-  AccessDenied: ["config", "the access key needs the rights to list, get, put and delete objects there"],
-  RequestTimeTooSkewed: ["config", "the clock of this machine differs from the server's"],
-  AuthorizationHeaderMalformed: ["config", "check the S3 region"],
-  PermanentRedirect: ["config", "the bucket is at another endpoint"],
-  // MinIO reports this if its disk fills up during a request.
-  IncompleteBody: ["unreachable", "it did not take all of the data; check whether its disk is full"],
-  QuotaExceeded: ["disk-full", makeRoom],
-  XMinioStorageFull: ["disk-full", makeRoom],
-  XMinioAdminBucketQuotaExceeded: ["disk-full", makeRoom],
-};
-
 export class S3Client {
-  readonly #location: S3Location;
   readonly #options: DestinationOptions;
+  /** The URL of the bucket. */
+  readonly #base: string;
   readonly #signingKeys = new Map<string, ArrayBuffer>();
-  #http: Promise<Pick<HttpClient, "pass" | "close">> | null = null;
+  #http: Promise<Http> | null = null;
+  /** Takes over once the runtime's own CAs have not sufficed. */
+  #withSystemCas: Promise<Http> | null = null;
+  #region: string | undefined;
+  #skewMs = 0;
+  #hasResponded = false;
 
-  constructor(location: S3Location, options: DestinationOptions) {
-    this.#location = location;
+  constructor({ endpoint, bucket, region }: S3Location, options: DestinationOptions) {
     this.#options = options;
+    this.#base = endpoint.includes("{bucket}")
+      ? endpoint.replace("{bucket}", bucket)
+      : `${endpoint}/${bucket}`;
+    this.#region = region ?? providerOf(new URL(this.#base).hostname)?.region;
   }
 
   /** Every request that is sent here may be repeated. */
-  async send(request: S3Request): Promise<S3Response> {
-    const { runtime: { clock }, signal = new AbortController().signal } = this.#options;
-    for (const delayMs of request.isCleanup ? [] : retryDelaysMs) {
+  async send(given: S3Request): Promise<S3Response> {
+    const { runtime, signal } = this.#options;
+    const request = { ...given, headers: { ...given.headers, ...await this.#checksums(given.body) } };
+    const startMs = runtime.clock.unixMs();
+    for (let retries = 0, corrections = 0;;) {
+      const signing = this.#signing();
       try {
-        return await this.#attempt(request);
+        return await this.#attempt(request, signing);
       } catch (error) {
-        if (!(error instanceof CarillonError) || !error.retryable || signal.aborted) throw error;
+        if (!(error instanceof CarillonError) || signal?.aborted || request.isCleanup) throw error;
+        const response = error instanceof S3Refusal ? error.response : null;
+        if (response !== null && this.#corrects(signing, response) && corrections++ < correctionsMax) {
+          continue;
+        }
+        const nowMs = runtime.clock.unixMs();
+        const isPatient = this.#hasResponded && nowMs - startMs < retryMsMax;
+        const retriesMax = request.isOptional ? 0 : isPatient ? retryDelaysMs.length : retriesMin;
+        if (!error.retryable || retries >= retriesMax) throw error;
+        // All regions begin at the same instant, so their retries are spread.
+        const delayMs = Math.round(retryDelaysMs[retries++]! * (1 - runtime.entropy() / 2 ** 32 / 5));
+        const askedMs = response === null ? 0 : retryAfterMs(response, nowMs);
+        await this.#sleep(Math.min(retryMsMax, Math.max(delayMs, askedMs)));
       }
-      await sleep((ms, callback) => clock.after(ms, callback), delayMs, signal);
     }
-    return await this.#attempt(request);
   }
 
   async close(): Promise<void> {
-    await (await this.#http)?.close();
+    for (const http of [this.#http, this.#withSystemCas]) await (await http)?.close();
   }
 
-  async #attempt(request: S3Request): Promise<S3Response> {
-    const { action, method, body, root, workMs = 0, isCleanup } = request;
-    const { url, headers } = await this.#sign(request);
+  #signing(): Signing {
+    return { credentials: this.#options.credentials(), region: this.#region, skewMs: this.#skewMs };
+  }
+
+  /** Adopts the region and the time that a refusal names. Returns whether the request would now be signed differently. */
+  #corrects(used: Signing, response: S3Response): boolean {
+    if (![400, 401, 403].includes(response.status)) return false;
+    this.#region = regionIn(response) ?? this.#region;
+    const skewMs = serverTimeMs(response) - this.#options.runtime.clock.unixMs();
+    if (Math.abs(skewMs - this.#skewMs) > skewMsMax) this.#skewMs = skewMs;
+    return JSON.stringify(this.#signing()) !== JSON.stringify(used);
+  }
+
+  async #attempt(request: S3Request, signing: Signing): Promise<S3Response> {
+    const { action, method, body, workMs = 0, isCleanup } = request;
+    const { url, headers } = await this.#sign(request, signing);
     const { origin } = new URL(url);
-    const { pass } = await (this.#http ??= httpClient(new URL(url), this.#options));
     const transferMs = request.headers?.range ? rangeMs : (body?.byteLength ?? 0) / slowBytesPerMs;
     const limitMs = isCleanup ? cleanupMs : requestMs + transferMs + workMs;
     const ending = new AbortController();
@@ -112,7 +144,8 @@ export class S3Client {
     let response: Response;
     let bytes: Uint8Array;
     try {
-      response = await pass(url, { method, headers, signal: ending.signal, ...body && { body } });
+      response = await this.#pass(url, { method, headers, signal: ending.signal, ...body && { body } });
+      this.#hasResponded = true;
       bytes = new Uint8Array(await response.arrayBuffer());
     } catch (cause) {
       const why = ending.signal.aborted
@@ -129,63 +162,103 @@ export class S3Client {
       cancelTimer();
       signal?.removeEventListener("abort", end);
     }
-    const { status } = response;
-    // No range of an empty object can be satisfied.
-    if (status === 416) return { headers: new Headers(), bytes: new Uint8Array(0) };
-    if (response.ok && (root === undefined || new TextDecoder().decode(bytes).includes(`<${root}`))) {
-      return { headers: response.headers, bytes };
+    return checked(request, origin, { status: response.status, headers: response.headers, bytes });
+  }
+
+  async #pass(url: string, outgoing: Outgoing): Promise<Response> {
+    const http = this.#withSystemCas ?? (this.#http ??= httpClient(new URL(url), this.#options));
+    try {
+      return await (await http).pass(url, outgoing);
+    } catch (error) {
+      if (http !== this.#http || this.#options.ca !== undefined || tlsFailureOf(error) !== "unknown-ca") {
+        throw error;
+      }
+      const ca = await systemAuthorities();
+      if (ca === "") throw error;
+      this.#withSystemCas ??= httpClient(new URL(url), { ...this.#options, ca });
+      return await this.#pass(url, outgoing);
     }
-    throw refusal(action, origin, status, bytes);
+  }
+
+  /**
+   * The server verifies these, so damage on the way is refused instead of stored. Object Lock demands Content-MD5 or one of
+   * the newer checksum headers, which many servers refuse.
+   */
+  async #checksums(body?: Uint8Array): Promise<Record<string, string>> {
+    const digest = await crypto.subtle.digest(
+      "SHA-256",
+      (body ?? new Uint8Array(0)) as Uint8Array<ArrayBuffer>,
+    );
+    const sha256 = Array.from(new Uint8Array(digest), (byte) => byte.toString(16).padStart(2, "0")).join("");
+    const md5 = body && await md5Of(body, () => this.#sleep(0));
+    return { "x-amz-content-sha256": sha256, ...md5 && { "content-md5": md5 } };
   }
 
   async #sign(
-    { method, key, query = {}, headers, body = new Uint8Array(0) }: S3Request,
+    { method, key, query = {}, headers = {} }: S3Request,
+    { credentials, region, skewMs }: Signing,
   ): Promise<{ readonly url: string; readonly headers: Record<string, string> }> {
-    const { endpoint, bucket, region } = this.#location;
-    const base = endpoint.includes("{bucket}")
-      ? endpoint.replace("{bucket}", bucket)
-      : `${endpoint}/${bucket}`;
+    // The runtime's own error for an invalid header would quote the secret.
+    if (/[^ -~]/.test(credentials.accessKeyId + (credentials.sessionToken ?? ""))) {
+      throw new CarillonError(
+        "config",
+        "Cannot use the S3 credentials: the access key ID and the session token must each be one line of ASCII",
+      );
+    }
     const search = Object.entries(query).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join(
       "&",
     );
-    const url = `${base}/${key.split("/").map(encodeURIComponent).join("/")}${search && `?${search}`}`;
-    // The server verifies this, so damage on the way is refused instead of stored.
-    const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", body as Uint8Array<ArrayBuffer>));
-    const sha256 = Array.from(digest, (byte) => byte.toString(16).padStart(2, "0")).join("");
+    const url = `${this.#base}/${key.split("/").map(encodeURIComponent).join("/")}${search && `?${search}`}`;
     const signed = await new AwsV4Signer({
-      ...this.#options.credentials(),
+      ...credentials,
       ...region && { region },
       service: "s3",
       method,
       url,
-      headers: { ...headers, "x-amz-content-sha256": sha256 },
-      datetime: new Date(this.#options.runtime.clock.unixMs()).toISOString().replace(/[:-]|\.\d+/g, ""),
+      headers,
+      datetime: new Date(this.#options.runtime.clock.unixMs() + skewMs).toISOString().replace(
+        /[:-]|\.\d+/g,
+        "",
+      ),
       cache: this.#signingKeys,
     }).sign();
     return { url, headers: Object.fromEntries(signed.headers) };
   }
+
+  #sleep(ms: number): Promise<void> {
+    const { runtime: { clock }, signal = new AbortController().signal } = this.#options;
+    return sleep((ms, callback) => clock.after(ms, callback), ms, signal);
+  }
 }
 
-function refusal(action: string, endpoint: string, status: number, body: Uint8Array): CarillonError {
-  const start = `Cannot ${action}: ${endpoint} responds with`;
-  const facts = { endpoint };
-  const [name] = elements(body, "Code");
-  const known = refusals[name ?? ""] ?? (status === 507 ? refusals["QuotaExceeded"] : undefined);
-  if (known !== undefined) {
-    return new CarillonError(known[0], `${start} ${name ?? status}: ${known[1]}`, { facts });
+/** Throws unless the response is a whole and successful one. */
+function checked(
+  { action, method, key, root }: S3Request,
+  endpoint: string,
+  response: S3Response,
+): S3Response {
+  const { status, bytes } = response;
+  // No range of an empty object can be satisfied.
+  if (status === 416) return { status, headers: new Headers(), bytes: new Uint8Array(0) };
+  const isObject = method === "GET" && key !== "";
+  const text = isObject ? "" : new TextDecoder().decode(bytes).replace(/<\?xml.*?\?>/, "").trim();
+  if (status < 300 && !/^<Error[\s>]/.test(text)) {
+    if (root === undefined || new RegExp(`</${root}>|<${root}[^>]*/>`).test(text)) return response;
+    // S3 sends the status first, and then spaces while it works.
+    if (text === "" || text.includes(`<${root}`)) {
+      const message =
+        `Cannot ${action}: the response of ${endpoint} is incomplete; check the endpoint and the network`;
+      throw new CarillonError("unreachable", message, { retryable: true, facts: { endpoint } });
+    }
   }
-  const retryable = status >= 500 || status === 429 || name === "RequestTimeout" || name === "InternalError";
-  const what = name === undefined
-    ? `status ${status}${retryable ? "" : ", and not as S3 does; check the endpoint"}`
-    : `${name}: ${elements(body, "Message")[0]?.slice(0, 200) ?? `status ${status}`}`;
-  return new CarillonError(retryable ? "unreachable" : "config", `${start} ${what}`, { retryable, facts });
+  throw new S3Refusal(action, endpoint, key, response);
 }
 
 /** Redirects are not followed. The client for nodes streams its bodies, but S3 needs their length. */
 async function httpClient(
   endpoint: URL,
   { runtime, ca }: DestinationOptions,
-): Promise<Pick<HttpClient, "pass" | "close">> {
+): Promise<Http> {
   if (runtime.request !== undefined) return { pass: runtime.request, close: () => Promise.resolve() };
   if (runtime.name === "node") return await newHttp1Client(() => false, ca);
   const trust = ca === undefined ? null : trusting(ca);

@@ -7,7 +7,14 @@ import { credentials } from "./bucket.ts";
 test("the server gets more time to join a larger upload", async () => {
   const limitsMs: number[] = [];
   const runtime = {
-    clock: { unixMs: () => 0, after: (ms: number) => (limitsMs.push(ms), () => {}) },
+    clock: {
+      unixMs: () => 0,
+      after: (
+        ms: number,
+        then: () => void,
+      ) => (ms === 0 ? queueMicrotask(then) : limitsMs.push(ms), () => {}),
+    },
+    crc32: () => 0,
     request: () =>
       Promise.resolve(new Response("<InitiateMultipartUploadResult/><CompleteMultipartUploadResult/>")),
   } as unknown as Runtime;
