@@ -6,6 +6,7 @@ import { checkSafety } from "../config.ts";
 import { isDirectory, joinPath, readTextIfThere } from "../runtime/system.ts";
 import { type Call, exits } from "./command.ts";
 import { type Addition, additionOf, withAdded } from "./deploy/added.ts";
+import { backupDirectoriesOf, checkBackupDirectories } from "./deploy/backup_directories.ts";
 import { restoreCommand, withBackups } from "./deploy/backups.ts";
 import { certificatesOf } from "./deploy/certificates.ts";
 import { type Cluster, clusterOf, loadAsNode } from "./deploy/cluster.ts";
@@ -46,7 +47,7 @@ export async function deploy(call: Call): Promise<number> {
   const name = command.words[1]!;
   const platform = platforms[name]!;
   const directory = call.text("out") ?? `deploy/${name}`;
-  const listed = await withBackups(call, await clusterOf(call, platform, directory), platform, directory);
+  const listed = await withBackups(call, await clusterOf(call, platform, directory), directory);
   const keys = await nodeKeysOf(listed, directory);
   const tokens = await tokensOf(listed, platform, directory);
   const configured = { ...listed, nodes: keys.nodes, credentials: tokens.credentials };
@@ -75,8 +76,7 @@ export async function deploy(call: Call): Promise<number> {
     ...cluster,
     command: commandHere(program),
     image: image === "none" ? null : image,
-    backupDirectories: [loaded.backup?.to ?? "", ...Object.values(loaded.backup?.regions ?? {})]
-      .filter((to) => to.startsWith("/")).map((to) => to.replace(/\/[^/]*\{region\}.*/, "") || "/"),
+    backupDirectories: backupDirectoriesOf(loaded),
     isTls,
     shipsCertificates: cluster.tls.certificates !== "elsewhere",
   };
@@ -108,6 +108,7 @@ export async function deploy(call: Call): Promise<number> {
       ...addition !== null && { [addedFile]: addition.text },
     }, earlier),
   };
+  await checkBackupDirectories(loaded, { platform: name, directory }, files);
   if (call.on("print")) return await print(call, files);
 
   const again = commandLine(call, (command.flags ?? []).map(({ name }) => name));

@@ -25,6 +25,7 @@ const usualLimitMs = 600_000;
 
 export async function up(call: Call): Promise<number> {
   const directory = await Directory.of(call);
+  await directory.checkBackups();
   const nodes = [...new Set(call.operands)].map((name) => nodeNamed(call, directory, name));
   const options = { ...nodes.length > 0 && { nodes, mayWait: true }, restartsAll: call.on("restart") };
   if (!call.on("here")) return await running(call, directory, (rollout) => bringUp(rollout, options));

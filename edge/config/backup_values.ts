@@ -2,7 +2,13 @@
 import { readDuration } from "../../services/call/duration.ts";
 import { isS3, parseLocation, regionMark } from "../backups/location.ts";
 import type { BackupPlan } from "../backups/plan.ts";
-import { backupEvery, backupKeep, type BackupSettings, defaultBackup } from "./backup.ts";
+import {
+  type BackupCredentials,
+  backupEvery,
+  backupKeep,
+  type BackupSettings,
+  defaultBackup,
+} from "./backup.ts";
 import { fromHome, name, read, refuse } from "./read.ts";
 import type { Values } from "./values.ts";
 
@@ -24,7 +30,7 @@ export function backupOf(values: Values, home: string | undefined): { readonly b
       refuse(`${values.place("backup.regions")}: each must look like "fra=s3://BUCKET/PREFIX"`);
     return [region!, fromHome(location!, home)];
   };
-  const secret = (key: "backup.accessKeyId" | "backup.secretAccessKey"): string => {
+  const secret = (key: `backup.${keyof BackupCredentials}`): string => {
     const [first, ...more] = values.secrets(key);
     return more.length === 0 ? first!.trim() : refuse(`${values.place(key)}: it must be one string`);
   };
@@ -42,6 +48,7 @@ export function backupOf(values: Values, home: string | undefined): { readonly b
       credentials: () => ({
         accessKeyId: secret("backup.accessKeyId"),
         secretAccessKey: secret("backup.secretAccessKey"),
+        ...values.isGiven("backup.sessionToken") && { sessionToken: secret("backup.sessionToken") },
       }),
     },
   };

@@ -169,6 +169,7 @@ export const settingsByKey = {
   "backup.ca": setting(path, null, "PEM file with the CAs of the S3 server (default: the system's)"),
   "backup.accessKeyId": setting(secrets, null, "access key ID for S3"),
   "backup.secretAccessKey": setting(secrets, null, "secret access key for S3"),
+  "backup.sessionToken": setting(secrets, null, "session token for S3, if the access key is temporary"),
   "listen.http": setting(
     hostAndPort,
     "127.0.0.1:4100",

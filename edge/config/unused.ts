@@ -11,6 +11,7 @@ const ofS3: readonly SettingKey[] = [
   "backup.ca",
   "backup.accessKeyId",
   "backup.secretAccessKey",
+  "backup.sessionToken",
 ];
 
 /** `listed`: this node's entry in the file or in the stored configuration. */

@@ -68,7 +68,8 @@ const flags: readonly Flag[] = [
   {
     name: "backup-endpoint",
     value: "URL",
-    help: "the S3 server; the nodes get $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY",
+    help:
+      "the S3 server; the nodes get $AWS_ACCESS_KEY_ID, $AWS_SECRET_ACCESS_KEY and any $AWS_SESSION_TOKEN",
   },
   { name: "backup-every", value: "DURATION", help: "interval of the backups (default: 1h)" },
   {

@@ -17,12 +17,12 @@ const credentials = [
   ["backup.accessKeyId", "AWS_ACCESS_KEY_ID", "backup-access-key-id"],
   ["backup.secretAccessKey", "AWS_SECRET_ACCESS_KEY", "backup-secret-access-key"],
 ] as const;
+const token = ["backup.sessionToken", "AWS_SESSION_TOKEN", "backup-session-token"] as const;
 
 /** Adds the settings and secrets that the flags ask for. Writes nothing yet. */
 export async function withBackups(
   call: Call,
   cluster: Cluster,
-  platform: Platform,
   directory: string,
 ): Promise<Cluster> {
   const [to, endpoint, every] = ["to", "endpoint", "every"].map((name) => call.text(`backup-${name}`));
@@ -31,13 +31,6 @@ export async function withBackups(
     if (endpoint ?? every ?? encrypts) call.fail("the other --backup flags need --backup-to");
     return cluster;
   }
-  if (!isS3(to) && (platform.seesHostFiles !== true || !to.startsWith("/"))) {
-    call.fail(
-      platform.seesHostFiles === true
-        ? "--backup-to must be an s3:// URL, or an absolute path on the nodes' machines"
-        : "--backup-to must be an s3:// URL on this platform, because a directory would be lost with its container",
-    );
-  }
   if (isS3(to) && endpoint === undefined && !/[?&]endpoint=/.test(to)) {
     call.fail("--backup-to s3://… needs --backup-endpoint, such as https://s3.eu-central-1.amazonaws.com");
   }
@@ -45,19 +38,37 @@ export async function withBackups(
     .flatMap(([name, value]) => value === undefined ? [] : [{ key: `backup.${name}`, value }]);
   const files: Secret[] = [];
   const notes: string[] = [];
-  for (const [key, variable, name] of isS3(to) ? credentials : []) {
+  const own = cluster.settings.filter(({ key }) => key.startsWith("backup."));
+  // A token belongs to one access key, so both come from the environment, or both stay.
+  const hasKey = isS3(to) && Boolean(call.environment.AWS_ACCESS_KEY_ID?.trim());
+  const hasToken = hasKey && Boolean(call.environment.AWS_SESSION_TOKEN?.trim());
+  if (
+    hasKey && own.some(({ key }) => key === "backup.accessKeyId") &&
+    hasToken !== own.some(({ key }) => key === token[0])
+  ) {
+    const where = `[backup] in ${cluster.file!.path}`;
+    call.fail(
+      hasToken
+        ? `AWS_SESSION_TOKEN is set, so these credentials will expire; to use them, add sessionToken = "file:${nodeFilesDirectory}/${
+          token[2]
+        }" to ${where}`
+        : `AWS_SESSION_TOKEN is not set; to use a permanent access key, remove sessionToken from ${where}`,
+    );
+  }
+  for (const [key, variable, name] of isS3(to) ? [...credentials, ...hasToken ? [token] : []] : []) {
     const path = joinPath(directory, secretPaths.node, name);
     const before = await readTextIfThere(path);
-    const given = call.environment[variable];
+    const given = call.environment[variable]?.trim();
     const text = given
       ? `${given}\n`
       : before ?? call.fail(`--backup-to s3://… needs the variable ${variable}`);
     files.push({ path, text: text === before ? null : text, isRenewed: before !== null, purpose: key });
     settings.push({ key, value: `file:${nodeFilesDirectory}/${name}` });
   }
-  if (isS3(to) && call.environment.AWS_SESSION_TOKEN) {
-    call.fail(
-      "AWS_SESSION_TOKEN is set, so these credentials will expire; the nodes need a permanent access key",
+  if (hasToken) {
+    notes.push(
+      "AWS_SESSION_TOKEN is set, so these credentials will expire, and backups will then fail: before that, " +
+        `repeat this command with new ones, and run carillon rollout up --dir ${word(directory)}`,
     );
   }
   if (encrypts) {
@@ -71,7 +82,6 @@ export async function withBackups(
   if (!isS3(to)) {
     notes.push(`mount storage at ${to} that outlasts the machines, writable for the nodes' user`);
   }
-  const own = cluster.settings.filter(({ key }) => key.startsWith("backup."));
   const isSet = ({ key, value }: FileSetting): boolean =>
     own.some((one) => one.key === key && String(one.value) === String(value));
   if (own.length > 0 && !settings.every(isSet)) {

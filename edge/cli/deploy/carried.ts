@@ -2,7 +2,6 @@
  * What becomes of each setting of a source file in the generated one. A setting is carried, replaced with a note, or
  * refused by name. The rule follows from its kind in the table of settings, so a new setting needs no change here.
  */
-import { isS3 } from "../../backups/location.ts";
 import type { Config } from "../../config.ts";
 import { formatAddress, fromHome, isLoopback, refuse, type Table } from "../../config/read.ts";
 import { type Setting, type SettingKey, settings } from "../../config/settings.ts";
@@ -74,7 +73,6 @@ export async function carry(file: ConfigFile, options: CarryOptions): Promise<Ca
       refuse(`${key}: the nodes need a copy of ${path}, which cannot be read here; put the file there`);
 
   for (const { key, kind, value } of settingsIn(file)) {
-    if (key === "backup.to" || key === "backup.regions") checkDestinations(key, value, options.platform);
     const instead = replacementOf(key, value, options);
     if (instead !== undefined) notes.push(`${key} is not carried over: ${instead}`);
     if (instead !== undefined || derived.includes(key) || /^tls\.(cert|key|ca)$|^listen\.http$/.test(key)) {
@@ -120,19 +118,6 @@ function replacementOf(key: SettingKey, value: unknown, { platform, tls }: Carry
     default:
       return replaced[key];
   }
-}
-
-function checkDestinations(key: string, value: unknown, { seesHostFiles }: Platform): void {
-  const places = key === "backup.to"
-    ? [String(value)]
-    : String(value).split(",").map((one) => one.replace(/^.*?=/, ""));
-  const unusable = places.find((to) => !isS3(to) && !(seesHostFiles === true && to.startsWith("/")));
-  if (unusable === undefined) return;
-  refuse(
-    `${key}: on this platform, the nodes cannot keep backups in ${unusable}; use an s3:// URL${
-      seesHostFiles === true ? " or an absolute path" : ""
-    }`,
-  );
 }
 
 /** Like certificates that another tool renews on the nodes' machines. */

@@ -16,8 +16,9 @@ import { Call } from "../command.ts";
 import { deployCommands } from "../commands/deploy.ts";
 import { deploy, platforms } from "../deploy.ts";
 import { rebuiltIn, withAdded, withRebuilt } from "../deploy/added.ts";
+import { checkBackupDirectories } from "../deploy/backup_directories.ts";
 import { certificatesOf } from "../deploy/certificates.ts";
-import { type Cluster, clusterOf } from "../deploy/cluster.ts";
+import { type Cluster, clusterOf, loadAsNode } from "../deploy/cluster.ts";
 import { addedFile, configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import { type DeployNode, hostOf, inUrl, machineOf, type Plan } from "../deploy/platform.ts";
 import { scrapesName, withTarget } from "../deploy/prometheus.ts";
@@ -115,6 +116,14 @@ export class Directory implements Records {
     return this.#editScrapes((text) =>
       withTarget(text, this.plan, platforms[this.platform]!, node, isScraped)
     );
+  }
+
+  /** Throws if the nodes would lose their backups. The configuration may have been edited since `deploy`. */
+  checkBackups(): Promise<void> {
+    return checkBackupDirectories(loadAsNode(this.#cluster.file!), {
+      platform: this.platform,
+      directory: this.path,
+    });
   }
 
   /** Throws unless the directory can issue certificates that today's clients trust. */

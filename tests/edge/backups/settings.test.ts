@@ -1,7 +1,7 @@
 /** The settings of scheduled backups, the flags of `deploy` that write them, and the stored format. */
 import { afterAll, expect, test } from "bun:test";
 import { execFileSync } from "node:child_process";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { identitiesIn, recipientsOf } from "../../../edge/backups/encryption.ts";
 import { loadAsNode } from "../../../edge/cli/deploy/cluster.ts";
@@ -134,12 +134,61 @@ test.each([
   [["systemd", "--backup-to", "backups"], {}, "an absolute path"],
   [["docker", "--backup-to", "/mnt"], {}, "would be lost with its container"],
   [["systemd", ...flags], { AWS_ACCESS_KEY_ID: "" }, "needs the variable AWS_ACCESS_KEY_ID"],
-  [["systemd", ...flags], { AWS_SESSION_TOKEN: "x" }, "these credentials will expire"],
+  [["compose", "--backup-to", "/var/lib/carillon/b"], {}, "would be lost with its container"],
+  [["systemd", "--backup-to", "/var/tmp/b"], {}, "PrivateTmp deletes them"],
+  [["systemd", "--backup-to", "/mnt/..//tmp"], {}, "PrivateTmp deletes them"],
+  [["systemd", "--backup-to", "/home/me/{region}"], {}, "ProtectHome hides it"],
+  [["systemd", "--backup-to", "/dev/shm/b"], {}, "a reboot deletes them"],
+  [["systemd", "--backup-to", "/var/run/b"], {}, "a reboot deletes them"],
 ])("deploy %j with %j writes nothing", async (args, env, message) => {
   const cwd = mkdtempSync(join(root, "deploy-"));
   expect((await deploy(cwd, args, env)).stderr).toContain(message);
   expect(filesIn(cwd)).toEqual({});
 });
+
+test("deploy gives the nodes a session token, and never pairs it with another access key", async () => {
+  const cwd = mkdtempSync(join(root, "deploy-"));
+  for (const token of ["first", "renewed"]) {
+    const { stderr } = await deploy(cwd, ["systemd", ...flags], { AWS_SESSION_TOKEN: `${token}\r` });
+    expect(stderr).toContain("these credentials will expire");
+    expect(filesIn(join(cwd, "out"))).toMatchObject({
+      "secrets/node/backup-session-token": `${token}\n`,
+      "carillon.toml": expect.stringContaining('sessionToken = "file:/etc/carillon/backup-session-token"'),
+    });
+  }
+  const before = filesIn(cwd);
+  expect((await deploy(cwd, ["systemd", ...flags], { AWS_ACCESS_KEY_ID: "other" })).stderr).toContain(
+    "remove sessionToken",
+  );
+  expect(filesIn(cwd)).toEqual(before);
+});
+
+test.each([
+  ["systemd", "/var/tmp/b", "PrivateTmp", "carillon@.service", "BindPaths=/mnt/b:/var/tmp/b"],
+  ["systemd", "/home/b", "ProtectHome", "carillon@.service", "ProtectHome=no\r\nReadWritePaths=/srv /home"],
+  [
+    "systemd",
+    "/tmp 5%/b",
+    "deploy systemd --out out --force",
+    "carillon@.service",
+    'ReadWritePaths="-/tmp 5%%"',
+  ],
+  ["compose", "/b/{region}", "its container", "compose.override.yaml", "volumes: [nfs:/b]"],
+  ["kubernetes", "/b", "its container", "patch.yaml", "- { name: nfs, mountPath: /b }"],
+])(
+  "on %s, a rollout refuses an edit to %s until the files allow for it",
+  async (platform, to, why, file, line) => {
+    const cwd = mkdtempSync(join(root, "deploy-"));
+    await deploy(cwd, [platform]);
+    appendFileSync(join(cwd, "out/carillon.toml"), `[backup]\nto = "${to}"\n`);
+    // The unknown node ends the command right after the check.
+    const up = async (): Promise<string> =>
+      (await runProgram(["rollout", "up", "absent", "--dir", "out"], { cwd })).stderr;
+    expect(await up()).toContain(why);
+    appendFileSync(join(cwd, "out", file), `${line}\n`);
+    expect(await up()).toContain("there is no node absent");
+  },
+);
 
 test("the stored backup of release 0.2.0 restores", async () => {
   const fixture = join(import.meta.dir, "../../data/scheduled-backup");

@@ -35,7 +35,7 @@ const origin = "https://pr1.preview.example";
 const shows = (value: string, shows: (node: Started) => unknown): Case => ({ value, shows });
 const passes = (value: string, passes: (options: NodeOptions) => unknown): Case => ({ value, passes });
 const credentialsOf = ({ backup }: NodeOptions) =>
-  (backup!.credentials as () => Record<"accessKeyId" | "secretAccessKey", string>)();
+  (backup!.credentials as () => Record<"accessKeyId" | "secretAccessKey" | "sessionToken", string>)();
 
 /** `node.whenRemoved` is for the command and not for its node, and is tested with removals. */
 function casesIn(
@@ -77,6 +77,7 @@ function casesIn(
     "backup.ca": passes(`${root}/s3.pem`, ({ backup }) => backup!.ca),
     "backup.accessKeyId": passes("id", (options) => credentialsOf(options).accessKeyId),
     "backup.secretAccessKey": passes("secret", (options) => credentialsOf(options).secretAccessKey),
+    "backup.sessionToken": passes("session", (options) => credentialsOf(options).sessionToken),
     "listen.http": shows(
       `127.0.0.1:${http}`,
       ({ running }) => String(running.first["http"]).endsWith(`:${http}`),
