@@ -3,6 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Destination } from "./destination.ts";
 import {
   type BackupName,
+  keptFile,
   type Manifest,
   manifestFile,
   manualSeries,
@@ -24,6 +25,8 @@ export interface StoredBackup extends BackupName {
   /** Why a destination did not deliver one of those manifests. */
   readonly failure?: CarillonError;
   readonly isComplete: boolean;
+  /** Retention spares it, because a loss followed. */
+  readonly isKept: boolean;
 }
 
 interface Found {
@@ -31,6 +34,7 @@ interface Found {
   /** Null stands for a damaged or unreadable manifest. */
   readonly parts: Map<string, StoredPart | null>;
   failure?: CarillonError;
+  isKept?: boolean;
 }
 
 const readsAtOnce = 16;
@@ -74,7 +78,9 @@ async function addParts(backup: Found, destination: Destination): Promise<void> 
   };
   const rank = (copy: StoredPart | null | undefined): number =>
     copy === undefined ? 0 : copy === null ? 1 : copy.damage ? 2 : copy.partial ? 3 : 4;
-  for (const part of await destination.list(name).catch(unreadable) ?? []) {
+  const entries = await destination.list(name).catch(unreadable) ?? [];
+  backup.isKept ||= entries.includes(keptFile);
+  for (const part of entries.filter((entry) => entry !== keptFile)) {
     const copy = await readPart(destination, name, part).catch(unreadable);
     // Of several copies, the first whole one is used.
     if (rank(copy) > rank(parts.get(part))) parts.set(part, copy!);
@@ -97,11 +103,19 @@ async function readPart(
   return { ...manifest, destination, damage: `"${destination.name}/${file}" ${why}` };
 }
 
-function backupOf({ name, parts: byName, failure }: Found): StoredBackup {
+function backupOf({ name, parts: byName, failure, isKept = false }: Found): StoredBackup {
   const parts = [...byName.keys()].sort().flatMap((part) => byName.get(part) ?? []);
   const expected = new Set([...byName.keys(), ...parts.flatMap(({ parts }) => parts)]);
   const missing = [...expected].filter((part) => !byName.get(part));
   const hasAll = parts.length > 0 && missing.length === 0;
   const isComplete = hasAll && !parts.some(({ partial, damage }) => partial || damage);
-  return { name, ...parseName(name)!, parts, missing, ...!hasAll && failure && { failure }, isComplete };
+  return {
+    name,
+    ...parseName(name)!,
+    parts,
+    missing,
+    ...!hasAll && failure && { failure },
+    isComplete,
+    isKept,
+  };
 }

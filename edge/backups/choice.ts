@@ -3,10 +3,13 @@
  * cluster continues to make backups after it has lost its data. Where the manifests prove nothing, the user must choose.
  */
 import { CarillonError, restated } from "../../core/errors.ts";
+import type { DataLoss } from "../../services/api.ts";
 import type { StoredBackup, StoredPart } from "./catalog.ts";
 import { manualSeries } from "./stored.ts";
 
 export interface Wanted {
+  /** The backup that the user has named. */
+  readonly name?: string | undefined;
   /** The cluster's name. Absent if any will do. */
   readonly cluster?: string | undefined;
   /** Only the cluster with this series will do. */
@@ -21,6 +24,8 @@ export interface Wanted {
   readonly region?: string | undefined;
   /** `now`: the groups are down. `given-up`: their last give-up is to be undone. Absent if that is not known. */
   readonly loss?: "now" | "given-up" | undefined;
+  /** As the running cluster reports them. Default: as the latest backup does. */
+  readonly losses?: readonly DataLoss[] | undefined;
 }
 
 export interface Choice {
@@ -45,8 +50,11 @@ export function choose(backups: History, wanted: Wanted, where: string): Choice 
   const stored = history.filter((backup) => isStored(backup, wanted));
   const latest = stored.at(-1) ?? refuseIncomplete(history.at(-1)!, where);
   const { groups, loss } = wanted;
-  const earlier = groups && loss !== "now" ? beforeGiveUp(stored, latest, groups) : undefined;
-  if (earlier !== undefined && loss === undefined && hasData(latest, wanted)) {
+  const losses = wanted.losses ?? lossesIn(latest);
+  const earlier = groups && loss !== "now" ? beforeGiveUp(stored, latest, groups, losses) : undefined;
+  // A give-up under 0.2.0 has no time, and may have been restored without a record.
+  const isCertain = loss !== undefined || losses.some(({ group, atMs }) => atMs && groups?.includes(group));
+  if (earlier !== undefined && !isCertain && hasData(latest, wanted)) {
     ask(
       `group ${groups!.join(", ")} was given up, and has new data. The last backup before the loss is ` +
         `${described(earlier, wanted)}, and the latest is ${described(latest, wanted)}`,
@@ -82,14 +90,23 @@ export function chosen(backups: History, backup: StoredBackup, wanted: Wanted): 
   const groups = wanted.groups ?? backup.parts.flatMap(({ groups = [] }) => groups.map(({ name }) => name));
   const warnings = groups.flatMap((group) => {
     const only = { groups: [group] };
-    const earlier = beforeGiveUp(older.filter((one) => isStored(one, only)), backup, only.groups);
+    const earlier = beforeGiveUp(
+      older.filter((one) => isStored(one, only)),
+      backup,
+      only.groups,
+      lossesIn(backup),
+    );
     return earlier === undefined ? [] : `Group ${group} was given up before this backup. ` +
       `Unless it was restored then, its data needs: --group ${group} --backup ${earlier.name} --existing keep`;
   });
   if (wanted.cluster !== undefined && clusterOf(backup) !== wanted.cluster) {
-    warnings.push(`This is a backup of cluster "${clusterOf(backup)}", not of "${wanted.cluster}"`);
+    warnings.push(otherCluster(clusterOf(backup), wanted.cluster));
   }
   return { backup, skipped: [], before: usable.at(-1)?.name, warnings };
+}
+
+export function otherCluster(source: string, target: string): string {
+  return `This is a backup of cluster "${source}", not of "${target}"`;
 }
 
 export function namingEarlier(error: CarillonError, before: string | undefined): CarillonError {
@@ -161,13 +178,21 @@ function outlives(history: History, other: StoredBackup): boolean {
   return history.some(({ isComplete, atMs }) => isComplete && atMs > other.atMs);
 }
 
-/** The last backup in which one of the groups was still its predecessor, which had another id. */
+/** The last backup of a predecessor of one of the groups that has not been restored. A give-up changes the id. */
 function beforeGiveUp(
   history: History,
   later: StoredBackup,
   groups: readonly string[],
+  losses: readonly DataLoss[],
 ): StoredBackup | undefined {
-  return history.findLast((backup) => groups.some((name) => idOf(backup, name) < idOf(later, name)));
+  const isRestored = (id: number): boolean => losses.some((loss) => loss.id === id && loss.isRestored);
+  return history.findLast((backup) =>
+    groups.some((name) => idOf(backup, name) < idOf(later, name) && !isRestored(idOf(backup, name)))
+  );
+}
+
+function lossesIn({ parts }: StoredBackup): readonly DataLoss[] {
+  return parts.flatMap(({ losses = [] }) => losses);
 }
 
 /** NaN if it is not known. */

@@ -1,5 +1,6 @@
 /** Finds the stored backup that a restore needs, and reads it. */
 import { CarillonError } from "../../core/errors.ts";
+import { newSha256 } from "../runtime/digest.ts";
 import { readBackup } from "../storage/backup/content.ts";
 import { type BackupSource, type Joined, joinParts, type OnProgress } from "../storage/backup/parts.ts";
 import { listBackups, type StoredBackup, type StoredPart } from "./catalog.ts";
@@ -9,8 +10,6 @@ import { decrypted } from "./encryption.ts";
 import { regionMark } from "./location.ts";
 
 export interface Search extends Wanted {
-  /** The backup that the user has named. */
-  readonly name?: string | undefined;
   /** The private keys. */
   readonly identities: readonly string[];
   /** The locations, for messages. */
@@ -108,12 +107,28 @@ async function withGroups(
 
 function sourceOf(
   backup: StoredBackup,
-  { destination, part, file }: StoredPart,
+  { destination, part, file, sha256 }: StoredPart,
   identities: readonly string[],
 ): BackupSource {
   const path = `${backup.name}/${part}/${file}`;
   const name = `"${destination.name}/${path}"`;
-  return { name, open: () => plain(destination.read(path), identities, name) };
+  // The file's own checksums cannot tell that another valid file has replaced it.
+  async function* checked(): AsyncGenerator<Uint8Array> {
+    const hash = newSha256();
+    const stored = async function* (): AsyncGenerator<Uint8Array> {
+      for await (const chunk of destination.read(path)) {
+        hash.update(chunk);
+        yield chunk;
+      }
+    };
+    yield* plain(stored(), identities, name);
+    if (sha256 === undefined || hash.digest("hex") === sha256) return;
+    throw new CarillonError(
+      "corrupt",
+      `Cannot read ${name}: it is damaged, since its checksum differs from its manifest's`,
+    );
+  }
+  return { name, open: checked };
 }
 
 /** Decrypts the file if it is encrypted. */

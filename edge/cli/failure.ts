@@ -180,6 +180,9 @@ function resumeCommand(
     case "backup restore":
       if ("missing" in facts) return `${again}   (restores what the backup contains)`;
       if ("differences" in facts) return "carillon backup restore --help   (describes --layout)";
+      if ("isEmpty" in facts) return "carillon backup ls --help   (finds earlier backups)";
+      if ("relocations" in facts) return "carillon rollout restore --help   (rebuilds a lost region)";
+      if (code === "check-failed" && facts["replaces"] === true) return `${again} --existing replace`;
       if (code === "check-failed") {
         return `${again} --existing keep   (keeps existing keys; "replace" overwrites them)`;
       }

@@ -236,7 +236,9 @@ test("the suggested restore goes to the cluster that --url has named", async () 
   await using target = await start(three, regions);
   await target.at(1).kv.put("fra/new", "1");
   const command = `backup restore all --url ${target.url(2)}`;
-  expect((await run(target, command)).stderr).toContain(`try: carillon ${command} --existing keep`);
+  expect((await run(target, command)).stderr).toContain(
+    `try: carillon ${command} --layout restore --credentials add --existing keep`,
+  );
 });
 
 test("a cluster that is in use changes its layout and credentials only on request", async () => {
@@ -246,8 +248,8 @@ test("a cluster that is in use changes its layout and credentials only on reques
   await log("audit").create({ group: "fra" });
   const own = (await admin.createToken("app", { grants: [...dataGrants] })).token!;
   const before = await stateOf(target);
-  const planned = await run(target, "backup restore all --existing keep --dry-run");
-  expect([planned.code, planned.stderr]).toEqual([0, expect.stringContaining("so it keeps its layout")]);
+  expect((await run(target, "backup restore all --existing keep")).code).toBe(4);
+  const planned = await run(target, "backup restore all --existing keep --layout keep --dry-run");
   expect(planned.stderr).toMatch(/stores data in regions where it was not:\n.*tenant\/42/s);
   expect(await stateOf(target)).toEqual(before);
 
@@ -291,7 +293,7 @@ test("a group is restored while another region is down", async () => {
 test("a pipe says that existing logs stay where they are", async () => {
   await using target = await start(three, regions);
   await target.at(1).log("audit").create({ group: "fra" });
-  const command = "backup restore - --existing keep --layout exact";
+  const command = "backup restore - --existing keep --layout exact --credentials add";
   const { code, stderr } = await run(target, command, readFileSync(join(directory, "all")));
   expect([code, stderr]).toEqual([4, expect.stringContaining("logs that exist already")]);
   expect(holders(target)).toEqual([]);
@@ -319,15 +321,19 @@ test("the stored parts of 0.2.0 restore the same cluster", async () => {
 test("a backup of an earlier release is restored with a note", async () => {
   await using target = await start({ fra: 1 });
   const writer = new BlockWriter();
-  const counts = { keys: 0, logs: 0, bytes: 0 };
+  const counts = { keys: 0, logs: 1, bytes: 0 };
   const head = writer.block("head", [{ position: "0".repeat(20), at: "then", groups: ["main"], ...counts }]);
   await writeFile(
     join(directory, "old"),
-    Buffer.concat([head, writer.block("end", [{ ...counts, records: 0 }])]),
+    Buffer.concat([
+      head,
+      writer.block("log", [{ name: "a", group: "main", first: 0, next: 0 }]),
+      writer.block("end", [{ ...counts, records: 0 }]),
+    ]),
   );
   expect(await must(target, "backup restore old")).toEqual([
     expect.stringContaining("the backup is from an earlier release, and has no layout"),
-    "restored 0 keys, and 0 records in 0 logs",
+    "restored 0 keys, and 0 records in 1 log",
   ]);
   expect((await run(target, "backup restore old --layout exact")).code).toBe(4);
 });

@@ -186,7 +186,7 @@ test("the restore of a group names a log that may have moved there, and restores
   await cluster.sleep(5_000);
   expect(await run("recover --lose us1 --give-up us")).toMatchObject({ code: 0 });
 
-  const restore = `backup restore ${file} --group us --existing keep`;
+  const restore = `backup restore ${file} --group us --existing keep --layout keep`;
   const [, advice] = /Skipping 1 log .*try: carillon (.*)/.exec((await run(restore)).stderr)!;
   expect([await run(advice!), await run(restore)]).toMatchObject([{ code: 0 }, { code: 0 }]);
   expect((await log.read({ from: 0 })).records.map((record) => record.text())).toEqual(["saved"]);

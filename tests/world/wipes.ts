@@ -380,11 +380,13 @@ export class Wipes {
   async #restore(backup: BackupFile): Promise<void> {
     const { operator, coverage } = this.#world;
     const { region } = this.#plan;
-    const flags = { group: region, existing: "keep" };
+    const flags = { group: region, existing: "keep", layout: "keep" };
     await operator.until(
       "the restore",
       () =>
         operator.restore(this.#survivor, backup, flags).catch((error: CarillonError) => {
+          // The keys that the backup has of the group are expected below in any case.
+          if (error.facts?.["isEmpty"]) return;
           // Other clients create their lost logs anew. The restore reports those, and leaves them unchanged.
           const logs = error.code === "exists-differently" ? error.facts["logs"] : null;
           if (!Array.isArray(logs) || logs.some(Survivals.owns)) throw error;

@@ -4,9 +4,9 @@ import { listBackups, stateOf } from "../../backups/catalog.ts";
 import type { Choice, Wanted } from "../../backups/choice.ts";
 import type { Destination } from "../../backups/destination.ts";
 import { identitiesIn } from "../../backups/encryption.ts";
-import { type Location, parseLocation, regionMark } from "../../backups/location.ts";
+import { type Location, parseLocation, regionMark, withFormer } from "../../backups/location.ts";
 import { openDestination } from "../../backups/open.ts";
-import { findBackup, plain, type Search, whereToLook } from "../../backups/reading.ts";
+import { findBackup, plain, whereToLook } from "../../backups/reading.ts";
 import { parseName } from "../../backups/stored.ts";
 import { isReadOnce } from "../../runtime/pipes.ts";
 import { isDirectory } from "../../runtime/system.ts";
@@ -45,6 +45,9 @@ export async function list(call: Call): Promise<number> {
       complete: isComplete,
       state: stateOf(backup),
       ...problem && { problem },
+      ...backup.isKept && { kept: true },
+      ...parts.length > 0 && parts.every(({ lacksCredentials }) => lacksCredentials) &&
+        { lacksCredentials: true },
       parts: parts.map(({ part }) => part),
       missing,
       keys: sum("keys"),
@@ -69,7 +72,11 @@ export async function list(call: Call): Promise<number> {
         row.state,
       ]),
     );
-    for (const { problem } of rows) if (problem !== undefined) await output.note(`! ${problem}`);
+    for (const { name, problem, kept, lacksCredentials } of rows) {
+      if (problem !== undefined) await output.note(`! ${problem}`);
+      if (lacksCredentials) await output.note(`! ${name} lacks the tokens and issuers`);
+      if (kept) await output.note(`${name} is the last backup before a loss, and never expires`);
+    }
   }
   return exits.fine;
 }
@@ -82,7 +89,7 @@ export function inputOf(files: readonly BackupSource[]): Input {
 export async function withInput<T>(
   call: Call,
   use: (input: Input) => Promise<T>,
-  wanted: () => Promise<Wanted & Pick<Search, "name">> = () => Promise.resolve({}),
+  wanted: () => Promise<Wanted> = () => Promise.resolve({}),
 ): Promise<T> {
   const { operands } = call;
   const identities = await identitiesOf(call);
@@ -151,8 +158,7 @@ export async function withDestinations<T>(
   const destinations: Destination[] = [];
   const names = new Set<string>();
   try {
-    for (const operand of operands) {
-      let location = locationOf(call, operand);
+    for (let location of operands.flatMap((operand) => withFormer(locationOf(call, operand)))) {
       const last = location.path.split("/").at(-1)!;
       if (parseName(last) !== null) {
         names.add(last);

@@ -1,29 +1,36 @@
 /** carillon backup restore: restores a backup into a running cluster of any topology. */
 import { CarillonError, restated } from "../../../core/errors.ts";
-import type { KeyRange } from "../../../core/topology.ts";
 import type { Carillon } from "../../../services/api.ts";
-import { contains, overlap } from "../../../services/machines/keys.ts";
+import { overlap } from "../../../services/machines/keys.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
-import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
-import { textBinary } from "../../../services/memory/text.ts";
-import type { CarillonWithAdmin } from "../../admin/api.ts";
+import { binaryBytes } from "../../../services/memory/bytes.ts";
+import type { CarillonWithAdmin, Credential } from "../../admin/api.ts";
+import { otherCluster } from "../../backups/choice.ts";
 import { rangeText } from "../../cluster/keys.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
-import { quoted } from "../../cluster/refusals.ts";
 import type { NewEntry } from "../../protocols/formats/entries.ts";
+import type { Head } from "../../storage/backup/content.ts";
 import { advancingCounter } from "../../storage/backup/etcd_counter.ts";
 import { refusePartial } from "../../storage/backup/missing.ts";
 import type { Joined } from "../../storage/backup/parts.ts";
 import { some } from "../../storage/backup/plan.ts";
-import { Restore, type RestoreOptions, type Selection } from "../../storage/backup/restore.ts";
+import { Restore, type RestoreOptions } from "../../storage/backup/restore.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
 import { writeEntries, type Written } from "../../storage/backup/write_entries.ts";
 import { announceRestore, checkCluster } from "./restore_check.ts";
-import { type CredentialsMode, hasRevoked, restoreCredentials } from "./restore_credentials.ts";
-import { type LayoutMode, restoreLayout } from "./restore_layout.ts";
+import { type CredentialsMode, hasRevoked, neverHad, restoreCredentials } from "./restore_credentials.ts";
+import {
+  checkPlacement,
+  type LayoutMode,
+  type LayoutRequest,
+  omittedChanges,
+  restoreLayout,
+} from "./restore_layout.ts";
+import { refuseNothing, selection, selectsData } from "./restore_selection.ts";
+import { finishRestore, predates, type Target, targetOf, wantedBy } from "./restore_target.ts";
 import { noteMissing } from "./save.ts";
 import { type Call, exits } from "../command.ts";
-import { timeoutOf, withNode } from "../connect.ts";
+import { timeoutOf, withRestoringNode } from "../connect.ts";
 import { undatedNote } from "./import.ts";
 import { type Input, withInput } from "./locations.ts";
 import { interruptible } from "../io/interruptible.ts";
@@ -31,7 +38,11 @@ import { Progress } from "../io/progress.ts";
 import { count } from "../io/units.ts";
 
 export function restore(call: Call): Promise<number> {
-  return withInput(call, (input) => restoreFrom(call, input));
+  return withInput(
+    call,
+    (input) => restoreFrom(call, input),
+    () => withRestoringNode(call, async (carillon) => wantedBy(call, await targetOf(call, carillon))),
+  );
 }
 
 export async function restoreFrom(
@@ -48,12 +59,16 @@ export async function restoreFrom(
   if (name !== undefined) flags.push("--backup", name);
   if (call.on("dry-run")) flags.push("--dry-run");
   try {
-    return await withNode(call, (carillon) => restoreInto(call, carillon, input, request, flags));
+    return await withRestoringNode(call, (carillon) => restoreInto(call, carillon, input, request, flags));
   } catch (error) {
     const onlyGroup = call.text("group");
     if (!(error instanceof CarillonError)) throw error;
     throw restated(error, error.message, {
-      facts: { ...onlyGroup && { onlyGroup }, ...flags.length > 0 && { flags } },
+      facts: {
+        ...request.partial && { partial: true },
+        ...onlyGroup && { onlyGroup },
+        ...flags.length > 0 && { flags },
+      },
     });
   }
 }
@@ -88,50 +103,86 @@ async function restoreInto(
   request: Request,
   flags: string[],
 ): Promise<number> {
-  const { existing, partial } = request;
   // A damaged file is refused before anything is written. A pipe can be read only once.
   const backup = await verified(call, input);
   const { head } = backup;
-  if (!partial) refusePartial(head);
+  const target = await targetOf(call, carillon);
+  const { awaited, status: { cluster } } = target;
+  if (input.files && head.layout && head.layout.cluster !== cluster) {
+    await call.output.note(`! ${otherCluster(head.layout.cluster, cluster)}`);
+  }
   const only = await selection(call, carillon, backup);
+  const { missing } = only ?? head;
+  if (!request.partial && missing) refusePartial({ missing });
   const prefix = call.text("prefix");
-  if (prefix !== undefined && backup.logs !== undefined) await refuseAbsent(backup, only!, prefix);
-  let found: Promise<string | null> | undefined;
+  // Closed data is from an earlier attempt, so the same command resumes.
+  const isAwaited = awaited !== undefined && prefix === undefined &&
+    awaited === (input.name ?? head.joined?.backup);
+  const existing = request.existing ?? (isAwaited ? "keep" : undefined);
+  const isSomething = isAwaited || only === undefined && asksForSettings(request, head) ||
+    Boolean(only?.problems.size) || await selectsData(backup, only);
+  if (isSomething === false) refuseNothing(call);
+
+  let probe: Promise<string | null> | undefined;
   // With --existing, a group that is down must not stop the restore of the others.
-  const hasData = (): Promise<boolean> =>
-    (found ??= someData(call, carillon)).then(
-      (one) => one !== null,
-      (error) => existing !== undefined || Promise.reject(error),
+  const found = (): Promise<string | null> =>
+    probe ??= someData(call, carillon).catch((error) =>
+      existing ? "that of a group that is down" : Promise.reject(error)
     );
-  if (existing === undefined && await hasData()) {
+  const isInUse = async (): Promise<boolean> => awaited === undefined && await found() !== null;
+  const layoutRequest: LayoutRequest = {
+    saved: head.layout,
+    ranges: only?.ranges,
+    logs: backup.logs?.filter((log) => only?.hasLog(log) ?? true),
+    mode: request.layout,
+    mayHaveData: existing !== undefined,
+    hasData: isInUse,
+  };
+  const savedCredentials = request.credentials === undefined && only === undefined
+    ? head.credentials ?? []
+    : [];
+  const omissions = await omissionsOf(call, carillon, target, head, layoutRequest, savedCredentials);
+  if (omissions.length > 0 || existing === undefined && await found() !== null) {
+    flags.push(...omissions.flatMap(({ flags }) => flags));
     const where = prefix === undefined ? "" : " with this prefix";
     throw new CarillonError(
       "check-failed",
-      `Cannot restore into this cluster: it has data${where}, such as ${await found}; nothing was written`,
-      { facts: partial ? { partial } : {} },
+      [
+        `Cannot restore into this cluster: it has data${where}, such as ${await found()}; nothing was written`,
+        ...omissions.map(({ text }) => text),
+      ].join(". "),
+      { facts: existing === "replace" ? { replaces: true } : {} },
     );
   }
   // In a cluster that is in use, a credential that is absent may have been revoked.
-  const addsCredentials = request.credentials === undefined && only === undefined &&
-    Boolean(head.credentials?.length) && !await hasData() &&
-    !await hasRevoked(call, carillon.admin, head.credentials!);
+  const addsCredentials = savedCredentials.length > 0 && !await isInUse() &&
+    !await hasRevoked(call, carillon.admin, savedCredentials);
   if (addsCredentials) flags.push("--credentials", "add");
-  const layout = await interruptible(call, "the restore", () =>
-    restoreLayout(call, carillon, {
-      saved: head.layout,
-      ranges: only?.ranges,
-      logs: backup.logs?.filter((log) => only?.hasLog(log) ?? true),
-      mode: request.layout,
-      mayHaveData: existing !== undefined,
-      hasData,
-    }));
-  if (!call.on("dry-run")) {
-    await announceRestore(call, carillon, head, existing === undefined && prefix === undefined);
+  const group = call.text("group");
+  const layout = await interruptible(call, "the restore", async () => {
+    if (group !== undefined) return await checkPlacement(call, carillon, head, group);
+    const touched = target.config?.groups.filter(({ name, keys }) =>
+      target.lost.includes(name) &&
+      (prefix === undefined || keys.some((range) => overlap(range, prefixRange(prefix))))
+    );
+    for (const { name } of touched ?? []) await checkPlacement(call, carillon, head, name);
+    return await restoreLayout(call, carillon, layoutRequest);
+  });
+  const isEmpty = existing === undefined ||
+    awaited !== undefined && only === undefined && await found() === null;
+  if (!call.on("dry-run")) await announceRestore(call, carillon, head, isEmpty && prefix === undefined);
+  const restoring = call.on("dry-run") ? null : await restoreData(call, carillon, backup, {
+    keep: existing !== "replace",
+    isEmpty,
+    only,
+    homes: layout.homes,
+  });
+  for (const [name, problem] of only?.problems ?? []) restoring?.problems.set(name, problem);
+  if (isSomething === undefined && restoring?.problems.size === 0) {
+    const { keys, logs, existing, ended } = restoring.counts;
+    if (keys + logs + existing + ended === 0) refuseNothing(call);
   }
-  const restoring = call.on("dry-run")
-    ? null
-    : await restoreData(call, carillon, backup, request, only, layout.homes);
-  await noteMissing(call, head.missing);
+  await noteMissing(call, missing);
   await noteStale(call, backup);
   const mode = addsCredentials ? "add" : request.credentials ?? (only === undefined ? "report" : "skip");
   const credentials = await restoreCredentials(call, carillon.admin, head, mode);
@@ -143,22 +194,58 @@ async function restoreInto(
   };
   if (restoring?.problems.size === 0) {
     await checkCluster(call, carillon.admin, (group) => isTarget(call, carillon, group));
+    await finishRestore(call, carillon, target, head);
   }
-  if (restoring !== null) return await report(call, restoring, settings);
+  if (restoring !== null) return await report(call, restoring, { ...missing && { missing }, ...settings });
   if (call.output.format !== "text") await call.output.json({ dryRun: true, ...settings });
   else await call.output.note("Nothing was changed (dry run)");
   return exits.fine;
+}
+
+/** Then a backup without data is of use too. */
+function asksForSettings({ layout = "keep", credentials = "skip" }: Request, head: Head): boolean {
+  return layout !== "keep" && Boolean(head.layout?.version) ||
+    credentials !== "skip" && Boolean(head.credentials?.length);
+}
+
+/**
+ * What a cluster with data would not get back, and the flags that restore it. A cluster that is older than the backup has
+ * its layout and credentials on purpose. Of any other, only the user knows that.
+ */
+async function omissionsOf(
+  call: Call,
+  carillon: CarillonWithAdmin,
+  target: Target,
+  head: Head,
+  layout: LayoutRequest,
+  credentials: readonly Credential[],
+): Promise<readonly { readonly text: string; readonly flags: readonly string[] }[]> {
+  const changes = await omittedChanges(call, carillon, target.config, layout);
+  if (changes.length + credentials.length === 0 || !await layout.hasData()) return [];
+  if (await predates(call, carillon, target, head)) return [];
+  const omissions = changes.length === 0 ? [] : [{
+    text: `Its layout is not the backup's: --layout restore will ${
+      some(changes)
+    }; --layout keep may store data in other regions`,
+    flags: ["--layout", "restore"],
+  }];
+  if (credentials.length === 0 || !await neverHad(call, carillon.admin, credentials)) return omissions;
+  const names = some(credentials.map(({ name }) => name));
+  return [...omissions, {
+    text:
+      `It lacks the backup's credentials: --credentials add restores ${names}; --credentials skip does not`,
+    flags: ["--credentials", "add"],
+  }];
 }
 
 async function restoreData(
   call: Call,
   carillon: Carillon,
   backup: Joined,
-  { existing, partial }: Request,
-  only: Selection | undefined,
-  homes: RestoreOptions["homes"],
+  { keep, isEmpty, only, homes }: Pick<RestoreOptions, "keep" | "only" | "homes"> & {
+    readonly isEmpty: boolean;
+  },
 ): Promise<Restore> {
-  const keep = existing !== "replace";
   const options = timeoutOf(call);
   const { groups } = await carillon.status(options);
   const progress = new Progress(call, backup.head.bytes);
@@ -166,12 +253,12 @@ async function restoreData(
     writeEntries(carillon, entries, { keep, clock: call.runtime.clock, ...options });
   const restoring: Restore = new Restore(carillon, {
     keep,
-    partial,
+    partial: true,
     only,
     homes,
     groups: groups.filter(({ spans }) => spans.length === 0).map(({ name }) => name),
     // Without the counter in the selection, other etcd keys may be in use.
-    writeEntries: existing === undefined && (only?.hasKey(binaryBytes(counterKey)) ?? true)
+    writeEntries: isEmpty && (only?.hasKey(binaryBytes(counterKey)) ?? true)
       ? advancingCounter(carillon, write)
       : (entries) => write(entries, keep),
     withRetries: retriesOn(call.runtime.clock),
@@ -226,68 +313,6 @@ async function verified(call: Call, input: Input): Promise<Joined> {
   }
 }
 
-/** The rest of the backup would bring back what has been deleted elsewhere since. */
-async function selection(
-  call: Call,
-  carillon: CarillonWithAdmin,
-  backup: Joined,
-): Promise<Selection & { readonly ranges: readonly KeyRange[] } | undefined> {
-  const [group, prefix] = [call.text("group"), call.text("prefix")];
-  if (prefix !== undefined) return within([prefixRange(prefix)], ({ name }) => name.startsWith(prefix));
-  if (group === undefined) return undefined;
-  const { groups } = await carillon.admin.config(timeoutOf(call));
-  const keys = groups.find(({ name }) => name === group)?.keys;
-  if (keys === undefined) {
-    const names = groups.map(({ name }) => name).join(", ");
-    throw new CarillonError(
-      "bad-request",
-      `Cannot restore group ${JSON.stringify(group)}: the groups are ${names}; nothing was written`,
-    );
-  }
-  // A local list does not fail while another group is down.
-  const logs = await carillon.logs({ consistency: "local", ...timeoutOf(call) });
-  const homes = new Map(logs.map((log) => [log.name, log.group]));
-  const absent = backup.logs?.filter((log) => log.group !== group && !homes.has(log.name)) ?? [];
-  if (absent.length > 0) {
-    await call.output.note(
-      `! Skipping ${
-        count(absent.length, "log")
-      } that the backup has in other groups, and the cluster does not list: ${
-        some(absent.map(({ name }) => name))
-      }. If one had moved to group ${group}, create it there and repeat the restore; try: carillon log create ${
-        quoted(absent[0]!.name)
-      } --group ${quoted(group)}`,
-    );
-  }
-  return within(keys, (log) => log.group === group || homes.get(log.name) === group);
-}
-
-/** A mistyped prefix must not look like a restored tenant, or change the layout. */
-async function refuseAbsent(backup: Joined, only: Selection, prefix: string): Promise<void> {
-  if (backup.logs!.some(only.hasLog)) return;
-  for await (const section of backup.sections()) {
-    if (section.kind === "keys" && section.content.some(({ key }) => only.hasKey(key))) return;
-  }
-  const hint = prefix.endsWith("*") ? ' (a prefix takes no "*")' : "";
-  throw new CarillonError(
-    "bad-request",
-    `Cannot restore the prefix ${
-      JSON.stringify(prefix)
-    }: the backup has no key or log with it${hint}; nothing was written`,
-  );
-}
-
-function within(
-  ranges: readonly KeyRange[],
-  hasLog: Selection["hasLog"],
-): Selection & { readonly ranges: readonly KeyRange[] } {
-  const binary = ranges.map(({ from, to }) => ({
-    from: textBinary(from),
-    to: to === null ? null : textBinary(to),
-  }));
-  return { ranges, hasLog, hasKey: (key) => binary.some((range) => contains(range, binaryString(key))) };
-}
-
 /** Names a key or log, within `--prefix`. It guards against mixing the data of two clusters by mistake. */
 async function someData(call: Call, carillon: Carillon): Promise<string | null> {
   const options = timeoutOf(call);
@@ -303,8 +328,8 @@ async function someData(call: Call, carillon: Carillon): Promise<string | null> 
 }
 
 /** Adds the progress so far to the error. */
-function stopped(error: unknown, { counts: { keys, records }, missing }: Restore, keep: boolean): unknown {
-  if (!(error instanceof CarillonError) || error.code === "check-failed" && "missing" in error.facts) {
+function stopped(error: unknown, { counts: { keys, records } }: Restore, keep: boolean): unknown {
+  if (!(error instanceof CarillonError)) {
     return error;
   }
   const { code, message } = error;
@@ -312,13 +337,13 @@ function stopped(error: unknown, { counts: { keys, records }, missing }: Restore
   return restated(error, `${message}; ${done}`, {
     outcome: keys + records === 0 ? error.outcome : code === "cancelled" ? "applied" : "unknown",
     // The repeated command needs the same flags, or it would keep the remaining keys unchanged.
-    facts: { keys, records, ...(keep ? {} : { replaces: true }), ...missing && { partial: true } },
+    facts: { keys, records, ...(keep ? {} : { replaces: true }) },
   });
 }
 
 async function report(
   { output }: Call,
-  { counts, problems, missing }: Restore,
+  { counts, problems }: Restore,
   settings: object,
 ): Promise<number> {
   const { keys, records, logs, existing, ended, trimmed, undated } = counts;
@@ -338,7 +363,6 @@ async function report(
       records,
       existing,
       ...Object.fromEntries(others),
-      ...missing && { missing },
       ...settings,
     });
     return exits.fine;

@@ -15,6 +15,9 @@ export interface CredentialsResult {
   readonly skipped: readonly { readonly name: string; readonly why: string }[];
 }
 
+export const noCredentials: string =
+  "! This backup has no credentials, because the node could not read them. A restore brings back no tokens or issuers";
+
 const refusals: readonly string[] = ["bad-request", "forbidden", "too-large", "not-found"];
 
 /** Whether the audit trail shows that one of these was revoked here. A cluster may have lost only its data. */
@@ -36,6 +39,19 @@ export async function hasRevoked(call: Call, admin: Admin, saved: readonly Crede
   }
 }
 
+/** Whether the cluster has none of these, and has revoked none. */
+export async function neverHad(call: Call, admin: Admin, saved: readonly Credential[]): Promise<boolean> {
+  try {
+    const { credentials } = await admin.credentials(timeoutOf(call));
+    const isKnown = saved.some(({ name }) => credentials.some((one) => one.name === name));
+    return !isKnown && !await hasRevoked(call, admin, saved);
+  } catch (error) {
+    // The restore then names those that it leaves out.
+    if (error instanceof CarillonError && error.code !== "cancelled") return false;
+    throw error;
+  }
+}
+
 /** `report` changes nothing, and names those that the cluster lacks. Returns undefined if there is nothing to tell. */
 export async function restoreCredentials(
   call: Call,
@@ -45,7 +61,8 @@ export async function restoreCredentials(
 ): Promise<CredentialsResult | undefined> {
   if (mode === "skip" || saved?.length === 0) return undefined;
   if (saved === undefined) {
-    if (layout !== undefined || mode !== "report") await call.output.note("! This backup has no credentials");
+    if (layout !== undefined) await call.output.note(noCredentials);
+    else if (mode !== "report") await call.output.note("! This backup has no credentials");
     return undefined;
   }
   const retry = retriesOn(call.clock);

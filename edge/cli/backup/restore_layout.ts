@@ -1,8 +1,10 @@
 /** Recreates the layout of a backup before its data is written, and reports how the cluster still differs. */
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
+import { overlap } from "../../cluster/ranges.ts";
+import type { Head } from "../../storage/backup/content.ts";
 import type { Layout } from "../../storage/backup/layout.ts";
-import { type Plan, planLayout, type Scope, type Step } from "../../storage/backup/plan.ts";
+import { displacement, type Plan, planLayout, type Scope, type Step } from "../../storage/backup/plan.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
 import { sleep } from "../../timer.ts";
 import type { Call } from "../command.ts";
@@ -52,6 +54,13 @@ export async function restoreLayout(
     const existingLogs = request.mayHaveData ? await groupsOf(call, carillon, logs) : new Map();
     return planLayout(saved, config, { ranges, logs, existingLogs, isForced: mode !== undefined }, isAllowed);
   };
+  // An interrupted restore may have left changes in progress, which a plan would take as complete.
+  if (mode !== "keep" && openIn(config).length > 0 && (mode !== undefined || !await request.hasData())) {
+    const touched = config.groups.filter(({ keys }) =>
+      ranges?.some((a) => keys.some((b) => overlap(a, b))) ?? true
+    );
+    config = await settled(call, carillon, config, config.version, touched.map(({ name }) => name));
+  }
   let plan = await planned(() => mode !== "keep");
   // The layout may have been changed on purpose since the backup, and changing it back would move live data.
   if (mode === undefined && plan.steps.length > 0 && await request.hasData()) {
@@ -95,6 +104,55 @@ export async function restoreLayout(
   return result;
 }
 
+/**
+ * The changes that a cluster with data forgoes by default. With `--existing`, they count only if data would be stored in
+ * other regions, or no longer be global.
+ */
+export async function omittedChanges(
+  call: Call,
+  carillon: CarillonWithAdmin,
+  config: ClusterConfig | undefined,
+  { saved, mode, ranges, logs, mayHaveData, hasData }: LayoutRequest,
+): Promise<readonly string[]> {
+  if (saved === undefined || config === undefined || mode !== undefined || !await hasData()) return [];
+  const scope = { ranges, logs, existingLogs: await groupsOf(call, carillon, logs), isForced: false };
+  const [kept, recreated] = [
+    planLayout(saved, config, scope, () => false),
+    planLayout(saved, config, scope, () => true),
+  ];
+  const matters = kept.relocations.join() !== recreated.relocations.join() ||
+    JSON.stringify(saved.global?.keys) !== JSON.stringify(saved.global && config.global?.keys);
+  return matters || !mayHaveData ? recreated.steps.map(({ text }) => text) : [];
+}
+
+/** After a give-up, a group runs in another region until its own has nodes again. Its data must wait for that. */
+export async function checkPlacement(
+  call: Call,
+  carillon: CarillonWithAdmin,
+  head: Head,
+  group: string,
+): Promise<LayoutResult> {
+  const isAccepted = call.text("layout") === "keep";
+  let config = await carillon.admin.config(timeoutOf(call));
+  if (!isAccepted) config = await settled(call, carillon, config, config.version, [group]);
+  const relocations = displacement(head.layout, config, group);
+  if (relocations.length > 0 && !isAccepted) {
+    throw new CarillonError(
+      "check-failed",
+      `Cannot restore ${relocations[0]}; nothing was written. Bring the group back to its region first, ` +
+        "or accept the other region with --layout keep",
+      { facts: { relocations } },
+    );
+  }
+  await list(call, "This layout stores data in regions where it was not:", relocations);
+  return {
+    changes: [],
+    relocations,
+    differences: [],
+    homes: new Map(head.groups.map((name) => [name, group])),
+  };
+}
+
 /** Asks for each log, because a list of all would need the groups that are not restored too. */
 async function groupsOf(
   call: Call,
@@ -119,14 +177,28 @@ async function groupsOf(
   return groups;
 }
 
-/** Waits until the changes up to `version` are complete. What was pending `before` is not the restore's concern. */
+/** Waits until the changes up to `version` are complete. Of those pending `before`, only changes of `groups` count. */
 async function settled(
   call: Call,
   { admin }: CarillonWithAdmin,
   before: ClusterConfig,
   version: number,
+  groups: readonly string[] = [],
 ): Promise<ClusterConfig> {
-  const unrelated = openIn(before);
+  const moves = [...before.moves ?? [], ...before.logMoves ?? []]
+    .filter(({ source, target, blockedBy }) =>
+      blockedBy.length === 0 && [source, target].some((name) => groups.includes(name))
+    );
+  const regions = before.regions?.filter(({ policy }) => policy && groups.includes(policy.group)) ?? [];
+  const subjects = [
+    ...groups.map((name) => `group ${name} waits `),
+    ...regions.map(({ name }) => `region ${name} is adapting `),
+  ];
+  const unrelated = openIn(before).filter((sentence) =>
+    !moves.some(({ description }) => description === sentence) &&
+    !subjects.some((subject) => sentence.startsWith(subject))
+  );
+  if (version === before.version && unrelated.length === openIn(before).length) return before;
   const endMs = call.clock.mono() + settleMs;
   for (;;) {
     const config = await retriesOn(call.clock)(() => admin.config(timeoutOf(call)));

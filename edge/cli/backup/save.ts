@@ -20,6 +20,7 @@ import { size } from "../io/content.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { Progress } from "../io/progress.ts";
 import { destinationOf, withInput } from "./locations.ts";
+import { noCredentials } from "./restore_credentials.ts";
 
 /** A backup's metadata, without the keys and records. */
 export interface Summary extends Head, Pick<Totals, "records"> {
@@ -58,6 +59,7 @@ export async function save(call: Call): Promise<number> {
       });
       if (!isOutput) await show(call, summary);
       await noteMissing(call, summary.missing);
+      if (summary.layout && !summary.credentials) await call.output.note(noCredentials);
       return exits.fine;
     } catch (error) {
       return unsaved(error);
@@ -77,7 +79,10 @@ async function saveToBucket(call: Call, url: string, recipients: readonly string
   const destination = await destinationOf(call, url);
   const backup = formatName({ atMs: call.clock.unixMs(), series: manualSeries });
   const manifest = await withNode(call, async (carillon) => {
-    const { cluster } = await carillon.status(timeoutOf(call));
+    const [{ cluster, groups, restoredFrom }, { backup: schedule }] = await Promise.all([
+      carillon.admin.config(timeoutOf(call)),
+      carillon.status(timeoutOf(call)),
+    ]);
     // Two commands in one second must not share a file.
     const about = {
       backup,
@@ -86,6 +91,10 @@ async function saveToBucket(call: Call, url: string, recipients: readonly string
       part: wholePart,
       parts: [wholePart],
       recipients,
+      groups,
+      ...schedule && { losses: schedule.losses },
+      ...schedule?.series && { series: schedule.series },
+      ...restoredFrom && { restoredFrom },
     };
     const received = carillon.admin.backup({ ...timeoutOf(call), partial: call.on("partial") });
     return await interruptible(call, "the backup", () => storePart(destination, about, received)).catch(
@@ -95,6 +104,7 @@ async function saveToBucket(call: Call, url: string, recipients: readonly string
   const { keys, logs, bytes, partial } = manifest;
   if (call.output.format !== "text") await call.output.json({ name: backup, keys, logs, bytes, partial });
   else await call.output.table(["NAME", "KEYS", "LOGS", "SIZE"], [[backup, keys, logs, size(bytes)]]);
+  if (manifest.lacksCredentials) await call.output.note(noCredentials);
   if (partial) {
     await call.output.note(`This backup is partial: "carillon backup inspect" lists what it lacks`);
   }
@@ -119,6 +129,7 @@ export function inspect(call: Call): Promise<number> {
     );
     await show(call, summary);
     await noteMissing(call, summary.missing);
+    if (summary.layout && !summary.credentials) await call.output.note(noCredentials);
     return exits.fine;
   });
 }

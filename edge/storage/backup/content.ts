@@ -21,7 +21,10 @@ export interface Head extends Settings {
   readonly missing?: Missing;
   readonly part?: Part;
   /** In a file that was joined from a stored backup: its name, and its logs, which a pipe would reveal too late. */
-  readonly joined?: { readonly backup: string; readonly logs: readonly Pick<SavedLog, "name" | "group">[] };
+  readonly joined?: {
+    readonly backup: string;
+    readonly logs: readonly Pick<SavedLog, "name" | "group" | "next">[];
+  };
   readonly keys: number;
   readonly logs: number;
   /** Approximate size of all keys, values and records. */

@@ -24,7 +24,8 @@ export interface Joined {
   /** Its `missing` names the groups that no part has. */
   readonly head: Head;
   /** Absent for a pipe, unless `joinedFile` has written it. */
-  readonly logs?: readonly Pick<SavedLog, "name" | "group">[];
+  readonly logs?: readonly Pick<SavedLog, "name" | "group" | "next">[];
+  readonly isReadOnce?: true;
   /** The entries that `head` and `sections` omit because their group did not own them. Absent for a pipe. */
   readonly staleKeys?: StaleKeys;
   /** Begins with `head`. For a pipe, it may be called once. */
@@ -89,7 +90,7 @@ export async function* joinedFile(
   backup: string,
 ): AsyncGenerator<Uint8Array> {
   const writer = new BlockWriter(head.missing !== undefined);
-  const joined = { backup, logs: logs!.map(({ name, group }) => ({ name, group })) };
+  const joined = { backup, logs: logs!.map(({ name, group, next }) => ({ name, group, next })) };
   for await (const { kind, content } of sections()) {
     yield writer.block(kind, kind === "head" ? [{ ...content, joined } satisfies Head] : [content].flat());
   }
@@ -117,6 +118,7 @@ async function fromPipe({ name, open }: BackupSource, hasOthers: boolean): Promi
   if (head.part !== undefined && head.missing !== undefined) refuse();
   return {
     head,
+    isReadOnce: true,
     ...head.joined && { logs: head.joined.logs },
     async *sections() {
       yield { kind: "head", content: head };

@@ -64,6 +64,25 @@ export function planLayout(
   return new Planner(saved, config, scope, isAllowed).plan();
 }
 
+/** A relocation, if the group is outside the region of its policy. Without a policy, its saved regions count. */
+export function displacement(saved: Layout | undefined, now: Layout, group: string): readonly string[] {
+  const regionsIn = (layout: Layout | undefined): readonly string[] | undefined =>
+    layout?.groups.filter(({ name }) => name === group).map((one) => placeOf(layout, one).regions)[0];
+  const regions = regionsIn(now)!;
+  const { name: home, policy } = regionOf(now, group) ?? {};
+  const isEverywhere = now.global?.group === group || policy?.replicas === "all" ||
+    policy?.survive === "region";
+  const allowed = policy
+    ? [home!, ...Array.isArray(policy.replicas) ? policy.replicas : []]
+    : regionsIn(saved) ?? regions;
+  // A group that has all its former regions has been extended on purpose.
+  const isExtended = !policy && allowed.every((region) => regions.includes(region));
+  if (isEverywhere || isExtended || regions.every((region) => allowed.includes(region))) return [];
+  return [
+    `group ${group}: it is stored in ${regions.join(", ")}, and its data belongs in ${allowed.join(", ")}`,
+  ];
+}
+
 class Planner {
   readonly #saved: Layout;
   readonly #now: Layout;

@@ -16,7 +16,7 @@ const concurrentBlocks = 4;
 /** The keys and logs to restore. */
 export interface Selection {
   hasKey(key: Uint8Array): boolean;
-  hasLog(log: Pick<SavedLog, "name" | "group">): boolean;
+  hasLog(log: Pick<SavedLog, "name" | "group"> & { readonly next?: number }): boolean;
 }
 
 export interface RestoreOptions {

@@ -1,0 +1,158 @@
+/** What `--group` and `--prefix` select. The rest of the backup would bring back what has been deleted elsewhere since. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { KeyRange } from "../../../core/topology.ts";
+import type { Missing, MissingKeys } from "../../../services/backup/missing.ts";
+import { contains } from "../../../services/machines/keys.ts";
+import { binaryString } from "../../../services/memory/bytes.ts";
+import type { CarillonWithAdmin } from "../../admin/api.ts";
+import { prefixRange } from "../../cluster/prefixes.ts";
+import { binaryRange, overlap } from "../../cluster/ranges.ts";
+import { quoted } from "../../cluster/refusals.ts";
+import type { Joined } from "../../storage/backup/parts.ts";
+import { some } from "../../storage/backup/plan.ts";
+import type { Selection } from "../../storage/backup/restore.ts";
+import type { Call } from "../command.ts";
+import { timeoutOf } from "../connect.ts";
+import { count } from "../io/units.ts";
+
+export interface Selected extends Selection {
+  readonly ranges: readonly KeyRange[];
+  /** What the backup lacks of it. */
+  readonly missing: Missing | undefined;
+  /** Why `hasLog` has rejected logs that need a restore, by name. */
+  readonly problems: ReadonlyMap<string, string>;
+}
+
+/** Undefined for the whole backup. */
+export async function selection(
+  call: Call,
+  carillon: CarillonWithAdmin,
+  backup: Joined,
+): Promise<Selected | undefined> {
+  const [group, prefix] = [call.text("group"), call.text("prefix")];
+  if (group !== undefined) return await ofGroup(call, carillon, backup, group);
+  if (prefix === undefined) return undefined;
+  return {
+    ...within([prefixRange(prefix)]),
+    hasLog: ({ name }) => name.startsWith(prefix),
+    missing: backup.head.missing,
+    problems: new Map(),
+  };
+}
+
+/** Undefined if only the restore itself can tell. */
+export async function selectsData(backup: Joined, only: Selection | undefined): Promise<boolean | undefined> {
+  if (only === undefined) return backup.head.keys + backup.head.logs > 0;
+  if (backup.logs?.some(only.hasLog)) return true;
+  if (backup.isReadOnce) return undefined;
+  for await (const { kind, content } of backup.sections()) {
+    if (kind === "keys" && content.some(({ key }) => only.hasKey(key))) return true;
+  }
+  return false;
+}
+
+/** A mistyped prefix, or a backup from after the loss, must not look like restored data. */
+export function refuseNothing(call: Call): never {
+  const [group, prefix] = [call.text("group"), call.text("prefix")];
+  if (prefix !== undefined) {
+    const hint = prefix.endsWith("*") ? ' (a prefix takes no "*")' : "";
+    throw new CarillonError(
+      "bad-request",
+      `Cannot restore the prefix ${
+        JSON.stringify(prefix)
+      }: the backup has no key or log with it${hint}; nothing was written`,
+    );
+  }
+  const what = group === undefined
+    ? "this backup: it has no key or log"
+    : `group ${group}: the backup has none of its keys or logs`;
+  throw new CarillonError(
+    "not-found",
+    `Cannot restore ${what}; nothing was written. If it was made after the loss, use an earlier file or --backup`,
+    { facts: { isEmpty: true } },
+  );
+}
+
+async function ofGroup(
+  call: Call,
+  carillon: CarillonWithAdmin,
+  backup: Joined,
+  group: string,
+): Promise<Selected> {
+  const { groups } = await carillon.admin.config(timeoutOf(call));
+  const keys = groups.find(({ name }) => name === group)?.keys;
+  if (keys === undefined) {
+    const names = groups.map(({ name }) => name).join(", ");
+    throw new CarillonError(
+      "bad-request",
+      `Cannot restore group ${JSON.stringify(group)}: the groups are ${names}; nothing was written`,
+    );
+  }
+  // A local list does not fail while another group is down.
+  const listed = await carillon.logs({ consistency: "local", ...timeoutOf(call) });
+  const present = new Map(listed.map((log) => [log.name, log]));
+  const savedKeys = new Map(backup.head.layout?.groups.map(({ name, keys }) => [name, keys]));
+  const covers = (ranges: readonly KeyRange[], name: string): boolean =>
+    ranges.some((range) => overlap(range, { from: name, to: `${name}\0` }));
+  const problems = new Map<string, string>();
+  const hasLog: Selection["hasLog"] = ({ name, group: was, next = 0 }) => {
+    const now = present.get(name);
+    // The move of a prefix takes its logs along.
+    if (now === undefined) {
+      return was === group || covers(keys, name) && covers(savedKeys.get(was) ?? [], name);
+    }
+    if (now.group === group) return true;
+    // A log that has moved away has all its records. A shorter one was created after the loss.
+    if (was !== group || !(now.next < next)) return false;
+    if (call.text("layout") === "keep") return true;
+    problems.set(
+      name,
+      `Cannot restore log "${name}": it has been created again in group ${now.group}; delete it, and restore again`,
+    );
+    return false;
+  };
+  const others = backup.logs?.filter((log) => !hasLog(log) && !problems.has(log.name)) ?? [];
+  const moved = others.filter((log) => log.group === group).map(({ name }) => name);
+  if (moved.length > 0) {
+    await call.output.note(
+      `! Skipping ${count(moved.length, "log")} that other groups have now: ${some(moved)}`,
+    );
+  }
+  const absent = others.map(({ name }) => name).filter((name) => !present.has(name));
+  if (absent.length > 0) {
+    await call.output.note(
+      `! Skipping ${
+        count(absent.length, "log")
+      } that the backup has in other groups, and the cluster does not list: ` +
+        `${some(absent)}. If one had moved to group ${group}, create it there and repeat the restore; ` +
+        `try: carillon log create ${quoted(absent[0]!)} --group ${quoted(group)}`,
+    );
+  }
+  const { missing } = backup.head;
+  const isAffected = missing !== undefined &&
+    (missing.groups.includes(group) || lacksSome(missing, keys, hasLog));
+  return { ...within(keys), hasLog, missing: isAffected ? missing : undefined, problems };
+}
+
+function lacksSome(
+  { keys, logs, undecided }: Missing,
+  ranges: readonly KeyRange[],
+  hasLog: Selection["hasLog"],
+): boolean {
+  // A bound that is not text counts as open.
+  const touches = ({ start, end }: Omit<MissingKeys, "group">): boolean =>
+    ranges.some((range) =>
+      overlap(range, { from: "key" in start ? start.key : "", to: end && "key" in end ? end.key : null })
+    );
+  const single = undecided?.keys.map((start) => ({
+    start,
+    ..."key" in start && { end: { key: `${start.key}\0` } },
+  }));
+  return [...keys, ...undecided?.ranges ?? [], ...single ?? []].some(touches) ||
+    [...logs, ...undecided?.logs ?? []].some(hasLog);
+}
+
+function within(ranges: readonly KeyRange[]): Pick<Selected, "ranges" | "hasKey"> {
+  const binary = ranges.map(binaryRange);
+  return { ranges, hasKey: (key) => binary.some((range) => contains(range, binaryString(key))) };
+}

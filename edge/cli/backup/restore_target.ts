@@ -1,0 +1,139 @@
+/** What the cluster tells a restore: which backup it needs, what it has lost, and whether it has been in use. */
+import { CarillonError, restated } from "../../../core/errors.ts";
+import { formatPosition, parsePosition, start } from "../../../core/position.ts";
+import type { ClusterStatus } from "../../../services/api.ts";
+import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
+import type { CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
+import type { Wanted } from "../../backups/choice.ts";
+import { parseName } from "../../backups/stored.ts";
+import { quoted } from "../../cluster/refusals.ts";
+import type { Head } from "../../storage/backup/content.ts";
+import { retriesOn } from "../../storage/backup/retry.ts";
+import type { Call } from "../command.ts";
+import { timeoutOf } from "../connect.ts";
+
+export interface Target {
+  readonly status: ClusterStatus;
+  /** Undefined if the token may not read it. */
+  readonly config: ClusterConfig | undefined;
+  /** The backup for which all that is restored is closed to applications. */
+  readonly awaited: string | undefined;
+  /** Those of the restored groups that are closed, or were given up and never restored. */
+  readonly lost: readonly string[];
+}
+
+const sampledKeys = 1_000;
+
+export async function targetOf(call: Call, carillon: CarillonWithAdmin): Promise<Target> {
+  const status = await carillon.status(timeoutOf(call));
+  const config = await carillon.admin.config(timeoutOf(call)).catch(ifRefused);
+  const { restoring } = config ?? status;
+  const group = call.text("group");
+  const givenUp =
+    status.backup?.losses.filter(({ cause, isRestored }) => cause === "give-up" && !isRestored) ?? [];
+  const lost = new Set([...restoring?.groups ?? [], ...givenUp.map(({ group }) => group)]);
+  return {
+    status,
+    config,
+    awaited: restoring?.groups
+      ? config?.groups.find(({ name }) => name === group)?.restoring
+      : restoring?.backup,
+    lost: status.groups.map(({ name }) => name).filter((name) => lost.has(name) && name === (group ?? name)),
+  };
+}
+
+export function wantedBy(call: Call, { status, config, awaited }: Target): Wanted {
+  const group = call.text("group");
+  const { series, losses } = status.backup ?? {};
+  const common = { cluster: status.cluster, ...awaited && parseName(awaited) && { name: awaited } };
+  if (group === undefined) return { ...common, targetSeries: series };
+  return {
+    ...common,
+    series,
+    restoredFrom: config?.restoredFrom,
+    groups: [group],
+    region: config?.regions?.find(({ groups }) => groups.includes(group))?.name,
+    losses,
+  };
+}
+
+/**
+ * Whether the cluster had data when the backup was made. If not, its data may be only the writes of an application that
+ * kept running, or half of a restore. False if in doubt.
+ */
+export async function predates(
+  call: Call,
+  { kv }: CarillonWithAdmin,
+  { config }: Target,
+  head: Head,
+): Promise<boolean> {
+  if (config !== undefined && config.version < (head.layout?.version ?? 0)) return false;
+  const hadData = async (at?: string): Promise<boolean> => {
+    const { entries, position } = await kv.scan({
+      limit: sampledKeys,
+      keysOnly: true,
+      ...at && { at },
+      ...timeoutOf(call),
+    });
+    return position >= head.position &&
+      entries.some(({ key, version }) => key !== counterKey && version <= head.position);
+  };
+  const { major } = parsePosition(head.position) ?? start;
+  try {
+    return await hadData() || await hadData(formatPosition({ major, group: 0xffff, minor: 0xff }));
+  } catch (error) {
+    if (!(error instanceof CarillonError) || error.code === "cancelled") throw error;
+    return false;
+  }
+}
+
+/** Opens what was closed and is now restored, and records that lost groups are back. */
+export async function finishRestore(
+  call: Call,
+  { admin }: CarillonWithAdmin,
+  target: Target,
+  head: Head,
+): Promise<void> {
+  const { config, lost } = target;
+  const { restoring } = config ?? target.status;
+  const isWhole = restoring !== undefined && restoring.groups === undefined;
+  if (call.text("prefix") !== undefined || isWhole && call.text("group") !== undefined) {
+    if (restoring === undefined) return;
+    return await call.output.note(
+      "! The data stays closed to applications. When all of it is back, run: carillon backup open",
+    );
+  }
+  const idIn = (layout: Head["layout"], group: string): number | undefined =>
+    layout?.groups.find(({ name }) => name === group)?.id;
+  // A backup of the group's successor does not undo the loss.
+  const groups = lost.filter((name) =>
+    !head.missing?.groups.includes(name) &&
+    (restoring?.groups?.includes(name) || idIn(head.layout, name) !== idIn(config, name))
+  );
+  if (!isWhole && groups.length === 0) return;
+  const opened = groups.filter((name) => restoring?.groups?.includes(name));
+  try {
+    await retriesOn(call.clock)(() => admin.finishRestore({ ...timeoutOf(call), ...!isWhole && { groups } }));
+  } catch (error) {
+    if (!(error instanceof CarillonError)) throw error;
+    const command = ["carillon backup open", ...isWhole ? [] : groups.map(quoted)].join(" --group ");
+    if (!isWhole && opened.length === 0) {
+      return await call.output.note(
+        `! The cluster has not recorded the restore (${error.message}); try: ${command}`,
+      );
+    }
+    const why = error.message.replace(/; try: .*$/, "");
+    throw restated(error, `${why}; the backup is restored, but may still be closed; try: ${command}`, {
+      outcome: "applied",
+    });
+  }
+  for (const what of isWhole ? ["the cluster"] : opened.map((name) => `group ${name}`)) {
+    await call.output.note(`opened ${what} to applications`);
+  }
+}
+
+function ifRefused(error: unknown): undefined {
+  const isRefusal = error instanceof CarillonError &&
+    ["bad-request", "forbidden", "config", "not-found"].includes(error.code);
+  if (!isRefusal) throw error;
+}
