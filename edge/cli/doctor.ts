@@ -15,6 +15,14 @@ import { backupFindings, backupsIn } from "./doctor/backups.ts";
 import { issuerFindings, issuersIn } from "./doctor/issuers.ts";
 import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
 import { memoryFindings } from "./doctor/memory.ts";
+import {
+  causesFirst,
+  outageFindings,
+  renewal,
+  unavailableAt,
+  withLinksFolded,
+  withOutageAdvice,
+} from "./doctor/outages.ts";
 import { regionFindings } from "./doctor/regions.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
 import { statesIn } from "./doctor/states.ts";
@@ -33,7 +41,7 @@ export async function doctor(call: Call): Promise<number> {
   const [status, cluster] = await withNode(
     call,
     async (carillon) => [await carillon.status(timeoutOf(call)), await clusterOf(carillon.admin)] as const,
-  );
+  ).catch((error: unknown) => Promise.reject(withOutageAdvice(error)));
   const { node: first, nodes } = status;
   const invited = invitedIn(cluster);
   const examined = Promise.all(
@@ -47,7 +55,8 @@ export async function doctor(call: Call): Promise<number> {
     examined,
     cluster === null ? [] : withNode(call, ({ admin }) => checkFindings(admin, urlFlag)),
   ]);
-  const findings = [
+  const findings = causesFirst([
+    ...cluster === null ? [] : await outagesOf(call, cluster, reports, urlFlag),
     ...findingsOf(reports.map((report) => withoutExpected(report, cluster))),
     ...checked,
     ...timeFindings(reports),
@@ -65,10 +74,10 @@ export async function doctor(call: Call): Promise<number> {
       ...regionFindings(cluster, status),
       ...writerFindings(cluster, reports.flatMap(({ writes }) => writes ?? [])),
     ]),
-  ];
+  ]);
   const { output } = call;
   if (output.format !== "text") await output.json({ findings });
-  else await show(call, findings);
+  else await show(call, output.human ? withLinksFolded(findings) : findings);
   return findings.some(({ level }) => level === "wrong") ? exits.failed : exits.fine;
 }
 
@@ -82,12 +91,27 @@ async function clusterOf(admin: Admin): Promise<ClusterConfig | null> {
   }
 }
 
+async function outagesOf(
+  call: Call,
+  cluster: ClusterConfig,
+  reports: readonly Report[],
+  urlFlag: string,
+): Promise<Finding[]> {
+  const statuses = reports.flatMap(({ status }) => status ?? []);
+  if (statuses.every((status) => unavailableAt(status).length === 0)) return [];
+  const recovery = await withNode(call, ({ admin }) => admin.recoveryStatus({ timeoutMs: nodeMs })).catch(
+    () => null,
+  );
+  return outageFindings({ cluster, statuses, recovery, urlFlag });
+}
+
 async function examine(call: Call, name: string, urls: readonly string[]): Promise<Report> {
   try {
     return await withNode(call, (carillon) => ask(call, carillon, name, urls[0]!), urls);
   } catch (error) {
     const report = unanswered(name, urls[0]!, error instanceof Error ? error.message : String(error));
-    const remedy = error instanceof CarillonError ? nextForTls(error, name) : null;
+    if (!(error instanceof CarillonError)) return report;
+    const remedy = error.facts["tls"] === "expired" ? renewal(name) : nextForTls(error, name);
     return remedy === null ? report : { ...report, remedy };
   }
 }
@@ -96,9 +120,8 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
   const { admin } = carillon;
   const end = call.clock.mono() + nodeMs;
   const timeLeft = (): AdminOptions => ({ timeoutMs: Math.max(1, end - call.clock.mono()) });
-  const { node, durability, nodes, blocked = [], memory, history } = await carillon.status({
-    timeoutMs: nodeMs,
-  });
+  const status = await carillon.status({ timeoutMs: nodeMs });
+  const { node, durability, nodes, blocked = [], memory, history } = status;
   if (node !== name) return unanswered(name, url, `node ${node} responds at that address`);
   const askedAt = call.clock.unixMs();
   const links = await admin.links(timeLeft());
@@ -109,6 +132,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
     url,
     trouble: null,
     notReady: await failedChecks(admin, timeLeft()),
+    status,
     durability,
     refusals: nodes.flatMap(({ name, refusal }) => refusal === undefined ? [] : [{ name, refusal }]),
     links,

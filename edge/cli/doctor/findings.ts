@@ -8,7 +8,7 @@ import { exactBytes } from "../../network/link/udp/mtu.ts";
 import { span } from "../io/units.ts";
 import type { Quantiles } from "./samples.ts";
 import { ofStates, type States } from "./states.ts";
-import type { Blocked } from "../../../services/api.ts";
+import type { Blocked, ClusterStatus } from "../../../services/api.ts";
 import type { HistoryStatus, MemoryStatus } from "../../../services/api/status.ts";
 import { shellWord } from "../../escape.ts";
 
@@ -22,6 +22,7 @@ export interface Report {
   readonly remedy?: string;
   /** The checks of `/readyz` that failed. */
   readonly notReady: readonly string[];
+  readonly status?: ClusterStatus;
   readonly durability: string;
   readonly links: Pick<LinkReport, "links" | "counts"> | null;
   /** The node's clock minus ours, exact to ± `clockErrorMs`. */

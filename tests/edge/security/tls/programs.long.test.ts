@@ -200,3 +200,14 @@ test(
   },
   180_000,
 );
+
+test("doctor names the renewal of an expired certificate, and no restore", async () => {
+  const { ca, issue } = await testAuthority();
+  const { cert, key } = await issue({ nowMs: Date.now() - 60_000, validMs: 1_000 });
+  for (const [name, text] of Object.entries({ ca, crt: cert, key })) {
+    writeFileSync(join(folder, `old.${name}`), text);
+  }
+  await using node = await start("old");
+  const { code, stderr } = await carillon(`doctor --url :${portOf(node)} --ca old.ca`);
+  expect([code, stderr]).toEqual([5, expect.stringMatching(/has expired.*\n  try: carillon rollout renew /)]);
+});
