@@ -15,30 +15,76 @@ const node = "{{ $labels.instance }}";
 const group = "{{ $labels.group }}";
 const day = 86_400;
 
-/** `job` is the name of the scrape job. Only `up` needs it, because every job has that metric. */
+/**
+ * Longer than Prometheus's default scrape interval, so that one sample pages nobody. Short enough that a restarted
+ * Prometheus fires again before Alertmanager takes the alert for resolved.
+ */
+const outageFor = "90s";
+
+/** `job` is the name of the scrape job. The rules select only its series, so that clusters can share a Prometheus. */
 export function alertsOf(job: string): readonly Alert[] {
   const rule =
     (severity: Alert["severity"]) =>
     (name: string, expr: string, during: string, summary: string, action: string): Alert => ({
       name: `Carillon${name}`,
       severity,
-      expr,
+      expr: expr.replace(
+        /\b(up|carillon_\w+)\b(?:\{(.*?)\})?/g,
+        (_, metric, labels) => `${metric}{job="${job}"${labels === undefined ? "" : `,${labels}`}}`,
+      ),
       for: during,
       summary,
       action,
     });
   const [critical, warning] = [rule("critical"), rule("warning")];
+  const undrained = "unless on (instance) carillon_drained == 1";
+  const refused = "rate(carillon_admission_refused_total[2m])";
+  const requests = "sum without (group, kind) (rate(carillon_request_duration_seconds_count[2m]))";
+  const failures = `rate(carillon_failed_requests_total[2m]) + ${refused}`;
   return [
+    // `absent` also holds when service discovery has dropped the targets. The second term is for crash loops.
+    critical(
+      "ClusterDown",
+      "absent(carillon_ready == 1) or absent(avg_over_time(up[3m]) >= 0.5)",
+      outageFor,
+      `No node of ${job} responds and is ready`,
+      "Run carillon doctor. Start the machines; if they run, check their certificates and the metrics token. Only if all disks are lost, run carillon rollout restore.",
+    ),
+    // The average outlasts a quorum that returns for a moment. Nodes of 0.2.0 report only the groups that they host.
+    critical(
+      "GroupUnavailable",
+      "count by (job, group) ((carillon_group_unavailable == 1" +
+        " or avg_over_time(carillon_group_unavailable[3m]) > 0.5 and carillon_group_unavailable" +
+        ` or carillon_group_inflight unless on (instance, group) carillon_group_coordinator) ${undrained})`,
+      outageFor,
+      `Requests for group ${group} fail at {{ $value }} nodes, which reach no quorum of it`,
+      "Run carillon doctor. Start or reconnect the machines. Only if a region's disks are lost, run carillon rollout restore --region NAME.",
+    ),
+    // It waits for longer than a short burst stays in the rates.
+    critical(
+      "RequestsFailing",
+      `${failures} > 0 unless ${failures} <= 0.05 * (${requests} + ${refused})`,
+      "3m",
+      `Over 5 % of the requests at ${node} fail`,
+      "Run carillon doctor.",
+    ),
+    critical(
+      "ClosedForRestore",
+      "max by (job) (carillon_restoring) == 1",
+      outageFor,
+      `Data of ${job} is closed until its restore ends`,
+      "If the restore was interrupted, repeat it. carillon doctor prints the command.",
+    ),
     warning(
       "NodeDown",
-      `up{job="${job}"} == 0`,
+      "up == 0",
       "2m",
       `${node} does not respond to Prometheus`,
       "Restart or replace the node. If it runs, check the metrics token and its certificate.",
     ),
-    critical(
+    warning(
       "NotReady",
-      "carillon_ready == 0",
+      `carillon_ready == 0 ${undrained}`,
       "2m",
       `${node} cannot serve requests`,
       "Run carillon doctor.",
@@ -163,6 +209,21 @@ export function alertsOf(job: string): readonly Alert[] {
       `${node} cannot store its backup`,
       "Run carillon doctor, and check the destination and its credentials.",
     ),
+    critical(
+      "IssuerWithoutKeys",
+      'max by (job, issuer) (carillon_issuer_keys{state!="expired"} == 0)',
+      outageFor,
+      "JWTs of issuer {{ $labels.issuer }} are refused, because a node has none of its keys",
+      "Run carillon doctor.",
+    ),
+    // Prometheus cannot scrape such a node, and its peers notice nothing, so the rule uses the last sample.
+    critical(
+      "CertificateExpired",
+      "last_over_time(carillon_tls_certificate_expiry_timestamp_seconds[7d]) < time() and up",
+      "0m",
+      `Clients refuse the expired certificate of ${node}`,
+      "Run carillon rollout renew.",
+    ),
     warning(
       "CertificateExpiring",
       `carillon_tls_certificate_expiry_timestamp_seconds - time() < ${14 * day}`,
@@ -185,7 +246,7 @@ export function alertsFile(job: string): string {
     `      - alert: ${alert.name}
         expr: ${JSON.stringify(alert.expr)}
         for: ${alert.for}
-        labels: { severity: ${alert.severity} }
+        labels: { severity: ${alert.severity}, job: ${JSON.stringify(job)} }
         annotations:
           summary: ${JSON.stringify(alert.summary)}
           description: ${JSON.stringify(alert.action)}
@@ -194,6 +255,7 @@ export function alertsFile(job: string): string {
   return `# Alert rules for Prometheus. After a change: promtool check rules alerts.yml
 groups:
   - name: ${JSON.stringify(job)}
+    interval: 30s
     rules:
 ${rules.join("")}`;
 }

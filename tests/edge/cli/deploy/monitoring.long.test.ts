@@ -29,9 +29,17 @@ type Story = readonly (readonly [series: string, healthy: string, troubled: stri
 const flag = (series: string): Story => [[series, "0x60", "1x60"]];
 const day = 86_400;
 const stories: Readonly<Record<string, Story>> = {
+  // n1 is restarting at the end of the hour, so the cluster depends on n2.
+  ClusterDown: [['carillon_ready{instance="n2"}', "1x60", "_x61"], ['up{instance="n2"}', "1x60", "_x61"]],
+  GroupUnavailable: flag('carillon_group_unavailable{group="sin"}'),
+  RequestsFailing: [
+    ["carillon_failed_requests_total", "0+4x60", "0+60x60"],
+    ['carillon_request_duration_seconds_count{group="fra",kind="read"}', "0+1000x60", "0+1000x60"],
+  ],
+  ClosedForRestore: flag("carillon_restoring"),
   // A restart is no reason for an alert.
   NodeDown: [["up", "1x58 0 0", "0x60"]],
-  NotReady: [["carillon_ready", "1x58 0 0", "0x60"]],
+  NotReady: [["carillon_ready", "1x57 stale 0 0", "0x60"]],
   PeerUnreachable: flag('carillon_link_suspected{peer="n2"}'),
   GroupBlocked: [['carillon_blocked_seconds{group="fra",by="sin"}', "2x60", "0+60x60"]],
   MergeWaiting: [['carillon_merge_wait_seconds{group="fra"}', "1x60", "0+60x60"]],
@@ -65,6 +73,13 @@ const stories: Readonly<Record<string, Story>> = {
     ["carillon_backup_interval_seconds", "600x60", "600x60"],
   ],
   BackupFailing: flag("carillon_backup_failing"),
+  IssuerWithoutKeys: [['carillon_issuer_keys{issuer="web",state="failing"}', "2x60", "0x60"]],
+  // The scrapes end with the certificate.
+  CertificateExpired: [[
+    'carillon_tls_certificate_expiry_timestamp_seconds{instance="n2"}',
+    `600x9 stale _x9 ${15 * day}x40`,
+    "600x9 stale",
+  ]],
   CertificateExpiring: [[
     "carillon_tls_certificate_expiry_timestamp_seconds",
     `${15 * day}x60`,
@@ -94,7 +109,10 @@ withPromtool("each rule fires alone in its trouble, and none for a healthy node"
     interval: "1m",
     input_series: Object.entries(stories).flatMap(([name, story]) =>
       story.map(([series, healthy, trouble]) => ({
-        series: series.replace(/\{|$/, '{job="carillon",instance="n1",').replace(/,$/, "}"),
+        series: series.replace(
+          /\{|$/,
+          `{job="carillon",${series.includes("instance=") ? "" : 'instance="n1",'}`,
+        ).replace(/,$/, "}"),
         values: name === troubled ? trouble : healthy,
       }))
     ),
@@ -139,6 +157,10 @@ test(
     );
     // This one has samples only while a group is blocked, as in tests/edge/node/lost_quorum.test.ts.
     named.delete("carillon_blocked_seconds");
+    // This one needs an issuer, as in tests/jwt/cli.long.test.ts.
+    named.delete("carillon_issuer_keys");
+    // outages.long.test.ts closes a group for this one.
+    named.delete("carillon_restoring");
     let absent: string[] = [];
     await until(() => `the node has ${absent.join(", ")}`, async () => {
       const page = await scrape();
