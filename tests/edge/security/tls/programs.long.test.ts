@@ -209,5 +209,5 @@ test("doctor names the renewal of an expired certificate, and no restore", async
   }
   await using node = await start("old");
   const { code, stderr } = await carillon(`doctor --url :${portOf(node)} --ca old.ca`);
-  expect([code, stderr]).toEqual([5, expect.stringMatching(/has expired.*\n  try: carillon rollout renew /)]);
+  expect([code, stderr]).toEqual([5, expect.stringMatching(/has expired.*\n +try: carillon rollout renew /)]);
 });
