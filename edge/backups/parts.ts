@@ -1,6 +1,7 @@
 /** Divides a cluster's groups into the parts of a backup. Every node computes the same division. */
 import type { NodeId } from "../../core/ids.ts";
-import type { NodeSpec } from "../../core/topology.ts";
+import type { GroupSpec, NodeSpec } from "../../core/topology.ts";
+import { awaitedBackup } from "../../services/call/restoring.ts";
 import { policyOf, type RegionalTopology } from "../cluster/regions/policy.ts";
 import { wholePart } from "./stored.ts";
 
@@ -16,16 +17,27 @@ export interface Part {
 /** Each holds a snapshot until the part is stored. */
 const writersMax = 3;
 
-/** Writers are in regions that have the data already, and they store it in their own region's destination. */
+/** A group that is closed for a restore is a part without writers, so no backup is complete until it is open. */
 export function partsOf(topology: RegionalTopology): Part[] {
-  const { nodes, groups, order } = topology;
+  const all = topology.groups.filter(({ spans }) => spans.length === 0);
+  const closed = all.filter((group) => awaitedBackup(topology, group) !== undefined);
+  const open = all.filter((group) => !closed.includes(group));
+  return [
+    ...divide(topology, open, closed.length === 0),
+    ...closed.map(({ name }) => ({ name: `group.${name}`, groups: [name], writers: [] })),
+  ];
+}
+
+/** Writers are in regions that have the data already, and they store it in their own region's destination. */
+function divide(topology: RegionalTopology, groups: readonly GroupSpec[], areAll: boolean): Part[] {
+  const { nodes, order } = topology;
   // Positions of the merge `rr` are not times, so separate snapshots could not agree on one.
-  if (order.merge === "rr" || nodes.every(({ region }) => region === nodes[0]!.region)) {
+  if (areAll && (order.merge === "rr" || nodes.every(({ region }) => region === nodes[0]!.region))) {
     const name = order.merge === "rr" ? wholePart : nodes[0]!.region;
     return [{ name, groups: null, writers: writersAmong(nodes) }];
   }
   const parts = new Map<string, Part>();
-  for (const group of groups.filter(({ spans }) => spans.length === 0)) {
+  for (const group of groups) {
     const replicas = nodes.filter(({ id }) => group.learners.includes(id));
     const regions = [...new Set(replicas.map(({ region }) => region))];
     const policy = policyOf(topology, group.id)?.name;

@@ -1,33 +1,32 @@
 /**
  * Makes this node's share of the scheduled backups (docs/decisions/0134). Backups are due at multiples of the interval, so
  * all regions take their snapshots at the same time without a message. A snapshot cannot be taken later, so each writer
- * of a part takes one. The first stores it, and the others hold theirs until they see its manifest, or take over.
+ * of a part takes one, and holds it until the part is verified or the next is due.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
+import type { NodeSpec } from "../../core/topology.ts";
+import type { NodeView } from "../../core/view.ts";
 import type { BackupState, Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
+import { type BackupCheck, readTimeoutMs } from "../admin/api.ts";
 import type { RegionalTopology } from "../cluster/regions/policy.ts";
 import type { Happening } from "../health/event.ts";
 import type { BackupStatus } from "../health/health.ts";
 import type { Runtime } from "../runtime.ts";
 import type { BackupFile, Service } from "../security/access/service.ts";
 import type { Destination } from "./destination.ts";
-import { Ledger } from "./ledger.ts";
-import { lossesIn } from "./losses.ts";
+import { type Hold, Ledger } from "./ledger.ts";
+import { describeLocation } from "./location.ts";
+import { isAfter, lossesIn } from "./losses.ts";
 import { openDestination } from "./open.ts";
 import { type Part, partsOf } from "./parts.ts";
 import type { BackupPlan } from "./plan.ts";
-import {
-  formatName,
-  type Manifest,
-  type NewPart,
-  parseName,
-  readManifest,
-  readText,
-  removeBackup,
-  storePart,
-} from "./stored.ts";
+import { probe } from "./probe.ts";
+import { expire } from "./retention.ts";
+import { formatName, type Manifest, type NewPart } from "./stored.ts";
+import { type Attempt, writePart } from "./writer.ts";
 
 export interface ScheduleOptions {
   readonly plan: BackupPlan;
@@ -37,6 +36,10 @@ export interface ScheduleOptions {
   readonly self: NodeId;
   /** The store of the configuration group. */
   readonly kv: Kv;
+  readonly view: () => NodeView;
+  /** The node's data directory. */
+  readonly data: string | undefined;
+  /** Its files can be read repeatedly, until they are closed. */
   readonly take: Service["backup"];
   /** The time of timestamps. It names the position of a snapshot, and never goes back, so the last name is the newest. */
   readonly nowMs: () => number;
@@ -47,12 +50,25 @@ export interface ScheduleOptions {
   readonly ca: string | undefined;
 }
 
+/** The work on one part of one backup. */
+interface Job {
+  readonly part: Part;
+  readonly parts: readonly Part[];
+  /** Ends the retries when the next backup is due. */
+  readonly due: AbortController;
+  /** Its first attempt is in progress. That is left to finish, or a large part would never be stored. */
+  isBusy: boolean;
+}
+
 /** A snapshot is requested this long before its time, so that no replica has passed that. */
 const leadMsMax = 3_000;
 const pollMsMax = 30_000;
-/** A writer shows this often that it is still at work. */
 const beatMsMax = 5_000;
-const silentBeatsMax = 3;
+/** A group may be without a coordinator for this long before a part is stored without it. */
+const graceMsMax = 30_000;
+const firstPauseMs = 1_000;
+/** Less than a client's default timeout. */
+const probeMs = 8_000;
 /** A hung network mount must not keep the node from stopping. */
 const closeMs = 2_500;
 
@@ -60,10 +76,13 @@ export class Schedule {
   readonly #options: ScheduleOptions;
   readonly #closing = new AbortController();
   readonly #ledger: Ledger;
-  /** The work in progress, by the name of its part. */
-  readonly #running = new Map<string, Promise<void>>();
+  readonly #running = new Map<Job, Promise<void>>();
   /** The parts whose latest attempt has failed, and "" if the latest expiry has. */
   readonly #failing = new Set<string>();
+  /** The parts whose latest backup lacks the credentials. */
+  readonly #warnings = new Map<string, string>();
+  #holds: readonly Hold[] = [];
+  #probing: Promise<string[]> | null = null;
   #series: string | null = null;
   #lastAtMs = 0;
   #expiredBeforeMs = 0;
@@ -84,12 +103,44 @@ export class Schedule {
   }
 
   state(): Omit<BackupState, "losses"> {
-    return this.#series === null ? {} : { series: this.#series };
+    const series = this.#series;
+    if (series === null) return {};
+    const kept = this.#holds.map(({ loss, lastMs }) => ({
+      loss,
+      ...lastMs > 0 && { backup: formatName({ atMs: lastMs, series }) },
+    }));
+    return { series, kept, warnings: [...this.#warnings.values()] };
+  }
+
+  /** Tries this node's destination. Concurrent calls share one probe, so a hung mount collects none. */
+  async check(): Promise<Omit<BackupCheck, "node">> {
+    const { plan, runtime, data } = this.#options;
+    const { name, region } = this.#node;
+    const ended = new AbortController();
+    let to: string | null = null;
+    try {
+      to = describeLocation(plan.locationOf(region));
+      const id = `${name}-${runtime.entropy().toString(16)}`;
+      this.#probing ??= this.#withDestination(ended.signal, (destination) => probe(destination, id, data))
+        .finally(() => this.#probing = null);
+      const warnings = await Promise.race([this.#probing, this.#sleep(probeMs, ended.signal)]);
+      if (warnings) return { to, error: null, warnings };
+      return {
+        to,
+        error: `Cannot use ${to}: it has been silent or failing for ${probeMs / 1_000} s`,
+        warnings: [],
+      };
+    } catch (error) {
+      return { to, error: reasonOf(error), warnings: [] };
+    } finally {
+      ended.abort();
+    }
   }
 
   /** Abandons the parts in progress, which other writers then store. */
   async close(): Promise<void> {
     this.#closing.abort();
+    for (const { due } of this.#running.keys()) due.abort();
     const ended = new AbortController();
     void Promise.all(this.#running.values()).then(() => ended.abort());
     await this.#sleep(closeMs, ended.signal);
@@ -109,160 +160,217 @@ export class Schedule {
       doneMs = atMs;
       const parts = partsOf(topology);
       const own = parts.filter(({ writers }) => writers.includes(self));
-      for (const name of this.#failing) {
-        if (name !== "" && !own.some((part) => part.name === name)) this.#failing.delete(name);
+      for (const name of [...this.#failing, ...this.#warnings.keys()]) {
+        if (name === "" || own.some((part) => part.name === name)) continue;
+        this.#failing.delete(name);
+        this.#warnings.delete(name);
       }
+      for (const { due } of this.#running.keys()) due.abort();
       for (const part of own) this.#begin(atMs, part, parts);
     }
   }
 
   #begin(atMs: number, part: Part, parts: readonly Part[]): void {
-    if (this.#running.has(part.name)) {
+    if ([...this.#running.keys()].some((job) => job.isBusy && job.part.name === part.name)) {
       return this.#fail(part.name, "the previous backup is still being stored; raise backup.every");
     }
-    const work = this.#make(atMs, part, parts).then(
-      () => void this.#failing.delete(part.name),
-      (error: unknown) => this.#fail(part.name, error),
-    );
-    this.#running.set(part.name, work.finally(() => this.#running.delete(part.name)));
+    const job: Job = { part, parts, due: new AbortController(), isBusy: true };
+    const work = part.groups === null
+      ? this.#makeWhole(job, atMs)
+      : this.#make(job, atMs, () => this.#takeAt(job, atMs)).catch((error) => this.#fail(part.name, error));
+    this.#running.set(job, work.finally(() => this.#running.delete(job)));
   }
 
-  async #make(atMs: number, part: Part, parts: readonly Part[]): Promise<void> {
-    const { plan, topology, self, take, tell, runtime, nowMs } = this.#options;
-    const { signal } = this.#closing;
-    const writer = topology.nodes.find(({ id }) => id === self)!.name;
-    const backup = formatName({ atMs, series: this.#series ??= await this.#ledger.series() });
-    const { partial } = await this.#withDestination(async (destination) => {
-      // A snapshot of the whole cluster need not agree with any other.
-      if (part.groups === null) await this.#sleep(atMs - nowMs());
+  /** A snapshot of the whole cluster need not agree with any other, so one that fails is made up for under a later name. */
+  async #makeWhole(job: Job, dueMs: number): Promise<void> {
+    const { take, nowMs } = this.#options;
+    const stepMs = Math.ceil(this.#graceMs / 1_000) * 1_000;
+    await this.#retrying(job, async (signal, isFirst) => {
+      // Rounded, so that the writers choose the same name.
+      const atMs = isFirst ? dueMs : Math.ceil(nowMs() / stepMs) * stepMs;
+      await this.#sleep(atMs - nowMs(), signal);
+      signal.throwIfAborted();
+      if (!isFirst && (await this.#ledger.complete()).some((ms) => ms >= dueMs)) {
+        return void this.#failing.delete(job.part.name);
+      }
       // What can be saved during an outage matters most.
-      const file = await take({ signal, partial: true, ...part.groups && { groups: part.groups, at: atMs } });
+      await this.#make(job, atMs, () => take({ signal, partial: isFirst }));
+    });
+  }
+
+  /** A group without a quorum stays before the position, so the snapshot can still be taken when it resumes. */
+  async #takeAt(job: Job, at: number): Promise<BackupFile> {
+    const { take, topology, nowMs } = this.#options;
+    const { groups } = topology;
+    for (let { signal } = this.#closing;; { signal } = job.due) {
+      const beganMs = nowMs();
+      const graceMs = this.#graceMs + Math.max(0, at - beganMs);
+      const timeoutMs = Math.ceil(this.#graceMs) + readTimeoutMs;
       try {
-        const found = await this.#storedByOther(destination, backup, part);
-        if (found !== null) return found;
+        return await take({
+          signal,
+          partial: true,
+          groups: job.part.groups!,
+          at,
+          scheduled: { graceMs },
+          timeoutMs,
+        });
+      } catch (error) {
+        if (signal.aborted) throw new Error("its groups had no quorum until the next backup was due");
+        const isDown = error instanceof CarillonError && error.code === "no-quorum";
+        if (!isDown || job.due.signal.aborted) throw error;
+        if (job.isBusy) this.#fail(job.part.name, error);
+        job.isBusy = false;
+        if (nowMs() - beganMs < graceMs / 2) await this.#sleep(firstPauseMs, job.due.signal);
+        if (topology.groups !== groups) throw error;
+      }
+    }
+  }
+
+  /** Throws if the snapshot fails or is partial. Later failures are reported and retried here. */
+  async #make(job: Job, atMs: number, take: () => Promise<BackupFile>): Promise<void> {
+    const { plan, topology, view, runtime, tell } = this.#options;
+    const { part, parts } = job;
+    const losses = lossesIn(topology, view());
+    const groups = topology.groups.filter(({ name, spans }) =>
+      part.groups?.includes(name) ?? spans.length === 0
+    );
+    const { cluster, restoredFrom } = topology;
+    const file = await take();
+    let stored: readonly [series: string, Manifest] | undefined;
+    try {
+      // It would pass for a backup from before the loss.
+      if (
+        lossesIn(topology, view()).some((loss) =>
+          !isAfter(losses, loss) && groups.some(({ id }) => id === loss.id)
+        )
+      ) {
+        throw new Error("a group was recovered or given up during the snapshot");
+      }
+      stored = await this.#retrying(job, async (signal, isFirst) => {
+        const series = this.#series ??= await this.#ledger.series(null);
         const about: NewPart = {
-          backup,
-          writer,
-          cluster: topology.cluster,
+          backup: formatName({ atMs, series }),
+          writer: this.#node.name,
+          cluster,
           part: part.name,
           parts: parts.map(({ name }) => name),
           partial: file.isPartial,
-          losses: lossesIn(topology),
-          groups: topology.groups.filter(({ name, spans }) =>
-            part.groups?.includes(name) ?? spans.length === 0
-          ),
           recipients: plan.recipients,
+          groups,
+          losses,
+          ...restoredFrom !== undefined && { restoredFrom },
         };
-        const store = (): Promise<Manifest> => storePart(destination, about, this.#paced(file));
-        const manifest = await this.#beating(destination, beatFile(backup, part, self), store);
-        tell({ kind: "backup-stored", backup, part: part.name, to: destination.name, bytes: manifest.bytes });
-        return manifest;
-      } finally {
-        file.close();
-      }
-    });
-    if (partial) {
+        MARK: mark?.("backup: a part is tried again from its snapshot", !isFirst);
+        return [
+          series,
+          await this.#store(atMs, { about, file, signal, isFirst, writers: part.writers }),
+        ] as const;
+      });
+    } finally {
+      file.close();
+    }
+    if (stored === undefined) return;
+    job.isBusy = false;
+    const [series, manifest] = stored;
+    const backup = formatName({ atMs, series });
+    this.#warnings.delete(part.name);
+    if (manifest.lacksCredentials) {
+      const reason = `part ${part.name} of ${backup} lacks the tokens and issuers, which could not be read`;
+      this.#warnings.set(part.name, reason);
+      tell({ kind: "backup-warning", reason });
+    }
+    if (manifest.partial) {
       throw new Error(`${backup} is stored, but lacks data that was unavailable; run: carillon doctor`);
     }
     // Every writer records the part, because the one that has stored it may have died just then.
     const division = runtime.crc32(
       new TextEncoder().encode(parts.map(({ name, groups }) => [name, groups]).join(";")),
     );
-    await this.#ledger.record(atMs, part.name, division.toString(16), parts.length).catch((error: Error) => {
-      throw new Error(`it is stored, but the cluster could not record that (${error.message})`);
+    await this.#retrying(job, async () => {
+      await this.#ledger.record({ atMs, series }, division.toString(16), manifest).catch((error: Error) => {
+        throw new Error(`it is stored, but the cluster could not record that (${error.message})`);
+      });
+      this.#lastAtMs = (await this.#ledger.complete())[0] ?? 0;
+      this.#failing.delete(part.name);
     });
-    this.#lastAtMs = (await this.#ledger.complete())[0] ?? 0;
   }
 
-  /**
-   * Waits until the part is stored, or no other writer shows progress. Later writers wait longer, so that one takes over at
-   * a time. If two write after all, each writes its own file, and either manifest is right.
-   */
-  async #storedByOther(destination: Destination, backup: string, part: Part): Promise<Manifest | null> {
-    const { self } = this.#options;
-    const others = part.writers.filter((writer) => writer !== self);
-    let seen = "";
-    for (let silent = 0; silent < part.writers.indexOf(self) * silentBeatsMax;) {
-      await this.#sleep(this.#beatMs);
-      this.#closing.signal.throwIfAborted();
-      const manifest = await readManifest(destination, backup, part.name);
-      if (manifest !== null) return manifest;
-      const beats = await Promise.all(
-        others.map((other) => readText(destination, beatFile(backup, part, other))),
-      );
-      silent = beats.join("") === seen ? silent + 1 : 0;
-      seen = beats.join("");
-    }
-    return null;
-  }
-
-  /** Rewrites a small file while `work` lasts. */
-  async #beating<T>(destination: Destination, file: string, work: () => Promise<T>): Promise<T> {
-    const done = new AbortController();
-    const beats = (async (): Promise<void> => {
-      let count = 0;
-      while (await this.#sleep(this.#beatMs, done.signal), !done.signal.aborted) {
-        // Without it, another writer only stores the part a second time.
-        await destination.write(file, [new TextEncoder().encode(`${++count}\n`)]).catch(() => {});
+  #store(
+    atMs: number,
+    attempt: Pick<Attempt, "about" | "file" | "signal" | "isFirst" | "writers">,
+  ): Promise<Manifest> {
+    const { self, tell } = this.#options;
+    const { backup, part, writer } = attempt.about;
+    return this.#withDestination(attempt.signal, async (destination) => {
+      const manifest = await writePart({
+        ...attempt,
+        destination,
+        self,
+        beatMs: this.#beatMs,
+        sleep: (ms, signal) => this.#sleep(ms, signal),
+        isVerified: (file) => this.#ledger.isVerified(atMs, part, file).catch(() => false),
+      });
+      if (manifest.file.startsWith(`${writer}.carillon`)) {
+        tell({ kind: "backup-stored", backup, part, to: destination.name, bytes: manifest.bytes });
       }
-      if (count > 0) await destination.remove(file).catch(() => {});
-    })();
-    try {
-      return await work();
-    } finally {
-      done.abort();
-      await beats;
-    }
+      return manifest;
+    });
   }
 
-  /** A snapshot in memory is encoded and encrypted without any I/O, so requests get a turn after each block. */
-  async *#paced(file: BackupFile): AsyncGenerator<Uint8Array> {
-    for await (const chunk of file.chunks()) {
-      yield chunk;
-      await this.#sleep(0);
-      this.#closing.signal.throwIfAborted();
+  /** Undefined if the next backup is due first. The pauses grow, because each attempt may upload the whole part. */
+  async #retrying<T>(
+    job: Job,
+    attempt: (signal: AbortSignal, isFirst: boolean) => Promise<T>,
+  ): Promise<T | undefined> {
+    for (let failures = 0, told = ""; failures === 0 || !job.due.signal.aborted; failures++) {
+      const { signal } = job.isBusy ? this.#closing : job.due;
+      try {
+        return await attempt(signal, failures === 0);
+      } catch (error) {
+        job.isBusy = false;
+        if (failures === 0 || !signal.aborted && reasonOf(error) !== told) this.#fail(job.part.name, error);
+        told = reasonOf(error);
+      }
+      await this.#sleep(
+        Math.min(firstPauseMs * 2 ** failures, this.#options.plan.everyMs / 12),
+        job.due.signal,
+      );
     }
   }
 
   /** Learns which backups are complete, and deletes those that they make obsolete. */
   async #follow(): Promise<void> {
-    const { everyMs, keep } = this.#options.plan;
     while (!this.#closing.signal.aborted) {
       // The configuration group may have no quorum yet. If that lasts, the next backup reports it.
-      this.#series ??= await this.#ledger.series().catch(() => null);
-      const complete = await this.#ledger.complete().catch(() => []);
-      this.#lastAtMs = Math.max(this.#lastAtMs, complete[0] ?? 0);
-      const oldestMs = complete[keep - 1] ?? 0;
-      if (oldestMs > this.#expiredBeforeMs && this.#series !== null) {
-        this.#expiredBeforeMs = oldestMs;
-        await this.#expire(oldestMs).then(() => this.#failing.delete(""), (error) => this.#fail("", error));
-      }
-      await this.#sleep(Math.min(pollMsMax, everyMs / 4));
+      await this.#poll().catch(() => {});
+      await this.#sleep(
+        Math.min(this.#series === null ? firstPauseMs : pollMsMax, this.#options.plan.everyMs / 4),
+      );
     }
   }
 
-  async #expire(oldestMs: number): Promise<void> {
-    const { topology, self } = this.#options;
-    const own = partsOf(topology).filter(({ writers }) => writers.includes(self));
-    if (own.length === 0) return;
-    const series = this.#series!;
-    await this.#withDestination(async (destination) => {
-      // A destination that has missed that backup, such as this node's own disk, keeps its older ones.
-      const oldest = formatName({ atMs: oldestMs, series });
-      const manifests = await Promise.all(own.map(({ name }) => readManifest(destination, oldest, name)));
-      if (manifests.every((manifest) => manifest === null)) return;
-      for (const backup of await destination.list("")) {
-        const name = parseName(backup);
-        if (name?.series === series && name.atMs < oldestMs) await removeBackup(destination, backup);
-      }
-    });
+  async #poll(): Promise<void> {
+    const { plan: { keep }, topology, self, nowMs } = this.#options;
+    const series = this.#series = await this.#ledger.series(this.#series);
+    const complete = await this.#ledger.complete();
+    this.#lastAtMs = Math.max(this.#lastAtMs, complete[0] ?? 0);
+    const oldestMs = complete[keep - 1] ?? 0;
+    const held = this.#holds.map(({ loss }) => loss);
+    if (oldestMs <= this.#expiredBeforeMs && lossesIn(topology).every((loss) => isAfter(held, loss))) return;
+    const holds = this.#holds = await this.#ledger.hold(nowMs);
+    this.#expiredBeforeMs = oldestMs;
+    const own = partsOf(topology).filter(({ writers }) => writers.includes(self)).map(({ name }) => name);
+    if (own.length === 0) return void this.#failing.delete("");
+    const retention = { series, oldestMs, holds, own };
+    await this.#withDestination(this.#closing.signal, (destination) => expire(destination, retention))
+      .then(() => this.#failing.delete(""), (error) => this.#fail("", error));
     await this.#ledger.forgetBefore(oldestMs);
   }
 
-  async #withDestination<T>(use: (destination: Destination) => Promise<T>): Promise<T> {
-    const { plan: { locationOf, credentials }, topology, self, runtime, ca } = this.#options;
-    const location = locationOf(topology.nodes.find(({ id }) => id === self)!.region);
-    const destination = openDestination(location, { runtime, credentials, ca, signal: this.#closing.signal });
+  async #withDestination<T>(signal: AbortSignal, use: (destination: Destination) => Promise<T>): Promise<T> {
+    const { plan: { locationOf, credentials }, runtime, ca } = this.#options;
+    const destination = openDestination(locationOf(this.#node.region), { runtime, credentials, ca, signal });
     try {
       return await use(destination);
     } finally {
@@ -273,8 +381,15 @@ export class Schedule {
   #fail(part: string, error: unknown): void {
     if (this.#closing.signal.aborted || error instanceof CarillonError && error.code === "closed") return;
     this.#failing.add(part);
-    const reason = error instanceof Error ? error.message : String(error);
-    this.#options.tell({ kind: "backup-failed", ...part !== "" && { part }, reason });
+    this.#options.tell({ kind: "backup-failed", ...part !== "" && { part }, reason: reasonOf(error) });
+  }
+
+  get #node(): NodeSpec {
+    return this.#options.topology.nodes.find(({ id }) => id === this.#options.self)!;
+  }
+
+  get #graceMs(): number {
+    return Math.min(graceMsMax, this.#options.plan.everyMs / 4);
   }
 
   get #leadMs(): number {
@@ -294,6 +409,6 @@ export class Schedule {
   }
 }
 
-function beatFile(backup: string, { name }: Part, writer: NodeId): string {
-  return `${backup}/${name}/${writer}.writing`;
+function reasonOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
 }

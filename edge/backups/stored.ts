@@ -82,12 +82,13 @@ export interface NewPart
 
 /**
  * Verifies the backup file while it stores it, because its manifest lets older backups expire. For the same reason, a
- * partial one never replaces a whole one that another writer has stored.
+ * partial one never replaces a whole one that another writer has stored. `check` runs before the manifest is written.
  */
 export async function storePart(
   destination: Destination,
   { backup, writer, recipients, groups, ...about }: NewPart,
   chunks: AsyncIterable<Uint8Array>,
+  check?: (manifest: Manifest) => Promise<void>,
 ): Promise<Manifest> {
   const read: Uint8Array[] = [];
   const sections = readBackup(keeping(chunks, read), "the new backup");
@@ -128,6 +129,7 @@ export async function storePart(
     },
     ...layout && !credentials && { lacksCredentials: true },
   };
+  await check?.(manifest);
   const other = manifest.partial ? await readManifest(destination, backup, about.part) : null;
   if (other?.partial === false) return other;
   await destination.write(`${folder}/${manifestFile}`, [

@@ -63,6 +63,8 @@ export type Happening =
   }
   /** Without `part`, old backups could not be deleted. */
   | { readonly kind: "backup-failed"; readonly part?: string; readonly reason: string }
+  /** A part is stored, but lacks the credentials. */
+  | { readonly kind: "backup-warning"; readonly reason: string }
   | JoinEvent
   /** The changed configuration is invalid. The node keeps the previous one. */
   | { readonly kind: "config-refused"; readonly reason: string }
@@ -235,6 +237,8 @@ export function describe(event: Happening): string {
       return `keeps its current TLS certificate: ${event.reason}`;
     case "backup-stored":
       return `stored part ${event.part} of backup ${event.backup} in ${event.to}`;
+    case "backup-warning":
+      return `reports that ${event.reason}`;
     case "backup-failed":
       return event.part === undefined
         ? `could not delete old backups: ${event.reason}`
@@ -362,6 +366,7 @@ const troubles: readonly Happening["kind"][] = [
   "config-refused",
   "certificate-refused",
   "backup-failed",
+  "backup-warning",
   "slow-reader",
   "damage-found",
   "differs",

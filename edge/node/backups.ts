@@ -7,16 +7,18 @@ import type { BackupSettings } from "../config/backup.ts";
 import { backupPlanOf } from "../config/backup_values.ts";
 import { type BackupStatus, clusterMs, shiftMs } from "../health/health.ts";
 import type { AccessOptions } from "../security/access/access.ts";
-import { backupFiles } from "../security/access/backups.ts";
+import { backupFile } from "../security/access/backups.ts";
 
 export interface NodeBackups {
   start(
-    node: Pick<ScheduleOptions, "runtime" | "topology" | "self" | "kv" | "tell">,
+    node: Pick<ScheduleOptions, "runtime" | "topology" | "self" | "kv" | "data" | "tell">,
     access: AccessOptions,
   ): void;
   /** Null until it has started. */
   status(): BackupStatus | null;
   state(): Omit<BackupState, "losses">;
+  /** Undefined until it has started. */
+  check(): ReturnType<Schedule["check"]> | undefined;
   close(): Promise<void>;
 }
 
@@ -38,16 +40,17 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
   const ca = plan.ca === undefined ? undefined : await loadAuthorities(plan.ca, "backup.ca");
   let schedule: Schedule | null = null;
   return {
-    start(node, { carillon, now, health, cluster, credentials }) {
+    start(node, { carillon, view, now, health, cluster, credentials }) {
       const nowMs = (): number => clusterMs(now().wall, health) + shiftMs(health);
       const sources = { cluster, credentials: credentials! };
       // The limit on clients' backups does not apply: the schedule takes each part once at a time.
-      const take: ScheduleOptions["take"] = (options) =>
-        backupFiles((options) => carillon.backup(options), nowMs, sources)(options);
-      schedule = new Schedule({ ...node, plan, ca, nowMs, shiftMs: () => shiftMs(health), take });
+      const take: ScheduleOptions["take"] = (options = {}) =>
+        backupFile((options) => carillon.backup(options), nowMs, sources, options);
+      schedule = new Schedule({ ...node, plan, ca, view, nowMs, shiftMs: () => shiftMs(health), take });
     },
     status: () => schedule?.status() ?? null,
     state: () => schedule?.state() ?? {},
+    check: () => schedule?.check(),
     close: async () => await schedule?.close(),
   };
 }

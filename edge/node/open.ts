@@ -141,7 +141,14 @@ export async function openNode(
     local.watch();
     const { services, access } = local.components;
     backups?.start(
-      { runtime, topology, self, kv: services.cluster!, tell: (event) => local.tell(event) },
+      {
+        runtime,
+        topology,
+        self,
+        kv: services.cluster!,
+        data: node.checkpointing.disk?.root,
+        tell: (event) => local.tell(event),
+      },
       access(),
     );
     const readyWithinMs = options.readyWithinMs ?? (topology.nodes.length === 1 ? aloneReadyWithinMs : 0);

@@ -13,6 +13,11 @@ export interface BackupOptions extends CallOptions {
   readonly groups?: readonly string[];
   /** Makes a part: the time of its position, in Unix milliseconds. Parts with the same one form one backup. */
   readonly at?: number;
+  /**
+   * For a caller that read the configuration before `at`. The replicas then skip the quorum check, which during an election
+   * would last until they have passed the position. `graceMs`: how long a group may be without a coordinator.
+   */
+  readonly scheduled?: { readonly graceMs: number } | undefined;
 }
 
 /** What a restore needs to join a part with the others. No part can tell alone where moving data is at the position. */
@@ -43,7 +48,7 @@ export interface Backup {
   readonly bytes: number;
   /** Sorted by name. */
   readonly logs: readonly BackedUpLog[];
-  /** Yields the entries in batches, in no particular order. */
+  /** Yields the entries in batches, in no particular order. Each call begins the reading of the backup anew. */
   entries(): AsyncIterable<readonly BackedUpEntry[]>;
   /** Must always be called: until then, obsolete data files cannot be deleted. */
   close(): void;

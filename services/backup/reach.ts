@@ -6,7 +6,7 @@ import type { Context } from "../call/context.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /** Long enough for an election. */
-const graceMs = 1_500;
+const defaultGraceMs = 1_500;
 const pollMs = 100;
 
 /** Why a replica is missing from a backup. */
@@ -22,7 +22,7 @@ export interface Absence {
 export async function reach(
   context: Context,
   replica: Replica,
-  options: CallOptions | undefined,
+  options: (CallOptions & { readonly scheduled?: { readonly graceMs: number } | undefined }) | undefined,
   wait: (options: CallOptions) => Promise<void>,
 ): Promise<Absence | null> {
   const { orderer } = context;
@@ -34,12 +34,17 @@ export async function reach(
   const leaderless = (): readonly string[] => orderer.leaderless().filter((name) => needed.includes(name));
   const stop = new AbortController();
   let down: readonly string[] = [];
+  const graceMs = options?.scheduled?.graceMs ?? defaultGraceMs;
+  // An election may begin at any time during the wait for a position.
+  let leaderlessMs = 0;
   const poll = (): void => {
-    down = leaderless();
+    const now = leaderless();
+    leaderlessMs = now.length === 0 ? 0 : leaderlessMs + pollMs;
+    if (leaderlessMs >= graceMs) down = now;
     if (down.length > 0) stop.abort();
     else cancel = context.after(pollMs, poll);
   };
-  let cancel = context.after(graceMs, poll);
+  let cancel = context.after(pollMs, poll);
   const abort = (): void => stop.abort();
   if (options?.signal?.aborted) abort();
   options?.signal?.addEventListener("abort", abort);

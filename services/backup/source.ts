@@ -45,7 +45,7 @@ export interface ViewSummary {
 
 /** `absentLogs`: the group's keys are available, but its logs wait for a spanning group. */
 export type SourceItem =
-  /** The first item: the replica has every write that was acknowledged before the stream was opened. */
+  /** The first item. Unless `scheduled` is set, the replica has every write that was acknowledged before the stream was opened. */
   | { readonly kind: "confirmed"; readonly position: Position; readonly absentLogs?: Absence | undefined }
   | { readonly kind: "taken"; readonly summary: ViewSummary; readonly absentLogs?: Absence | undefined }
   | { readonly kind: "invalidated"; readonly why: string }
@@ -53,7 +53,7 @@ export type SourceItem =
   /** Follows the keys, and the records of each log. */
   | { readonly kind: "end" };
 
-interface SourceArgs extends Pick<BackupOptions, "partial" | "timeoutMs"> {
+interface SourceArgs extends Pick<BackupOptions, "partial" | "scheduled" | "timeoutMs"> {
   readonly group: GroupId;
   /** The reader understands `absentLogs`. 3731bca9 neither sends this nor reads it. */
   readonly mayOmitLogs?: boolean;
@@ -97,11 +97,13 @@ export const backupStream: PeerStream<SourceArgs, SourceItem, SourceRequest> = p
     };
     // As a feed, it also ends when this node closes or gives up the replica.
     const requests = new Feed({ take: () => queue.shift() ?? null, stop }, context.feeds, signal);
-    await reachAll(source, (replica, options) => ready(context, replica, options, what)).catch((error) => {
-      // The feed has the better reason if it has ended already.
-      requests.fail(error);
-      return requests.next();
-    });
+    const consistency = given.scheduled === undefined ? "linearizable" : "local";
+    await reachAll(source, (replica, options) => ready(context, replica, { ...options, consistency }, what))
+      .catch((error) => {
+        // The feed has the better reason if it has ended already.
+        requests.fail(error);
+        return requests.next();
+      });
     return {
       items: respond(source, requests),
       receive(request: SourceRequest): void {

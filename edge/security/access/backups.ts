@@ -9,7 +9,7 @@ import { backupAheadMsMax } from "../../protocols/formats/backup_frame.ts";
 import { writeBackup } from "../../storage/backup/content.ts";
 import { savedLayout, type Settings } from "../../storage/backup/layout.ts";
 import type { CredentialStore } from "../credentials/store.ts";
-import type { Service } from "./service.ts";
+import type { BackupFile, Service } from "./service.ts";
 
 /** Each backup keeps old data files on disk, and up to 16 MiB of each group in memory. */
 const backupsMax = 4;
@@ -39,23 +39,35 @@ export function backupFiles(
     const slot = Symbol();
     running.add(slot);
     try {
-      const backup = await take(withWait(options, nowMs() + shiftMs(), shiftMs()));
+      const file = await backupFile(take, nowMs, sources, options, shiftMs());
       const close = (): void => {
         running.delete(slot);
-        backup.close();
+        file.close();
       };
-      const at = new Date(options.at ?? nowMs()).toISOString();
-      const settings = await settingsOf(sources, options.signal);
-      return {
-        position: backup.position,
-        isPartial: lacksRequested(backup, options),
-        chunks: () => writeBackup(backup, at, close, settings),
-        close,
-      };
+      return { ...file, chunks: () => file.chunks(close), close };
     } catch (error) {
       running.delete(slot);
       throw error;
     }
+  };
+}
+
+/** A file that can be read repeatedly until it is closed. `end` is called after each reading. */
+export async function backupFile(
+  take: Services["backup"],
+  nowMs: () => number,
+  sources: SettingSources,
+  options: BackupOptions,
+  shiftMs: number = 0,
+): Promise<Omit<BackupFile, "chunks"> & { chunks(end?: () => void): AsyncIterable<Uint8Array> }> {
+  const backup = await take(withWait(options, nowMs() + shiftMs, shiftMs));
+  const at = new Date(options.at ?? nowMs()).toISOString();
+  const settings = await settingsOf(sources, options.signal);
+  return {
+    position: backup.position,
+    isPartial: lacksRequested(backup, options),
+    chunks: (end = () => {}) => writeBackup(backup, at, end, settings),
+    close: () => backup.close(),
   };
 }
 
@@ -67,7 +79,7 @@ function withWait(options: BackupOptions, nowMs: number, shiftMs: number): Backu
   const { at, timeoutMs = readTimeoutMs } = options;
   if (at === undefined) return options;
   const lacksShift = shiftMs > 0 && at < nowMs;
-  if (Math.abs(at - nowMs) <= backupAheadMsMax && !lacksShift) {
+  if (options.scheduled !== undefined || Math.abs(at - nowMs) <= backupAheadMsMax && !lacksShift) {
     const waitMs = Math.max(0, Math.ceil(at - nowMs));
     return { ...options, timeoutMs: Math.min(timeoutMs + waitMs, defaultServiceLimits.timeoutMsMax) };
   }

@@ -45,7 +45,9 @@ export async function takeBackup(context: Context, options: BackupOptions = {}):
     options.signal?.addEventListener("abort", abort);
     if (options.signal?.aborted) abort();
     try {
-      const result = await attempt(context, options, firstLeadMs * 2 ** (tries - 1), stop);
+      // The configuration may have changed since the first attempt.
+      const own = tries === 1 ? options : { ...options, scheduled: undefined };
+      const result = await attempt(context, own, firstLeadMs * 2 ** (tries - 1), stop);
       if (typeof result !== "string") return result;
       if (tries === triesMax) throw invalidated(result);
       abort();
@@ -230,7 +232,7 @@ class Connection {
   static async open(
     { orderer: { topology }, peers }: Context,
     group: GroupSpec,
-    { partial, timeoutMs }: BackupOptions,
+    { partial, scheduled, timeoutMs }: BackupOptions,
     stop: AbortController,
     isStandby = false,
   ): Promise<Connection> {
@@ -244,6 +246,7 @@ class Connection {
         mayOmitLogs: true,
         ...isLocal && { isLocal },
         ...partial && { partial },
+        ...scheduled && { scheduled },
         ...timeoutMs !== undefined && { timeoutMs },
       },
       { what, signal: stop.signal, timeoutMs, isPinned: true, avoidsLag: true, isStandby },
@@ -289,8 +292,8 @@ class SourceView implements GroupView {
   #standby: Promise<Standby | null> | undefined;
   /** Those of the latest request for keys. */
   #copies: readonly number[] = [];
-  /** The sections that have been requested and not read to their end, the next one last. */
-  #upcoming: string[] = [];
+  /** The sections that have been requested and not read to their end, the next one last. Null: of an abandoned reading. */
+  #upcoming: (string | null)[] = [];
 
   constructor(source: Connection, summary: ViewSummary, standby: Promise<Standby | null> | undefined) {
     const { size, moving, unassigned = [], logs } = summary;
@@ -312,6 +315,7 @@ class SourceView implements GroupView {
         ),
       entries: (copies) => {
         this.#copies = indexesOf(copies);
+        this.#upcoming.fill(null);
         this.#request([keysSection]);
         return this.#entries(this.keys.size(copies).entries);
       },
@@ -342,7 +346,7 @@ class SourceView implements GroupView {
   }
 
   #send(request: SourceRequest, sections: readonly string[]): void {
-    this.#upcoming = sections.toReversed().concat(this.#upcoming);
+    this.#upcoming = [...sections.toReversed(), ...this.#upcoming];
     this.#source.send(request);
   }
 
@@ -390,7 +394,7 @@ class SourceView implements GroupView {
       omitsUnassigned &&
       JSON.stringify(this.summary.unassigned) !== JSON.stringify(standby.summary.unassigned)
     ) throw error;
-    const sections = this.#upcoming.toReversed();
+    const sections = this.#upcoming.filter((section) => section !== null).reverse();
     this.#source = standby.source;
     this.#upcoming = [];
     this.#request(sections);
