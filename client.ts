@@ -26,6 +26,7 @@ export type {
   AuditOptions,
   AuditPage,
   AuditRecord,
+  BackupCheck,
   BackupOptions,
   CarillonWithAdmin,
   ChangeOptions,

@@ -36,6 +36,7 @@ import type {
 } from "./arguments.ts";
 import type {
   AuditPage,
+  BackupCheck,
   CreatedToken,
   CredentialList,
   DescribedEvent,
@@ -158,6 +159,8 @@ export interface AdminService extends AdminChanges, CredentialChanges {
   recoveryStatus(options?: AdminOptions): Promise<RecoveryStatus>;
   /** Compares all groups with each other, the configuration and the catalog. A group without a quorum is `unchecked`. */
   check(options?: AdminOptions): Promise<CheckReport>;
+  /** Writes, lists, reads and deletes a small file at this node's destination of scheduled backups. */
+  checkBackups(options?: AdminOptions): Promise<BackupCheck>;
   links(options?: AdminOptions): Promise<LinkReport>;
   /** Which keys clients write through this node, from a sample. Empty while all nodes are in one region. */
   writes(options?: AdminOptions): Promise<WriteReport>;

@@ -132,6 +132,7 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
     true,
   ),
   revokeCredential: call("DELETE /v1/credentials/{credential}", { name: credentialName }, args.RevokeOptions),
+  checkBackups: call("GET /v1/backup/check"),
   links: call("GET /v1/links"),
   writes: call("GET /v1/writes"),
   usage: call("GET /v1/usage"),

@@ -21,6 +21,7 @@ import type { Events } from "../health/events.ts";
 import type {
   AdminOptions,
   AdminService,
+  BackupCheck,
   ChangeOptions,
   ClusterConfig,
   DescribedEvent,
@@ -47,6 +48,8 @@ export interface AdminSources extends CredentialSources {
   };
   readonly view: () => NodeView;
   readonly events: Events;
+  /** Undefined without scheduled backups. */
+  readonly checkBackups?: (() => Promise<Omit<BackupCheck, "node">> | undefined) | undefined;
   readonly samples?: { recent(): readonly KeySample[] } | null;
   readonly metrics?: {
     readonly links?: () => readonly (Partial<LinkStatus> & Pick<LinkStatus, "peer">)[];
@@ -158,6 +161,10 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     finishRestore: async (options) => await control(options).finishRestore(options?.groups),
     repair: async (options) => await control(options).repair(),
 
+    async checkBackups() {
+      const { node } = await sources.carillon.status();
+      return { node, to: null, error: null, warnings: [], ...await sources.checkBackups?.() };
+    },
     links: () => linkReport(sources),
     async writes() {
       const { carillon, cluster, samples } = sources;

@@ -192,3 +192,11 @@ export interface CredentialList {
 
 export type AuditPage = Static<typeof AuditPage>;
 export const AuditPage = object({ records: list(AuditRecord, "Newest first.") });
+
+export type BackupCheck = Static<typeof BackupCheck>;
+export const BackupCheck = object({
+  node: text,
+  to: orNull(text, "The node's destination. Null if it has none."),
+  error: orNull(text, "Why a backup could not be stored there, or not be restored."),
+  warnings: about(texts, "About the destination, and the node's latest backup."),
+});

@@ -6,10 +6,11 @@ import type { DataLoss } from "../../services/api.ts";
 
 /** With `view`, also the recoveries that are not finished: their groups serve before the configuration records them. */
 export function lossesIn(topology: Topology, view?: NodeView): DataLoss[] {
-  const givenUp = (topology.lostGroups ?? []).map(({ id, name, until }): DataLoss => ({
+  const givenUp = (topology.lostGroups ?? []).map(({ id, name, until, isRestored }): DataLoss => ({
     cause: "give-up",
     group: name,
     id,
+    ...isRestored && { isRestored },
     ...until !== undefined && { atMs: wallBeginsAtMs + Math.floor(until / 1_000) },
   }));
   const seen = new Map((view ? everyGroup(view) : []).map((group) => [group.group, group]));

@@ -9,9 +9,19 @@ import { verifyFile, verifyListed } from "./verify.ts";
  */
 export async function probe(destination: Destination, id: string, data?: string): Promise<string[]> {
   const folder = `check-${id}`;
+  // Without the name, nodes that have the same problem report the same text.
+  const general = (text: string): string => text.replaceAll(folder, "check-*");
+  try {
+    return [...(await tryFolder(destination, folder)).map(general), ...await destination.warnings(data)];
+  } catch (cause) {
+    throw new Error(general((cause as Error).message), { cause });
+  }
+}
+
+async function tryFolder(destination: Destination, folder: string): Promise<string[]> {
   const file = `${folder}/probe`;
   const content = new TextEncoder().encode(
-    `Carillon has tried this destination (${id}). You can delete this file.\n`,
+    `Carillon has tried this destination (${folder}). You can delete this file.\n`,
   );
   const hash = newSha256();
   hash.update(content);
@@ -25,5 +35,5 @@ export async function probe(destination: Destination, id: string, data?: string)
       warnings.push(`old backups may never be deleted: ${error.message}`)
     );
   }
-  return [...warnings, ...await destination.warnings(data)];
+  return warnings;
 }

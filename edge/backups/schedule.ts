@@ -104,12 +104,12 @@ export class Schedule {
 
   state(): Omit<BackupState, "losses"> {
     const series = this.#series;
-    if (series === null) return {};
+    if (series === null) return { kept: [] };
     const kept = this.#holds.map(({ loss, lastMs }) => ({
       loss,
       ...lastMs > 0 && { backup: formatName({ atMs: lastMs, series }) },
     }));
-    return { series, kept, warnings: [...this.#warnings.values()] };
+    return { series, kept };
   }
 
   /** Tries this node's destination. Concurrent calls share one probe, so a hung mount collects none. */
@@ -124,7 +124,7 @@ export class Schedule {
       this.#probing ??= this.#withDestination(ended.signal, (destination) => probe(destination, id, data))
         .finally(() => this.#probing = null);
       const warnings = await Promise.race([this.#probing, this.#sleep(probeMs, ended.signal)]);
-      if (warnings) return { to, error: null, warnings };
+      if (warnings) return { to, error: null, warnings: [...warnings, ...this.#warnings.values()] };
       return {
         to,
         error: `Cannot use ${to}: it has been silent or failing for ${probeMs / 1_000} s`,

@@ -111,6 +111,12 @@ export function remoteAdmin(transport: Transport): Admin {
       (credentials) => ({ credentials }),
     ),
     revokeCredential: call("revokeCredential", ({ existed }) => ({ existed: existed === true })),
+    checkBackups: call("checkBackups", (document) => ({
+      node: textOf(document, "node"),
+      to: document.to === null ? null : textOf(document, "to"),
+      error: document.error === null ? null : textOf(document, "error"),
+      warnings: textsOf(document, "warnings"),
+    })),
     links: call("links", withLists<LinkReport>("links")),
     writes: call("writes", withLists<WriteReport>("prefixes")),
     usage: call("usage", withLists<UsageReport>("ranges", "prefixes")),

@@ -569,6 +569,7 @@ export class LocalNode implements LocalCarillon {
       credentials: this.#credentials,
       verifier: this.#verifier,
       audit: this.#audit,
+      checkBackups: () => this.#resolved.backups?.check(),
       sendToNode: (node, path, outgoing) => this.#node.requests.send(node, path, outgoing),
       draining: () => this.#draining,
     };

@@ -62,6 +62,18 @@ export const backupCommands: readonly Command[] = [
     run: async (call) => (await import("../backup/locations.ts")).list(call),
   },
   {
+    words: ["backup", "check"],
+    summary: "have every node try its destination of scheduled backups",
+    operands: [],
+    flags: [],
+    client: true,
+    examples: ["backup check"],
+    notes: [
+      "Each node writes, lists, reads and deletes a small file. The command fails if one cannot store backups.",
+    ],
+    run: async (call) => (await import("../backup/check.ts")).check(call),
+  },
+  {
     words: ["backup", "inspect"],
     summary: "verify a backup and show its contents",
     operands: [source],

@@ -1,6 +1,11 @@
 /** Findings about scheduled backups. */
+import type { ClusterStatus } from "../../../services/api.ts";
 import { formatDuration } from "../../../services/call/duration.ts";
+import { describeLoss, isAfter } from "../../backups/losses.ts";
+import { quoted } from "../../cluster/refusals.ts";
 import type { BackupStatus } from "../../health/health.ts";
+import { checkDestinations, problemsOf } from "../backup/check.ts";
+import type { Call } from "../command.ts";
 import { span } from "../io/units.ts";
 import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";
 
@@ -43,5 +48,55 @@ export function backupFindings(
       : [warning("backups", `the latest attempt has failed at ${names(failing)}`, remedy)],
     ...without.length === 0 ? [] : [warning("backups", `backup.to is not set at ${names(without)}`, same)],
     ...intervals.length === 1 ? [] : [warning("backups", "the nodes differ in backup.every", same)],
+  ];
+}
+
+/** Tries the destinations, and reports the data that only they hold. `urlFlag` is appended to commands. */
+export async function storageFindings(
+  call: Call,
+  status: ClusterStatus,
+  urlFlag: string,
+): Promise<Finding[]> {
+  if (status.backup?.kept === undefined) return [];
+  // Other findings report the nodes that do not respond.
+  const { checks } = await checkDestinations(call, status);
+  const { errors, warnings } = problemsOf(checks);
+  const tried = checks.filter(({ to }) => to !== null).map(({ node }) => node);
+  return [
+    ...lossFindings(status, urlFlag),
+    ...errors.map((text) =>
+      wrong("backups", text, `correct that, then run: carillon backup check${urlFlag}`)
+    ),
+    ...warnings.map((text) => warning("backups", text, null)),
+    ...errors.length > 0 || tried.length === 0 ? [] : [fine("destination", `works from ${tried.join(", ")}`)],
+  ];
+}
+
+function lossFindings({ backup: state, restoring, groups }: ClusterStatus, urlFlag: string): Finding[] {
+  const { losses, kept = [] } = state!;
+  const unrestored = losses.filter(({ cause, isRestored, group }) =>
+    cause === "give-up" && !isRestored && groups.some(({ name }) => name === group) &&
+    // A closed group has a finding of its own.
+    (restoring === undefined || restoring.groups?.includes(group) === false)
+  );
+  return [
+    ...unrestored.map((loss) => {
+      const name = kept.find((one) => isAfter([one.loss], loss))?.backup;
+      const text = `its data is only in backups from before that${
+        name === undefined ? "" : `, such as ${name}`
+      }`;
+      const flags = `--group ${quoted(loss.group)}`;
+      const advice = `restore them with "backup restore" and ${flags} --existing keep. ` +
+        `If the data is back or not needed: carillon backup open ${flags}${urlFlag}`;
+      // 0.2.0 recorded neither the time nor a restore.
+      return loss.atMs === undefined
+        ? warning("backups", `${describeLoss(loss)}; unless it was restored, ${text}`, advice)
+        : wrong("backups", `${describeLoss(loss)}, and ${text}`, advice);
+    }),
+    ...kept.flatMap(({ loss, backup }) =>
+      backup === undefined || isAfter(unrestored, loss)
+        ? []
+        : fine("backups", `${backup} never expires: it is from before ${describeLoss(loss)}`)
+    ),
   ];
 }

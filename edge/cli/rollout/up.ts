@@ -7,6 +7,7 @@ import type { RegionInput } from "../../cluster/regions/input.ts";
 import { defaultPolicy } from "../../cluster/regions/policy.ts";
 import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
+import { tryBackups } from "./backup_check.ts";
 import { serveCertificates } from "./certificates.ts";
 import { allOf } from "./lock.ts";
 import { dependingOn } from "./quorum.ts";
@@ -63,6 +64,7 @@ class Up {
     await serveCertificates(rollout, members.filter((node) => !this.#started.has(node)));
     await this.#admit(newcomers);
     await this.#addRegions(found, newcomers);
+    if (!rollout.isDryRun) await tryBackups(rollout);
     for (const warning of await rollout.driver.warnings?.() ?? []) rollout.say(`warning: ${warning}`);
     if (rollout.isDryRun) rollout.say("dry run; nothing was changed");
     else rollout.say(`up to date and ready: ${namesOf([...members, ...newcomers]) || "no node"}`);

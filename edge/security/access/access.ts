@@ -9,6 +9,7 @@ import { defaultServiceLimits, type ServiceLimits } from "../../../services/limi
 import type { Services } from "../../../services/services.ts";
 import { notSent } from "../../client/failure.ts";
 import type { Outgoing } from "../../client/send.ts";
+import type { AdminSources } from "../../admin/local.ts";
 import type { ClusterControl } from "../../cluster/control.ts";
 import { AuditTrail } from "../credentials/audit.ts";
 import { CredentialStore } from "../credentials/store.ts";
@@ -68,6 +69,7 @@ export interface AccessOptions extends NodeFigures {
   readonly nodes?: readonly Peer[];
   /** See `PeerRequests.send`. Default: this node has no links. */
   readonly sendToNode?: SendToNode;
+  readonly checkBackups?: AdminSources["checkBackups"];
 }
 
 type Peer = Pick<NodeSpec, "id" | "name" | "http">;
@@ -271,6 +273,7 @@ function backends(
     credentials,
     audit,
     samples,
+    checkBackups: node.checkBackups,
     ...cluster && { cluster },
   };
   return callerBackends(data, sources, policy);

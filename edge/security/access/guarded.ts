@@ -190,6 +190,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     config: guard("config", toObserve),
     recoveryStatus: guard("recoveryStatus", toObserve),
     check: guard("check", toObserve),
+    checkBackups: guard("checkBackups", toBackUp),
     links: guard("links", toObserve),
     events: guard("events", toObserve),
     followEvents: (options) => pipeline.stream(toObserve, [], ({ admin }) => admin.followEvents(options)),

@@ -170,6 +170,14 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     errors: guarded,
     curl: "curl localhost:4100/v1/writes",
   },
+  "GET /v1/backup/check": {
+    id: "checkBackups",
+    summary: "Try this node's destination of scheduled backups",
+    details: "The node writes, lists, reads and deletes a small file there. Ask every node with `node`.",
+    answers: { 200: { description: "The result, also of a failed try.", body: { json: "BackupCheck" } } },
+    errors: guarded,
+    curl: "curl localhost:4100/v1/backup/check",
+  },
   "GET /v1/usage": {
     id: "getUsage",
     summary: "Get the size and load of key ranges, and the hottest prefixes",

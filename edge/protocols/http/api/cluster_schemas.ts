@@ -1,5 +1,6 @@
 /** Schemas of the status, configuration and events of a cluster. */
 import {
+  BackupCheck,
   DescribedEvent,
   EventPage,
   InviteResult,
@@ -81,6 +82,7 @@ const dataLoss = object({
   id: count,
   epoch: maybe(count, "The epoch that a recovery has forced."),
   atMs: maybe(count, "The time of a give-up."),
+  isRestored: maybe(flag, "A restore has covered the given-up group, or the loss was accepted."),
 });
 
 export const clusterSchemas = {
@@ -89,6 +91,7 @@ export const clusterSchemas = {
   Node,
   Nodes: object({ nodes: list(Node), position }),
   Config: ClusterConfig,
+  BackupCheck,
   Writes: WriteReport,
   Usage: UsageReport,
   Losses: RecoveryStatus,
@@ -146,7 +149,6 @@ export const clusterSchemas = {
           list(object({ loss: dataLoss, backup: maybe(text, "Absent if none is known.") })),
           "The last complete backup from before each loss. It never expires.",
         ),
-        warnings: maybe(texts, "About the latest backup of the responding node."),
       }),
       "Absent if there is neither a schedule of backups nor a loss of data.",
     ),
