@@ -8,6 +8,7 @@ import { withMeta } from "../../edge/cluster/document.ts";
 import { type ClusterInput, parseCluster } from "../../edge/cluster/regions/input.ts";
 import { dataGrants } from "../../edge/security/credentials/record.ts";
 import { BlockWriter } from "../../edge/storage/backup/blocks.ts";
+import { joinedFile, joinParts } from "../../edge/storage/backup/parts.ts";
 import { nodesIn } from "../edge/cluster/regional.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
@@ -239,6 +240,60 @@ test("the suggested restore goes to the cluster that --url has named", async () 
   expect((await run(target, command)).stderr).toContain(
     `try: carillon ${command} --layout restore --credentials add --existing keep`,
   );
+});
+
+test.each(["", " --existing keep"])(
+  "after an early write, restore%s prints a command that brings all back",
+  async (flags) => {
+    await using target = await start(three, regions);
+    await target.at(1).kv.put("tenant/42/early", "1");
+    const { stderr } = await run(target, `backup restore all${flags}`);
+    expect(holders(target)).toEqual([]);
+    expect(await must(target, /try: carillon (.*?) {3}/.exec(stderr)![1]!)).toContain(restoredCredentials);
+    await target.at(1).kv.delete("tenant/42/early");
+    expect(await stateOf(target)).toEqual(saved);
+    expect(holders(target)).toEqual(["sin-1"]);
+  },
+);
+
+test("the cluster that made the backup keeps a later move", async () => {
+  await using cluster = await start(three, regions);
+  await cluster.at(1).kv.put("tenant/42/a", "1");
+  await must(cluster, "backup save own");
+  await must(cluster, "keys move sin --prefix tenant/42/");
+  expect((await must(cluster, "backup restore own --existing replace"))[0]).toContain(
+    "so it keeps its layout",
+  );
+  // Now nothing shows that it is older than the backup.
+  expect((await run(cluster, "backup restore own")).stderr).toContain("--layout restore --dry-run");
+});
+
+test("joined parts restore a closed cluster from a pipe, which opens only after the repetition", async () => {
+  await using target = await start(three, regions);
+  await must(target, "backup close monday");
+  const parts = Object.keys(three).map((name) => ({
+    name,
+    async *open() {
+      yield readFileSync(join(directory, name));
+    },
+  }));
+  const blocks = await Array.fromAsync(joinedFile(await joinParts(parts), "monday"));
+  const restore = (count: number): Promise<Ended> =>
+    run(target, "backup restore - --layout exact", Buffer.concat(blocks.slice(0, count)));
+  for (let count = 1; count < blocks.length; count++) {
+    expect((await restore(count)).stderr).toContain("its end is missing");
+    expect((await target.node(1).admin.config()).restoring).toEqual({ backup: "monday" });
+  }
+  expect((await restore(blocks.length)).stderr).toContain(`${restoredCredentials}\nopened the cluster`);
+  expect(await stateOf(target)).toEqual(saved);
+  expect(holders(target)).toEqual(["sin-1"]);
+});
+
+test("a restore waits for a move that an earlier attempt has begun", async () => {
+  await using target = await start(three, regions);
+  await target.node(1).admin.moveKeys("sin", { from: "tenant/42/", to: "tenant/420" });
+  await must(target, "backup restore all --prefix tenant/42/");
+  expect(holders(target)).toEqual(["sin-1"]);
 });
 
 test("a cluster that is in use changes its layout and credentials only on request", async () => {

@@ -6,6 +6,7 @@ import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryBytes } from "../../../services/memory/bytes.ts";
 import type { CarillonWithAdmin, Credential } from "../../admin/api.ts";
 import { otherCluster } from "../../backups/choice.ts";
+import { parseName } from "../../backups/stored.ts";
 import { rangeText } from "../../cluster/keys.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import type { NewEntry } from "../../protocols/formats/entries.ts";
@@ -141,7 +142,11 @@ async function restoreInto(
   const savedCredentials = request.credentials === undefined && only === undefined
     ? head.credentials ?? []
     : [];
-  const omissions = await omissionsOf(call, carillon, target, head, layoutRequest, savedCredentials);
+  const series = parseName(input.name ?? "")?.series;
+  const isOwn = series !== undefined && series === target.status.backup?.series;
+  const omissions = isOwn
+    ? []
+    : await omissionsOf(call, carillon, target, head, layoutRequest, savedCredentials);
   if (omissions.length > 0 || existing === undefined && await found() !== null) {
     flags.push(...omissions.flatMap(({ flags }) => flags));
     const where = prefix === undefined ? "" : " with this prefix";
@@ -223,11 +228,13 @@ async function omissionsOf(
   const changes = await omittedChanges(call, carillon, target.config, layout);
   if (changes.length + credentials.length === 0 || !await layout.hasData()) return [];
   if (await predates(call, carillon, target, head)) return [];
+  // Its layout may be a later state of the backup's, which a pasted command must not undo.
+  const mayBeNewer = (target.config?.version ?? 0) > (head.layout?.version ?? 0);
   const omissions = changes.length === 0 ? [] : [{
     text: `Its layout is not the backup's: --layout restore will ${
       some(changes)
     }; --layout keep may store data in other regions`,
-    flags: ["--layout", "restore"],
+    flags: ["--layout", "restore", ...mayBeNewer && !call.on("dry-run") ? ["--dry-run"] : []],
   }];
   if (credentials.length === 0 || !await neverHad(call, carillon.admin, credentials)) return omissions;
   const names = some(credentials.map(({ name }) => name));

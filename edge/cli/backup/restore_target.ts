@@ -52,7 +52,7 @@ export function wantedBy(call: Call, { status, config, awaited }: Target): Wante
     series,
     restoredFrom: config?.restoredFrom,
     groups: [group],
-    region: config?.regions?.find(({ groups }) => groups.includes(group))?.name,
+    region: config?.regions?.find(({ policy }) => policy?.group === group)?.name,
     losses,
   };
 }

@@ -1,0 +1,81 @@
+/** Which of the backups in a location a restore takes. */
+import { expect, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
+import type { StoredBackup, StoredPart } from "../../../edge/backups/catalog.ts";
+import { choose, type Wanted } from "../../../edge/backups/choice.ts";
+import { Directory } from "../../../edge/backups/directory.ts";
+
+const destination = new Directory("sin");
+const elsewhere = { destination: new Directory("staging") };
+const loss = { cause: "give-up", group: "sin", id: 1, atMs: 1 } as const;
+const successor = { groups: [{ name: "sin", id: 2 }] };
+const givenUp = { ...successor, losses: [loss] };
+const sin = { groups: ["sin"], series: "a" };
+
+/** `name`: the time, and the series. */
+function backup(name: string, part: Partial<StoredPart> = {}, missing: string[] = []): StoredBackup {
+  const [at, series] = name.split("-") as [string, string];
+  const file = { file: "f", bytes: 1, keys: 1, logs: 0, encrypted: false, partial: false };
+  const about = {
+    cluster: "prod",
+    part: "sin",
+    parts: ["sin", ...missing],
+    groups: [{ name: "sin", id: 1 }],
+  };
+  const parts = [{ format: 1 as const, destination, ...about, ...file, ...part }];
+  return { name, atMs: Number(at), series, parts, missing, isComplete: missing.length === 0, isKept: false };
+}
+
+function unreadable(name: string): StoredBackup {
+  return { ...backup(name, {}, ["sin"]), parts: [], failure: new CarillonError("config", "Cannot read") };
+}
+
+const first = backup("1-a");
+
+test.each<[string, StoredBackup[], Wanted, string]>([
+  ["another cluster's backup", [first, backup("2-manual", { cluster: "staging" })], {}, "1-a"],
+  ["its own manual backup", [first, backup("2-manual", { ...elsewhere, series: "a" })], {}, "2-manual"],
+  ["an old manual backup of 0.2.0", [backup("0-manual"), first], {}, "1-a"],
+  ["an empty successor", [first, backup("2-b", { keys: 0 })], { targetSeries: "b" }, "1-a"],
+  [
+    "two restores",
+    [first, backup("2-b", { restoredFrom: "1-a" }), backup("3-c", { restoredFrom: "2-b" })],
+    {},
+    "3-c",
+  ],
+  ["an unreadable old backup", [unreadable("0-a"), first], {}, "1-a"],
+  ["a give-up", [first, backup("2-a"), backup("3-a", givenUp)], sin, "2-a"],
+  ["a give-up under 0.2.0", [first, backup("2-a", { ...successor, keys: 0 })], sin, "1-a"],
+  [
+    "a restored give-up",
+    [first, backup("2-a", givenUp)],
+    { ...sin, losses: [{ ...loss, isRestored: true }] },
+    "2-a",
+  ],
+  ["a second loss of the region", [first, backup("2-a", givenUp)], { ...sin, loss: "now" }, "2-a"],
+  ["only the region's part", [first, backup("2-a", {}, ["fra"])], sin, "2-a"],
+  ["no backup since a restore", [first, backup("2-a")], { ...sin, series: "b", restoredFrom: "1-a" }, "1-a"],
+])("with %s, the manifests decide", (_, backups, wanted, name) => {
+  expect(choose(backups, { cluster: "prod", ...wanted }, "here").backup.name).toBe(name);
+});
+
+test.each<[string, StoredBackup[], Wanted]>([
+  ["only another cluster's backups", [backup("1-a", { cluster: "staging" })], {}],
+  ["a manual backup of a namesake", [first, backup("2-manual", elsewhere)], {}],
+  ["one in the same folder", [first, backup("2-manual")], {}],
+  ["manual backups in two folders", [backup("1-manual"), backup("2-manual", elsewhere)], {}],
+  ["a copy that ran beside its source", [first, backup("2-b", { restoredFrom: "1-a" }), backup("3-a")], {}],
+  ["a namesake that still runs", [backup("0-b", { keys: 0 }), first], { targetSeries: "b" }],
+  ["a group of a namesake", [backup("1-b")], sin],
+  ["new data after a give-up under 0.2.0", [first, backup("2-a", successor)], sin],
+  ["an unreadable newest backup", [first, unreadable("2-a")], {}],
+])("with %s, the user must choose", (_, backups, wanted) => {
+  expect(() => choose(backups, { cluster: "prod", ...wanted }, "here")).toThrow("--backup");
+});
+
+test("a whole backup from after a give-up names the one with the group's data", () => {
+  expect(choose([first, backup("2-a", givenUp)], {}, "here")).toMatchObject({
+    backup: { name: "2-a" },
+    warnings: [expect.stringContaining("--group sin --backup 1-a")],
+  });
+});
