@@ -86,6 +86,8 @@ export interface GroupSpec extends Quorums {
   readonly arrivals?: readonly Arrival[];
   /** The group is closed to applications until this backup is restored. Needs command level 4. */
   readonly restoring?: string;
+  /** The group's position when it was last opened. A replica that has not reached it lacks restored data. */
+  readonly restoredAt?: string;
 }
 
 /** A group that was removed after all its copies were lost. */

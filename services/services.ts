@@ -17,6 +17,7 @@ import { AgeProbes } from "./call/age_probes.ts";
 import { Freshness } from "./call/freshness.ts";
 import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
 import { ReadGate } from "./call/read_gate.ts";
+import { RestoreGate } from "./call/restore_gate.ts";
 import { Expiry } from "./kv/expiry.ts";
 import { clearKeys, discardKeys, type KeyMove, moveKeys, reclaimKeys } from "./kv/mover.ts";
 import { type RangeSize, rangeSizes } from "./kv/sizes.ts";
@@ -117,6 +118,9 @@ export interface Services
   reclaimKeys(move: KeyMove): Promise<void>;
   discardKeys(move: KeyMove): Promise<void>;
   readonly logMover: LogMover;
+  readonly restoreGate: RestoreGate;
+  /** The same calls, also for data that is closed for a restore. */
+  readonly forRestore: ReturnType<typeof dispatched>;
   /** Only for the check of the whole cluster, whose invariants make peer calls and order commands. */
   readonly context: Context;
   /** Resolves when the local replicas have applied the commands in flight in their groups. */
@@ -222,6 +226,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     limits,
     keySpace: options.keySpace ?? unlimitedKeys,
     readGate: new ReadGate(limits.readBytes, options.after),
+    restoreGate: new RestoreGate(),
     cbor: options,
     after: options.after,
     mono,
@@ -233,11 +238,16 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     remaps: new Set(),
     running: new Set(),
   };
-  const peers = new Peers(context, options.peers, kindsOf(options, context.times));
+  const kinds = kindsOf(options, context.times);
+  const peers: Peers = new Peers(context, options.peers, kinds);
   const cluster = clusterKv(context);
   const upgraded = new Upgraded(orderer, cluster, options.after);
   upgraded.onLevel((level) => level >= 3 && replicas.storeHistory());
   upgraded.onLevel((level) => level >= 4 && replicas.storeScopes());
+  const restoreGate = new RestoreGate();
+  restoreGate.adopt(orderer.topology, replicas.all);
+  const applications = { ...context, restoreGate };
+  applications.peers = new Peers(applications, options.peers, kinds, peers);
   const catalogMove = new CatalogMove(context);
   const ageProbes = new AgeProbes(context);
   const revisions = new RevisionRecorder(context, cluster);
@@ -270,6 +280,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     start,
     remap: () => {
       replicas.adopt();
+      restoreGate.adopt(orderer.topology, replicas.all);
       expiry.adopt();
       ageProbes.adopt();
       revisions.adopt();
@@ -295,11 +306,13 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     barrier: () => barrier(context),
     hasLoggedCommits: (lost) => hasLoggedCommits(context, lost),
     cluster,
-    ...dispatched(context),
+    restoreGate,
+    forRestore: dispatched(context),
+    ...dispatched(applications),
     deliveries: (groups, options) => deliveries(context, groups, options),
-    linearizablePosition: (ranges, options) => linearizablePosition(context, ranges, options),
+    linearizablePosition: (ranges, options) => linearizablePosition(applications, ranges, options),
     commands: (groups, options) => commands(context, groups, options),
-    backup: (options) => takeBackup(context, options),
+    backup: (options) => takeBackup(applications, options),
     applyRetention: (now, coordinatorOf) => applyRetention(context, coordinatorOf, now),
     expiry,
     position: () => formatPosition(replicas.position()),

@@ -95,7 +95,7 @@ function nextFor(error: CarillonError, words: readonly string[], operands: reado
     case "behind":
     case "overloaded":
     case "draining":
-      return "carillon status";
+      return "restoring" in error.facts ? "carillon doctor" : "carillon status";
     case "disk-full":
       // For a backup, the full disk may be the local one.
       return words[0] === "backup" ? null : "carillon doctor   (shows which disks are full)";

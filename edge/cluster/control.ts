@@ -8,7 +8,6 @@ import type { CallOptions } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
 import { Partitions } from "../../services/call/partitions.ts";
-import { restoringOf } from "../../services/call/restoring.ts";
 import { etcdKeys } from "../protocols/facades/etcd/prefix.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
@@ -32,7 +31,8 @@ import { checkingLeases } from "./regions/leases.ts";
 import { defaultPrefix, isGlobal, titleOf } from "./regions/policy.ts";
 import { placed } from "./regions/roles.ts";
 import { configOf } from "./config_of.ts";
-import { checkCanClose, close, closing, open } from "./restoring.ts";
+import { checkCanClose, close, closedGroups, closing, keepingClosed, open } from "./restoring.ts";
+import type { RestoreSteps } from "./restore_steps.ts";
 import { hasSettled } from "./voters.ts";
 import {
   checkNamed,
@@ -79,6 +79,7 @@ export interface ControlOptions {
   readonly logsIn: (group: string) => Promise<readonly string[]>;
   /** The groups that have some of these logs. If absent, there are no logs. */
   readonly homesOf?: (selection: LogSelection) => Promise<readonly GroupId[]>;
+  readonly restores: RestoreSteps;
   readonly announceRestore?: (options: CallOptions, replaces: boolean) => Promise<boolean>;
   /** Returns a new join token and its listing. */
   readonly newToken: () => { readonly token: string; readonly join: string };
@@ -118,11 +119,6 @@ export class ClusterControl {
     return configStore?.document?.nodes.some(({ id, isDrained }) => id === self && isDrained) ?? false;
   }
 
-  /** Whether some data is closed for a restore. */
-  get isRestoring(): boolean {
-    return "restoring" in restoringOf(this.#options.topology);
-  }
-
   /** Invited nodes that have not joined yet, and on whose votes no group depends. */
   get invited(): readonly NodeId[] {
     const { nodes = [], groups = [] } = this.#options.configStore?.document ?? {};
@@ -134,6 +130,7 @@ export class ClusterControl {
   async change(change: Change, dryRun: boolean): Promise<ClusterConfig> {
     const { view, commandLevel = () => currentLevel } = this.#options;
     change = checkingLeases(commandLevel, keepingCopies(view, change));
+    change = keepingClosed(change);
     if (this.#options.servesEtcd) {
       change = keepingTogether(etcdKeys, "because listen.etcd serves them", change);
     }
@@ -431,12 +428,19 @@ export class ClusterControl {
 
   async beginRestore(backup: string, names?: readonly string[]): Promise<ClusterConfig> {
     checkCanClose(this.#options.commandLevel?.() ?? currentLevel);
-    return await this.change(close(backup, names), false);
+    const config = await this.change(close(backup, names), false);
+    await this.#options.restores.untilAdopted(config);
+    return config;
   }
 
   /** Opens these groups to applications, or all that are closed. */
   async finishRestore(names?: readonly string[]): Promise<ClusterConfig> {
-    return await this.change(open(names), false);
+    const { restores } = this.#options;
+    const document = await this.#configStore.change((current) => current, { dryRun: true });
+    const ends = await restores.beforeOpening(document, closedGroups(document, names));
+    const config = await this.change(open(names, ends), false);
+    if (ends.size > 0) await restores.untilAdopted(config);
+    return config;
   }
 
   check(): Promise<CheckReport> {

@@ -6,6 +6,7 @@
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import { allGroups, type GroupSpec, type LostGroup, metaId } from "../../core/topology.ts";
+import { closedSuccessor } from "../../services/call/restoring.ts";
 import { announceLoss } from "../../services/losses/announce.ts";
 import type { Replica } from "../../services/replica/replica.ts";
 import type { Services } from "../../services/services.ts";
@@ -230,7 +231,7 @@ export class Reconciler {
         this.#announced.add(id);
       });
     }
-    if (removes) await services.logMover.forget(id);
+    if (removes && closedSuccessor(document, id) === undefined) await services.logMover.forget(id);
     if (!fenced.includes(self)) {
       if (await services.hasLoggedCommits(id)) await configStore.change(markFenced(id, self));
     } else if (removes && settleLoss(id)(document) !== document) await configStore.change(settleLoss(id));

@@ -1,9 +1,10 @@
 /** The configuration changes that close groups for a restore, and open them. */
-import type { GroupSpec } from "../../core/topology.ts";
+import type { GroupId } from "../../core/ids.ts";
+import { allGroups, type GroupSpec } from "../../core/topology.ts";
 import { awaitedBackup } from "../../services/call/restoring.ts";
 import type { Change } from "./changes.ts";
-import { type ClusterDocument, withGroupReplaced } from "./document.ts";
-import { groupNamed, refuse } from "./refusals.ts";
+import { type ClusterDocument, movesOf, withGroupReplaced } from "./document.ts";
+import { groupNamed, quote, refuse } from "./refusals.ts";
 
 /** Nodes of earlier releases would serve the data all the same. */
 export function checkCanClose(commandLevel: number): void {
@@ -20,8 +21,7 @@ export function close(backup: string, names?: readonly string[]): Change {
     if (names === undefined) {
       if (document.restoring === backup) return document;
       // The operator has chosen another backup for a new cluster.
-      const isNew = document.restoring !== undefined && document.restoring === document.restoredFrom;
-      return { ...document, restoring: backup, ...isNew && { restoredFrom: backup } };
+      return { ...document, restoring: backup, ...awaitsFirstRestore(document) && { restoredFrom: backup } };
     }
     return groupsNamed(document, names).filter(({ restoring }) => restoring !== backup)
       .reduce((next, group) => withGroupReplaced(next, { ...group, restoring: backup }), document);
@@ -35,33 +35,64 @@ export function closing(giveUp: Change, backup: string | undefined): Change {
     if (next === document) return document;
     const groups = next.groups.map((group) => {
       const before = document.groups.find(({ name }) => name === group.name)!;
-      const restoring = backup ?? before.restoring;
+      const restoring = before.restoring ?? backup;
       return before.id === group.id || restoring === undefined ? group : { ...group, restoring };
     });
     return { ...next, groups };
   };
 }
 
-/** Opens the named groups or regions, and records that their losses are dealt with. Default: all. */
-export function open(names?: readonly string[]): Change {
+export function awaitsFirstRestore({ restoredFrom, meta }: ClusterDocument): boolean {
+  return restoredFrom !== undefined && meta.restoredAt === undefined;
+}
+
+/** Those of the named groups or regions that are closed. Default: of all, including the configuration group. */
+export function closedGroups(document: ClusterDocument, names?: readonly string[]): readonly GroupSpec[] {
+  return groupsNamed(document, names).filter((group) => awaitedBackup(document, group) !== undefined);
+}
+
+/** Opens `closedGroups`, and records that the losses of all named groups are dealt with. `ends`: see `restoredAt`. */
+export function open(names: readonly string[] | undefined, ends: ReadonlyMap<GroupId, string>): Change {
   return (document) => {
-    const named = groupsNamed(document, names);
-    const closed = named.filter((group) => awaitedBackup(document, group) !== undefined);
+    const [named, closed] = [groupsNamed(document, names), closedGroups(document, names)];
     const lost =
       document.lostGroups?.filter(({ name, isRestored }) =>
         !isRestored && (names === undefined || named.some((group) => group.name === name))
       ) ?? [];
     if (closed.length + lost.length === 0) return document;
+    const opened = (group: GroupSpec): GroupSpec => {
+      if (!closed.includes(group)) return group;
+      const { restoring: _, ...rest } = group;
+      if (group.spans.length > 0) return rest;
+      const restoredAt = ends.get(group.id) ??
+        refuse(`group ${quote(group.name)} has only just been closed`, "doctor");
+      return { ...rest, restoredAt };
+    };
     const { restoring: _, lostGroups, ...rest } = document;
     return {
       ...rest,
-      groups: document.groups.map((group) => {
-        const { restoring: _, ...opened } = group;
-        return closed.includes(group) ? opened : group;
-      }),
+      groups: document.groups.map(opened),
+      meta: opened(document.meta),
       ...lostGroups &&
         { lostGroups: lostGroups.map((one) => lost.includes(one) ? { ...one, isRestored: true } : one) },
     };
+  };
+}
+
+/** Refuses to take keys or logs out of a closed group, since another group would serve them as absent. */
+export function keepingClosed(change: Change): Change {
+  const exits = (document: ClusterDocument, id: GroupId): number =>
+    [...movesOf(document), ...document.logMoves ?? []].filter(({ source }) => source === id).length +
+    (document.regions ?? []).filter(({ group, successor }) => group === id && successor !== undefined)
+      .length +
+    (document.groups.some((group) => group.id === id && group.closed === undefined) ? 0 : 1);
+  return (document, down) => {
+    const next = change(document, down);
+    const left = document.groups.find(({ id, restoring }) =>
+      restoring !== undefined && exits(next, id) > exits(document, id)
+    );
+    if (left === undefined) return next;
+    refuse(`group ${quote(left.name)} is closed for a restore, so restore or open it first`, "doctor");
   };
 }
 
@@ -69,5 +100,5 @@ function groupsNamed(document: ClusterDocument, names: readonly string[] | undef
   if (names !== undefined && document.restoring !== undefined) {
     refuse("the whole cluster is closed for a restore, and opens only as a whole", "backup open --help");
   }
-  return names?.map((name) => groupNamed(document, name)) ?? document.groups;
+  return names?.map((name) => groupNamed(document, name)) ?? allGroups(document);
 }

@@ -1,6 +1,7 @@
 /** Keeps a node in step with the cluster's stored configuration, and lets operators change that configuration. */
 import { CarillonError } from "../../core/errors.ts";
 import { replaceTopology } from "../../core/topology.ts";
+import { closedSuccessor } from "../../services/call/restoring.ts";
 import { announceRestore } from "../../services/losses/announce.ts";
 import { plainName } from "../../services/machines/log/command.ts";
 import type { Services } from "../../services/services.ts";
@@ -10,6 +11,7 @@ import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, publicKeysOf } from "../cluster/document.ts";
 import { announcementOf } from "../cluster/losses.ts";
 import { Reconciler } from "../cluster/reconciler.ts";
+import { RestoreSteps } from "../cluster/restore_steps.ts";
 import { isListing } from "../cluster/refusals.ts";
 import { withLeaseHolders } from "../cluster/regions/leases.ts";
 import { save } from "../cluster/config_file.ts";
@@ -119,6 +121,7 @@ export class ClusterAgent {
       view,
       self,
       commandLevel: () => services.commandLevel(),
+      restores: new RestoreSteps(services, view),
       announceRestore: (options, replaces) => announceRestore(services.context, options, replaces),
       force: async (group) => node.force(group, await announcementOf(services.context, group, view)),
       survey: (nodes) => node.survey(nodes),
@@ -132,7 +135,10 @@ export class ClusterAgent {
       servesEtcd: options.servesEtcd,
       homesOf: async (
         selection,
-      ) => [...new Set((await services.logMover.list(selection)).map(({ home }) => home))],
+      ) =>
+        [...new Set((await services.logMover.list(selection)).map(({ home }) => home))].filter((home) =>
+          closedSuccessor(topology, home) === undefined
+        ),
       newToken: () => {
         const validMs = inviteMs - Math.round(node.orderer.timekeeping.times().error / 1_000);
         const { token, listing } = newToken(runtime, runtime.clock.unixMs() + validMs);

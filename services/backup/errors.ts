@@ -1,5 +1,5 @@
 /** Why a backup fails. */
-import { CarillonError } from "../../core/errors.ts";
+import { CarillonError, restated } from "../../core/errors.ts";
 import type { Undecided } from "./missing.ts";
 import type { Absence } from "./reach.ts";
 
@@ -9,6 +9,12 @@ export const partialAdvice = "to save the rest, use --partial (HTTP: ?partial=tr
 
 /** `hasRest`: other groups have responded. */
 export function unavailable(absences: readonly Absence[], hasRest: boolean): CarillonError {
+  const closed = absences.find(({ cause }) => cause?.facts["restoring"] !== undefined)?.cause;
+  if (closed !== undefined) {
+    return hasRest
+      ? restated(closed, `${closed.message}; ${partialAdvice}`, { facts: { partial: true } })
+      : closed;
+  }
   const down = absences.filter(({ isDown }) => isDown);
   const { cause } = absences[0]!;
   if (down.length === 0 && !hasRest && cause !== undefined) return cause;

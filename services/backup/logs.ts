@@ -4,6 +4,7 @@
  */
 import { groupName, type Topology } from "../../core/topology.ts";
 import type { LogInfo, LogRecord, Retention } from "../api.ts";
+import { closedSuccessor } from "../call/restoring.ts";
 import type { Context } from "../call/context.ts";
 import type { Catalog } from "../machines/log/catalog.ts";
 import { generationOf, plainName, storedName } from "../machines/log/command.ts";
@@ -49,7 +50,7 @@ export interface Listing {
 export function listedIn({ orderer }: Context, catalog: Catalog): readonly Listed[] {
   return catalog.all().map(({ name, home }) => ({
     name,
-    group: groupName(orderer.topology, home),
+    group: closedSuccessor(orderer.topology, home)?.name ?? groupName(orderer.topology, home),
     generation: generationOf(catalog.find(name)!.name),
     retention: catalog.retention(name),
   }));

@@ -7,6 +7,7 @@ import type { Freshness } from "./freshness.ts";
 import type { KeySpace } from "./key_space.ts";
 import type { LagPoll } from "./lag_poll.ts";
 import type { ReadGate } from "./read_gate.ts";
+import type { RestoreGate } from "./restore_gate.ts";
 import type { Outages } from "./outages.ts";
 import type { Peers } from "./peers/peers.ts";
 import type { AtomicCommit } from "../commit/commit.ts";
@@ -30,6 +31,8 @@ export interface Context {
   readonly limits: ServiceLimits;
   readonly keySpace: KeySpace;
   readonly readGate: ReadGate;
+  /** A node has two contexts, which differ in this and `peers`. Only that of applications is ever refused. */
+  readonly restoreGate: RestoreGate;
   readonly cbor: Cbor;
   /** The command level that all nodes support. */
   readonly upgraded: Upgraded;

@@ -161,9 +161,10 @@ function keyFreed(
 
 function send<T>(context: Context, command: Command, parts: number): Promise<T> {
   const { what, options, service, group, groups, awaited, bytes, partOf } = command;
-  const { orderer, limits, outages, requests, commit } = context;
+  const { orderer, limits, outages, requests, commit, restoreGate } = context;
   let end = null as (() => void) | null;
   const replies = requests.ask<T>({ what, options, write: true, parts }, function start(request): void {
+    if (restoreGate.isActive) restoreGate.check([...groups ?? [group], ...awaited ?? []], what);
     if (!isRemote(context, command)) {
       if (outages.holds(group, request, what, start)) return;
       if (awaited?.some((id) => outages.holds(id, request, what, start))) return;

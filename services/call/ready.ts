@@ -24,6 +24,18 @@ export function ready(
   reads?: Reads,
 ): Promise<void> {
   timerOf(options)?.onRead(replica.home);
+  const { restoreGate } = context;
+  if (restoreGate.isActive) {
+    const refusal = restoreGate.refusal(replica.home, what);
+    if (refusal !== null) return Promise.reject(refusal);
+    if (restoreGate.isBehind(replica)) {
+      MARK: mark?.("restore: a read waits for the restored data");
+      return confirmed(context, replica, options, what).then(() => {
+        restoreGate.onCaughtUp(replica);
+        return ready(context, replica, options, what, reads);
+      });
+    }
+  }
   if (isRelaxed(options)) return recent(context, replica, options, what, reads);
   const consistency = options?.consistency ?? "linearizable";
   switch (consistency) {

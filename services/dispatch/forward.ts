@@ -29,6 +29,8 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
   const options = optionsIn<Options>(operation, call.args) ?? undefined;
   const args = portableArguments(context, call);
   const what = (): string => describe(call);
+  // The replicas would refuse it too, but may be in another region for now.
+  if (context.restoreGate.isActive) context.restoreGate.check(groups, what);
   const isRead = operation.effect === "read" || operation.scope === "steps" && !writes(args[0] as Step[]);
   const isRepeatable = operation.effect === "repeatable" || options?.idempotencyKey !== undefined;
   const effect = isRead ? "read" : isRepeatable ? "repeatable" : "write";

@@ -82,6 +82,8 @@ export function isMoved(error: unknown): boolean {
 /** A group that is late for this many polls is named. Until then, it may turn out to wait for another group itself. */
 const latePolls = 3;
 
+const watching = (): string => "watch these keys";
+
 /** The changes of all groups of a watch, in one order. */
 export class Changes {
   readonly #context: Context;
@@ -111,6 +113,7 @@ export class Changes {
     this.#feed = feed;
     feed.guard(() => {
       if (feed.hasEnded) return;
+      context.restoreGate.check(owned.keys(), watching);
       if (!isCurrent) this.#cancelHistoryCheck = followHistory(context, after, (error) => feed.fail(error));
       for (const group of owned.keys()) {
         if (feed.hasEnded) return;
@@ -277,6 +280,8 @@ export class Changes {
 
   readonly #checkOwners = (): void => {
     for (const [group, ranges] of this.#watched.owned) {
+      const refusal = this.#context.restoreGate.refusal(group, watching);
+      if (refusal !== null) return this.#feed!.fail(refusal);
       if (!owns(this.#context, group, ranges)) return this.interrupt();
     }
   };

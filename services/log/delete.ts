@@ -19,7 +19,7 @@ import {
 } from "../machines/log/catalog.ts";
 import { catalogPosition, hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
 import { encodeDeleteLog, generationOf, type Homed, plainName, storedName } from "../machines/log/command.ts";
-import { knownLog, orderIn, relocated, withoutConsistency } from "./find.ts";
+import { isLost, knownLog, orderIn, relocated, withoutConsistency } from "./find.ts";
 import type { LogResult } from "../machines/log/outcome.ts";
 
 export async function deleteLog(
@@ -30,7 +30,7 @@ export async function deleteLog(
   const what = () => `delete log "${name}"`;
   const rest = withoutConsistency(options);
   const { log, wasReplayed } = await which(context, name, options, what);
-  if (log === undefined) {
+  if (log === undefined || isLost(context, log, what)) {
     return { existed: false, position: formatPosition(catalogPosition(context, start)), ...wasReplayed };
   }
   // The group that `which` names may be outdated.

@@ -19,6 +19,7 @@ import { timerOf, withTimer } from "../phases.ts";
 import { type Hosted, unreachableGroup } from "../replica/replicas.ts";
 import { readCatalog } from "./catalog_calls.ts";
 import { asCreated, generationOf, type Homed, plainName } from "../machines/log/command.ts";
+import { closedSuccessor } from "../call/restoring.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
 import type { LogResult, Refusal } from "../machines/log/outcome.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
@@ -66,10 +67,22 @@ async function lookUp(
   const log = (await readCatalog(context, options, what)).find(name);
   const isKnown = (): boolean => log === undefined || log.home < nextGroupOf(context.orderer.topology);
   if (!isKnown()) await polled(context, what, withoutConsistency(options), isKnown);
+  if (isLost(context, log, what)) return undefined;
   // The logs of a group that was given up stay listed for a moment.
   const { orderer } = context;
   if (log !== undefined && !hasGroup(orderer.topology, log.home)) throw unreachableGroup(orderer, log.home);
   return log;
+}
+
+/** Whether the catalog only reserves the log's name for a restore. Throws for an application. */
+export function isLost(
+  { orderer, restoreGate }: Context,
+  log: Homed | undefined,
+  what: () => string,
+): boolean {
+  if (log === undefined || closedSuccessor(orderer.topology, log.home) === undefined) return false;
+  restoreGate.check([log.home], what);
+  return true;
 }
 
 function finding(name: string): () => string {

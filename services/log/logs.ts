@@ -1,7 +1,8 @@
 /** All logs of a cluster: creates and finds them in the catalog, and appends to several in one call. */
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { formatPosition, parsePosition } from "../../core/position.ts";
+import { mark } from "../../core/mark.ts";
+import { formatPosition, parsePosition, start } from "../../core/position.ts";
 import { groupById, groupName, groupsReaching, hasGroup, isOpen } from "../../core/topology.ts";
 import type {
   Appended,
@@ -26,11 +27,12 @@ import { checkConsumers, createConsumers } from "./consumers.ts";
 import { readable } from "../call/blocked.ts";
 import { logClaim } from "../machines/parking/claims.ts";
 import { ready } from "../call/ready.ts";
+import { closedSuccessor } from "../call/restoring.ts";
 import { logService } from "../machines/command.ts";
 import type { BadRequest } from "../machines/machine.ts";
 import { parseValue } from "../call/values.ts";
 import { beginAt } from "./begin.ts";
-import { type CatalogResult, encodeCreate } from "../machines/log/catalog.ts";
+import { type CatalogResult, encodeCreate, encodeReplace } from "../machines/log/catalog.ts";
 import { catalogPosition, hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
 import {
   asCreated,
@@ -49,6 +51,7 @@ import {
   find,
   type Found,
   hasArrived,
+  isLost,
   knownLog,
   notFound,
   relocated,
@@ -94,13 +97,18 @@ export class Logs {
         `Cannot start log "${name}" at offset ${first}: the offset is too large`,
       );
     }
+    const what = () => `create log "${name}"`;
+    const lost = knownLog(context, name);
+    // It returns to the group that has lost it, also if it was in another at the time of the backup.
+    if (isLost(context, lost, what)) {
+      options = { ...options, group: closedSuccessor(context.orderer.topology, lost!.home)!.name };
+    }
     const home = options?.group === undefined ? defaultGroup(context, name) : this.#ordinary(options.group);
     // A log that exists is served by its own group, wherever a new one would be placed.
     const asksOwnGroup = options?.group === undefined || context.peers.isReady;
     const known = asksOwnGroup ? context.replicas.catalog().machine.home(name) : undefined;
     context.replicas.catalog();
     context.replicas.log(known !== undefined && isOpen(context.orderer.topology, known) ? known : home);
-    const what = () => `create log "${name}"`;
     const consumers = options?.consumers ?? [];
     checkConsumers(context, consumers);
     const result = await this.#listedElsewhere(name, home, what, options) ??
@@ -185,15 +193,22 @@ export class Logs {
     // Programs create their logs at every start. That must not wait for the configuration group, which spans
     // regions.
     const known = context.replicas.catalog().machine.find(name);
-    const isUsable = known !== undefined &&
+    const replaces = isLost(context, known, what);
+    MARK: mark?.("restore: a lost log is replaced", replaces);
+    const isUsable = known !== undefined && !replaces &&
       (context.replicas.logs.has(known.home) || context.peers.isReady) &&
       (!isChosen || known.home === home || known.moved?.origin === home);
     if (isUsable && hasLeftFirstGroup(context) && options?.strict !== true) {
       return { kind: "found", home: known.home, generation: generationOf(known.name), created: false };
     }
-    const bytes = encodeCreate(name, home, isChosen);
-    // The removal of a group waits only for the commands that were proposed before it began.
-    const check = (): void => void (isOpen(context.orderer.topology, home) || context.replicas.log(home));
+    const bytes = replaces
+      ? encodeReplace(name, known!.home, home, isChosen)
+      : encodeCreate(name, home, isChosen);
+    const check = (): void => {
+      context.restoreGate.check([home], what);
+      // The removal of a group waits only for the commands that were proposed before it began.
+      if (!isOpen(context.orderer.topology, home)) context.replicas.log(home);
+    };
     return (await orderInCatalog<CatalogResult>(context, { bytes, what, options, check })).result;
   }
 
@@ -252,12 +267,20 @@ export class Logs {
     const { signal: _, ...state } = options ?? {};
     const described = await Promise.all(
       Array.from(groupedBy(logs, ({ home }) => home), ([home, logs]) => {
+        const nothing = { infos: [], left: [] };
+        context.restoreGate.check([home], what);
+        const successor = closedSuccessor(context.orderer.topology, home);
+        // A local list tells a restore which logs the group had. In the others, they would count as existing data.
+        if (successor !== undefined) {
+          return down === undefined
+            ? nothing
+            : { infos: logs.map((log) => asEmpty(log, successor.name)), left: [] };
+        }
         const groups = groupsReaching(context.orderer.topology, home);
         const args = { home, logs, state };
         if (down === undefined) {
           return context.peers.call(describeCall, groups, args, { what, options, avoidsLag: true });
         }
-        const nothing = { infos: [], left: [] };
         if (down.has(home)) return nothing;
         // A group that hangs must leave time to list the others.
         const timeoutMs = Math.ceil((options?.timeoutMs ?? context.limits.timeoutMs) / 3);
@@ -448,6 +471,17 @@ export class Logs {
       facts: { group: name },
     });
   }
+}
+
+function asEmpty({ name }: Homed, group: string): LogInfo {
+  const extent = { first: 0, next: 0, bytes: 0 };
+  return {
+    name: plainName(name),
+    generation: generationOf(name),
+    group,
+    ...extent,
+    position: formatPosition(start),
+  };
 }
 
 export function unexpectedResult(

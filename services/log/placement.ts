@@ -18,9 +18,9 @@ export function defaultGroup(context: Context, name: string): GroupId {
 function nearest({ orderer, replicas }: Context): GroupId {
   const leaderless = orderer.leaderless();
   // The group for global data comes last, since it would copy the log to every region.
-  const rank = ({ id, name, acceptors }: GroupSpec): number =>
+  const rank = ({ id, name, acceptors, restoring }: GroupSpec): number =>
     (orderer.hasGlobalData(id) ? 4 : 0) + (acceptors.includes(orderer.self) ? 0 : 2) +
-    (leaderless.includes(name) ? 1 : 0);
+    (leaderless.includes(name) || restoring !== undefined ? 1 : 0);
   const ordinary = orderer.topology.groups.filter(({ spans, closed }) =>
     spans.length === 0 && closed === undefined
   );

@@ -16,7 +16,9 @@ import { demand } from "../sim/oracle/violation.ts";
 import { checkNoFailedMoves } from "./check/cluster.ts";
 import { ownerOf } from "./check/residency.ts";
 import { pathsOf } from "./fault.ts";
+import { has } from "./features/feature.ts";
 import { earlyRecovery, type Flags, pollMs } from "./operator.ts";
+import { useClosedData, writeKeptLog } from "./work/closed_data.ts";
 import { type BackupFile, read, save } from "./work/saved.ts";
 import { Survivals } from "./work/survivals.ts";
 import type { World } from "./world.ts";
@@ -146,6 +148,9 @@ export class Wipes {
     await this.#play(prelude);
     this.#strike();
     for (const node of nodes) this.#keepReading(node).catch((error) => loop.fail(error));
+    for (const node of this.#closes ? this.#world.machines.keys() : []) {
+      void useClosedData(this.#world, node, () => this.#isOver || this.isGone(node));
+    }
     await loop.sleep(downMs + cutMs + unattendedMs);
     if (fate === "misplaced") await this.#returnDirectories();
     await operator.until("the recovery", async () => {
@@ -182,6 +187,9 @@ export class Wipes {
     const { loop, operator, network, coverage, plan: { topology: { nodes } } } = this.#world;
     const node = operator.at(this.#survivor);
     await operator.until("the logs", () => Survivals.createLogs(node, this.#world.topology));
+    if (this.#closes) {
+      await operator.until("the kept log", () => writeKeptLog(node.components.services, this.#plan.region));
+    }
     await operator.until("the move of etcd's keys", () => node.admin.moveKeys(etcdIn, { prefix: "etcd/" }));
     await operator.until("etcd's keys", () => this.#areSettled);
     if (exportsFile) {
@@ -309,10 +317,14 @@ export class Wipes {
     // After a restart, a local read may show the part of the log that the node had fetched until then.
     const mayBeStale = consistency === "local" && restartMs !== null && this.#keepsCopy;
     demand(
-      entry !== null || this.#isGivenUp || mayBeStale,
+      entry !== null || this.#isGivenUp && !this.#closes || mayBeStale,
       "recovery",
       () => `a ${consistency} read at n${node} denies the acknowledged key "${key}"`,
     );
+  }
+
+  get #closes(): boolean {
+    return has(this.#world.plan, "closed-restore");
   }
 
   get #isGivenUp(): boolean {
@@ -351,7 +363,10 @@ export class Wipes {
     dataLoss.mayLoseWrites = true;
     samples.forgetStates();
     this.#isGivingUp ||= giveUp !== undefined;
-    await this.#insist({ lose, ...giveUp !== undefined && { "give-up": giveUp } });
+    await this.#insist({
+      lose,
+      ...giveUp !== undefined && { "give-up": giveUp, ...this.#closes && { restoring: "saved" } },
+    });
     this.counts.forcedAfterWipe += losses.length;
     if (giveUp !== undefined) this.counts.givenUpAfterWipe++;
     await interruption;
@@ -389,7 +404,7 @@ export class Wipes {
           if (error.facts?.["isEmpty"]) return;
           // Other clients create their lost logs anew. The restore reports those, and leaves them unchanged.
           const logs = error.code === "exists-differently" ? error.facts["logs"] : null;
-          if (!Array.isArray(logs) || logs.some(Survivals.owns)) throw error;
+          if (this.#closes || !Array.isArray(logs) || logs.some(Survivals.owns)) throw error;
         }),
     );
     const { topology } = this.#at(this.#survivor);

@@ -116,7 +116,7 @@ export async function finishRestore(
     await retriesOn(call.clock)(() => admin.finishRestore({ ...timeoutOf(call), ...!isWhole && { groups } }));
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
-    const command = ["carillon backup open", ...isWhole ? [] : groups.map(quoted)].join(" --group ");
+    const command = `carillon backup open${isWhole ? "" : ` --group ${quoted(groups.join())}`}`;
     if (!isWhole && opened.length === 0) {
       return await call.output.note(
         `! The cluster has not recorded the restore (${error.message}); try: ${command}`,

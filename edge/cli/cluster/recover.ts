@@ -199,6 +199,14 @@ function recoverLost(call: Call): Promise<number> {
             quoted(urlsOf(call)[0])
           }`,
       );
+      const region = config.regions?.find(({ policy }) => policy?.group === name);
+      if (region === undefined || region.nodes.some((node) => acceptors.includes(node))) continue;
+      await output.note(
+        `Add nodes to region ${region.name} first, or add --layout keep to store its data elsewhere until then. ` +
+          `In a deployment directory, this does all steps: carillon rollout restore --region ${
+            quoted(region.name)
+          }`,
+      );
     }
     return exits.fine;
   });

@@ -2,6 +2,7 @@
 import type { GroupId } from "../../../core/ids.ts";
 import { metaId } from "../../../core/topology.ts";
 import type { FactsCall } from "../../../services/call/facts.ts";
+import { closedSuccessor } from "../../../services/call/restoring.ts";
 import { catalogGroup } from "../../../services/log/catalog_calls.ts";
 import { catalogCall, type HeldLog, heldLogsCall, logsPerPage } from "../../../services/log/holdings.ts";
 import type { CatalogEntry } from "../../../services/machines/log/catalog_items.ts";
@@ -63,7 +64,10 @@ export async function surveyLogs(pass: Pass): Promise<LogSurvey> {
   );
   const disputes = [...new Set([...before.keys(), ...copies.keys()])].flatMap((name) => {
     const entry = before.get(name) ?? { name, home: 0, retention: null, generations: 0 };
-    return disputesOf(document, checked, entry, copies.get(name) ?? []);
+    // A name that is reserved for a restore stands for a deleted log.
+    const asDeleted = closedSuccessor(document, entry.home) &&
+      { ...entry, home: 0, generations: entry.generations + 1 };
+    return disputesOf(document, checked, asDeleted ?? entry, copies.get(name) ?? []);
   });
   // Clients create and delete logs without a change of the configuration.
   const after = disputes.length === 0 ? before : await readCatalog();

@@ -119,7 +119,7 @@ export const problems: Readonly<Record<ErrorCode, Problem>> = {
   joining: problem(
     503,
     "Still joining",
-    "This node has not caught up yet. Use another node, or retry later.",
+    "This node has not caught up yet. Use another node, or retry later. With `restoring`, the data is closed until that backup is restored.",
   ),
   draining: problem(503, "Draining", "This node is stopping. Use another node."),
   "disk-full": problem(503, "Disk full", "The journal of this node has no room left. Use another node."),

@@ -8,6 +8,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { NodeSpec } from "../../../core/topology.ts";
 import type { Session } from "../../security/access/session.ts";
 import type { HttpOptions, ServerContext } from "./context.ts";
+import { restoreHeader } from "../../client/send.ts";
 import { allowsOrigin } from "../../config/origins.ts";
 
 /** Names the node that has forwarded a request: one with `?node=`, or any for whose data 3731bca9 has no replica. */
@@ -32,7 +33,14 @@ export function authenticate(
   }
   // At the node that `?node=` names, a request is an ordinary one.
   const isForwarded = hasHop && !new URL(request.url).searchParams.has("node");
-  return access.authenticate({ token, tokenField, isForwarded, address: () => clientAddress(received) });
+  const isRestore = access.mayBeClosed && request.headers.has(restoreHeader);
+  return access.authenticate({
+    token,
+    tokenField,
+    isForwarded,
+    isRestore,
+    address: () => clientAddress(received),
+  });
 }
 
 /** A node without a token lets every caller do everything, which would widen the rights of a scoped credential. */

@@ -3,7 +3,7 @@
  * `authenticate` is its only way to data, and the other members are public information, or serve `?node=`.
  */
 import type { NodeId, Now } from "../../../core/ids.ts";
-import type { NodeSpec } from "../../../core/topology.ts";
+import { metaId, type NodeSpec } from "../../../core/topology.ts";
 import type { Carillon, Version } from "../../../services/api.ts";
 import { defaultServiceLimits, type ServiceLimits } from "../../../services/limits.ts";
 import type { Services } from "../../../services/services.ts";
@@ -40,7 +40,7 @@ export interface AccessOptions extends NodeFigures {
   readonly carillon:
     & Pick<Carillon, "kv" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
     & Pick<Services, "commit" | "commands" | "linearizablePosition" | "backup">
-    & Partial<Pick<Services, "commandLevel" | "supports" | "rangeSizes">>;
+    & Partial<Pick<Services, "commandLevel" | "supports" | "rangeSizes" | "restoreGate" | "forRestore">>;
   /** The furthest position that any replica of this node has applied. */
   readonly position: () => Version;
   /** Absent if the node is not part of a cluster. */
@@ -83,6 +83,8 @@ export interface Credentials {
   readonly tokenField: string;
   /** A node of 3731bca9 has forwarded the request, because it lacks the data. Any client can claim this, so it must never grant anything. */
   readonly isForwarded?: boolean;
+  /** The request belongs to a restore. With the right `admin`, it may use closed data. */
+  readonly isRestore?: boolean;
   /** Returns the client's IP address, if that is known. It grants nothing, and only keeps floods from other callers. */
   readonly address?: () => string | null;
 }
@@ -109,6 +111,7 @@ export class Access {
   readonly latency: Latency;
   readonly #node: AccessOptions;
   readonly #stages: Stages;
+  readonly #restoreStages: Stages;
 
   constructor(node: AccessOptions) {
     const { clock, entropy } = node.platform;
@@ -133,6 +136,7 @@ export class Access {
     });
     const quotas = new Quotas(clock, credentials);
     const { samples = null } = node;
+    const shared = { admission, quotas, tokens, credentials, policy, samples, latency };
     this.#stages = {
       nodeName,
       limits: this.limits,
@@ -141,6 +145,7 @@ export class Access {
         tokens,
         credentials,
         verifier,
+        restoreRefusal: () => node.carillon.restoreGate?.refusal(metaId, () => "verify this token") ?? null,
         nowMs: () => unixMillis(this.time().time),
       }),
       quotas,
@@ -149,18 +154,23 @@ export class Access {
       isDraining: this.isDraining,
       samples,
       supports: (...args) => node.carillon.supports?.(...args) ?? true,
-      backendOf: backends(node, { admission, quotas, tokens, credentials, policy, samples, latency }),
+      backendOf: backends(node, shared),
     };
+    const carillon = { ...node.carillon, ...node.carillon.forRestore };
+    this.#restoreStages = { ...this.#stages, backendOf: backends({ ...node, carillon }, shared) };
   }
 
   /**
    * Returns a promise only for a token that this node has not verified yet. Throws `unauthenticated`, or an error that is
    * retryable if the node cannot tell.
    */
-  authenticate({ token, tokenField, isForwarded, address }: Credentials): Session | Promise<Session> {
+  authenticate(
+    { token, tokenField, isForwarded, isRestore, address }: Credentials,
+  ): Session | Promise<Session> {
     const session = this.#sessionOf(
       this.#stages.authenticator.identify(token, tokenField, address),
       isForwarded,
+      isRestore,
     );
     if (session instanceof Session && !this.requiresToken) session.trail.uncheckedToken = token ?? "";
     return session;
@@ -174,14 +184,28 @@ export class Access {
     return this.#sessionOf(this.#stages.authenticator.certify(name, rootToken));
   }
 
-  #sessionOf(caller: Caller | Promise<Caller>, isForwarded = false): Session | Promise<Session> {
-    if (caller instanceof Promise) return caller.then((caller) => this.#sessionOf(caller, isForwarded));
+  #sessionOf(
+    caller: Caller | Promise<Caller>,
+    isForwarded = false,
+    isRestore = false,
+  ): Session | Promise<Session> {
+    if (caller instanceof Promise) {
+      return caller.then((caller) => this.#sessionOf(caller, isForwarded, isRestore));
+    }
+    if (isRestore && this.#stages.policy.allows(caller, { resource: "cluster", right: "admin" })) {
+      return new Session(this.#restoreStages, caller);
+    }
     if (!isForwarded) return new Session(this.#stages, caller);
     // The etcd adapter of 3731bca9 forwards with the client's token. A false claim to be forwarded gains nothing while such a node
     // runs, since it serves the internal entries on its own HTTP port.
     const mayBeAdapter = this.#node.carillon.commandLevel?.() === 2;
     // That node has sampled the request's writes itself.
     return new Session({ ...this.#stages, samples: null }, mayBeAdapter ? atAdapter(caller) : caller);
+  }
+
+  /** While this is false, `isRestore` makes no difference. */
+  get mayBeClosed(): boolean {
+    return this.#node.carillon.restoreGate?.isActive === true;
   }
 
   get requiresToken(): boolean {

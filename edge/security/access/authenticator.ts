@@ -38,6 +38,8 @@ export interface AuthenticatorOptions {
   readonly tokens: Tokens;
   readonly credentials: CredentialStore;
   readonly verifier?: Verifier | undefined;
+  /** The error for an unknown token while a restore may still bring its credential; otherwise null. */
+  readonly restoreRefusal?: () => CarillonError | null;
   /** Unix milliseconds. */
   readonly nowMs: () => number;
 }
@@ -219,12 +221,14 @@ export class Authenticator {
   }
 
   async #catchUp(find: () => ReturnType<Verifier["verify"]>, whyNot: string): Promise<Caller> {
+    // Asked first, because the restore may end right after the catch-up.
+    const refusal = this.#options.restoreRefusal?.();
     this.#unverified++;
     // Even a catch-up that fails may have loaded the credentials of this node's replica.
     const failure = await this.#options.credentials.catchUp().then(() => null, (error: unknown) => error);
     this.#unverified--;
     const caller = await find();
-    if (caller === null) throw failure ?? unauthenticated(whyNot);
+    if (caller === null) throw refusal ?? failure ?? unauthenticated(whyNot);
     return this.#checked(caller);
   }
 

@@ -16,8 +16,14 @@ export interface Settings {
 }
 
 export function savedLayout(config: ClusterConfig): Layout {
-  const { configurationGroup: _group, moves: _moves, logMoves: _logMoves, pending: _pending, ...rest } =
-    config;
+  const {
+    configurationGroup: _group,
+    moves: _moves,
+    logMoves: _logMoves,
+    pending: _pending,
+    restoring: _restoring,
+    ...rest
+  } = config;
   const members = config.nodes.filter(({ state }) => state !== "invited");
   return { ...rest, nodes: members.map(({ name, region }) => ({ name, region })) };
 }

@@ -82,20 +82,26 @@ export class Peers {
   readonly #liveness: Liveness;
   readonly #server: PeerServer;
   /** For ending all requests to other nodes. */
-  readonly #exchanges = new Set<AbortController>();
+  readonly #exchanges: Set<AbortController>;
+  /** That of the node's own context, which may be this one. */
+  readonly #own: Peers;
   #lastStream = 0;
   /** The groups for which `#isNeeded` was computed. The array is replaced when the topology changes. */
   #groups: Topology["groups"] | null = null;
   #isNeeded = false;
 
-  constructor(context: Context, transport: PeerTransport | undefined, kinds: readonly Kind[]) {
+  /** With `own`, this one serves applications, and shares all state with that. */
+  constructor(context: Context, transport: PeerTransport | undefined, kinds: readonly Kind[], own?: Peers) {
+    this.#own = own ?? this;
+    this.#exchanges = own ? own.#exchanges : new Set();
     this.#context = context;
     this.#transport = transport;
     this.#codec = new PeerCodec(kinds);
     // The exchange has recorded a failure, which is all that a ping is for.
     const ping = (node: NodeId): Promise<void> => this.#tell(node, { kind: "ping" }).catch(() => {});
-    this.#liveness = new Liveness(context.after, ping);
-    this.#server = new PeerServer(context, this.#codec, transport);
+    this.#liveness = own ? own.#liveness : new Liveness(context.after, ping);
+    this.#server = own ? own.#server : new PeerServer(context, this.#codec, transport);
+    this.#server.applications = context;
   }
 
   /** Call once the replicas have been restored. */
@@ -174,6 +180,7 @@ export class Peers {
         ...timeoutMs !== undefined && { timeoutMs },
         ...trail && { load, token: trail.uncheckedToken },
         ...timer && { timed: true },
+        ...this.#own === this && { own: true },
       } satisfies PeerRequest,
     );
     const effects = effect === "read" ? undefined : effectsOf(options);
@@ -216,7 +223,7 @@ export class Peers {
       groups,
       { what, options, isStandby: given.isStandby },
       async (node, alternatives, stop) => {
-        const stream = `${this.#context.orderer.origin}/${++this.#lastStream}`;
+        const stream = `${this.#context.orderer.origin}/${++this.#own.#lastStream}`;
         const load: Load = trail?.isExempt ? "exempt" : "streaming";
         const request = {
           kind: "open",
@@ -224,6 +231,7 @@ export class Peers {
           args,
           stream,
           groups: isPinned ? [] : groups,
+          ...this.#own === this && { own: true as const },
           ...trail && { load, token: trail.uncheckedToken },
         } as const;
         const abort = (): void => stop.abort();

@@ -24,6 +24,8 @@ interface OpenStream {
 export class PeerServer {
   /** The calls and streams that have been run, by name. Only known names are counted. */
   readonly served = new Map<string, number>();
+  /** The context of requests that are not marked as `own`. */
+  applications: Context;
   readonly #context: Context;
   readonly #codec: PeerCodec;
   readonly #transport: PeerTransport | undefined;
@@ -32,7 +34,7 @@ export class PeerServer {
 
   constructor(context: Context, codec: PeerCodec, transport: PeerTransport | undefined) {
     this.#transport = transport;
-    this.#context = context;
+    this.applications = this.#context = context;
     this.#codec = codec;
   }
 
@@ -83,11 +85,15 @@ export class PeerServer {
     const { name, args, groups, timeoutMs } = request;
     this.#checkServes(groups ?? []);
     const options = withTimer(timeoutMs === undefined ? { signal } : { signal, timeoutMs }, timer);
-    return this.#counted(callNamed(name) ?? unknown(name)).run(this.#context, args as never, options);
+    return this.#counted(callNamed(name) ?? unknown(name)).run(
+      request.own ? this.#context : this.applications,
+      args as never,
+      options,
+    );
   }
 
   async *#stream(
-    { name, args, stream: id, groups }: Extract<PeerRequest, { kind: "open" }>,
+    { name, args, stream: id, groups, own }: Extract<PeerRequest, { kind: "open" }>,
     signal: AbortSignal,
   ): AsyncGenerator<unknown> {
     this.#checkServes(groups);
@@ -98,7 +104,7 @@ export class PeerServer {
     this.#cancelCheck ??= this.#context.after(quorumCheckMs, () => this.#checkQuorums());
     try {
       const { items, receive } = await this.#counted(streamNamed(name) ?? unknown(name))
-        .open(this.#context, args as never, stop.signal);
+        .open(own ? this.#context : this.applications, args as never, stop.signal);
       stream.receive = receive;
       yield null;
       for await (const item of items) {

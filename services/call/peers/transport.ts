@@ -52,6 +52,8 @@ export type PeerRequest =
     readonly token?: string | undefined;
     /** Asks for `phases` in the reply. 3731bca9 omits and ignores it. */
     readonly timed?: true;
+    /** It serves a node or a restore, so it may use closed data. 0.2.0 omits and ignores it. */
+    readonly own?: true;
   }
   | {
     readonly kind: "open";
@@ -63,6 +65,7 @@ export type PeerRequest =
     readonly groups: readonly GroupId[];
     readonly load?: Load;
     readonly token?: string | undefined;
+    readonly own?: true;
   }
   | { readonly kind: "send"; readonly stream: string; readonly message: unknown };
 

@@ -12,6 +12,7 @@
  *   copy:   6 · is the last u8 · length u8 · name of the entry before · entries as in a checkpoint
  *   rehome: 7 · home group u16 · logs u16 · each: name length u8 · stored name · earlier moves u32
  *   remember: 8 · the outcome of a `which` in the first group, which is thereby stored under its idempotency key
+ *   replace: 9 · lost group u16 · as in create
  *
  * `remove` follows the deletion in the home group, and `generation` identifies the log; see `storedName`. `which`
  * changes nothing. Its result is stored under the idempotency key of a deletion, so that a retry refers to the same
@@ -58,6 +59,7 @@ export const opCopy = 6;
 export const opRehome = 7;
 /** Command level 4. */
 export const opRemember = 8;
+export const opReplace = 9;
 
 /** This group does not have the catalog. Nothing has changed. */
 export interface Moved {
@@ -98,6 +100,13 @@ export function encodeCreate(name: string, home: GroupId, strict: boolean): Uint
   const writer = new Writer(headerBytes + 5 + name.length);
   writer.at = headerBytes;
   return writer.u8(opCreate).u8(strict ? 1 : 0).u16(home).u8(name.length).binary(name).out;
+}
+
+/** Like a creation, which first removes a log of this name in the `lost` group. The name is never free in between. */
+export function encodeReplace(name: string, lost: GroupId, home: GroupId, strict: boolean): Uint8Array {
+  const writer = new Writer(headerBytes + 7 + name.length);
+  writer.at = headerBytes;
+  return writer.u8(opReplace).u16(lost).u8(strict ? 1 : 0).u16(home).u8(name.length).binary(name).out;
 }
 
 /** `retention`: null to keep everything. `ifUnset`: only if the log has no retention yet. */
@@ -284,10 +293,13 @@ export class Catalog implements Machine {
   }
 
   #create(op: number, reader: Reader): CatalogResult {
+    if (op !== opCreate && op !== opReplace) return badRequest;
+    const lost = op === opReplace ? reader.u16() : null;
     const strict = reader.u8();
     const home = reader.u16();
     const name = reader.binary(reader.u8());
-    if (op !== opCreate || strict > 1 || home === 0 || !reader.done || !logName.test(name)) return badRequest;
+    if (strict > 1 || home === 0 || !reader.done || !logName.test(name)) return badRequest;
+    if (this.home(name) === lost) this.#unlist(name);
     const existing = this.home(name);
     const generation = this.#generations.get(name) ?? 0;
     if (existing === undefined) {
@@ -312,13 +324,17 @@ export class Catalog implements Machine {
     const name = reader.binary(reader.u8());
     if (!reader.done) return badRequest;
     if (this.home(name) !== undefined && (this.#generations.get(name) ?? 0) === generation) {
-      this.#own();
-      this.#homes[this.#names.get(name)] = 0;
-      this.#retentions.delete(name);
-      this.#relocations.delete(name);
-      this.#generations.set(name, generation + 1);
+      this.#unlist(name);
     }
     return { kind: "removed" };
+  }
+
+  #unlist(name: string): void {
+    this.#own();
+    this.#homes[this.#names.get(name)] = 0;
+    this.#retentions.delete(name);
+    this.#relocations.delete(name);
+    this.#generations.set(name, (this.#generations.get(name) ?? 0) + 1);
   }
 
   #rehome(reader: Reader): RehomeResult {

@@ -47,6 +47,7 @@ function controlOn(kv: Kv, groups: readonly object[] = []): ClusterControl {
   const newToken = () => ({ token: "token", join: `cj1_${crypto.randomUUID()}` });
   return new ClusterControl({
     check: null!,
+    restores: null!,
     after: runtime.clock.after,
     ...parts,
     configStore,

@@ -20,6 +20,13 @@ export const recoveries: readonly Feature[] = [
     }),
   },
   {
+    // The region loses its only copies, and is closed until its backup is restored. See work/closed_data.ts.
+    name: "closed-restore",
+    chance: 0.02,
+    needs: ["region-loss"],
+    apply: (plan) => ({ wipe: withoutCopies(plan, plan.wipe!) }),
+  },
+  {
     // See run.ts, which runs the other cluster for this feature and the next.
     name: "full-restore",
     chance: 0,
@@ -44,6 +51,16 @@ export const recoveries: readonly Feature[] = [
   // See check/independence.ts.
   { name: "independence", chance: 0.12, traits: ["region policies"], apply: () => ({}) },
 ];
+
+function withoutCopies(plan: Plan, wipe: Wipe): Wipe {
+  return {
+    ...wipe,
+    policy: { survive: "node", replicas: "home", localReads: has(plan, "leases") ? "home" : "none" },
+    nodes: plan.topology.nodes.filter(({ region }) => region === wipe.region).map(({ id }) => id),
+    fate: wipe.fate === "destroyed" ? "destroyed" : "wiped",
+    prelude: { ...wipe.prelude, takesBackup: true },
+  };
+}
 
 function drawWipe(plan: Plan, prng: Prng): Wipe {
   const isGrown = has(plan, "growth");

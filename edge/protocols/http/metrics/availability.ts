@@ -10,6 +10,11 @@ export interface Availability {
 
 export function writeAvailability(page: Page, { isReady, isDrained, status }: Availability): void {
   page.gauge("carillon_ready", "1 while /readyz succeeds.", isReady);
+  page.gauge(
+    "carillon_restoring",
+    "1 while some data is closed for a restore.",
+    status.restoring !== undefined,
+  );
   page.gauge("carillon_drained", "1 while an operator has drained this node.", isDrained);
   // Includes the groups that this node does not host, because a dead region cannot report itself.
   page.each(status.groups.concat(status.configurationGroup ?? []), ({ name }) => ({ group: name })).gauge(
