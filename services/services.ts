@@ -48,7 +48,7 @@ import { Requests } from "./replica/requests.ts";
 import { Replicas, type ReplicaStats } from "./replica/replicas.ts";
 import { Sources, type StreamContext } from "./stream/shared.ts";
 import { OutcomeQueries } from "./replica/unvoted/outcome_queries.ts";
-import { Upgraded } from "./call/upgraded.ts";
+import { type Hold, Upgraded } from "./call/upgraded.ts";
 import { postponeQueues } from "./queue/postponement.ts";
 
 export type { ReplicaStats };
@@ -72,6 +72,8 @@ export interface ServiceOptions {
   readonly held?: boolean;
   /** Without it, calls for groups that this node lacks throw `unreachable`. */
   readonly peers?: PeerTransport;
+  /** Without it, a held upgrade is not stored on this node. */
+  readonly levelHold?: Hold;
   /** Without it, new keys are never refused. */
   readonly keySpace?: KeySpace;
   /** See `Activities`. */
@@ -241,7 +243,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const kinds = kindsOf(options, context.times);
   const peers: Peers = new Peers(context, options.peers, kinds);
   const cluster = clusterKv(context);
-  const upgraded = new Upgraded(orderer, cluster, options.after);
+  const upgraded = new Upgraded(orderer, cluster, options.after, options.levelHold);
   upgraded.onLevel((level) => level >= 3 && replicas.storeHistory());
   upgraded.onLevel((level) => level >= 4 && replicas.storeScopes());
   const restoreGate = new RestoreGate();

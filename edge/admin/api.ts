@@ -130,6 +130,10 @@ export interface AdminChanges {
   finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<RecoveryResult>;
   /** Repairs what `check` finds, and checks again. It continues if the caller times out. */
   repair(options?: AdminOptions): Promise<RepairReport>;
+  /** Ends a held upgrade, which cannot be undone. Throws `joining` while a node runs an earlier release, or is down and not `lost`. */
+  finishUpgrade(
+    options?: AdminOptions & { readonly lost?: readonly string[] },
+  ): Promise<{ readonly commandLevel: number }>;
   /** Call before restoring a backup. Reads from before the cluster's first write then get `compacted`. False during an upgrade. */
   announceRestore(options?: RestoreOptions): Promise<{ readonly announced: boolean }>;
   /** Refuses the calls of applications until `finishRestore`. `backup`: the name of the backup that they wait for. */

@@ -28,6 +28,7 @@ const descriptionsAt = (nowMs: () => number): {
     const http = options?.http?.replace(/\/\/.*@/s, "//");
     return [name, { region: options?.region, link: options?.link, http }];
   },
+  finishUpgrade: (options) => ["cluster", { lost: options?.lost }],
   repair: () => ["cluster", {}],
   announceRestore: (options) => ["cluster", { replaces: options?.replaces }],
   finishRestore: (options) => ["cluster", { groups: options?.groups }],

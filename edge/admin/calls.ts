@@ -114,6 +114,14 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
     backup: about(args.backupName, "The name of the backup.", "monday"),
   }, args.RestoringOptions),
   finishRestore: call("DELETE /v1/restores", {}, args.RestoringOptions),
+  finishUpgrade: call(
+    "POST /v1/upgrade",
+    {},
+    object({
+      ...args.AdminOptions.entries,
+      lost: optional(args.nodeNames, "Nodes that will never run the earlier release again."),
+    }),
+  ),
   whoami: call("GET /v1/whoami"),
   credentials: call("GET /v1/credentials", {}, args.ListOptions),
   audit: call("GET /v1/audit", {}, args.AuditOptions),

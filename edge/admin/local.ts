@@ -159,6 +159,9 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     }),
     beginRestore: async (backup, options) => await control(options).beginRestore(backup, options?.groups),
     finishRestore: async (options) => await control(options).finishRestore(options?.groups),
+    finishUpgrade: async (options) => ({
+      commandLevel: await control(options).finishUpgrade(options?.lost ?? []),
+    }),
     repair: async (options) => await control(options).repair(),
 
     async checkBackups() {

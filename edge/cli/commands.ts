@@ -13,6 +13,7 @@ import { rolloutCommands } from "./commands/rollout.ts";
 import { shellCommands } from "./commands/shell.ts";
 import { tokenCommands } from "./commands/tokens.ts";
 import { txnCommands } from "./commands/txn.ts";
+import { upgradeCommands } from "./commands/upgrade.ts";
 
 export const commands: readonly Command[] = [
   ...nodeCommands,
@@ -26,6 +27,7 @@ export const commands: readonly Command[] = [
   ...backupCommands,
   ...inspectCommands,
   ...clusterCommands,
+  ...upgradeCommands,
   ...tokenCommands,
   ...issuerCommands,
   ...shellCommands,

@@ -121,7 +121,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
   const end = call.clock.mono() + nodeMs;
   const timeLeft = (): AdminOptions => ({ timeoutMs: Math.max(1, end - call.clock.mono()) });
   const status = await carillon.status({ timeoutMs: nodeMs });
-  const { node, durability, nodes, blocked = [], memory, history } = status;
+  const { node, durability, nodes, blocked = [], memory, heldLevel, history } = status;
   if (node !== name) return unanswered(name, url, `node ${node} responds at that address`);
   const askedAt = call.clock.unixMs();
   const links = await admin.links(timeLeft());
@@ -149,6 +149,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
     caExpiries: caExpiriesIn(metrics),
     blocked,
     ...memory && { memory },
+    ...heldLevel !== undefined && { heldLevel },
     ...history && { history },
     states: statesIn(metrics),
     writes: await writesOf(admin, timeLeft()),

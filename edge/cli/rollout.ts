@@ -9,11 +9,13 @@ import { type Call, exits } from "./command.ts";
 import { regionFlags } from "./commands/deploy.ts";
 import { urlsOf } from "./connect.ts";
 import { type DeployNode, hostOf } from "./deploy/platform.ts";
+import { refreshScripts } from "./deploy/scripts.ts";
 import { word } from "./failure.ts";
 import { renew as renewCertificates } from "./rollout/certificates.ts";
 import { Directory } from "./rollout/directory.ts";
 import type { Driver } from "./rollout/driver.ts";
 import { drivers } from "./rollout/drivers.ts";
+import { finish as finishUpgrade } from "./rollout/levels.ts";
 import { announceMove, currentBeside, vacate } from "./rollout/replace.ts";
 import { type Records, Rollout } from "./rollout/rollout.ts";
 import { SystemdDriver } from "./rollout/systemd.ts";
@@ -27,7 +29,12 @@ export async function up(call: Call): Promise<number> {
   const directory = await Directory.of(call);
   await directory.checkBackups();
   const nodes = [...new Set(call.operands)].map((name) => nodeNamed(call, directory, name));
-  const options = { ...nodes.length > 0 && { nodes, mayWait: true }, restartsAll: call.on("restart") };
+  const options = {
+    ...nodes.length > 0 && { nodes, mayWait: true },
+    holds: call.on("hold"),
+    restartsAll: call.on("restart"),
+  };
+  if (!call.on("dry-run")) await refreshScripts(directory.path);
   if (!call.on("here")) return await running(call, directory, (rollout) => bringUp(rollout, options));
   if (directory.platform !== "systemd" || nodes.length !== 1) {
     call.fail("--here takes one node of a systemd deployment");
@@ -42,6 +49,7 @@ export async function up(call: Call): Promise<number> {
     regions: [],
     hasInvitation: (name) => directory.hasInvitation(name),
     saveInvitation: (name, invitation) => directory.saveInvitation(name, invitation),
+    releaseOf: (ask) => directory.releaseOf(ask),
     keysOf: (name) => directory.keysOf(name),
     serialOf: (name) => directory.serialOf(name),
     // Prometheus does not read this copy of the directory.
@@ -51,6 +59,13 @@ export async function up(call: Call): Promise<number> {
     driver,
     records,
   });
+}
+
+export async function finish(call: Call): Promise<number> {
+  const directory = await Directory.of(call);
+  const lost = call.text("lost")?.split(",").map((name) => name.trim()) ?? [];
+  if (!call.on("dry-run")) await refreshScripts(directory.path);
+  return await running(call, directory, (rollout) => finishUpgrade(rollout, lost));
 }
 
 export async function renew(call: Call): Promise<number> {

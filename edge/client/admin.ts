@@ -96,6 +96,11 @@ export function remoteAdmin(transport: Transport): Admin {
     ),
     beginRestore: call("beginRestore", configOf),
     finishRestore: call("finishRestore", configOf),
+    finishUpgrade: call(
+      "finishUpgrade",
+      ({ commandLevel }) =>
+        typeof commandLevel === "number" ? { commandLevel } : malformed('"commandLevel" is not a number'),
+    ),
     whoami: call("whoami", identityOf),
     credentials: call("credentials", withLists<CredentialList>("credentials", "configured")),
     audit: call("audit", withLists<AuditPage>("records")),

@@ -81,6 +81,7 @@ export interface ControlOptions {
   readonly homesOf?: (selection: LogSelection) => Promise<readonly GroupId[]>;
   readonly restores: RestoreSteps;
   readonly announceRestore?: (options: CallOptions, replaces: boolean) => Promise<boolean>;
+  readonly finishUpgrade?: (lost: readonly string[], options: CallOptions) => Promise<number>;
   /** Returns a new join token and its listing. */
   readonly newToken: () => { readonly token: string; readonly join: string };
   /** Whether this node has an etcd port, whose keys must not be split over groups. */
@@ -419,6 +420,11 @@ export class ClusterControl {
       }
       await new Promise<void>((resolve) => after(announcePollMs, resolve));
     }
+  }
+
+  async finishUpgrade(lost: readonly string[]): Promise<number> {
+    const { finishUpgrade, effects, signal } = this.#options;
+    return await finishUpgrade?.(lost, carrying({ ...signal && { signal } }, effects)) ?? currentLevel;
   }
 
   async announceRestore(replaces = false): Promise<boolean> {

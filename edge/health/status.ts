@@ -27,6 +27,7 @@ export interface StatusSources extends ReadinessSources {
   readonly now: Now;
   readonly journalBytes: number;
   readonly commandLevel?: number;
+  readonly heldLevel?: number | undefined;
   /** Why peers of an earlier release are refused. */
   readonly refusals?: ReadonlyMap<NodeId, string>;
   /** This node's listen address, used if the topology has none. */
@@ -114,6 +115,7 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
     journalBytes,
     upMs: Math.round(upMs),
     ...restoringOf(topology),
+    ...sources.heldLevel !== undefined && { heldLevel: sources.heldLevel },
     ...sources.commandLevel !== undefined && { commandLevel: sources.commandLevel },
     notReady: [
       ...(isRemoved

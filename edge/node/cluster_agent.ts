@@ -122,6 +122,7 @@ export class ClusterAgent {
       self,
       commandLevel: () => services.commandLevel(),
       restores: new RestoreSteps(services, view),
+      finishUpgrade: (lost, options) => services.context.upgraded.finish(lost, options),
       announceRestore: (options, replaces) => announceRestore(services.context, options, replaces),
       force: async (group) => node.force(group, await announcementOf(services.context, group, view)),
       survey: (nodes) => node.survey(nodes),

@@ -485,6 +485,7 @@ export class LocalNode implements LocalCarillon {
       journalBytes: this.#node.journalStats().bytes,
       upMs: this.#clock.mono() - this.#startedAt,
       commandLevel: this.#services.commandLevel(),
+      heldLevel: this.#services.context.upgraded.held ?? undefined,
       refusals: this.#node.releases.refusals(),
       url: this.url,
       stopping: this.#draining,

@@ -1,5 +1,6 @@
 /** Opens a node's data directory and restores the core from its journal. */
 import { CarillonError } from "../../core/errors.ts";
+import type { Hold } from "../../services/call/upgraded.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { defaultLimits, type Limits } from "../../core/limits.ts";
 import { CoreNode, type Durability } from "../../core/node.ts";
@@ -8,6 +9,7 @@ import type { Journal, JournalEvents, Recovery } from "../storage/journal/journa
 import { checkMembers, membersFile, type Membership } from "../storage/journal/members.ts";
 import { openJournal } from "../storage/journal/open.ts";
 import type { Disk, Runtime } from "../runtime.ts";
+import { readHold } from "./hold_file.ts";
 
 export interface RecoverOptions {
   readonly runtime: Runtime;
@@ -36,6 +38,7 @@ export interface Recovered {
   readonly membership: Membership | null;
   readonly journal: Journal;
   readonly recovery: Recovery;
+  readonly levelHold: Hold;
 }
 
 /**
@@ -65,7 +68,8 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
       log(`The file "${options.data}/${file}" was damaged, and is repaired`);
     }
     const more = membership?.wasDamaged ? { repaired: [...recovery.repaired ?? [], membersFile] } : {};
-    return { core, incarnation, disk, membership, journal, recovery: { ...recovery, ...more } };
+    const levelHold = await readHold(disk, journal.level);
+    return { core, incarnation, disk, membership, journal, levelHold, recovery: { ...recovery, ...more } };
   } catch (error) {
     await journal.close();
     throw error;

@@ -35,6 +35,7 @@ export function servicesOf(
     limits,
     keySpace,
     held: true,
+    levelHold: node.levelHold,
     peers: {
       ...node.peers,
       admit: (load, bytes) => admitPeer(admission, load, bytes),

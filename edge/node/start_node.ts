@@ -88,6 +88,7 @@ export class RunningNode {
   readonly aside: Aside;
   readonly disks: FullDisks;
   readonly releases: ReleaseGate;
+  readonly levelHold: Recovered["levelHold"];
   readonly requests: PeerRequests;
   /** For `ServiceOptions.peers`. */
   readonly peers: PeerTransport;
@@ -116,6 +117,7 @@ export class RunningNode {
     this.#options = options;
     this.#parts = parts;
     this.recovery = recovery;
+    this.levelHold = parts.levelHold;
     this.#idleCollector = new IdleCollector(runtime.clock, () => runtime.giveMemoryBack());
     this.orderer = new HostOrderer({
       self,

@@ -101,6 +101,17 @@ export async function fileDigest(path: string): Promise<string> {
   return hash.digest("hex");
 }
 
+/** The distinct matches of a global pattern in a binary file. They must be ASCII, and shorter than 64 bytes. */
+export async function matchesIn(path: string, pattern: RegExp): Promise<string[]> {
+  const found = new Set<string>();
+  let text = "";
+  for await (const chunk of createReadStream(path, { encoding: "latin1", highWaterMark: 1 << 20 })) {
+    text = text.slice(-64) + chunk;
+    for (const match of text.match(pattern) ?? []) found.add(match);
+  }
+  return [...found];
+}
+
 /** The sorted names in a directory; none if it does not exist. */
 export async function namesIn(directory: string): Promise<string[]> {
   return (await readdir(directory).catch((error: { code?: string }) => {

@@ -124,6 +124,8 @@ export interface ClusterStatus {
    * after that, no node may be downgraded. Older nodes omit it.
    */
   readonly commandLevel?: number;
+  /** Present during a held upgrade: `commandLevel` does not rise above it until `admin.finishUpgrade`. */
+  readonly heldLevel?: number;
   /** Present while these groups, or else the whole cluster, are closed to applications until a backup is restored. */
   readonly restoring?: { readonly backup: string; readonly groups?: readonly string[] };
   /** Why the node is not ready; empty when it is. */

@@ -8,10 +8,15 @@
  *
  * A new cluster does not wait for listed nodes that have never started, since they have nothing to upgrade.
  *
- *   note: 16 (request) or 17 (response) u8 · the sender's level u8 · (response from level 3: it started empty u8)
+ * A node with a hold reports the held level instead of its own, so no node records a higher one. Every node that receives
+ * such a note takes the hold too, so it outlasts any of them. Only `finish` records a level in spite of it.
+ *
+ *   note: 16 (request) or 17 (response) u8 · the sender's level u8 · (from level 3: it started empty u8) ·
+ *         (with a hold: the level of its release u8)
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { isPartial, metaId, type NodeSpec } from "../../core/topology.ts";
 import type { CallOptions, Consistency, Kv } from "../api.ts";
 import { currentLevel, type Level, oldestLevel } from "./command_levels.ts";
@@ -36,12 +41,25 @@ const nativeKey = "commands/native";
 
 const pollMsMin = 50;
 const pollMsMax = 500;
+const surveyMs = 100;
 /** How long a call waits for nodes that are up to report their level. */
 const responseMs = 1_500;
 /** How long a new cluster waits for its remaining nodes after its first election, in case they run an earlier release. */
 const foundingMs = 500;
 
 type After = (ms: number, callback: () => void) => () => void;
+
+/** Keeps the cluster at a level although all nodes have a higher one, so that they can be rolled back. */
+export interface Hold {
+  /** What this node had stored when it started. */
+  readonly level: Level | null;
+  save(level: Level | null): Promise<void>;
+}
+
+/** Why a feature is not available, and what to do. */
+export function describeHold(level: number): string {
+  return `the upgrade is held at command level ${level}; end it with "carillon rollout finish" or "carillon upgrade finish"`;
+}
 
 export class Upgraded {
   readonly #orderer: Orderer;
@@ -76,12 +94,21 @@ export class Upgraded {
   #pollMs = pollMsMin;
   #cancelPoll: (() => void) | null = null;
   #closed = false;
+  readonly #hold: Hold | undefined;
+  /** Invariant: null, or at least `#level`. */
+  #held: Level | null;
+  #saved: Level | null;
+  #isSaving = false;
+  /** For each running `finish`: the levels of the releases that have responded since it began. */
+  readonly #surveys = new Set<Map<NodeId, number>>();
 
-  constructor(orderer: Orderer, cluster: Kv | null, after: After) {
+  constructor(orderer: Orderer, cluster: Kv | null, after: After, hold?: Hold) {
     this.#orderer = orderer;
     this.#cluster = cluster;
     this.#after = after;
-    this.#level = cluster === null || this.#peers.length === 0 ? currentLevel : oldestLevel;
+    this.#hold = hold;
+    this.#held = this.#saved = cluster === null ? null : hold?.level ?? null;
+    this.#level = cluster === null || this.#peers.length === 0 ? this.#ownLevel : oldestLevel;
     orderer.listen((from, bytes) => this.#onNote(from, bytes));
   }
 
@@ -103,10 +130,49 @@ export class Upgraded {
     return this.#level;
   }
 
+  get held(): Level | null {
+    return this.#held;
+  }
+
+  /** Records the current level in spite of a hold. Throws `joining` unless every node has it, or is `lost` and silent. */
+  async finish(lost: readonly string[], options: CallOptions): Promise<Level> {
+    const unknown = lost.find((name) => !this.#peers.some((peer) => peer.name === name));
+    if (unknown !== undefined) {
+      throw new CarillonError(
+        "config",
+        `Cannot finish the upgrade: the cluster has no other node ${JSON.stringify(unknown)}`,
+      );
+    }
+    const releases = new Map<NodeId, number>();
+    const isOver = (): boolean =>
+      this.reached(currentLevel) || this.#closed || this.#peers.every(({ id }) => releases.has(id));
+    this.#surveys.add(releases);
+    for (let waitedMs = 0; waitedMs < 2 * responseMs && !isOver(); waitedMs += surveyMs) {
+      this.#tell(this.#peers.map(({ id }) => id), request);
+      await new Promise<void>((resolve) => this.#after(surveyMs, resolve));
+    }
+    this.#surveys.delete(releases);
+    if (this.reached(currentLevel)) return currentLevel;
+    const nodes = this.#peers
+      .filter(({ id, name }) => (releases.get(id) ?? (lost.includes(name) ? currentLevel : 0)) < currentLevel)
+      .map(({ name }) => name);
+    if (nodes.length > 0) {
+      throw new CarillonError(
+        "joining",
+        `Cannot finish the upgrade: ${
+          nodes.join(", ")
+        } cannot be reached, or must be upgraded first. Nothing was changed`,
+        { retryable: false, facts: { nodes } },
+      );
+    }
+    await this.#raise(options, "regardless");
+    return this.#level;
+  }
+
   /** Calls `listener` with each level that all nodes have, including those that are down or refused. */
   onLevel(listener: (level: Level) => void): void {
     this.#listeners.push(listener);
-    const level = this.#level === currentLevel ? currentLevel : this.#recorded;
+    const level = this.#level > oldestLevel || this.#peers.length === 0 ? this.#level : this.#recorded;
     if (level !== 0) listener(level);
   }
 
@@ -128,7 +194,7 @@ export class Upgraded {
 
   async #supportsStrictly(level: Level, options: CallOptions | undefined): Promise<boolean> {
     if (await this.supports(level, options)) return true;
-    if (!this.#orderer.startedEmpty || this.#hasMetData) return false;
+    if (!this.#orderer.startedEmpty || this.#hasMetData || level > this.#ownLevel) return false;
     if (this.#recorded !== 0 && !await this.isNative(options)) return false;
     await this.#require(() => "serve this call", options, level);
     return true;
@@ -149,6 +215,12 @@ export class Upgraded {
 
   async #require(what: () => string, options: CallOptions | undefined, level: Level): Promise<void> {
     if (await this.#reach(level, options)) return;
+    if (level > this.#ownLevel) {
+      throw new CarillonError("joining", `Cannot ${what()} yet: ${describeHold(this.#ownLevel)}`, {
+        retryable: false,
+        facts: { nodes: [] },
+      });
+    }
     const below = this.#below(level);
     const silent = below.filter(({ id }) => (this.#reportedBefore.get(id) ?? 0) < level);
     const nodes = (silent.length > 0 ? silent : below).map(({ name }) => name);
@@ -177,7 +249,8 @@ export class Upgraded {
         try {
           await this.#raise(options, true);
           if (this.reached(level)) return true;
-          if (this.#below(level).length === 0) continue;
+          if (this.#level === this.#held) break;
+          if (level <= this.#ownLevel && this.#below(level).length === 0) continue;
           if (isLate || this.#hasWaited || this.#closed) break;
         } catch (error) {
           if (isLate || this.#closed || !this.#isElecting(error)) throw error;
@@ -218,14 +291,20 @@ export class Upgraded {
   }
 
   /** Adopts the recorded levels and, if `records`, records those that all nodes have. */
-  async #raise(options: CallOptions, records: boolean, consistency: Consistency = "local"): Promise<void> {
+  async #raise(
+    options: CallOptions,
+    records: boolean | "regardless",
+    consistency: Consistency = "local",
+  ): Promise<void> {
     const cluster = this.#cluster!;
     levels: for (const [level, entries] of keys) {
       if (this.#recorded >= level) continue;
       for (const [key, value] of Object.entries(entries)) {
         if (await cluster.get(key, { ...options, consistency }) !== null) continue;
         // A node that started standalone has had the current level from the start, and so have those that joined it.
-        if (!records || this.#level < currentLevel && this.#below(level).length > 0) {
+        const isEarly = this.#level < currentLevel &&
+          (level > this.#ownLevel || this.#below(level).length > 0);
+        if (!records || isEarly && records !== "regardless") {
           if (level === oldestLevel) return;
           continue levels;
         }
@@ -235,6 +314,7 @@ export class Upgraded {
       if (level <= this.#recorded) continue;
       this.#recorded = level;
       if (level > this.#level) this.#level = level;
+      if (level > this.#ownLevel) this.#setHeld(null);
       for (const listener of this.#listeners) listener(level);
       this.#wake();
     }
@@ -248,6 +328,22 @@ export class Upgraded {
     // All nodes of an older cluster may have been replaced by empty ones.
     if (this.#peers.length > 0 && await cluster.get("commands", options) !== null) return;
     await cluster.put(nativeKey, "3", options);
+  }
+
+  /** The highest level that this node agrees to. */
+  get #ownLevel(): Level {
+    return this.#held ?? currentLevel;
+  }
+
+  /** A write that fails, as on a full disk, is repeated with the next note. */
+  #setHeld(level: Level | null): void {
+    this.#held = level;
+    if (this.#hold === undefined || this.#isSaving || this.#saved === level || this.#closed) return;
+    this.#isSaving = true;
+    this.#hold.save(level).then(() => {
+      [this.#saved, this.#isSaving] = [level, false];
+      this.#setHeld(this.#held);
+    }, () => this.#isSaving = false);
   }
 
   get #peers(): readonly NodeSpec[] {
@@ -269,19 +365,29 @@ export class Upgraded {
 
   #ask(): void {
     [this.#reportedBefore, this.#reported] = [this.#reported, new Map()];
-    this.#orderer.tell(this.#peers.map(({ id }) => id), Uint8Array.of(request, currentLevel));
+    this.#tell(this.#peers.map(({ id }) => id), request);
   }
 
-  #onNote(from: NodeId, [kind, level, isEmpty]: Uint8Array): void {
-    if (level === undefined || this.#closed) return;
-    if (kind === request) {
-      this.#orderer.tell([from], Uint8Array.of(response, currentLevel, this.#orderer.startedEmpty ? 1 : 0));
+  #tell(nodes: readonly NodeId[], kind: number): void {
+    const release = this.#held === null ? [] : [currentLevel];
+    this.#orderer.tell(
+      nodes,
+      Uint8Array.of(kind, this.#ownLevel, this.#orderer.startedEmpty ? 1 : 0, ...release),
+    );
+  }
+
+  #onNote(from: NodeId, [kind, level, isEmpty, release]: Uint8Array): void {
+    if (level === undefined || this.#closed || kind !== request && kind !== response) return;
+    if (release !== undefined && level >= (this.#held ?? this.#level) && level < currentLevel) {
+      MARK: mark?.("upgrade: hold taken from a peer", this.#held === null);
+      this.#setHeld(level as Level);
     }
-    if (kind !== response) return;
+    if (kind === request) return this.#tell([from], response);
+    for (const releases of this.#surveys) releases.set(from, release ?? level);
     this.#reported.set(from, level);
     if (isEmpty === 1) this.#empty.add(from);
     else this.#hasMetData = true;
-    if (this.#cancelPoll === null || this.#below(currentLevel).length > 0) return;
+    if (this.#cancelPoll === null || this.#held !== null || this.#below(currentLevel).length > 0) return;
     this.#wake();
     this.#cancelPoll();
     this.#pollIn(0);
@@ -293,7 +399,8 @@ export class Upgraded {
   }
 
   #pollIn(ms: number): void {
-    const isDone = this.#cluster === null || this.#recorded === currentLevel || this.#peers.length === 0;
+    const isDone = this.#cluster === null || this.#recorded === currentLevel ||
+      this.#peers.length === 0 && this.#held === null;
     this.#cancelPoll = isDone || this.#closed ? null : this.#after(ms, () => void this.#poll());
   }
 

@@ -1,5 +1,6 @@
 /** What a group and the catalog know about each log, and the steps that correct it after a loss of history. */
 import { CarillonError } from "../../core/errors.ts";
+import { describeHold } from "../call/upgraded.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition, start } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
@@ -84,7 +85,11 @@ export async function assignLog(
   latest: number,
 ): Promise<void> {
   if (!await context.upgraded.supports(4)) {
-    throw new CarillonError("config", `Cannot ${what}: upgrade all nodes to 0.3.0 first`);
+    const { held } = context.upgraded;
+    throw new CarillonError(
+      "config",
+      `Cannot ${what}: ${held === null ? "upgrade all nodes to 0.3.0 first" : describeHold(held)}`,
+    );
   }
   const step = {
     number: latest,

@@ -1,5 +1,6 @@
 /** carillon status: shows the health of the cluster, the role of each node, and what is stalled. */
 import type { ClusterStatus, GroupStatus } from "../../../services/api.ts";
+import { describeHold } from "../../../services/call/upgraded.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { type Call, exits } from "../command.ts";
 import { peerUrl, timeoutOf, withNode } from "../connect.ts";
@@ -77,6 +78,8 @@ async function show(
       );
     }
   }
+  const held = [...statuses.values()].find(({ heldLevel }) => heldLevel !== undefined)?.heldLevel;
+  if (held !== undefined) await output.line(`  ${output.paint("yellow", "!")} ${describeHold(held)}`);
   const own = seen.configurationGroup;
   if (own?.coordinator === null) {
     const what = `the configuration group ${own.name} has no coordinator: the cluster cannot be changed`;

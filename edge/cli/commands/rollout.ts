@@ -1,6 +1,7 @@
 /** carillon rollout: applies the files of `carillon deploy` to the machines. */
 import type { Command, Flag } from "../command.ts";
 import { regionFlags } from "./deploy.ts";
+import { lost } from "./upgrade.ts";
 
 const dir: Flag = {
   name: "dir",
@@ -27,6 +28,10 @@ export const rolloutCommands: readonly Command[] = [
     flags: [
       ...flags,
       { name: "restart", help: "also restart nodes whose files have not changed" },
+      {
+        name: "hold",
+        help: 'keep the command level until "rollout finish", so that you can roll the upgrade back',
+      },
       { name: "here", help: "systemd: install the one NODE on this machine, without ssh" },
     ],
     examples: ["rollout up", "rollout up --dry-run", "rollout up fra-1 --dir deploy/systemd"],
@@ -35,6 +40,14 @@ export const rolloutCommands: readonly Command[] = [
       repeatable,
     ],
     run: async (call) => (await import("../rollout.ts")).up(call),
+  },
+  {
+    words: ["rollout", "finish"],
+    summary: "end a held upgrade: raise the command level, which cannot be undone",
+    flags: [lost, ...flags],
+    examples: ["rollout finish"],
+    notes: [repeatable],
+    run: async (call) => (await import("../rollout.ts")).finish(call),
   },
   {
     words: ["rollout", "renew"],

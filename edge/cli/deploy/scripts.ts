@@ -1,4 +1,6 @@
 /** The scripts of a deployment directory. Each only calls `carillon rollout`. */
+import { namesIn } from "../../runtime/subprocess.ts";
+import { joinPath, readTextIfThere, writeText } from "../../runtime/system.ts";
 import { addScriptOf, cliFile } from "./files.ts";
 import type { Plan } from "./platform.ts";
 
@@ -21,7 +23,7 @@ export function scriptsOf({ nodes }: Plan): Record<string, string> {
 }
 
 export function script(purpose: string, verb: string, words: string): string {
-  return `#!/bin/sh
+  return guarded(`#!/bin/sh
 # ${purpose}
 here=$(dirname "$0")
 # The nodes' executable may be for another system, or of an earlier release.
@@ -32,5 +34,32 @@ for program in "$here/carillon" carillon; do
 done
 echo "Cannot find a carillon that has the command rollout, in $here or in PATH; run yours as: carillon rollout ${verb} --dir $here" >&2
 exit 127
-`;
+`);
+}
+
+/** Adds the check to the scripts that 0.2.0 has generated, and keeps their edits. A read-only directory stays as it is. */
+export async function refreshScripts(directory: string): Promise<void> {
+  for (const name of (await namesIn(directory)).filter((one) => /^(up|install|add-.*)\.sh$/.test(one))) {
+    const path = joinPath(directory, name);
+    const text = await readTextIfThere(path) ?? "";
+    if (guarded(text) !== text) await writeText(path, guarded(text), 0o755).catch(() => {});
+  }
+}
+
+/** 0.2.0 would install itself on a cluster whose level it cannot apply. So a later one in PATH runs instead, or the script checks. */
+function guarded(text: string): string {
+  const call = /(?<=; then\n) {4}exec "\$program" rollout (up|add-region) /;
+  return text.replace(
+    call,
+    (line) =>
+      `    # The rollout of 0.2.0 does not check whether its release is too old for the cluster.
+    if [ "$("$program" --version </dev/null)" = 0.2.0 ]; then
+      case $(carillon --version 2>/dev/null </dev/null) in "" | 0.[12].*) ;; *) continue ;; esac
+      if "$program" rollout run --dir "$here" -- status --ndjson </dev/null 2>/dev/null | grep -q '"commandLevel":[4-9]'; then
+        echo "Cannot use $program: 0.2.0 is too old for the cluster's command level. Nothing was changed. Put back the release that the nodes run" >&2
+        exit 2
+      fi
+    fi
+${line}`,
+  );
 }

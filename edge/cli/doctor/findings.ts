@@ -48,6 +48,7 @@ export interface Report {
   /** The node has refused no further connection while it was examined. */
   readonly refusalsHaveStopped?: boolean;
   readonly isDrained?: boolean;
+  readonly heldLevel?: number;
   /** The peers that it refuses because of their release. */
   readonly refusals?: readonly { readonly name: string; readonly refusal: string }[];
 }
@@ -72,6 +73,7 @@ export function findingsOf(reports: readonly Report[]): Finding[] {
   return [
     ...ofReleases(answering),
     ...ofNodes(reports, answering),
+    ...ofHold(answering),
     ...ofBlocked(answering),
     ...ofStates(answering),
     ...ofClocks(answering),
@@ -126,6 +128,15 @@ function ofReleases(reports: readonly Report[]): Finding[] {
     const [why, ...steps] = refusal.split(". ");
     return wrong("release", why!, steps.join(". "));
   });
+}
+
+function ofHold(reports: readonly Report[]): Finding[] {
+  const level = reports.find(({ heldLevel }) => heldLevel !== undefined)?.heldLevel;
+  return level === undefined ? [] : [warning(
+    "upgrade",
+    `held at command level ${level}: you can roll back, and features that need a higher level are off`,
+    "when all nodes are upgraded: carillon rollout finish, or carillon upgrade finish",
+  )];
 }
 
 function ofBlocked(reports: readonly Report[]): Finding[] {

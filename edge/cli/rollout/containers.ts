@@ -91,6 +91,13 @@ abstract class ContainerDriver implements Driver {
     return this.#docker(node, [...this.execArguments(node), "sh", "-c", script], options);
   }
 
+  async versionOf(node: DeployNode, image: string): Promise<string | null> {
+    const ran = await this.#docker(node, ["run", "--rm", "--entrypoint", "carillon", image, "--version"], {
+      limitMs: slowMs,
+    });
+    return ran.code === 0 ? ran.stdout : null;
+  }
+
   protected async must(
     node: DeployNode,
     action: string,

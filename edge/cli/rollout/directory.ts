@@ -25,6 +25,7 @@ import { scrapesName, withTarget } from "../deploy/prometheus.ts";
 import { writeSecrets } from "../deploy/secrets.ts";
 import { word } from "../failure.ts";
 import { Output } from "../io/output.ts";
+import { type AskImage, type Release, releaseIn } from "./release.ts";
 import type { Records } from "./rollout.ts";
 import { certificateHolder } from "./systemd.ts";
 
@@ -87,6 +88,10 @@ export class Directory implements Records {
     for (const name of before) if (!names.includes(name)) await this.saveInvitation(name, null);
     const path = joinPath(this.path, addedFile);
     await replaceText(path, withRebuilt(await readTextIfThere(path), names));
+  }
+
+  releaseOf(ask: AskImage): Promise<Release | null> {
+    return releaseIn(this.path, ask);
   }
 
   hasInvitation(node: string): Promise<boolean> {

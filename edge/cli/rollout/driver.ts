@@ -38,6 +38,8 @@ export interface Driver {
   exec(node: DeployNode, script: string, options?: ExecOptions): Promise<Ran>;
   /** Stops the node permanently, and takes its data away, so that the next `install` and `restart` give an empty node. */
   retire(node: DeployNode): Promise<void>;
+  /** What `carillon --version` prints in the image, which runs apart from the node. Null if it cannot be run. */
+  versionOf?(node: DeployNode, image: string): Promise<string | null>;
   /** What the operator should know about where the nodes run. */
   warnings?(): Promise<readonly string[]>;
   /** The command that shows the node's log. */

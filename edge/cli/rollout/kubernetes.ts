@@ -27,7 +27,12 @@ interface Manifest {
   readonly metadata: Metadata;
   readonly spec?: {
     readonly updateStrategy?: { readonly type?: string };
-    readonly template?: { readonly metadata: Partial<Metadata> };
+    readonly template?: {
+      readonly metadata: Partial<Metadata>;
+      readonly spec?: Readonly<Record<string, unknown>> & {
+        readonly containers?: readonly Readonly<Record<string, unknown>>[];
+      };
+    };
   };
 }
 
@@ -230,6 +235,41 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       const claim = await command("delete", "pvc", `data-${node.name}`, "--ignore-not-found", "--wait=false");
       await workspace.must(`delete the volume of ${node.name}`, claim);
       await deletePod(node);
+    },
+    async versionOf(node, image) {
+      const set = (await manifests()).find((one) => isSet(one) && one.metadata.name === setOf(node, label));
+      // A private registry and a restricted namespace need the settings of the nodes' pods.
+      const { containers, imagePullSecrets, serviceAccountName, securityContext, nodeSelector, tolerations } =
+        set?.spec?.template?.spec ?? {};
+      const own = containers?.find(({ name }) => name === "carillon");
+      const name = `${label}-version`;
+      const container = {
+        name,
+        image,
+        command: ["carillon", "--version"],
+        securityContext: own?.securityContext,
+      };
+      const spec = {
+        containers: [container],
+        imagePullSecrets,
+        serviceAccountName,
+        securityContext,
+        nodeSelector,
+        tolerations,
+      };
+      const flags = [
+        "--rm",
+        "--attach",
+        "--quiet",
+        "--restart=Never",
+        `--overrides=${JSON.stringify({ apiVersion: "v1", spec })}`,
+      ];
+      // An interrupted rollout may have left it.
+      await workspace.run(await command("delete", "pod", name, "--ignore-not-found"));
+      const ran = await workspace.run(await command("run", name, `--image=${image}`, ...flags), {
+        limitMs: commandMs,
+      });
+      return ran.code === 0 ? ran.stdout : null;
     },
     logOf: ({ name }) => `kubectl logs ${name} --all-containers`,
   };

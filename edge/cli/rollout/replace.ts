@@ -7,6 +7,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { ClusterConfig } from "../../cluster/config_view.ts";
 import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
+import { checkRelease } from "./levels.ts";
 import { allOf } from "./lock.ts";
 import { dependingOn, obstacleToEmptying } from "./quorum.ts";
 import type { Rollout } from "./rollout.ts";
@@ -24,6 +25,7 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   if (moves) await rollout.driver.stateOf(moved);
   const first = await rollout.lookAlone(() => moves ? [] : [node]);
   const found = await rollout.untilNoTwin(first, () => [node]);
+  await checkRelease(rollout, found);
   const { config, seen } = found;
   if (config === null) {
     const [other] = [...seen].filter(([other]) => other !== name);

@@ -7,6 +7,7 @@ import type { Driver } from "./driver.ts";
 import { Interruption } from "./interruption.ts";
 import { Lock, type Owner } from "./lock.ts";
 import { obstacleTo } from "./quorum.ts";
+import type { AskImage, Release } from "./release.ts";
 import {
   documentIn,
   isDown,
@@ -22,6 +23,8 @@ import { complaintOf, quote } from "./workspace.ts";
 
 /** What the steps read and write in the deployment directory. */
 export interface Records extends Pick<Plan, "label" | "nodes" | "regions"> {
+  /** What the directory would install; null if that is unknown. */
+  releaseOf?(ask: AskImage): Promise<Release | null>;
   hasInvitation(node: string): Promise<boolean>;
   /** Null deletes it. */
   saveInvitation(node: string, invitation: string | null): Promise<void>;

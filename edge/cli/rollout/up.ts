@@ -9,6 +9,7 @@ import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { tryBackups } from "./backup_check.ts";
 import { serveCertificates } from "./certificates.ts";
+import { checkRelease, hold, reportHold } from "./levels.ts";
 import { allOf } from "./lock.ts";
 import { dependingOn } from "./quorum.ts";
 import type { Rollout } from "./rollout.ts";
@@ -19,6 +20,8 @@ export interface UpOptions {
   readonly nodes?: readonly DeployNode[];
   /** Succeed if they have started, but wait for nodes that were not chosen, as in a first installation node by node. */
   readonly mayWait?: boolean;
+  /** Keep the command level, so that the upgrade can be rolled back. */
+  readonly holds?: boolean;
   /** Also restart nodes that are current. */
   readonly restartsAll?: boolean;
   /** A region that must get its group, and whose nodes are invited even if the cluster has removed them all. */
@@ -51,6 +54,8 @@ class Up {
     const isNew = rollout.records.nodes.every(({ name, isInvited }) =>
       isInvited || found.seen.get(name)!.kind === "absent"
     );
+    const release = await checkRelease(rollout, found);
+    const held = this.#options.holds ? await hold(rollout, found, release) : null;
     if (!rollout.isDryRun) await rollout.driver.prepare?.(this.#members(found));
     found = await this.#startDown(found);
     // Only a node that runs can tell which of the added ones are members.
@@ -65,6 +70,7 @@ class Up {
     await this.#admit(newcomers);
     await this.#addRegions(found, newcomers);
     if (!rollout.isDryRun) await tryBackups(rollout);
+    reportHold(rollout, this.#started.size === 0 ? found : await rollout.look(), held);
     for (const warning of await rollout.driver.warnings?.() ?? []) rollout.say(`warning: ${warning}`);
     if (rollout.isDryRun) rollout.say("dry run; nothing was changed");
     else rollout.say(`up to date and ready: ${namesOf([...members, ...newcomers]) || "no node"}`);

@@ -215,6 +215,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     mergeKeys: guard("mergeKeys", toAdminister),
     forceRecovery: guard("forceRecovery", toAdminister),
     finishRecovery: guard("finishRecovery", toAdminister),
+    finishUpgrade: guard("finishUpgrade", toAdminister),
     repair: guard("repair", toAdminister),
     announceRestore: guard("announceRestore", toAdminister),
     beginRestore: guard("beginRestore", toAdminister),

@@ -301,6 +301,7 @@ describe("a client whose node misbehaves", () => {
     forceRecovery: [["n"]],
     finishRecovery: [["n"]],
     repair: [],
+    finishUpgrade: [],
     announceRestore: [],
     beginRestore: ["monday"],
     finishRestore: [],

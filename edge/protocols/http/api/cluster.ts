@@ -126,6 +126,15 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     ...changes,
     curl: "curl -X DELETE localhost:4100/v1/restores",
   },
+  "POST /v1/upgrade": {
+    id: "finishUpgrade",
+    summary: "Finish a held upgrade",
+    details:
+      "Raises the command level if all nodes are upgraded. Earlier releases cannot run in the cluster afterwards.",
+    answers: { 200: { description: "The cluster's command level.", body: { json: "Upgraded" } } },
+    errors,
+    curl: "curl -X POST localhost:4100/v1/upgrade",
+  },
   "POST /v1/regions": {
     id: "addRegion",
     summary: "Give a region a group and a key prefix",

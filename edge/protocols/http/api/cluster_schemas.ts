@@ -97,6 +97,7 @@ export const clusterSchemas = {
   Losses: RecoveryStatus,
   Recovered: object({ groups: texts }),
   Recovery: RecoveryResult,
+  Upgraded: object({ commandLevel: count }),
   Announced: object({ announced: flag }),
   Check: CheckReport,
   Repair: RepairReport,
@@ -154,6 +155,7 @@ export const clusterSchemas = {
     ),
     upMs: number,
     restoring: ClusterConfig.entries.restoring,
+    heldLevel: maybe(count, "During a held upgrade, the level above which `commandLevel` does not rise."),
     commandLevel: maybe(
       count,
       "The newest command level that all nodes support. It rises when the last node is upgraded.",

@@ -173,6 +173,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   },
   Recovered: { groups: ["main"] },
   Recovery: { ...config, repaired: [], unchecked: [] },
+  Upgraded: { commandLevel: 4 },
   Announced: { announced: true },
   Check: { findings: [], unchecked: [{ group: "sin", reason: "no replica of group sin responds (sin-1)" }] },
   Repair: { findings: [], unchecked: [], repaired: [] },

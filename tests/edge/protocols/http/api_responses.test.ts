@@ -252,6 +252,7 @@ test("changes of the cluster that cannot be made now", async () => {
       change: wait,
       finishRecovery: wait,
       repair: wait,
+      finishUpgrade: wait,
       announceRestore: wait,
       beginRestore: wait,
       finishRestore: wait,

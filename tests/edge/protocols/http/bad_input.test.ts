@@ -84,6 +84,7 @@ const table: readonly Row[] = [
   [400, "bad-request", "DELETE", "/v1/recovery"],
   [400, "bad-request", "DELETE", "/v1/recovery?lost=n1"],
   [400, "bad-request", "GET", "/v1/check?group=main"],
+  [400, "bad-request", "POST", "/v1/upgrade?dry-run=1"],
   [400, "bad-request", "POST", "/v1/repair?dry-run=1"],
   [400, "bad-request", "POST", "/v1/restores?file=backup"],
   [400, "bad-request", "POST", "/v1/regions?name=syd"],

@@ -1,0 +1,50 @@
+/** carillon upgrade hold and finish. */
+import { CarillonError } from "../../../core/errors.ts";
+import { currentLevel } from "../../../services/call/command_levels.ts";
+import { holdFile } from "../../node/hold_file.ts";
+import { isDirectory, joinPath, makeReadable } from "../../runtime/system.ts";
+import { peek } from "../../storage/journal/superblock.ts";
+import { type Call, exits } from "../command.ts";
+import { timeoutOf, withNode } from "../connect.ts";
+
+export async function hold(call: Call): Promise<number> {
+  const { output, runtime } = call;
+  const [path] = call.operands as [string];
+  if (!await isDirectory(path)) call.fail(`there is no directory ${path}`);
+  const disk = await runtime.openDisk(path);
+  const { level } = (await peek({ disk, crc32: runtime.crc32 }, await disk.list())).state;
+  if (level === undefined || level >= currentLevel) {
+    const why = level === undefined
+      ? "has no command level yet; upgrade all nodes to 0.1.0 (3731bca9) or 0.2.0 first"
+      : `already has command level ${level}, the newest of this executable`;
+    throw new CarillonError("config", `Cannot hold the upgrade: ${path} ${why}. Nothing was changed`);
+  }
+  await disk.replace(holdFile(level), new Uint8Array());
+  // The node may run as another user.
+  await makeReadable(joinPath(path, holdFile(level)));
+  if (output.format !== "text") await output.json({ heldLevel: level });
+  else {await output.line(
+      `From its next start, this node holds command level ${level}, until: carillon upgrade finish`,
+    );}
+  return exits.fine;
+}
+
+export function finish(call: Call): Promise<number> {
+  const lost = call.text("lost")?.split(",").map((name) => name.trim());
+  return withNode(call, async ({ admin }) => {
+    const result = await admin.finishUpgrade({ ...timeoutOf(call), ...lost && { lost } }).catch(
+      (error: unknown): never => {
+        if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
+        throw new CarillonError(
+          "config",
+          "Cannot finish the upgrade: this node runs an earlier release; upgrade all nodes first. Nothing was changed",
+        );
+      },
+    );
+    if (call.output.format !== "text") await call.output.json(result);
+    else {await call.output.line(
+        `The upgrade is finished: the cluster has command level ${result.commandLevel}`,
+      );}
+    return exits.fine;
+  });
+}

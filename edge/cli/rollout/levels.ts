@@ -1,0 +1,150 @@
+/** The command level in a rollout: refuses a release that is too old for it, holds it during an upgrade, and lets it rise. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { ClusterStatus } from "../../../services/api.ts";
+import { currentLevel, oldestLevel } from "../../../services/call/command_levels.ts";
+import { holdFile } from "../../node/hold_file.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+import { dataPath } from "../deploy/systemd.ts";
+import { allOf } from "./lock.ts";
+import { levelOfVersion, type Release } from "./release.ts";
+import type { Rollout } from "./rollout.ts";
+import { isUnreachable, type Survey, troubleOf } from "./survey.ts";
+import { complaintOf } from "./workspace.ts";
+
+/** Throws if the directory's release could not run in this cluster. Returns null if the release is unknown. */
+export async function checkRelease(rollout: Rollout, found: Survey): Promise<Release | null> {
+  const [node] = [...found.responding, ...installed(rollout, found)];
+  if (node === undefined) return null;
+  const release =
+    await rollout.records.releaseOf?.(async (image) =>
+      await rollout.driver.versionOf?.(node, image) ?? null
+    ) ??
+      null;
+  if (release === null) return null;
+  const level = await levelOf(rollout, found);
+  if (release.level >= level) return release;
+  throw new CarillonError(
+    "config",
+    `Cannot install ${release.name}: it is too old. It supports command level ${release.level}, and the cluster's data has level ${level}, ` +
+      "which cannot be lowered. Nothing was changed. Put back the release that the nodes run, or a later one",
+  );
+}
+
+/** Must precede the first start of the new release. Returns the level that is held; null if it would not rise anyway. */
+export async function hold(rollout: Rollout, found: Survey, release: Release | null): Promise<number | null> {
+  const nodes = installed(rollout, found);
+  const level = await levelOf(rollout, found);
+  if (nodes.length === 0 || level >= (release?.level ?? currentLevel)) {
+    rollout.say(
+      `nothing to hold: the cluster ${nodes.length === 0 ? "is new" : `already has command level ${level}`}`,
+    );
+    return null;
+  }
+  if (level < oldestLevel) {
+    throw cannotHold("no node reports a command level; start the nodes with their present release first");
+  }
+  if (!rollout.begins(`holding command level ${level}`, `hold command level ${level}`)) return null;
+  const file = holdFile(level);
+  const results = await allOf(
+    nodes.map((node) =>
+      rollout.driver.exec(
+        node,
+        `cd ${dataOf(node)} && umask 022 && set -C && { [ -f ${file} ] || : > ${file}; } && sync ${file} .`,
+      )
+    ),
+  );
+  const failed = results.findIndex(({ code }) => code !== 0);
+  // One node is enough, but it reads the file only when it starts.
+  const isSafe = statusesIn(found).some(({ node, heldLevel, version }) =>
+    heldLevel === level ||
+    levelOfVersion(version) === level && results[nodes.findIndex(({ name }) => name === node)]?.code === 0
+  );
+  if (failed < 0 || isSafe) return level;
+  throw cannotHold(`${nodes[failed]!.name}: ${complaintOf(results[failed]!)}`);
+}
+
+/** `wanted`: what `hold` has returned. Throws if the level has risen nevertheless. */
+export function reportHold(rollout: Rollout, found: Survey, wanted: number | null): void {
+  const statuses = statusesIn(found);
+  const risen = statuses.find(({ commandLevel = 0 }) => commandLevel > (wanted ?? Infinity));
+  if (risen !== undefined) {
+    throw new CarillonError(
+      "internal",
+      `Cannot hold the upgrade: ${risen.node} already has command level ${risen.commandLevel}, so it cannot be rolled back; try: carillon rollout run -- status`,
+    );
+  }
+  const level = statuses.find(({ heldLevel }) => heldLevel !== undefined)?.heldLevel;
+  if (level === undefined) return;
+  rollout.say(
+    `the upgrade is held at command level ${level}; roll back with the earlier release, or run: carillon rollout finish`,
+  );
+}
+
+export async function finish(rollout: Rollout, lost: readonly string[]): Promise<void> {
+  const members = ({ config }: Survey): readonly DeployNode[] =>
+    rollout.records.nodes.filter(({ name }) =>
+      !lost.includes(name) &&
+      (config?.nodes.some((node) => node.name === name && node.state !== "invited") ?? true)
+    );
+  const found = await rollout.lookAlone(members);
+  const older = statusesIn(found).filter(({ version }) =>
+    (levelOfVersion(version) ?? currentLevel) < currentLevel
+  );
+  if (older.length > 0) {
+    const names = older.map(({ node }) => node).join(", ");
+    throw new CarillonError(
+      "config",
+      `Cannot finish the upgrade: ${names} must be upgraded first. Nothing was changed; try: carillon rollout up --hold`,
+    );
+  }
+  if (!rollout.begins("raising the command level", "raise the command level, which cannot be undone")) return;
+  const words = ["upgrade", "finish", ...lost.length > 0 ? ["--lost", lost.join()] : []];
+  const { commandLevel } = await rollout.command(words) as { commandLevel: number };
+  await rollout.until(`all nodes have command level ${commandLevel}`, async () => {
+    const now = await rollout.look(members);
+    const late = members(now).find(({ name }) =>
+      !statusesIn(now).some((one) => one.node === name && one.commandLevel === commandLevel)
+    );
+    return late === undefined
+      ? null
+      : `${late.name} ${troubleOf(now.seen.get(late.name)) ?? "does not have it yet"}`;
+  });
+  rollout.say(`the upgrade is finished: all nodes have command level ${commandLevel}`);
+}
+
+/** The highest level that a node reports or has on its disk, or 0. One that has just started reports too little. */
+async function levelOf(rollout: Rollout, found: Survey): Promise<number> {
+  const stored = await allOf(
+    installed(rollout, found).map(async (node) => {
+      // The superblock's format is its level + 2. Of its four copies, two must agree.
+      const script = `for at in 4 4100 8196 12292; do echo format $(od -An -tu1 -j$at -N1 ${
+        dataOf(node)
+      }/superblock); done`;
+      const formats: string[] =
+        (await rollout.driver.exec(node, script)).stdout.match(/(?<=^format )\d+/gm) ?? [];
+      return formats.filter((one, index) => formats.indexOf(one) < index).map((format) => Number(format) - 2);
+    }),
+  );
+  return Math.max(0, ...stored.flat(), ...statusesIn(found).map(({ commandLevel = 0 }) => commandLevel));
+}
+
+/** The members that may have a data directory, on machines that can be reached. */
+function installed({ records }: Rollout, { seen, config }: Survey): readonly DeployNode[] {
+  return records.nodes.filter(({ name }) =>
+    seen.get(name)?.kind !== "absent" && !isUnreachable(seen.get(name)) &&
+    (config?.nodes.some((node) => node.name === name) ?? true)
+  );
+}
+
+function statusesIn({ seen }: Survey): ClusterStatus[] {
+  return [...seen.values()].flatMap((one) => one.kind === "responds" ? [one.status] : []);
+}
+
+/** For a script of `Driver.exec`. Every image sets the variable. */
+function dataOf({ name }: DeployNode): string {
+  return `"\${CARILLON_NODE_DATA:-${dataPath}/${name}}"`;
+}
+
+function cannotHold(why: string): CarillonError {
+  return new CarillonError("config", `Cannot hold the upgrade: ${why}. No node was restarted`);
+}

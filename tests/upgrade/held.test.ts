@@ -1,0 +1,98 @@
+/** A held upgrade on whole nodes. They begin with the hold, as if all had just been upgraded. */
+import { expect, test } from "bun:test";
+import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { parseTopology } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document.ts";
+import type { Runtime } from "../../edge/runtime.ts";
+import { Cluster } from "../harness/cluster.ts";
+import { reaching } from "../harness/marks.ts";
+import { until } from "../harness/until.ts";
+
+const file = "hold-level-3";
+
+/** Only the first directory that is opened gets the file. */
+async function held(names: readonly string[]): Promise<Cluster> {
+  let isPlaced = false;
+  const runtime = (own: Runtime): Runtime => ({
+    ...own,
+    async openDisk(path) {
+      const disk = await own.openDisk(path);
+      if (!isPlaced) writeFileSync(join(path, file), "");
+      isPlaced = true;
+      return disk;
+    },
+  });
+  const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })) }));
+  const cluster = await Cluster.start(topology, { durability: "sync", runtime });
+  await cluster.ready();
+  return cluster;
+}
+
+/** After ten polls: each node's level, its hold, and whether that is stored. */
+async function expectLevels(cluster: Cluster, wanted: readonly unknown[]): Promise<void> {
+  await cluster.ready();
+  await cluster.sleep(5_000);
+  for (const name of cluster.names) {
+    const { commandLevel, heldLevel } = await cluster.node(name).status();
+    expect<unknown>([commandLevel, heldLevel, existsSync(join(cluster.directory(name), file))]).toEqual(
+      wanted,
+    );
+  }
+}
+
+test(
+  "the hold of one node outlasts restarts and the loss of every disk",
+  reaching(["upgrade: hold taken from a peer"], async () => {
+    await using cluster = await held(["n1", "n2", "n3"]);
+    await cluster.node("n1").kv.put("a", "1");
+    await expectLevels(cluster, [3, 3, true]);
+    for (const name of cluster.names) {
+      await cluster.restart([name], (directory) => rmSync(directory, { recursive: true }));
+      await expectLevels(cluster, [3, 3, true]);
+    }
+    await cluster.restart(cluster.names);
+    await expectLevels(cluster, [3, 3, true]);
+    for (const command of ["status", "doctor"]) {
+      expect((await cluster.carillon("n2", [command])).stdout).toMatch(
+        /held at command level 3[^]*carillon rollout finish/,
+      );
+    }
+    await expect(cluster.at("n2").context.upgraded.check(() => "do it", {}, 4)).rejects.toThrow(
+      "carillon upgrade finish",
+    );
+
+    expect(await cluster.carillon("n2", ["upgrade", "finish"])).toMatchObject({ code: 0 });
+    await expectLevels(cluster, [4, undefined, false]);
+    expect(await cluster.node("n3").admin.finishUpgrade()).toEqual({ commandLevel: 4 });
+    expect((await cluster.node("n3").kv.get("a"))?.text()).toBe("1");
+    const again = await cluster.carillon("n1", ["upgrade", "hold", cluster.directory("n1")]);
+    expect([again.code, again.stderr]).toEqual([2, expect.stringContaining("already has command level 4")]);
+  }),
+);
+
+test("an upgrade is not finished while a node is down, unless that node is lost", async () => {
+  await using cluster = await held(["n1", "n2", "n3"]);
+  await expectLevels(cluster, [3, 3, true]);
+  await cluster.stop("n3");
+  const { admin } = await cluster.client("n1");
+  await expect(admin.finishUpgrade()).rejects.toThrow("n3 cannot be reached");
+  await expect(admin.finishUpgrade({ lost: ["n4"] })).rejects.toThrow('no other node "n4"');
+  expect(cluster.at("n1").commandLevel()).toBe(3);
+  expect(await admin.finishUpgrade({ lost: ["n3"] })).toEqual({ commandLevel: 4 });
+  await until("n2 has the level", () => cluster.at("n2").commandLevel() === 4);
+  // Its file holds nothing any more.
+  await cluster.open("n3");
+  await expectLevels(cluster, [4, undefined, false]);
+});
+
+test("a single node holds its level", async () => {
+  await using cluster = await held(["n1"]);
+  await cluster.node("n1").kv.put("a", "1");
+  await cluster.restart(["n1"]);
+  await expectLevels(cluster, [3, 3, true]);
+  await cluster.node("n1").admin.finishUpgrade();
+  await cluster.restart(["n1"]);
+  await cluster.ready();
+  await until("it has the level", () => cluster.at("n1").commandLevel() === 4);
+});
