@@ -147,6 +147,19 @@ export function withOutageAdvice(error: unknown): unknown {
   );
 }
 
+/** The same for a deployment in `directory`. `failure`: why a machine could not be checked, or null. */
+export function noNodeRuns(failure: unknown, directory: string): unknown {
+  const error = failure ?? new CarillonError("unreachable", "Cannot run the command: no node is running");
+  if (!(error instanceof CarillonError)) return error;
+  const flag = `--dir ${shellWord(directory)}`;
+  const [reason, next = `carillon rollout up ${flag}`] = error.message.split("; try: ");
+  return restated(
+    error,
+    `${reason}. If all machines are down, start them, which loses nothing. ` +
+      `Only if their disks are permanently lost, run instead: carillon rollout restore ${flag}; try: ${next}`,
+  );
+}
+
 /** The command for an expired certificate. */
 export function renewal(node: string): string {
   return `carillon rollout renew   (without a deployment directory: carillon cert ${node})`;
