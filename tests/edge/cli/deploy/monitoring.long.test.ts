@@ -159,8 +159,6 @@ test(
     named.delete("carillon_blocked_seconds");
     // This one needs an issuer, as in tests/jwt/cli.long.test.ts.
     named.delete("carillon_issuer_keys");
-    // outages.long.test.ts closes a group for this one.
-    named.delete("carillon_restoring");
     let absent: string[] = [];
     await until(() => `the node has ${absent.join(", ")}`, async () => {
       const page = await scrape();

@@ -143,6 +143,17 @@ test("only the configuration group loses its quorum", async () => {
   expect(await diagnosis(cluster)).toContain("fra-2, fra-3 cannot be reached, so the configuration, ");
 });
 
+test("a region that was given up is closed for its restore", async () => {
+  await using cluster = await start({ fra: 1, iad: 1, sin: 1 });
+  cluster.kill("sin-1");
+  await cluster.sleep(noticedMs);
+  const recover = "recover --lose sin-1 --give-up sin --restoring nightly";
+  expect(await cluster.carillon("fra-1", recover.split(" "))).toMatchObject({ code: 0 });
+  await expectCritical(cluster, "ClosedForRestore");
+  expect(await put(cluster, "fra-1", "sin/a")).toBe(503);
+  expect(await diagnosis(cluster)).toStartWith("✗\trestore\t");
+});
+
 test("a disk is full", async () => {
   await using cluster = await start({ fra: 1 }, { segmentBytes: 64 << 10 });
   cluster.machine("fra-1").disk.full = true;
