@@ -15,6 +15,8 @@ export interface Retention {
   readonly holds: readonly Hold[];
   /** The names of the parts that this node stores. */
   readonly own: readonly string[];
+  /** The backups that this node has deleted. A versioned bucket may continue to list their folders. */
+  readonly deleted: Set<string>;
 }
 
 interface Candidate {
@@ -28,7 +30,7 @@ const outagesMax = 3;
 
 /** Continues after a backup that cannot be read or deleted, and throws at the end. */
 export async function expire(destination: Destination, retention: Retention): Promise<void> {
-  const { series, holds } = retention;
+  const { series, holds, deleted } = retention;
   const oldestMs = await hasOldest(destination, retention) ? retention.oldestMs : 0;
   const errors: Error[] = [];
   let outages = 0;
@@ -39,11 +41,13 @@ export async function expire(destination: Destination, retention: Retention): Pr
   };
   const endMs = Math.max(oldestMs, ...holds.map(({ noticedMs }) => noticedMs));
   const candidates: Candidate[] = [];
-  for (const name of (await destination.list("")).sort()) {
+  const listed = new Set((await destination.list("")).sort());
+  for (const name of deleted) if (!listed.delete(name)) deleted.delete(name);
+  for (const name of listed) {
     const parsed = parseName(name);
     if (parsed?.series !== series || parsed.atMs >= endMs) continue;
     const { atMs } = parsed;
-    const parts = holds.some(({ lastMs }) => lastMs < atMs)
+    const parts = holds.some(({ lastMs }) => lastMs <= atMs)
       ? await partsIn(destination, name).catch(failed)
       : [];
     if (parts !== null) candidates.push({ name, atMs, parts });
@@ -55,8 +59,10 @@ export async function expire(destination: Destination, retention: Retention): Pr
       "backup: retention spares one from before a loss",
       losses.length > 0 && backup.atMs < oldestMs,
     );
-    if (losses.length > 0) await label(destination, backup.name, losses).catch(failed);
-    else if (backup.atMs < oldestMs) await removeBackup(destination, backup.name).catch(failed);
+    if (losses.length > 0) await label(destination, backup, losses).catch(failed);
+    else if (backup.atMs < oldestMs) {
+      await removeBackup(destination, backup.name).then(() => deleted.add(backup.name), failed);
+    }
   }
   if (errors.length > 1) throw new Error(`${errors[0]!.message} (and ${errors.length - 1} more)`);
   if (errors.length > 0) throw errors[0];
@@ -100,8 +106,12 @@ async function partsIn(destination: Destination, backup: string): Promise<Manife
 }
 
 /** For `backup ls`, which cannot ask the cluster. */
-async function label(destination: Destination, backup: string, losses: readonly DataLoss[]): Promise<void> {
-  if ((await destination.list(backup)).includes(keptFile)) return;
+async function label(
+  destination: Destination,
+  { name: backup, parts }: Candidate,
+  losses: readonly DataLoss[],
+): Promise<void> {
+  if (parts.length === 0 || (await destination.list(backup)).includes(keptFile)) return;
   await destination.write(`${backup}/${keptFile}`, [
     new TextEncoder().encode(`${JSON.stringify({ losses })}\n`),
   ]);

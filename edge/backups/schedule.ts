@@ -81,6 +81,7 @@ export class Schedule {
   readonly #failing = new Set<string>();
   /** The parts whose latest backup lacks the credentials. */
   readonly #warnings = new Map<string, string>();
+  readonly #deleted = new Set<string>();
   #holds: readonly Hold[] = [];
   #probing: Promise<string[]> | null = null;
   #series: string | null = null;
@@ -362,7 +363,7 @@ export class Schedule {
     this.#expiredBeforeMs = oldestMs;
     const own = partsOf(topology).filter(({ writers }) => writers.includes(self)).map(({ name }) => name);
     if (own.length === 0) return void this.#failing.delete("");
-    const retention = { series, oldestMs, holds, own };
+    const retention = { series, oldestMs, holds, own, deleted: this.#deleted };
     await this.#withDestination(this.#closing.signal, (destination) => expire(destination, retention))
       .then(() => this.#failing.delete(""), (error) => this.#fail("", error));
     await this.#ledger.forgetBefore(oldestMs);

@@ -4,81 +4,32 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "n
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { identitiesIn, newIdentityFile, recipientsOf } from "../../../edge/backups/encryption.ts";
-import "../../../edge/backups/schedule.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { NodeEvent } from "../../../edge/health/event.ts";
 import type { NodeOptions } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { type Ended, runProgram } from "../../harness/program.ts";
-import { type RegionalOptions, startRegional } from "../../harness/regional_cluster.ts";
+import { startRegional } from "../../harness/regional_cluster.ts";
 import { silence } from "../../harness/server.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
-import { awsVariables, credentials, type FakeBucket, s3Error, startBucket } from "./bucket.ts";
+import { awsVariables, credentials, s3Error, startBucket } from "./bucket.ts";
+import {
+  command,
+  doctor,
+  everyMs,
+  inBucket,
+  keysOf,
+  metric,
+  namesIn,
+  nextBackup,
+  start,
+} from "./scheduled.ts";
 
 onVirtualTime();
 const root = mkdtempSync(join(tmpdir(), "carillon-scheduled-"));
 afterAll(() => rmSync(root, { recursive: true, force: true }));
-
-const everyMs = 4_000;
-type Settings = NonNullable<NodeOptions["backup"]>;
-
-async function start(
-  backup: Settings,
-  regions: Record<string, number>,
-  more: RegionalOptions = {},
-): Promise<Cluster & { readonly events: NodeEvent[] }> {
-  const events: NodeEvent[] = [];
-  const options = (): NodeOptions => ({
-    backup: { every: "4s", ...backup },
-    onEvent: (event) => events.push(event),
-  });
-  return Object.assign(await startRegional({ regions, options, ...more }), { events });
-}
-
-const inBucket = ({ url }: FakeBucket, to = "s3://b/orders"): Settings => ({
-  to,
-  endpoint: url,
-  credentials,
-});
-
-function namesIn({ objects }: FakeBucket, part: string): string[] {
-  return [...objects.keys()].filter((key) => key.endsWith(`/${part}/part.json`)).map((key) =>
-    key.split("/").at(-3)!
-  );
-}
-
-async function metric(cluster: Cluster, node: string, name: string): Promise<number> {
-  const text = await cluster.node(node).admin.metrics();
-  return Number(new RegExp(`^carillon_backup_${name} (\\S+)$`, "m").exec(text)![1]);
-}
-
-/** Resolves when a backup that began after this call is complete. */
-async function nextBackup(cluster: Cluster, node: string): Promise<void> {
-  const nowMs = Date.now();
-  while (await metric(cluster, node, "last_success_timestamp_seconds") * 1_000 <= nowMs) {
-    expect(Date.now() - nowMs).toBeLessThan(4 * everyMs);
-    await cluster.sleep(250);
-  }
-}
-
-function command(cluster: Cluster, bucket: FakeBucket, ...args: string[]): Promise<Ended> {
-  return cluster.carillon(cluster.names[0]!, ["backup", ...args, "--endpoint", bucket.url], {
-    env: awsVariables,
-  });
-}
-
-async function keysOf(cluster: Cluster): Promise<Record<string, string>> {
-  const { entries } = await cluster.node(cluster.names[0]!).kv.scan({});
-  return Object.fromEntries(entries.map((entry) => [entry.key, entry.text()]));
-}
-
-async function doctor(cluster: Cluster, node: string): Promise<string[]> {
-  const { findings } = JSON.parse((await cluster.carillon(node, ["doctor", "--json"])).stdout);
-  return (findings as Record<string, string>[]).filter(({ what }) => what === "backups")
-    .map(({ level, text }) => `${level}: ${text}`);
-}
 
 test("the wait for the time of a backup is not reported as a stall", async () => {
   await using cluster = await start({ to: join(root, "idle") }, { eu: 1, us: 1 });
