@@ -36,6 +36,7 @@ export interface ScheduleOptions {
   readonly self: NodeId;
   /** The store of the configuration group. */
   readonly kv: Kv;
+  /** With the configuration group. */
   readonly view: () => NodeView;
   /** The node's data directory. */
   readonly data: string | undefined;

@@ -11,7 +11,7 @@ import { backupFile } from "../security/access/backups.ts";
 
 export interface NodeBackups {
   start(
-    node: Pick<ScheduleOptions, "runtime" | "topology" | "self" | "kv" | "data" | "tell">,
+    node: Pick<ScheduleOptions, "runtime" | "topology" | "self" | "kv" | "data" | "view" | "tell">,
     access: AccessOptions,
   ): void;
   /** Null until it has started. */
@@ -40,13 +40,13 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
   const ca = plan.ca === undefined ? undefined : await loadAuthorities(plan.ca, "backup.ca");
   let schedule: Schedule | null = null;
   return {
-    start(node, { carillon, view, now, health, cluster, credentials }) {
+    start(node, { carillon, now, health, cluster, credentials }) {
       const nowMs = (): number => clusterMs(now().wall, health) + shiftMs(health);
       const sources = { cluster, credentials: credentials! };
       // The limit on clients' backups does not apply: the schedule takes each part once at a time.
       const take: ScheduleOptions["take"] = (options = {}) =>
         backupFile((options) => carillon.backup(options), nowMs, sources, options);
-      schedule = new Schedule({ ...node, plan, ca, view, nowMs, shiftMs: () => shiftMs(health), take });
+      schedule = new Schedule({ ...node, plan, ca, nowMs, shiftMs: () => shiftMs(health), take });
     },
     status: () => schedule?.status() ?? null,
     state: () => schedule?.state() ?? {},

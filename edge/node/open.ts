@@ -147,6 +147,7 @@ export async function openNode(
         self,
         kv: services.cluster!,
         data: node.checkpointing.disk?.root,
+        view: () => node.wholeView(),
         tell: (event) => local.tell(event),
       },
       access(),

@@ -1,5 +1,9 @@
 /** A part counts only if a restore could read it, and one that fails is tried again. */
 import { expect, test } from "bun:test";
+import { join } from "node:path";
+import { Directory } from "../../../edge/backups/directory.ts";
+import { readManifest } from "../../../edge/backups/stored.ts";
+import { verifyFile } from "../../../edge/backups/verify.ts";
 import { tryBackups } from "../../../edge/cli/rollout/backup_check.ts";
 import type { Rollout } from "../../../edge/cli/rollout/rollout.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -198,3 +202,13 @@ test("check, doctor and a rollout try each region's destination before a backup 
   bucket.intercept = silence;
   expect((await check()).stdout.match(/silent or failing for 8 s/g)).toHaveLength(2);
 });
+
+test.each(["scheduled-backup", "scheduled-backup-verified"])(
+  "the stored %s can be verified",
+  async (name) => {
+    const directory = new Directory(join(import.meta.dir, "../../data", name));
+    const [backup] = (await directory.list("")).sort();
+    const manifest = (await readManifest(directory, backup!, "local"))!;
+    await verifyFile(directory, `${backup}/local/${manifest.file}`, manifest);
+  },
+);
