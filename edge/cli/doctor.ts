@@ -11,7 +11,7 @@ import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
 import { restoringFindings } from "./doctor/restoring.ts";
 import { historyFindings } from "./doctor/history.ts";
-import { backupFindings, backupsIn } from "./doctor/backups.ts";
+import { backupFindings, backupsIn, storageFindings } from "./doctor/backups.ts";
 import { issuerFindings, issuersIn } from "./doctor/issuers.ts";
 import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
 import { memoryFindings } from "./doctor/memory.ts";
@@ -51,9 +51,10 @@ export async function doctor(call: Call): Promise<number> {
     }),
   );
   const urlFlag = ` --url ${quoted(urlsOf(call)[0])}`;
-  const [reports, checked] = await Promise.all([
+  const [reports, checked, storage] = await Promise.all([
     examined,
     cluster === null ? [] : withNode(call, ({ admin }) => checkFindings(admin, urlFlag)),
+    storageFindings(call, status, urlFlag),
   ]);
   const findings = causesFirst([
     ...cluster === null ? [] : await outagesOf(call, cluster, reports, urlFlag),
@@ -65,6 +66,7 @@ export async function doctor(call: Call): Promise<number> {
     ...exposureFindings(reports),
     ...issuerFindings(reports),
     ...backupFindings(reports, call.clock.unixMs()),
+    ...storage,
     ...certificateFindings(reports, call.clock.unixMs()),
     ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), call.clock.unixMs()),
     ...(cluster === null ? [] : [

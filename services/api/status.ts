@@ -143,14 +143,14 @@ export interface DataLoss {
   readonly epoch?: number;
   /** The time of a give-up, as in the names of backups. 0.2.0 did not record it. */
   readonly atMs?: number;
+  /** A restore has covered the given-up group, or an operator has accepted the loss. */
+  readonly isRestored?: true;
 }
 
 export interface BackupState {
   /** Ends the names of this cluster's scheduled backups. Absent without a schedule, and just after a start. */
   readonly series?: string;
   readonly losses: readonly DataLoss[];
-  /** For each loss, the last complete backup from before it, if that is known. It never expires. */
+  /** For each loss, the last complete backup from before it, if that is known. It never expires. Absent without a schedule. */
   readonly kept?: readonly { readonly loss: DataLoss; readonly backup?: string }[];
-  /** About the latest backup that the node has made. */
-  readonly warnings?: readonly string[];
 }
