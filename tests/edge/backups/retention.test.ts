@@ -51,7 +51,8 @@ test(
       "wrong: group us was given up, and its data is only in",
     );
 
-    expect(await command(cluster, bucket, "restore", "s3://b/orders", "--group", "us", "--existing", "keep"))
+    const flags = ["--group", "us", "--existing", "keep", "--layout", "keep"];
+    expect(await command(cluster, bucket, "restore", "s3://b/orders", ...flags))
       .toMatchObject({ code: 0 });
     expect(await keysOf(cluster)).toEqual({ "us/a": "only in an incomplete backup" });
     expect((await doctor(cluster, "eu1")).slice(1)).toEqual([

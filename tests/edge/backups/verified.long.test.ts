@@ -123,9 +123,9 @@ test(
 
 test("a group that has no quorum when its part is due delays it, but keeps its time", async () => {
   await using bucket = await startBucket();
-  await using cluster = await start({ ...inBucket(bucket), every: "16s" }, { eu: 2, us: 1 });
+  await using cluster = await start({ ...inBucket(bucket), every: "16s" }, { eu: 3, us: 1 });
   const atMs = await approach(cluster, 16_000, 5_000);
-  const heal = cluster.partition(["eu2"]);
+  const heal = cluster.isolate(["eu2", "eu3"]);
   await cluster.sleep(12_000);
   expect(failuresOf(cluster).join()).toContain("no quorum");
   heal();
@@ -146,12 +146,12 @@ test("an election does not fail a backup that waits for its time", async () => {
 
 test("a cluster in one region makes up for a snapshot that an outage has prevented", async () => {
   await using bucket = await startBucket();
-  await using cluster = await start({ ...inBucket(bucket), every: "20s" }, { eu: 2 });
+  await using cluster = await start({ ...inBucket(bucket), every: "20s" }, { eu: 3 });
   const atMs = await approach(cluster, 20_000, 3_000);
-  const heal = cluster.partition(["eu2"]);
-  await cluster.sleep(14_000);
+  const heal = cluster.isolate(["eu2", "eu3"]);
+  await cluster.sleep(7_000);
   heal();
-  await cluster.sleep(5_500);
+  await cluster.sleep(13_000);
   expect(await lastAtMs(cluster, "eu1")).toBeWithin(atMs + 1, atMs + 20_000);
 });
 
