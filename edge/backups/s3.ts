@@ -20,8 +20,8 @@ export class Bucket implements Destination {
   readonly #options: DestinationOptions;
   readonly #prefix: string;
   readonly #client: S3Client;
-  /** Whether a removal has only hidden an object. */
-  #keepsVersions = false;
+  /** Whether a removal has only hidden an object. Null before the first. */
+  #keepsVersions: boolean | null = null;
 
   constructor(location: S3Location, options: DestinationOptions) {
     this.name = describeLocation(location);
@@ -89,7 +89,7 @@ export class Bucket implements Destination {
       for await (const body of pieces(chunks, pieceBytes)) {
         if (uploadId === undefined) {
           if (body.byteLength < pieceBytes) return void await client.send({ ...about, method: "PUT", body });
-          const root = "InitiateMultipartUploadResult";
+          const root = "InitiateMultipartUpload";
           const { bytes } = await client.send({ ...about, method: "POST", query: { uploads: "" }, root });
           uploadId = elements(bytes, "UploadId")[0] ?? "";
         }
@@ -110,7 +110,7 @@ export class Bucket implements Destination {
         body: new TextEncoder().encode(
           `<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`,
         ),
-        root: "CompleteMultipartUploadResult",
+        root: "CompleteMultipartUpload",
         workMs: Math.min(joiningMsMax, parts.length * pieceBytes / joinedBytesPerMs),
       }).catch(async (error: unknown) => {
         // If only the response was lost, the repetition finds no upload. A file of that name may also be an older one.
@@ -130,7 +130,7 @@ export class Bucket implements Destination {
   /** It never names a version: versions protect the backups from whoever has the nodes' access key. */
   async remove(name: string): Promise<void> {
     // Even the removal of a folder, or of a file that is gone, would leave a delete marker.
-    if (this.#keepsVersions && await this.size(name) === null) return;
+    if (this.#keepsVersions !== false && await this.size(name).catch(ifRefused) === null) return;
     try {
       const { headers } = await this.#client.send({ ...this.#about("remove", name), method: "DELETE" });
       this.#keepsVersions ||= headers.get("x-amz-delete-marker") === "true" &&
@@ -207,7 +207,7 @@ export class Bucket implements Destination {
         method: "GET",
         key: "",
         query,
-        root: "ListBucketResult",
+        root: "ListBucket",
       });
       pages += new TextDecoder().decode(bytes);
       token = elements(bytes, "NextContinuationToken")[0];
@@ -231,6 +231,11 @@ export class Bucket implements Destination {
   #about(verb: string, file: string): { readonly action: string; readonly key: string } {
     return { action: `${verb} ${this.name}/${file}`, key: this.#prefix + file };
   }
+}
+
+/** A key that may not list may still delete. */
+function ifRefused(error: unknown): void {
+  if (!(error instanceof S3Refusal) || error.retryable) throw error;
 }
 
 /** Yields at least one piece. All but the last have exactly `size` bytes. Each is valid until the next is requested. */

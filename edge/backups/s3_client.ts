@@ -31,7 +31,7 @@ export interface S3Request {
   readonly query?: Readonly<Record<string, string>>;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array;
-  /** The XML element of a successful response. S3 can also report an error with status 200. */
+  /** The XML element of a successful response, without the "Result" that some servers omit. */
   readonly root?: string;
   /** The time that the server may need for its own work. */
   readonly workMs?: number;
@@ -243,7 +243,7 @@ function checked(
   const isObject = method === "GET" && key !== "";
   const text = isObject ? "" : new TextDecoder().decode(bytes).replace(/<\?xml.*?\?>/, "").trim();
   if (status < 300 && !/^<Error[\s>]/.test(text)) {
-    if (root === undefined || new RegExp(`</${root}>|<${root}[^>]*/>`).test(text)) return response;
+    if (root === undefined || new RegExp(`</${root}(Result)?>|<${root}[^>]*/>`).test(text)) return response;
     // S3 sends the status first, and then spaces while it works.
     if (text === "" || text.includes(`<${root}`)) {
       const message =

@@ -81,6 +81,7 @@ export function retryAfterMs(response: S3Response, nowMs: number): number {
 function meaningOf(response: S3Response, key: string): [code: ErrorCode, what: string, retryable: boolean] {
   const { status, bytes } = response;
   const [name = ""] = elements(bytes, "Code");
+  const [message] = elements(bytes, "Message");
   const shown = name || `status ${status}`;
   const region = regionIn(response);
   if (name.endsWith("Redirect") || status === 301 && region !== undefined) {
@@ -98,12 +99,16 @@ function meaningOf(response: S3Response, key: string): [code: ErrorCode, what: s
   if (name === "NoSuchKey" && key === "") {
     return ["config", `${name} for the bucket; ${checkEndpoint}`, false];
   }
+  // MinIO may report a full disk as an internal error.
+  if (status === 507 || message?.includes("no space left")) {
+    return ["disk-full", `${shown}: ${makeRoom}`, false];
+  }
   const isTemporary = temporary.some((pattern) => pattern.test(name));
-  const known = refusals[name] ?? (status === 507 ? refusals["QuotaExceeded"] : undefined);
+  const known = refusals[name];
   if (known !== undefined) return [known[0], `${shown}: ${known[1]}`, isTemporary];
   const retryable = isTemporary || status >= 500 && status !== 501 || status === 408 || status === 429;
   const what = name === ""
     ? `${shown}${retryable ? "" : `, and not as S3 does; ${checkEndpoint}`}`
-    : `${name}: ${elements(bytes, "Message")[0]?.slice(0, 200) ?? `status ${status}`}`;
+    : `${name}: ${message?.slice(0, 200) ?? `status ${status}`}`;
   return [retryable ? "unreachable" : "config", what, retryable];
 }

@@ -1,4 +1,8 @@
 /** What JWTs need from a runtime: WebCrypto for every type of key, `fetch` for a JWKS, and the client's address. */
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import process from "node:process";
 import { clientAddress } from "#runtime";
 import { exportSPKI } from "jose";
 import type { Runtime } from "../../edge/runtime.ts";
@@ -32,7 +36,7 @@ export function jwts(runtime: Runtime): void {
     }
   });
 
-  test("JWTs: a JWKS is trusted with its CA in tls.ca, and with no other", async () => {
+  test("JWTs: a JWKS is trusted with its CA in tls.ca or among the system's, and with no other", async () => {
     const [signer, own, other] = await Promise.all([newSigner(), testAuthority(), testAuthority()]);
     const provider = await runtime.serveHttp(
       { host: "127.0.0.1", port: 0, tls: await own.issue() },
@@ -49,9 +53,16 @@ export function jwts(runtime: Runtime): void {
         await node.close();
       }
     };
+    const [before, system] = [process.env.SSL_CERT_DIR, mkdtempSync(join(tmpdir(), "carillon-cas-"))];
     try {
       equal([await statusWith(own.ca), await statusWith(other.ca)], [200, 502]);
+      writeFileSync(join(system, "own.crt"), own.ca);
+      process.env.SSL_CERT_DIR = system;
+      equal(await statusWith(other.ca), 200);
     } finally {
+      if (before === undefined) delete process.env.SSL_CERT_DIR;
+      else process.env.SSL_CERT_DIR = before;
+      rmSync(system, { recursive: true });
       await provider.close();
     }
   });

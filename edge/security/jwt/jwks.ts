@@ -10,6 +10,7 @@ import { PublicKey } from "../credentials/public_key.ts";
 import { parse } from "../../schema.ts";
 import { joined } from "../../text.ts";
 import type { Runtime } from "../../runtime.ts";
+import { systemAuthorities } from "../../runtime/system_authorities.ts";
 
 export const jwksBytesMax = 256 << 10;
 export const jwksKeysMax = 100;
@@ -90,10 +91,12 @@ async function download(
   closing.addEventListener("abort", end);
   try {
     if (runtime.request !== undefined) return await read(sendBy(runtime.request), url, ending.signal);
-    // Two attempts, because a runtime that is given CAs may drop the system's, which public providers need.
+    // Two attempts, because a runtime that is given CAs may drop its own, which public providers need.
     return await read(sendByDefault, url, ending.signal).catch(async (error: unknown) => {
-      if (ca === undefined || tlsFailureOf(error) === null) throw error;
-      const client = await newHttp1Client(() => !isLoopback(new URL(url)), ca);
+      if (tlsFailureOf(error) === null) throw error;
+      const others = `${ca ?? ""}\n${await systemAuthorities()}`.trim();
+      if (others === "") throw error;
+      const client = await newHttp1Client(() => !isLoopback(new URL(url)), others);
       return await read(client.send, url, ending.signal).finally(() => client.close());
     });
   } catch (error) {

@@ -19,7 +19,7 @@ async function requestTo(location: Location): Promise<string[]> {
     return Promise.resolve(new Response(""));
   };
   const offline = { clock: runtime.clock, request } as Runtime;
-  await openDestination(location, { runtime: offline, credentials: () => credentials }).remove("f");
+  await openDestination(location, { runtime: offline, credentials: () => credentials }).write("f", []);
   return seen;
 }
 

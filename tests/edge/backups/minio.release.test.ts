@@ -1,6 +1,6 @@
 /** Scheduled backups with real processes, a real S3 server, the real `age` and really full disks. */
 import { afterAll, expect } from "bun:test";
-import { randomBytes } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -10,6 +10,8 @@ import { Directory } from "../../../edge/backups/directory.ts";
 import { identitiesIn, newIdentityFile, recipientsOf } from "../../../edge/backups/encryption.ts";
 import { parseLocation } from "../../../edge/backups/location.ts";
 import { openDestination } from "../../../edge/backups/open.ts";
+import { removeBackup } from "../../../edge/backups/stored.ts";
+import { blocks, elements } from "../../../edge/backups/xml.ts";
 import type { NodeEvent } from "../../../edge/health/event.ts";
 import { open } from "../../../mod.ts";
 import { testAuthority } from "../../harness/certificates.ts";
@@ -69,6 +71,79 @@ withMinio("files of any size are stored whole or not at all, under any prefix", 
   );
 });
 
+withMinio(
+  "a bucket with Object Lock takes backups, keeps their versions, and needs a lifecycle rule",
+  async () => {
+    await using minio = await startMinio(newFolder());
+    const configure = (name: string, body: string): Promise<string> =>
+      minio.request("PUT", `/locked?${name}=`, {
+        body,
+        headers: { "content-md5": createHash("md5").update(body).digest("base64") },
+      });
+    await minio.request("PUT", "/locked", { headers: { "x-amz-bucket-object-lock-enabled": "true" } });
+    await configure(
+      "object-lock",
+      "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>" +
+        "<Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
+    );
+    const destination = destinationAt({ url: `${minio.url}/locked` }, "s3://locked/shop");
+    for (const [file, size] of [["part.json", 1], ["n1.carillon", 9 * mebibyte]] as const) {
+      await destination.write(`old/fra/${file}`, [randomBytes(size)]);
+      expect(await destination.size(`old/fra/${file}`)).toBe(size);
+    }
+    await removeBackup(destination, "old");
+    // MinIO still lists the folders, so each later expiry tries again.
+    await removeBackup(destinationAt(minio, "s3://locked/shop"), "old");
+    expect(await destination.list("old/fra")).toEqual([]);
+    const versions = await minio.request("GET", "/locked?versions=&prefix=shop");
+    expect([blocks(versions, "Version").length, blocks(versions, "DeleteMarker").length]).toEqual([2, 2]);
+
+    expect(await destinationAt(minio, "s3://backups").warnings()).toEqual([]);
+    expect(await destinationAt(minio, "s3://locked").warnings()).toEqual([
+      expect.stringMatching(/noncurrent versions$/),
+    ]);
+    await configure(
+      "lifecycle",
+      "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter><Prefix>shop/</Prefix></Filter><NoncurrentVersionExpiration>" +
+        "<NoncurrentDays>7</NoncurrentDays></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>",
+    );
+    expect(await destination.warnings()).toEqual([]);
+  },
+);
+
+withMinio("temporary credentials work with an unknown region and a wrong clock", async () => {
+  await using minio = await startMinio(newFolder(), undefined, "north");
+  const issued = await minio.request("POST", "/", {
+    service: "sts",
+    headers: { "content-type": "application/x-www-form-urlencoded" },
+    body: "Action=AssumeRole&Version=2011-06-15",
+  });
+  const field = (name: string): string => elements(issued, name)[0]!;
+  const temporary = {
+    accessKeyId: field("AccessKeyId"),
+    secretAccessKey: field("SecretAccessKey"),
+    sessionToken: field("SessionToken"),
+  };
+  const clock = { ...runtime.clock, unixMs: () => Date.now() - 3_600_000 };
+  const destination = openDestination(
+    { kind: "s3", bucket: "backups", path: "", endpoint: minio.url },
+    { runtime: { ...runtime, clock }, credentials: () => temporary },
+  );
+  await destination.write("a", [randomBytes(7 * mebibyte)]);
+  expect(await destination.list("")).toEqual(["a"]);
+});
+
+withMounts("a directory in memory causes a warning", async () => {
+  const folder = newFolder();
+  mountSmall(folder, 1);
+  try {
+    expect(await new Directory(folder).warnings("/proc")).toEqual([expect.stringContaining("is in memory")]);
+    expect(await new Directory(folder).warnings(folder)).toEqual([]);
+  } finally {
+    unmount(folder);
+  }
+});
+
 withMinio("the advice for a failure of TLS names the settings of backups", async () => {
   const authority = await testAuthority();
   await using plain = await startMinio(newFolder());
@@ -110,6 +185,29 @@ const programs: Readonly<Record<string, (folder: string) => Promise<readonly str
 };
 
 for (const [name, programIn] of Object.entries(programs)) {
+  withMinio(`on ${name}, the system's CAs are trusted unless others are named`, async () => {
+    const folder = newFolder();
+    const command = await programIn(folder);
+    const authority = await testAuthority();
+    await using minio = await startMinio(folder, { ...await authority.issue(), ca: authority.ca });
+    const [system, other] = [join(folder, "system.crt"), join(folder, "other.crt")];
+    writeFileSync(other, (await testAuthority()).ca);
+    writeFileSync(system, `# A comment\n${readFileSync(other)}\n${authority.ca}`.replaceAll("\n", "\r\n"));
+    const ls = async (env: object): Promise<string> =>
+      (await runProgram(["backup", "ls", "s3://backups", "--endpoint", minio.url], {
+        command,
+        env: { ...awsVariables, DENO_TLS_CA_STORE: "mozilla", ...env },
+      })).stderr;
+    const cases = [{ SSL_CERT_FILE: system }, { SSL_CERT_DIR: folder }, {}, {
+      SSL_CERT_FILE: system,
+      AWS_CA_BUNDLE: other,
+    }];
+    const [trusted, refused] = ["there are no backups", "certificate"].map((text) =>
+      expect.stringContaining(text)
+    );
+    expect(await Promise.all(cases.map(ls))).toEqual([trusted, trusted, refused, refused]);
+  });
+
   withMinio(
     `on ${name}, a node's encrypted backup goes over TLS in pieces, and restores from nothing`,
     async () => {

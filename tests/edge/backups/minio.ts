@@ -17,11 +17,19 @@ export const withMinio: Test = needs("MinIO", hasMinio);
 export interface Minio extends AsyncDisposable {
   readonly url: string;
   /** Sends a signed request, and returns the body of the response. */
-  request(method: string, path: string): Promise<string>;
+  request(
+    method: string,
+    path: string,
+    more?: { readonly body?: string; readonly headers?: Record<string, string>; readonly service?: string },
+  ): Promise<string>;
 }
 
 /** It has the bucket `backups`, and stores its objects in `folder`/data. */
-export async function startMinio(folder: string, tls?: PemPair & { readonly ca: string }): Promise<Minio> {
+export async function startMinio(
+  folder: string,
+  tls?: PemPair & { readonly ca: string },
+  region?: string,
+): Promise<Minio> {
   const [port] = await freePorts(1);
   const url = `${tls ? "https" : "http"}://127.0.0.1:${port}`;
   const certs = join(folder, "certs");
@@ -43,6 +51,7 @@ export async function startMinio(folder: string, tls?: PemPair & { readonly ca: 
       stdio: ["ignore", "ignore", "ignore"],
       env: {
         HOME: folder,
+        ...region && { MINIO_SITE_REGION: region },
         MINIO_ROOT_USER: credentials.accessKeyId,
         MINIO_ROOT_PASSWORD: credentials.secretAccessKey,
         // It must neither open a second port nor look for a newer release.
@@ -53,12 +62,20 @@ export async function startMinio(folder: string, tls?: PemPair & { readonly ca: 
   );
   const minio: Minio = {
     url,
-    async request(method, path) {
-      const { headers } = await new AwsV4Signer({ ...credentials, service: "s3", method, url: url + path })
+    async request(method, path, more = {}) {
+      const { headers } = await new AwsV4Signer({
+        ...credentials,
+        service: "s3",
+        method,
+        url: url + path,
+        ...region && { region },
+        ...more,
+      })
         .sign();
       const response = await fetch(url + path, {
         method,
         headers,
+        body: more.body ?? null,
         ...directly(),
         ...tls && { tls: { ca: tls.ca } },
       });

@@ -96,6 +96,14 @@ test.each([["lost", brokenConnection], ["only spaces", () => new Response("  ")]
   },
 );
 
+test("an upload begins with rclone's name for the response", async () => {
+  await using server = await startBucket();
+  server.intercept = async (_, __, { query, serve }) =>
+    query.has("uploads") ? new Response((await serve().text()).replaceAll("Result", "")) : undefined;
+  await at(server).write("file", [twoPieces]);
+  expect(server.objects.has("shop/file")).toBe(true);
+});
+
 test("an older file does not pass for a discarded upload", async () => {
   await using server = await startBucket();
   server.objects.set("shop/file", new Uint8Array(twoPieces.byteLength));
@@ -201,7 +209,7 @@ test("a removal reveals versioning to a key with few rights, and leaves the vers
   };
   server.objects.set("shop/folder/a", hello).set("shop/folder/b", hello);
   const bucket = at(server);
-  for (const name of ["folder/a", "folder/b", "folder"]) await bucket.remove(name);
+  for (const name of ["gone", "folder/a", "folder/b", "folder"]) await bucket.remove(name);
   expect(removals).toEqual(["shop/folder/a?", "shop/folder/b?"]);
   expect(await bucket.warnings()).toEqual([expect.stringContaining("let the access key read")]);
 });
