@@ -2,20 +2,24 @@
 import { CarillonError, restated } from "../../core/errors.ts";
 import { onStopSignals } from "../runtime/program.ts";
 import { isAlive } from "../runtime/subprocess.ts";
-import { hostName, processId } from "../runtime/system.ts";
+import { hostName, isThere, processId } from "../runtime/system.ts";
 import { describeSystemError } from "../runtime/system_errors.ts";
 import { servedFacts } from "../runtime/x509.ts";
 import { type Call, exits } from "./command.ts";
 import { regionFlags } from "./commands/deploy.ts";
 import { urlsOf } from "./connect.ts";
+import { addedFile, configFile } from "./deploy/files.ts";
 import { type DeployNode, hostOf } from "./deploy/platform.ts";
 import { refreshScripts } from "./deploy/scripts.ts";
 import { word } from "./failure.ts";
 import { renew as renewCertificates } from "./rollout/certificates.ts";
-import { Directory } from "./rollout/directory.ts";
+import { Directory, onlyDeployment, platformIn } from "./rollout/directory.ts";
 import type { Driver } from "./rollout/driver.ts";
 import { drivers } from "./rollout/drivers.ts";
+import { fetchFiles } from "./rollout/fetch.ts";
+import { DirectoryLedger } from "./rollout/ledger.ts";
 import { finish as finishUpgrade } from "./rollout/levels.ts";
+import { gapsIn, prepareClone, regenerate, seed } from "./rollout/lost_directory.ts";
 import { announceMove, currentBeside, vacate } from "./rollout/replace.ts";
 import { type Records, Rollout } from "./rollout/rollout.ts";
 import { SystemdDriver } from "./rollout/systemd.ts";
@@ -24,6 +28,7 @@ import { quote, Workspace } from "./rollout/workspace.ts";
 
 /** A node replays its journal before it is ready, which can take minutes. */
 const usualLimitMs = 600_000;
+const fetchesMax = 4;
 
 export async function up(call: Call): Promise<number> {
   const directory = await Directory.of(call);
@@ -40,7 +45,7 @@ export async function up(call: Call): Promise<number> {
     call.fail("--here takes one node of a systemd deployment");
   }
   // This machine need not have ssh access to the others. Their nodes are asked over HTTP, like members that no file lists.
-  const driver = new SystemdDriver(new Workspace(directory.path, directory.plan), true);
+  const driver = driverOf(call, directory);
   // An invitation has been copied here with the other files.
   const { isInvited: _, ...node } = nodes[0]!;
   const records: Records = {
@@ -122,6 +127,54 @@ export async function addRegion(call: Call): Promise<number> {
   return await running(call, directory, (rollout) => bringUp(rollout, { nodes, region }));
 }
 
+export async function fetchDirectory(call: Call): Promise<number> {
+  const [platform, via, isDryRun] = [call.text("platform"), call.text("via"), call.on("dry-run")];
+  if ((platform === undefined) !== (via === undefined)) {
+    call.fail("a lost directory needs both --platform and --via");
+  }
+  if (platform !== undefined && !Object.hasOwn(drivers, platform)) {
+    call.fail(`--platform must be one of ${Object.keys(drivers).join(", ")}`);
+  }
+  if (platform !== undefined && isDryRun) call.fail("--dry-run needs a directory, and excludes --platform");
+  if (!/^[\w:][\w.:-]*$/.test(call.text("host") ?? "none")) {
+    call.fail("--host must be a host name or an IP address");
+  }
+  const path = call.text("dir") ??
+    (platform !== undefined
+      ? `deploy/${platform}`
+      : await isThere("up.sh")
+      ? "."
+      : await onlyDeployment(call));
+  const present = await platformIn(path);
+  if (platform === undefined && present === null) {
+    call.fail(`${path} has no deployment; to rebuild a lost one, add --platform and --via`);
+  }
+  if (platform !== undefined && (present ?? platform) !== platform) {
+    call.fail(`${path} is a deployment for ${present}`);
+  }
+  if (platform !== undefined) await seed(call, path, platform, via!);
+  else if (!isDryRun) await prepareClone(path);
+  // Fetched files may list further nodes, which may have later files.
+  for (let [round, isDone] = [1, false]; !isDone; round++) {
+    if (round > fetchesMax) {
+      call.fail("the nodes disagree about their files; fetch into a new directory with --platform and --via");
+    }
+    const directory = await Directory.of(call, path);
+    const workspace = new Workspace(path, directory.plan);
+    await running(call, directory, async (rollout) => {
+      const changed = await fetchFiles(rollout, workspace, call.on("overwrite"));
+      isDone = isDryRun || !changed.includes(configFile) && !changed.includes(addedFile);
+      if (isDryRun) return rollout.say("dry run; nothing was changed");
+      if (!isDone) return await regenerate(call, path, directory.platform);
+      for (const gap of await gapsIn(workspace, directory.platform, await rollout.look())) {
+        rollout.say(`warning: ${gap}`);
+      }
+      rollout.say(`${path} is up to date with the nodes`);
+    });
+  }
+  return exits.fine;
+}
+
 /** Runs a command beside a node, because a platform's network is often closed to the operator's machine. */
 export async function run(call: Call): Promise<number> {
   const directory = await Directory.of(call);
@@ -160,6 +213,11 @@ async function running(
   const { output } = call;
   const here = `${hostName()}:`;
   const rollout = new Rollout({
+    ledger: new DirectoryLedger(new Workspace(directory.path, directory.plan), {
+      overwrites: call.on("overwrite"),
+      isDisposable: call.on("here") || Boolean(call.environment.CI),
+      driverIn: async (path) => driverOf(call, await Directory.of(call, path)),
+    }),
     driver,
     records,
     owner: {
@@ -205,6 +263,7 @@ async function running(
 }
 
 function driverOf(call: Call, { platform, path, plan }: Directory): Driver {
+  if (call.on("here")) return new SystemdDriver(new Workspace(path, plan), true);
   return drivers[platform]?.(new Workspace(path, plan)) ?? call.fail(`there is no driver for ${platform}`);
 }
 

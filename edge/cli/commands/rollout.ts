@@ -17,6 +17,7 @@ const flags: readonly Flag[] = [
     help: "limit of each wait, such as for a node to become ready (default: 10m)",
   },
   { name: "take-over", value: "OWNER", help: "ignore the lock of this rollout, which must have ended" },
+  { name: "overwrite", help: "continue although the nodes have files that this directory has not seen" },
 ];
 const repeatable = "It is safe to interrupt and repeat. A check that cannot be made stops it.";
 
@@ -74,6 +75,31 @@ export const rolloutCommands: readonly Command[] = [
     examples: ["rollout add-region syd", "rollout add-region syd --nodes a,b,c --survive region"],
     notes: [repeatable],
     run: async (call) => (await import("../rollout.ts")).addRegion(call),
+  },
+  {
+    words: ["rollout", "fetch"],
+    summary: "update a deployment directory from its nodes, or rebuild a lost one",
+    flags: [
+      ...flags.filter(({ name }) => ["dir", "dry-run", "take-over"].includes(name)),
+      { name: "overwrite", help: "also replace your changes that have yet to be rolled out" },
+      {
+        name: "platform",
+        value: "NAME",
+        help: "for a lost directory: systemd, docker, compose, kubernetes or fly",
+      },
+      { name: "via", value: "NODE", help: "with --platform: a node that runs" },
+      { name: "host", value: "HOST", help: "systemd, docker: the machine of that node (default: its name)" },
+      {
+        name: "name",
+        value: "NAME",
+        help: "compose, kubernetes, fly: name of the cluster (default: carillon)",
+      },
+    ],
+    examples: ["rollout fetch", "rollout fetch --platform systemd --via fra-1"],
+    notes: [
+      "It changes no node, and keeps the files that it replaces in .rollout. No node has the CA's key, the key of the backups or the clients' tokens.",
+    ],
+    run: async (call) => (await import("../rollout.ts")).fetchDirectory(call),
   },
   {
     words: ["rollout", "run"],

@@ -74,7 +74,7 @@ function buildImage({ image }: Plan, directory: string): string[] {
   ];
 }
 
-function kustomization({ label, image }: Plan): string {
+export function kustomization({ label, image }: Plan): string {
   const [, name, mark, version] = /^(.+?)(?:([:@])([^/]+))?$/.exec(image ?? ownImage)!;
   const which = `${mark === "@" ? "digest" : "newTag"}: ${JSON.stringify(version ?? "latest")}`;
   return `# Apply it with: sh up.sh

@@ -13,6 +13,7 @@ export async function renew(rollout: Rollout, issue: () => Promise<void>): Promi
     rollout.records.nodes.filter(({ name }) => config?.nodes.some((node) => node.name === name) ?? true);
   // A dead machine must not let the certificates of the others expire.
   const found = await rollout.lookAlone();
+  await rollout.ledger.review(rollout, found, { isQuiet: true });
   const running = members(found).filter(({ name }) => !isDown(found.seen.get(name)));
   const names = running.map(({ name }) => name).join(", ") || "no running node";
   if (!rollout.begins("issuing certificates", `issue certificates, and send them to ${names}`)) return;

@@ -1,5 +1,6 @@
 /** The drivers for Docker and Compose. A node's secrets are in its volume, because the image is shared and may be pushed. */
 import { isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
+import { joinPath, readBytes } from "../../runtime/system.ts";
 import { superblockFile } from "../../storage/journal/superblock.ts";
 import { configFile, invitationOf, secretPaths } from "../deploy/files.ts";
 import { keepKey, secretsInVolume, storeInvitation, tlsInVolume, volume } from "../deploy/image.ts";
@@ -15,7 +16,17 @@ import {
 } from "../deploy/platform.ts";
 import type { Driver, ExecOptions, NodeState } from "./driver.ts";
 import { allOf } from "./lock.ts";
-import { commandMs, outputOf, slowMs, type Workspace } from "./workspace.ts";
+import {
+  executableDigestName,
+  filesIn,
+  inContainer,
+  type NodeFiles,
+  readScript,
+  receiptScript,
+  redirectScript,
+  writeScript,
+} from "./node_files.ts";
+import { commandMs, logIn, outputOf, slowMs, type Workspace } from "./workspace.ts";
 
 const tls = tlsFilesIn(tlsInVolume);
 /** The digest of the files from which the node's container was created. */
@@ -38,6 +49,8 @@ abstract class ContainerDriver implements Driver {
   protected abstract execArguments(node: DeployNode): string[];
   /** Those that run `sh` in a new container with the node's volume. */
   protected abstract shellArguments(node: DeployNode): string[];
+  /** Those that print the end of its log. */
+  protected abstract logArguments(node: DeployNode): string[];
   protected abstract recreate(node: DeployNode): Promise<void>;
   /** The environment that selects the node's Docker host. */
   protected abstract variablesOf(node: DeployNode): Record<string, string>;
@@ -61,7 +74,66 @@ abstract class ContainerDriver implements Driver {
     return said.trim() === await this.workspace.digestOf(sources);
   }
 
+  async filesOf(node: DeployNode): Promise<NodeFiles> {
+    const script = readScript(node, inContainer(tlsInVolume));
+    if (await this.stateOf(node) === "running") return filesIn(node, await this.exec(node, script));
+    const files = filesIn(node, await this.#docker(node, [...this.shellArguments(node), "-c", script]));
+    // Only the volume of that container is the node's.
+    for (const name of [configFile, executableDigestName, secretPaths.tokenEnv]) files.delete(name);
+    return files;
+  }
+
+  async saveReceipt(node: DeployNode, text: string): Promise<void> {
+    const { script, input } = receiptScript(text);
+    await this.must(node, "record the files of", [...this.execArguments(node), "sh", "-c", script], {
+      input,
+    });
+  }
+
+  /** A container of the new image gets the secrets in its /tmp. Running containers keep their image. */
+  async check(nodes: readonly DeployNode[], { isEmpty = false } = {}): Promise<void> {
+    const { workspace } = this;
+    await this.prepare(nodes);
+    const secrets = await workspace.nodeSecrets();
+    await allOf(nodes.map(async (node) => {
+      const [key, invitation, own] = [
+        `secrets/${node.name}.key`,
+        invitationOf(node.name),
+        `${secretPaths.tls}/${node.name}`,
+      ];
+      const moved = workspace.plan.shipsCertificates
+        ? { [tls.ca]: secretPaths.ca, [tls.key]: `${own}.key`, [tls.cert]: `${own}.crt` }
+        : {};
+      const paths = [
+        ...[configFile, ...Object.values(moved), ...secrets.map((name) => `${secretPaths.node}/${name}`)],
+        ...await workspace.present([node.isInvited ? invitation : key]),
+      ];
+      await workspace.require(`install ${node.name}`, paths);
+      const files = paths.map(async (path) =>
+        [path, await readBytes(joinPath(workspace.directory, path))] as const
+      );
+      const { script, input } = writeScript(new Map(await Promise.all(files)));
+      const steps = [
+        `set -e; here=$(mktemp -d); trap 'rm -rf "$here"' EXIT; cd "$here"`,
+        script,
+        redirectScript(secrets, moved),
+        ...isEmpty ? ["export CARILLON_NODE_DATA=data CARILLON_NODE_KEY="] : [],
+        `[ -s "$CARILLON_NODE_KEY" ] || export CARILLON_NODE_KEY=${key}`,
+        `[ ! -f ${invitation} ] || export CARILLON_NODE_JOIN=${invitation}`,
+        `carillon config check --config ${configFile}`,
+      ];
+      await this.#inVolume(node, steps.join("\n"), input);
+    }));
+  }
+
+  async crashOf(node: DeployNode): Promise<string | null> {
+    return await this.stateOf(node) === "running"
+      ? null
+      : logIn(await this.#docker(node, this.logArguments(node)));
+  }
+
   async install(node: DeployNode): Promise<void> {
+    await this.#inVolume(node, `rm -f ${startedPath}`);
     const identity = await this.workspace.read(
       node.isInvited ? invitationOf(node.name) : `secrets/${node.name}.key`,
     );
@@ -70,8 +142,6 @@ abstract class ContainerDriver implements Driver {
       await this.#store(node, `${secretPaths.node}/${name}`, `${secretsInVolume}/${name}`);
     }
     await this.sendCertificate(node);
-    // If the node could not start, the running one is not stopped.
-    await this.#inVolume(node, `rm -f ${startedPath} && carillon config check`);
   }
 
   async restart(node: DeployNode): Promise<void> {
@@ -132,12 +202,18 @@ abstract class ContainerDriver implements Driver {
 const image = "carillon-node";
 
 export class DockerDriver extends ContainerDriver {
+  /** The machines that have the image. Each build sends the executable. */
+  readonly #built = new Set<string>();
+
   async prepare(nodes: readonly DeployNode[]): Promise<void> {
-    const oneEach = new Map(nodes.map((node) => [machineOf(node), node])).values();
+    const oneEach = new Map(
+      nodes.filter((node) => !this.#built.has(machineOf(node))).map((node) => [machineOf(node), node]),
+    ).values();
     const build = ["build", "--tag", image, "."];
     await allOf(
       [...oneEach].map((node) => this.must(node, "build the image for", build, { limitMs: slowMs })),
     );
+    for (const node of nodes) this.#built.add(machineOf(node));
   }
 
   /** A new machine has no image with which to look into a volume. */
@@ -163,6 +239,10 @@ export class DockerDriver extends ContainerDriver {
 
   protected execArguments(node: DeployNode): string[] {
     return ["exec", "--interactive", containerOf(node)];
+  }
+
+  protected logArguments(node: DeployNode): string[] {
+    return ["logs", "--tail", "20", containerOf(node)];
   }
 
   protected shellArguments(node: DeployNode): string[] {
@@ -233,6 +313,10 @@ export class ComposeDriver extends ContainerDriver {
 
   protected execArguments({ name }: DeployNode): string[] {
     return ["compose", "exec", "-T", name];
+  }
+
+  protected logArguments({ name }: DeployNode): string[] {
+    return ["compose", "logs", "--no-log-prefix", "--tail", "20", name];
   }
 
   protected shellArguments({ name }: DeployNode): string[] {

@@ -60,13 +60,15 @@ export class Directory implements Records {
   }
 
   /** Reads the one that `--dir` names, else the current one, else the only one in ./deploy. */
-  static async of(call: Call): Promise<Directory> {
-    const path = call.text("dir") ?? await onlyDeployment(call);
+  static async of(call: Call, given?: string): Promise<Directory> {
+    const path = given ?? call.text("dir") ?? await onlyDeployment(call);
     const platform = await platformIn(path) ??
       call.fail(`${path} has no files of "carillon deploy"`);
     if (!await isThere(joinPath(path, secretsDirectory))) {
       call.fail(
-        `there is no ${joinPath(path, secretsDirectory)}: copy it from where the files were first generated`,
+        `there is no ${
+          joinPath(path, secretsDirectory)
+        }: copy it from where the files were first generated, or run "carillon rollout fetch"`,
       );
     }
     const listed = await clusterOf(deployCall(call, platform, path), platforms[platform]!, path);
@@ -204,7 +206,7 @@ export async function replaceText(path: string, text: string): Promise<void> {
 }
 
 /** A silent `carillon deploy` for the directory. No variable may name another configuration. */
-function deployCall(
+export function deployCall(
   { system }: Call,
   platform: string,
   path: string,
@@ -220,13 +222,13 @@ function deployCall(
   });
 }
 
-async function platformIn(path: string): Promise<string | null> {
+export async function platformIn(path: string): Promise<string | null> {
   const names = await namesIn(path);
   if (!names.includes(configFile)) return null;
   return marks.find(([, file]) => names.includes(file))?.[0] ?? null;
 }
 
-async function onlyDeployment(call: Call): Promise<string> {
+export async function onlyDeployment(call: Call): Promise<string> {
   const found: string[] = [];
   // A project may have a Dockerfile and a carillon.toml of its own.
   if (await isThere(secretsDirectory) && await platformIn(".") !== null) return ".";

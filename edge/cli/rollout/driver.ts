@@ -5,6 +5,7 @@
  */
 import type { Ran, RunOptions } from "../../runtime/subprocess.ts";
 import type { DeployNode } from "../deploy/platform.ts";
+import type { NodeFiles } from "./node_files.ts";
 
 /** `absent`: it was never installed, or was retired. `stopped` includes a node that is pending or keeps crashing. */
 export type NodeState = "absent" | "stopped" | "running";
@@ -18,6 +19,14 @@ export interface Driver {
   mayHaveData(node: DeployNode): Promise<boolean>;
   /** Whether the running node was started from the directory's present files. Its certificate does not count. */
   isCurrent(node: DeployNode): Promise<boolean>;
+  /** The files that the node has, as far as they can be read in its state. */
+  filesOf(node: DeployNode): Promise<NodeFiles>;
+  /** Stores a text for `filesOf` on a running node. */
+  saveReceipt(node: DeployNode, text: string): Promise<void>;
+  /** Throws if one of the nodes would refuse the directory's files. It changes nothing that a node uses. `isEmpty`: as if it had no data. */
+  check?(nodes: readonly DeployNode[], options?: { readonly isEmpty?: boolean }): Promise<void>;
+  /** The end of the node's log if its process has exited or cannot be started. Null if it runs, or waits for the platform. */
+  crashOf(node: DeployNode): Promise<string | null>;
   /**
    * Work that the nodes share, such as building an image or applying manifests. It precedes `install` of these nodes, and
    * is repeated after nodes were invited. It may start nodes that are absent, but must not stop any.

@@ -8,7 +8,8 @@ import type { DeployNode } from "../deploy/platform.ts";
 import { certificateTransfer } from "./certificate_transfer.ts";
 import type { Driver } from "./driver.ts";
 import { FlyApps } from "./fly_apps.ts";
-import { commandMs, quote, slowMs, type Workspace } from "./workspace.ts";
+import { filesIn, inContainer, readScript, receiptScript } from "./node_files.ts";
+import { commandMs, logIn, quote, slowMs, type Workspace } from "./workspace.ts";
 
 const variable = "DEPLOYED_FILES";
 
@@ -57,6 +58,21 @@ export function flyDriver(workspace: Workspace): Driver {
     },
     mayHaveData: (node) => apps.hasVolume(node),
     isCurrent: async (node) => (await apps.machineOf(node))?.config?.env?.[variable] === await digestOf(node),
+    async filesOf(node) {
+      const files = filesIn(node, await workspace.run(ssh(node, readScript(node, inContainer(tlsInVolume)))));
+      const ca = files.get(secretPaths.ca);
+      // The start script appends a line break.
+      return ca?.at(-2) === 10 ? files.set(secretPaths.ca, ca.subarray(0, -1)) : files;
+    },
+    async saveReceipt(node, text) {
+      const { script, input } = receiptScript(text);
+      await workspace.must(`record the files of ${node.name}`, ssh(node, script), { input });
+    },
+    async crashOf(node) {
+      if (!["stopped", "failed"].includes((await apps.machineOf(node))?.state ?? "")) return null;
+      return logIn(await workspace.run(["fly", "logs", "--app", appOf(node), "--no-tail"]));
+    },
+    check: ([first]) => workspace.requireSecrets(`install ${first!.name}`),
     async prepare(nodes) {
       // One after the other, because each volume avoids the hosts of the earlier ones.
       for (const node of nodes) await apps.provide(node);

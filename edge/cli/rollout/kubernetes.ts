@@ -2,17 +2,20 @@
  * Kubernetes, through kubectl. The StatefulSets update a pod only when it is deleted, so applying the manifests restarts
  * nothing. An annotation records the files from which a pod was made.
  */
-import { toBase64 } from "../../../services/memory/text.ts";
+import { fromBase64, toBase64 } from "../../../services/memory/text.ts";
 import { refuse } from "../../config/read.ts";
 import { joinPath, readBytes } from "../../runtime/system.ts";
 import { hashOf } from "../../security/credentials/secret.ts";
-import { invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
-import { tlsDirectory, tokenFile } from "../deploy/kubernetes.ts";
+import { configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import { kustomization, tlsDirectory, tokenFile } from "../deploy/kubernetes.ts";
 import { setOf, setsOf } from "../deploy/kubernetes_regions.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { certificateTransfer } from "./certificate_transfer.ts";
 import type { Driver } from "./driver.ts";
-import { commandMs, jsonOf, quote, type Workspace } from "./workspace.ts";
+import { filesIn, inContainer, readScript, receiptName, receiptScript } from "./node_files.ts";
+import { documentIn } from "./survey.ts";
+import { bytesOf, kustomizationFile } from "./versions.ts";
+import { commandMs, jsonOf, logIn, quote, type Workspace } from "./workspace.ts";
 
 interface Metadata {
   readonly name: string;
@@ -36,18 +39,24 @@ interface Manifest {
   };
 }
 
+interface ContainerState {
+  readonly running?: object;
+  readonly terminated?: { readonly exitCode: number };
+  readonly waiting?: { readonly reason?: string; readonly message?: string };
+}
+
+interface ContainerStatus {
+  readonly name: string;
+  readonly state?: ContainerState;
+  readonly lastState?: ContainerState;
+}
+
 interface Pod {
   readonly metadata: Metadata;
+  readonly spec?: { readonly containers: readonly { readonly name: string; readonly image: string }[] };
   readonly status?: {
-    readonly initContainerStatuses?: readonly {
-      readonly name: string;
-      readonly state?: { readonly terminated?: { readonly exitCode: number } };
-      readonly lastState?: { readonly terminated?: { readonly exitCode: number } };
-    }[];
-    readonly containerStatuses?: readonly {
-      readonly name: string;
-      readonly state?: { readonly running?: object };
-    }[];
+    readonly initContainerStatuses?: readonly ContainerStatus[];
+    readonly containerStatuses?: readonly ContainerStatus[];
   };
 }
 
@@ -67,8 +76,8 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     const { namespace } = (await manifests())[0]!.metadata;
     return ["kubectl", ...namespace === undefined ? [] : [`--namespace=${namespace}`], ...words];
   };
-  const apply = async (action: string, items: readonly object[]): Promise<string> =>
-    workspace.must(action, await command("apply", "--filename=-", "--output=json"), {
+  const apply = async (action: string, items: readonly object[], ...flags: string[]): Promise<string> =>
+    workspace.must(action, await command("apply", "--filename=-", "--output=json", ...flags), {
       input: JSON.stringify({ apiVersion: "v1", kind: "List", items }),
     });
   const inPod = ({ name }: DeployNode, script: string, hasInput: boolean): Promise<string[]> =>
@@ -136,6 +145,19 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     return { apiVersion: "v1", kind: "Secret", metadata: { name: `${label}-${suffix}` }, data };
   }
 
+  /** The output is secret, so no error repeats it. */
+  async function dataOf(suffix: string): Promise<Readonly<Record<string, string>>> {
+    const words = await command(
+      "get",
+      "secret",
+      `${label}-${suffix}`,
+      "--ignore-not-found",
+      "--output=jsonpath={.data}",
+    );
+    const text = await workspace.must(`get the secret ${label}-${suffix}`, words);
+    return documentIn({ code: 0, stdout: text, stderr: "" }) as Record<string, string> | null ?? {};
+  }
+
   const names = (): string[] => workspace.plan.nodes.map(({ name }) => name);
 
   /** No Secret if the directory has no certificates, as with cert-manager. With only some, a pod could not start again. */
@@ -160,8 +182,7 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     async stateOf(node) {
       const pod = await podOf(node);
       if (pod === null) return "absent";
-      const container = pod.status?.containerStatuses?.find(({ name }) => name === "carillon");
-      return container?.state?.running && pod.metadata.deletionTimestamp === undefined
+      return containerOf(pod)?.state?.running && pod.metadata.deletionTimestamp === undefined
         ? "running"
         : "stopped";
     },
@@ -172,12 +193,57 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       return (key?.state?.terminated ?? key?.lastState?.terminated)?.exitCode !== 1;
     },
     isCurrent: async (node) => await isMadeFromFiles(node, await podOf(node)),
+    async filesOf(node) {
+      const pod = await podOf(node);
+      const files = containerOf(pod)?.state?.running
+        ? filesIn(
+          node,
+          await workspace.run(await inPod(node, readScript(node, inContainer(tlsDirectory)), false)),
+        )
+        : new Map<string, Uint8Array>();
+      // A pod's copy of a Secret lags behind, and that of a pod that is down cannot be read.
+      const [keys, shared] = await Promise.all([dataOf("secrets"), dataOf("files")]);
+      if (keys["token"] !== undefined) files.set(secretPaths.token, fromBase64(keys["token"])!);
+      for (const [name, text] of Object.entries(shared)) {
+        files.set(`${secretPaths.node}/${name}`, fromBase64(text)!);
+      }
+      // Without a receipt, only the pod knows its image.
+      const image = pod?.spec?.containers.find(({ name }) => name === "carillon")?.image;
+      if (files.has(configFile) && !files.has(receiptName) && image !== undefined) {
+        const line = /\{ name: carillon, .*\}/;
+        const text = await workspace.read(kustomizationFile) ?? "";
+        files.set(
+          kustomizationFile,
+          bytesOf(text.replace(line, line.exec(kustomization({ ...workspace.plan, image }))![0])),
+        );
+      }
+      return files;
+    },
+    async saveReceipt(node, text) {
+      const { script, input } = receiptScript(text);
+      await workspace.must(`record the files of ${node.name}`, await inPod(node, script, true), { input });
+    },
+    async crashOf(node) {
+      const pod = await podOf(node);
+      const { state } = containerOf(pod) ?? {};
+      if (state?.terminated || state?.waiting?.reason === "CrashLoopBackOff") {
+        return logIn(
+          await workspace.run(await command("logs", node.name, "--container=carillon", "--tail=20")),
+        );
+      }
+      const stuck = [state, ...pod?.status?.initContainerStatuses?.map((one) => one.state) ?? []]
+        .find((one) => /Image|Container\w*Error/.test(one?.waiting?.reason ?? ""))?.waiting;
+      return stuck === undefined ? null : stuck.message ?? stuck.reason!;
+    },
+    check: ([first]) => workspace.requireSecrets(`install ${first!.name}`),
     async prepare(nodes) {
       await workspace.require("apply the secrets", [secretPaths.token]);
       const waiting = await uninvitedSets(nodes);
       const wanted = (await manifests()).filter((one) => !isSet(one) || !waiting.includes(one.metadata.name));
       const all = await Promise.all(wanted.map(annotated));
       const pods = await Promise.all(nodes.map(podOf));
+      // Running pods get changed secrets, so the manifests must be known to be valid.
+      await apply("apply the manifests", all, "--dry-run=server");
       await apply("apply the secrets", [
         await secretOf("secrets", [
           secretPaths.token,
@@ -277,6 +343,10 @@ export function kubernetesDriver(workspace: Workspace): Driver {
 
 function regenerate({ directory }: Workspace): string {
   return `try: carillon deploy kubernetes --out ${quote(directory)} --force`;
+}
+
+function containerOf(pod: Pod | null): ContainerStatus | undefined {
+  return pod?.status?.containerStatuses?.find(({ name }) => name === "carillon");
 }
 
 function isSet({ kind }: Manifest): boolean {

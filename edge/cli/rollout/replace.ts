@@ -24,6 +24,7 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   // A mistyped host must not cost the old node.
   if (moves) await rollout.driver.stateOf(moved);
   const first = await rollout.lookAlone(() => moves ? [] : [node]);
+  await rollout.ledger.review(rollout, first, { isQuiet: true });
   const found = await rollout.untilNoTwin(first, () => [node]);
   await checkRelease(rollout, found);
   const { config, seen } = found;
@@ -54,6 +55,8 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
     refuse(name, `${needing.join(", ")} cannot continue without its data`, "recover");
   }
   if (!rollout.begins(`retiring the old ${name}`, `retire the old ${name}, and set its data aside`)) return;
+  // An added node can be checked only with its next invitation.
+  if (!node.isInvited) await rollout.driver.check?.([moved ?? node], { isEmpty: true });
   await rollout.untilSpared(node, undefined, obstacleToEmptying);
   await retire(rollout, node, isUnreachable(old));
   // On a disk from an earlier time, the node would have forgotten its later votes.

@@ -36,7 +36,23 @@ export interface Records extends Pick<Plan, "label" | "nodes" | "regions"> {
   setScraped(node: string, isScraped: boolean): Promise<void>;
 }
 
+/** Calls `use` with a driver that installs the files that a node had before this rollout. */
+export type Previous = (use: (driver: Driver) => Promise<void>) => Promise<void>;
+
+/** Relates the directory's files to those of the nodes. */
+export interface Ledger {
+  /** Shows what differs, unless `isQuiet`. Throws if the nodes have files that the directory has not seen. It precedes the other calls. */
+  review(rollout: Rollout, found: Survey, options?: { readonly isQuiet?: boolean }): Promise<void>;
+  /** Whether the node's configuration or secrets differed, whichever files it was started from. */
+  isAltered(node: DeployNode): boolean;
+  /** Must precede the node's installation. Null if it had no other files. */
+  previousOf(rollout: Rollout, node: DeployNode): Promise<Previous | null>;
+  /** Records that the nodes work with the directory's files. */
+  record(rollout: Rollout, nodes: readonly DeployNode[]): Promise<void>;
+}
+
 export interface RolloutOptions {
+  readonly ledger: Ledger;
   readonly driver: Driver;
   readonly records: Records;
   readonly owner: Owner;
@@ -53,11 +69,14 @@ const pollMs = 1_000;
 const attemptsMax = 5;
 /** A wait is reported once it has lasted this long, and then at most at this interval. */
 const reportMs = 5_000;
+/** A node may exit once and then start, so it must be seen down this often. */
+const crashesMax = 3;
 const renewLockMs = 60_000;
 /** Each attempt to reach a dead machine lasts until a timeout. One that no step needs is left alone for this long. */
 const unreachableMs = 60_000;
 
 export class Rollout {
+  readonly ledger: Ledger;
   readonly driver: Driver;
   readonly records: Records;
   readonly clock: RolloutOptions["clock"];
@@ -68,11 +87,13 @@ export class Rollout {
   readonly #interruption = new Interruption();
   #locked: readonly DeployNode[] = [];
   #lockedAt = 0;
+  readonly #crashes = new Map<string, number>();
   #unreachable: { readonly seen: Survey["seen"]; readonly until: number } | null = null;
 
-  constructor({ driver, records, owner, clock, limitMs, isDryRun, say }: RolloutOptions) {
+  constructor({ driver, ledger, records, owner, clock, limitMs, isDryRun, say }: RolloutOptions) {
     this.driver = this.#interruption.guarding(driver);
     this.records = records;
+    this.ledger = ledger;
     this.clock = clock;
     this.isDryRun = isDryRun;
     this.say = (line) => this.#interruption.isStopped ? undefined : say(line);
@@ -143,11 +164,34 @@ export class Rollout {
     }
   }
 
-  untilReady(node: DeployNode): Promise<void> {
-    return this.until(`${node.name} is ready`, async () => {
-      const trouble = troubleOf(await this.lookAt(node));
+  /** For a node that was just started. Unless `mustServe`, it only has to respond. */
+  untilReady(node: DeployNode, mustServe: boolean = true): Promise<void> {
+    return this.until(`${node.name} ${mustServe ? "is ready" : "responds"}`, async () => {
+      const sighting = await this.lookAt(node);
+      await this.noticeCrash(node, sighting);
+      const trouble = !mustServe && sighting.kind === "responds" ? null : troubleOf(sighting);
       return trouble === null ? null : `it ${trouble}`;
     }, node);
+  }
+
+  /** For each poll of a node that was just started. Throws its error, with the fact `crashed`, if it keeps exiting. */
+  async noticeCrash(node: DeployNode, sighting: Sighting | undefined): Promise<void> {
+    const { name } = node;
+    const log = isDown(sighting) ? await this.#retried(() => this.driver.crashOf(node)) : null;
+    if (log === null) return;
+    this.#crashes.set(name, (this.#crashes.get(name) ?? 0) + 1);
+    if (this.#crashes.get(name)! < crashesMax) return;
+    this.#crashes.clear();
+    throw new CarillonError(
+      "config",
+      `Cannot start ${name}: ${log || "its process exits"}. Its log: ${this.driver.logOf(node)}`,
+      { facts: { crashed: true } },
+    );
+  }
+
+  /** Makes another driver stop with this rollout. */
+  guarding(driver: Driver): Driver {
+    return this.#interruption.guarding(driver);
   }
 
   /**

@@ -1,13 +1,24 @@
 /** The driver for systemd: shell commands on the node's machine, over ssh unless it is this one. */
 import { formatAddress, isLoopback } from "../../config/read.ts";
 import type { Connection } from "../../runtime/ssh.ts";
-import { isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
+import { fileDigest, isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
+import { joinPath } from "../../runtime/system.ts";
 import { superblockFile } from "../../storage/journal/superblock.ts";
 import { configFile, invitationOf, nodeFilesDirectory, secretPaths } from "../deploy/files.ts";
 import { type DeployNode, machineOf, type Plan, portOf, schemeOf, tlsFilesIn } from "../deploy/platform.ts";
 import { configPath, dataPath, tlsDirectory, tokenPath, unitFile } from "../deploy/systemd.ts";
 import type { Driver, ExecOptions, NodeState } from "./driver.ts";
-import { commandMs, outputOf, quote, slowMs, type Workspace } from "./workspace.ts";
+import { allOf } from "./lock.ts";
+import {
+  executablePath,
+  filesIn,
+  type NodeFiles,
+  readScript,
+  receiptName,
+  receiptScript,
+  redirectScript,
+} from "./node_files.ts";
+import { commandMs, logIn, outputOf, quote, slowMs, type Workspace } from "./workspace.ts";
 
 const programs = "/usr/local/bin";
 const tls = tlsFilesIn(tlsDirectory);
@@ -54,12 +65,64 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
     return said.includes(await this.#workspace.digestOf(shared));
   }
 
+  async filesOf(node: DeployNode): Promise<NodeFiles> {
+    const others = {
+      [receiptName]: receiptOf(node),
+      [configFile]: configPath,
+      [unitFile]: `/etc/systemd/system/${unitFile}`,
+      [secretPaths.token]: tokenPath,
+    };
+    const script = readScript(node, { key: `${dataOf(node)}/node.key`, tls: tlsDirectory, others });
+    return filesIn(node, await this.#run(node, this.#asRoot(node, `CARILLON_TOKEN=\n${script}`)));
+  }
+
+  async saveReceipt(node: DeployNode, text: string): Promise<void> {
+    const { script, input } = receiptScript(text, receiptOf(node));
+    outputOf(
+      `record the files of ${node.name}`,
+      await this.#run(node, this.#asRoot(node, script), { input }),
+    );
+  }
+
+  async check(nodes: readonly DeployNode[], { isEmpty = false } = {}): Promise<void> {
+    await this.#workspace.require(`install ${nodes[0]!.name}`, ["carillon"]);
+    const digest = await fileDigest(joinPath(this.#workspace.directory, "carillon"));
+    const secrets = await this.#workspace.nodeSecrets();
+    await allOf(nodes.map(async (node) => {
+      const { name } = node;
+      const [key, invitation, pair] = [`secrets/${name}.key`, invitationOf(name), this.#pairOf(node)];
+      const hasProgram = (await this.#run(node, `sha256sum ${executablePath}`)).stdout.includes(digest);
+      const files = [
+        ...shared.filter((path) => path !== "carillon" || !hasProgram),
+        ...(await this.#workspace.present([invitation, key])).slice(0, 1),
+        ...pair,
+        ...secrets.map((file) => `${secretPaths.node}/${file}`),
+      ];
+      const moved = Object.fromEntries(pair.map((path, index) => [[tls.ca, tls.key, tls.cert][index], path]));
+      await this.#send(node, "install", files, [
+        hasProgram ? `ln -s ${executablePath} carillon` : "chmod 755 carillon",
+        "chmod -R go= secrets",
+        redirectScript(secrets, { ...moved, [tokenPath]: secretPaths.token }),
+        `data=${isEmpty ? "data" : dataOf(node)}; key=$data/node.key; join=$data/join.token`,
+        `[ -s $key ] || key=${key}; [ ! -f ${invitation} ] || join=${invitation}`,
+        `[ -f $key ] || [ -f $join ] ||
+  { echo "its private key is missing; copy node.key from its data directory to ${key}" >&2; exit 1; }`,
+        `./carillon config check --config ${configFile} --node.name ${name} --node.data $data --node.key $key --node.join $join --listen.token file:${secretPaths.token}`,
+      ]);
+    }));
+  }
+
+  async crashOf(node: DeployNode): Promise<string | null> {
+    if (await this.stateOf(node) === "running") return null;
+    const script = `journalctl --unit ${unitOf(node)} --lines 20 --output cat --no-pager`;
+    return logIn(await this.#run(node, this.#asRoot(node, script)));
+  }
+
   async install(node: DeployNode): Promise<void> {
     const { name } = node;
     const [data, key, invitation] = [dataOf(node), `secrets/${name}.key`, invitationOf(name)];
     const pair = this.#pairOf(node);
     const secrets = (await this.#workspace.nodeSecrets()).map((file) => `${secretPaths.node}/${file}`);
-    const flags = pair.length === 0 ? "" : ` --tls.ca ${pair[0]} --tls.key ${pair[1]} --tls.cert ${pair[2]}`;
     // An invited node creates its own key.
     const identity = (await this.#workspace.present([invitation, key])).slice(0, 1);
     // A node gets no other node's key, and not the CA's.
@@ -74,13 +137,8 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
       // Also for files from elsewhere: a key that root has created, or the data of a node that was run in another way.
       // A running node may delete a file meanwhile.
       `chown -R carillon:carillon ${data} || chown -R carillon:carillon ${data}`,
-      `[ -f ${data}/node.key ] || [ -f ${data}/join.token ] ||
-  { echo "its private key is missing; copy node.key from its data directory to ${key}" >&2; exit 1; }`,
-      ...secrets.map((path) => put(path, `${nodeFilesDirectory}/${path.split("/").at(-1)}`, 640)),
-      // If the node could not start, nothing that it runs on is replaced.
-      "chmod 755 carillon",
-      `./carillon config check --config ${configFile} --node.name ${name} --node.data ${data} --listen.token file:${secretPaths.token}${flags}`,
       `rm -f ${startedPath}/${name}.digest`,
+      ...secrets.map((path) => put(path, `${nodeFilesDirectory}/${path.split("/").at(-1)}`, 640)),
       put(secretPaths.token, tokenPath, 640),
       ...this.#putPair(node),
       put("carillon", `${programs}/carillon`, 755),
@@ -136,7 +194,9 @@ ca=$(cat ${startedPath}/${node.name}.ca 2>/dev/null) || ca=${
     const [unit, data] = [unitOf(node), dataOf(node)];
     const script = `set -e
 if [ -f /etc/systemd/system/${unitFile} ]; then systemctl stop ${unit}; systemctl disable ${unit}; fi
-rm -f ${startedPath}/${node.name}.digest ${startedPath}/${node.name}.url ${startedPath}/${node.name}.ca
+rm -f ${startedPath}/${node.name}.digest ${startedPath}/${node.name}.url ${startedPath}/${node.name}.ca ${
+      receiptOf(node)
+    }
 if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
     await this.#must(node, "retire", script);
   }
@@ -236,11 +296,15 @@ if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
 
 /** Nodes on one machine read the same certificate. That of the last one was issued for the names of all. */
 export function certificateHolder(node: DeployNode, { nodes }: Plan): string {
-  return nodes.findLast((other) => machineOf(other) === machineOf(node))!.name;
+  return nodes.findLast((other) => machineOf(other) === machineOf(node))?.name ?? node.name;
 }
 
 function unitOf({ name }: DeployNode): string {
   return `carillon@${name}`;
+}
+
+function receiptOf({ name }: DeployNode): string {
+  return `${startedPath}/${name}.receipt`;
 }
 
 function dataOf({ name }: DeployNode): string {

@@ -11,8 +11,9 @@ import { tryBackups } from "./backup_check.ts";
 import { serveCertificates } from "./certificates.ts";
 import { checkRelease, hold, reportHold } from "./levels.ts";
 import { allOf } from "./lock.ts";
-import { dependingOn } from "./quorum.ts";
-import type { Rollout } from "./rollout.ts";
+import { dependingOn, obstacleTo } from "./quorum.ts";
+import type { Previous, Rollout } from "./rollout.ts";
+import { restartOrRevert, reverted, start } from "./start.ts";
 import { isDown, isUnreachable, reaches, sight, type Survey, troubleOf } from "./survey.ts";
 
 export interface UpOptions {
@@ -41,6 +42,9 @@ class Up {
   readonly #chosen: readonly DeployNode[];
   /** The nodes that this run has started or restarted. */
   readonly #started = new Set<DeployNode>();
+  readonly #checked = new Set<DeployNode>();
+  /** The earlier files of the nodes that were started together. */
+  readonly #previous = new Map<DeployNode, Previous | null>();
 
   constructor(rollout: Rollout, options: UpOptions) {
     this.#rollout = rollout;
@@ -50,11 +54,14 @@ class Up {
 
   async run(): Promise<void> {
     const rollout = this.#rollout;
-    let found = await rollout.untilNoTwin(await this.#firstLook(), this.#members);
+    const first = await this.#firstLook();
+    await rollout.ledger.review(rollout, first);
+    let found = await rollout.untilNoTwin(first, this.#members);
     const isNew = rollout.records.nodes.every(({ name, isInvited }) =>
       isInvited || found.seen.get(name)!.kind === "absent"
     );
     const release = await checkRelease(rollout, found);
+    if (!rollout.isDryRun) await this.#checkAll(found);
     const held = this.#options.holds ? await hold(rollout, found, release) : null;
     if (!rollout.isDryRun) await rollout.driver.prepare?.(this.#members(found));
     found = await this.#startDown(found);
@@ -65,9 +72,12 @@ class Up {
 
     const members = this.#members(found);
     await this.#restartOutdated(members, found);
-    if (!rollout.isDryRun && !await this.#settle(members)) return;
+    const isSettled = rollout.isDryRun || await this.#settle(members);
+    await rollout.ledger.record(rollout, members);
+    if (!isSettled) return;
     await serveCertificates(rollout, members.filter((node) => !this.#started.has(node)));
     await this.#admit(newcomers);
+    await this.#recordOthers(found, newcomers);
     await this.#addRegions(found, newcomers);
     if (!rollout.isDryRun) await tryBackups(rollout);
     reportHold(rollout, this.#started.size === 0 ? found : await rollout.look(), held);
@@ -105,6 +115,59 @@ class Up {
     });
   }
 
+  /** The checks that precede the first change on any machine. */
+  async #checkAll(found: Survey): Promise<void> {
+    const members = this.#members(found);
+    const down = members.filter(({ name }) => isDown(found.seen.get(name)));
+    const outdated = await this.#outdated(members.filter((node) => !down.includes(node)));
+    await this.#check([...down, ...outdated]);
+    // Running nodes reload some files. If a chosen node is unwell, the quorums may need those files first.
+    if (
+      outdated.length > 0 && members.every(({ name }) => troubleOf(found.seen.get(name)) === null) &&
+      obstacleTo(outdated[0]!.name, found) !== null
+    ) {
+      await this.#rollout.untilSpared(outdated[0]!, this.#members);
+    }
+  }
+
+  async #check(nodes: readonly DeployNode[]): Promise<void> {
+    const due = nodes.filter((node) => !this.#checked.has(node));
+    if (due.length > 0) await this.#rollout.driver.check?.(due);
+    for (const node of due) this.#checked.add(node);
+  }
+
+  async #outdated(running: readonly DeployNode[]): Promise<DeployNode[]> {
+    const { driver, ledger } = this.#rollout;
+    const current = await allOf(
+      running.map(async (node) =>
+        !this.#options.restartsAll && !ledger.isAltered(node) && await driver.isCurrent(node)
+      ),
+    );
+    return running.filter((_, index) => !current[index]);
+  }
+
+  /** A copy of the directory that does not list the new nodes can learn of them only from the others. */
+  async #recordOthers({ responding }: Survey, newcomers: readonly DeployNode[]): Promise<void> {
+    if (this.#rollout.isDryRun) return;
+    const others = responding.filter((node) => !this.#chosen.includes(node));
+    const outdated = await this.#outdated(others).catch(() => others);
+    await this.#rollout.ledger.record(this.#rollout, [
+      ...newcomers,
+      ...others.filter((node) => !outdated.includes(node)),
+    ]);
+  }
+
+  /** Throws if a node that this run has started keeps exiting. */
+  async #noticeCrashes(nodes: readonly DeployNode[], seen: Survey["seen"]): Promise<void> {
+    try {
+      for (const node of nodes.filter((one) => this.#started.has(one))) {
+        await this.#rollout.noticeCrash(node, seen.get(node.name));
+      }
+    } catch (error) {
+      throw await reverted(this.#rollout, error, this.#previous, false);
+    }
+  }
+
   /** Starts them together, because they may need each other to become ready. Returns once the members are known. */
   async #startDown(before: Survey): Promise<Survey> {
     const rollout = this.#rollout;
@@ -123,6 +186,10 @@ class Up {
     await rollout.until("the nodes respond", async () => {
       found = await rollout.look(this.#members);
       const members = this.#members(found);
+      // A node that the cluster has removed exits too.
+      if (found.config !== null || [...found.seen.values()].every(isDown)) {
+        await this.#noticeCrashes(members, found.seen);
+      }
       const late = (found.config === null ? members : down).find((node) =>
         members.includes(node) && !found.responding.includes(node)
       );
@@ -138,13 +205,19 @@ class Up {
     if (nodes.length === 0) return;
     for (const node of nodes) this.#started.add(node);
     if (!this.#rollout.begins(`installing ${namesOf(nodes)}`, `install and start ${namesOf(nodes)}`)) return;
+    await this.#check(nodes);
+    for (const node of nodes) {
+      this.#previous.set(node, await this.#rollout.ledger.previousOf(this.#rollout, node));
+    }
     await allOf(nodes.map((node) => driver.install(node)));
     await allOf(stopped.map(async (node) => {
       if (troubleOf(await sight(driver, node)) === null) this.#started.delete(node);
     }));
     const due = nodes.filter((node) => this.#started.has(node));
     if (due.length > 0) this.#rollout.say(`starting ${namesOf(due)}`);
-    await allOf(due.map((node) => driver.restart(node)));
+    await allOf(due.map((node) => start(this.#rollout, node))).catch(async (error: unknown) => {
+      throw await reverted(this.#rollout, error, this.#previous, false);
+    });
   }
 
   /** The added nodes that have yet to join. One that has an invitation, and that the cluster does not list, was removed. */
@@ -186,11 +259,7 @@ class Up {
   async #restartOutdated(members: readonly DeployNode[], found: Survey): Promise<void> {
     const rollout = this.#rollout;
     const { driver } = rollout;
-    const running = members.filter((node) => !this.#started.has(node));
-    const current = await allOf(
-      running.map(async (node) => !this.#options.restartsAll && await driver.isCurrent(node)),
-    );
-    const outdated = running.filter((_, index) => !current[index]);
+    const outdated = await this.#outdated(members.filter((node) => !this.#started.has(node)));
     if (outdated.length > 0 && await this.#isStalled(found)) {
       rollout.say("no node is ready, so there is no quorum to keep");
       return await this.#start(outdated);
@@ -210,18 +279,14 @@ class Up {
       }
       // These files may be why another node is unwell. Once installed, they would also stop this one at its next reboot.
       if (index === 0 && !members.every(isWell)) await rollout.untilSpared(node, this.#members);
+      await this.#check([node]);
+      const previous = await rollout.ledger.previousOf(rollout, node);
       // Copying takes long, so it comes before the check.
       await driver.install(node);
       await rollout.untilSpared(node, this.#members);
       rollout.say(`restarting ${name}${pause}`);
-      await driver.restart(node);
-      if (isWell(node)) await rollout.untilReady(node);
-      else {
-        await rollout.until(`${name} responds`, async () => {
-          const sighting = await rollout.lookAt(node);
-          return sighting.kind === "responds" ? null : `it ${troubleOf(sighting)}`;
-        }, node);
-      }
+      await restartOrRevert(rollout, node, { previous, wasReady: isWell(node) });
+      await rollout.ledger.record(rollout, [node]);
     }
   }
 
@@ -247,6 +312,7 @@ class Up {
     let missing: readonly string[] = [];
     await rollout.until("all nodes are ready", async () => {
       const { seen, config } = await rollout.look(() => nodes);
+      await this.#noticeCrashes(nodes, seen);
       const late = nodes.find(({ name }) => troubleOf(seen.get(name)) !== null);
       if (late === undefined) return unconnected(nodes, seen);
       const away = config?.nodes.map(({ name }) =>

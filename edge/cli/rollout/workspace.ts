@@ -5,7 +5,8 @@ import { type Connection, withConnection } from "../../runtime/ssh.ts";
 import { fileDigest, namesIn, type Ran, type RunOptions, runTool } from "../../runtime/subprocess.ts";
 import { isThere, joinPath, readTextIfThere } from "../../runtime/system.ts";
 import { hashOf } from "../../security/credentials/secret.ts";
-import { secretPaths } from "../deploy/files.ts";
+import { settingsIn } from "../deploy/carried.ts";
+import { configFile, nodeFilesDirectory, secretPaths } from "../deploy/files.ts";
 import type { Plan } from "../deploy/platform.ts";
 
 /** The limit for a command that builds an image or copies the executable. */
@@ -46,6 +47,14 @@ export class Workspace {
       "config",
       `Cannot ${action}: there is no ${joinPath(this.directory, missing)}${what}`,
     );
+  }
+
+  /** The same for the secrets that the configuration names, on a platform where only `secrets/node` provides them. */
+  async requireSecrets(action: string): Promise<void> {
+    const prefix = `file:${nodeFilesDirectory}/`;
+    const named = settingsIn({ path: configFile, text: await this.read(configFile) ?? "" })
+      .flatMap(({ value }) => [value].flat().map(String)).filter((value) => value.startsWith(prefix));
+    await this.require(action, named.map((value) => `${secretPaths.node}/${value.slice(prefix.length)}`));
   }
 
   /** The names of the files in `secrets/node`, which every node gets. */
@@ -110,6 +119,17 @@ export function complaintOf({ code, stdout, stderr }: Ran): string {
     line !== ""
   );
   return printable(lines.slice(-5).join(" / ")) || `exit code ${code}`;
+}
+
+/** A node's last error or, without one, the end of its log, as one line. Empty if the log could not be read. */
+export function logIn({ code, stdout, stderr }: Ran): string {
+  const lines = `${stdout}\n${stderr}`.split("\n").map((line) => line.trim()).filter((line) =>
+    line !== "" && !line.startsWith("try: ")
+  );
+  const error = lines.findLast((line) => line.includes("✗ "));
+  return code === 0
+    ? printable(error?.replace(/^.*?✗ /, "") ?? [...new Set(lines)].slice(-5).join(" / "))
+    : "";
 }
 
 /** One word for any POSIX shell, also if the text has line breaks. */

@@ -219,6 +219,7 @@ function service(name: string): Wanted {
 
 const valued = [
   "--format",
+  "--tail",
   "--filter",
   "--memory",
   "--tag",
@@ -255,6 +256,7 @@ else if (verb === "ps") {
 } else if (verb === "volume" && rest[0] === "ls") {
   if (existsSync(join(home, "volumes"))) console.log(readdirSync(join(home, "volumes")).join("\n"));
 } else if (verb === "volume") run("rm", ["-rf", join(home, "volumes", rest.at(-1)!)]);
+else if (verb === "logs") run("tail", ["-n", all("--tail")[0]!, `/var/log/${words[0]}.log`]);
 else if (verb === "stop") stop(words[0]!);
 else if (verb === "rm") {
   if (isCompose) stop(words[0]!);

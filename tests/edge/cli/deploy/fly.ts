@@ -15,7 +15,7 @@ export interface App {
 }
 
 const valued = ["app", "config", "command", "env", "strategy", "region", "size", "vm-size", "vm-memory"];
-const switches = ["json", "stage", "quiet", "yes", "force", "build-only", "require-unique-zone"];
+const switches = ["json", "stage", "quiet", "yes", "force", "build-only", "require-unique-zone", "no-tail"];
 // These are switches too, which are given as --name=false.
 valued.push("ha", "pty", "scheduled-snapshots");
 const { values, positionals } = parseArgs({
@@ -49,6 +49,8 @@ async function inApp(app: App): Promise<void> {
           ? []
           : [{ id: "m1", state: processOf(name) === null ? "stopped" : "started", config: app.machine }],
       );
+    case "logs":
+      return console.log(readFileSync(`/var/log/${name}.log`, "utf8"));
     case "machine start":
       return start(app.machine!);
     case "machine destroy":

@@ -78,6 +78,9 @@ async function mount({ metadata, spec }: Resource, volume: Volume): Promise<stri
 }
 
 const numbers = new Map<string, number>();
+/** By the uid of a pod. */
+const [running, backOffs] = [new Set<string>(), new Map<string, number>()];
+const backOffMs = 10_000;
 
 async function reconcile(pod: Resource): Promise<unknown> {
   const { metadata: { name, uid, deletionTimestamp }, spec } = pod;
@@ -86,6 +89,11 @@ async function reconcile(pod: Resource): Promise<unknown> {
     return api(`pods/${name}`, "DELETE", { gracePeriodSeconds: 0, preconditions: { uid } });
   }
   if (processOf(name) !== null) return;
+  if (running.delete(uid)) {
+    backOffs.set(uid, Date.now() + backOffMs);
+    return report(name, { waiting: { reason: "CrashLoopBackOff" } });
+  }
+  if (Date.now() < (backOffs.get(uid) ?? 0)) return;
   const directories = new Map<string, string | null>();
   for (const volume of spec.volumes) directories.set(volume.name, await mount(pod, volume));
   if ([...directories.values()].includes(null)) return;
@@ -111,13 +119,18 @@ async function reconcile(pod: Resource): Promise<unknown> {
   });
   if (!spec.initContainers.every((container) => runOnce(sandboxOf(container)))) return;
   start(sandboxOf(spec.containers[0]!));
+  running.add(uid);
+  return report(name, { running: {} });
+}
+
+function report(name: string, state: object): Promise<unknown> {
   const container = {
     name: "carillon",
     image: "",
     imageID: "",
-    ready: true,
+    ready: "running" in state,
     restartCount: 0,
-    state: { running: {} },
+    state,
   };
   return api(`pods/${name}/status`, "PATCH", {
     status: { phase: "Running", containerStatuses: [container] },

@@ -5,6 +5,7 @@
 import { expect } from "bun:test";
 import { join } from "node:path";
 import { needs } from "../../../harness/prerequisite.ts";
+import { expectShareable } from "../rollout/shared_directory.ts";
 import { canMakeMachines, Machine } from "./machine.ts";
 import { Operator } from "./operator.ts";
 
@@ -48,6 +49,7 @@ const startControlPlane = `set -e; mkdir -p /root/kube /root/.kube; cd /root/kub
 /** The API server refuses the other user's `exec` before it needs a kubelet. */
 const wrapper = `#!/bin/sh
 if [ "$2" = exec ] && [ -z "$KUBECONFIG" ]; then shift; exec ${process.execPath} ${import.meta.dir}/kubelet.ts "$@"; fi
+if [ "$2" = logs ]; then exec tail -n 20 "/var/log/$3.log"; fi
 exec ${kubectl} "$@"
 `;
 
@@ -103,4 +105,13 @@ withKubernetes("Kubernetes: a deployment is installed, changed, renewed, extende
   expect(await operator.run(claim)).not.toBe(before);
   expect(await operator.run("VIA=c-syd-1 sh deploy/kubernetes/cli.sh kv get syd/a")).toBe("1");
   expect([...new Set(await operator.starts())]).toEqual(["c-syd-1"]);
+}, 600_000);
+
+withKubernetes("Kubernetes: a team shares a deployment, and rebuilds its directory", async () => {
+  await using machine = await Machine.make();
+  machine.write("/usr/local/bin/kubectl", wrapper, 0o755);
+  const operator = new Operator(machine, "kubernetes");
+  await operator.run(startControlPlane);
+  await operator.install("--name c --nodes one");
+  await expectShareable(operator, "kubernetes", "--via c-0");
 }, 600_000);

@@ -35,7 +35,7 @@ export class Operator {
   async install(flags: string): Promise<void> {
     await this.run(`carillon deploy ${this.#platform} ${flags}; cd ${this.#directory}
       mkdir secrets/node; echo shipped > secrets/node/extra; echo private > secrets/backup.key
-      cp /usr/local/bin/carillon .; docker build .; sh up.sh`);
+      cp /usr/local/bin/carillon .; [ ! -f Dockerfile ] || docker build .; sh up.sh`);
   }
 
   /** Standard input reaches cli.sh, and the node has its file. */

@@ -2,7 +2,8 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { DeployNode } from "../../../../edge/cli/deploy/platform.ts";
 import type { Driver, NodeState } from "../../../../edge/cli/rollout/driver.ts";
-import { type Records, Rollout } from "../../../../edge/cli/rollout/rollout.ts";
+import type { NodeFiles } from "../../../../edge/cli/rollout/node_files.ts";
+import { type Ledger, type Records, Rollout } from "../../../../edge/cli/rollout/rollout.ts";
 import type { Ran } from "../../../../edge/runtime/subprocess.ts";
 import { later, sleep } from "../../../../edge/timer.ts";
 
@@ -61,6 +62,24 @@ export class Fleet implements Driver, Records {
   failureMs = 0;
   /** A release whose nodes never become ready. */
   brokenRelease = 0;
+  /** One whose nodes exit when they start. */
+  crashingRelease = 0;
+  /** A node whose check refuses the files. */
+  refusing = "";
+  ledger: Ledger = {
+    review: () => Promise.resolve(),
+    record: () => Promise.resolve(),
+    isAltered: () => false,
+    previousOf: (_, { name }) => {
+      const [before, now] = [this.box(name).runs, this.release];
+      return Promise.resolve(
+        [0, now].includes(before) ? null : (use) => {
+          this.release = before;
+          return use(this).finally(() => this.release = now);
+        },
+      );
+    },
+  };
   #isFounded = false;
 
   readonly actions: string[] = [];
@@ -117,6 +136,7 @@ export class Fleet implements Driver, Records {
     const rollout = new Rollout({
       driver: this,
       records: this,
+      ledger: this.ledger,
       owner: { name: owner, hasEnded: (name) => name === ended },
       clock,
       limitMs: 60_000,
@@ -170,6 +190,26 @@ export class Fleet implements Driver, Records {
     return this.#on(name, (box) => box.runs === this.release);
   }
 
+  filesOf(): Promise<NodeFiles> {
+    return Promise.resolve(new Map());
+  }
+
+  saveReceipt(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  check(nodes: readonly DeployNode[]): Promise<void> {
+    return this.#call(() => {
+      if (nodes.some(({ name }) => name === this.refusing)) {
+        throw new CarillonError("config", "Cannot use the files");
+      }
+    });
+  }
+
+  crashOf({ name }: DeployNode): Promise<string | null> {
+    return this.#on(name, (box) => box.runs === this.crashingRelease ? "the port is in use" : null);
+  }
+
   install({ name }: DeployNode): Promise<void> {
     return this.#on(name, (box) => {
       Object.assign(box, {
@@ -185,7 +225,7 @@ export class Fleet implements Driver, Records {
     return this.#on(name, (box) => {
       this.#stop(name, box.state === "running" ? "restart" : "start");
       Object.assign(box, {
-        state: "running",
+        state: box.installed === this.crashingRelease ? "stopped" : "running",
         runs: box.installed,
         startedAt: clock.mono(),
         notReady: undefined,

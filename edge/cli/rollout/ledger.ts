@@ -1,0 +1,266 @@
+/** Compares a deployment directory with the nodes' files, so that an outdated copy does not undo a colleague's rollout. */
+import { CarillonError } from "../../../core/errors.ts";
+import { printable } from "../../escape.ts";
+import { copyTree, replaceFile } from "../../runtime/copies.ts";
+import { namesIn } from "../../runtime/subprocess.ts";
+import { hostName, joinPath, removeTree, temporaryDirectory } from "../../runtime/system.ts";
+import { describeSystemError } from "../../runtime/system_errors.ts";
+import { factsOf } from "../../runtime/x509.ts";
+import { configFile, secretPaths } from "../deploy/files.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+import { unitFile } from "../deploy/systemd.ts";
+import { word } from "../failure.ts";
+import { changesBetween } from "./changes.ts";
+import type { Driver } from "./driver.ts";
+import { allOf } from "./lock.ts";
+import type { Ledger, Previous, Rollout } from "./rollout.ts";
+import { Seen, stateDirectory, wasReplaced } from "./seen.ts";
+import { isUnreachable, type Survey } from "./survey.ts";
+import {
+  differing,
+  executableFile,
+  executableOf,
+  type Installed,
+  installedOn,
+  isSecret,
+  modeOf,
+  neededBy,
+  newestOf,
+  type Receipt,
+  receiptFor,
+  textOf,
+  versionOf,
+  type Versions,
+  versionsIn,
+} from "./versions.ts";
+import type { Workspace } from "./workspace.ts";
+
+export interface LedgerOptions {
+  readonly overwrites: boolean;
+  /** The directory was copied for this run, as for `install.sh` or a CI job. */
+  readonly isDisposable: boolean;
+  /** The driver for another copy of the directory. */
+  driverIn(directory: string): Promise<Driver>;
+}
+
+export class DirectoryLedger implements Ledger {
+  readonly #workspace: Workspace;
+  readonly #options: LedgerOptions;
+  readonly #recorded = new Set<DeployNode>();
+  /** By digest. */
+  readonly #executables = new Map<string, Uint8Array>();
+  #own: Versions = new Map();
+  #members: readonly DeployNode[] = [];
+  #installed: readonly Installed[] = [];
+  #receipt: Receipt | null = null;
+
+  constructor(workspace: Workspace, options: LedgerOptions) {
+    this.#workspace = workspace;
+    this.#options = options;
+  }
+
+  async review(rollout: Rollout, found: Survey, { isQuiet = false } = {}): Promise<void> {
+    const seen = await Seen.in(this.#workspace);
+    this.#own = await versionsIn(this.#workspace);
+    this.#members = membersIn(rollout, found);
+    this.#installed = await readNodes(rollout, found, this.#own);
+    const unseen = await this.#unseen(seen);
+    if (!isQuiet || unseen.length > 0) this.#showChanges(rollout);
+    if (unseen.length > 0 && !this.#options.overwrites) {
+      const receipt = newestOf(this.#installed)?.receipt;
+      const origin = receipt
+        ? `Their last recorded rollout was from ${receipt.by} at ${receipt.at}`
+        : "They have no record of which version is newer";
+      throw new CarillonError(
+        "check-failed",
+        printable(
+          `Cannot continue: the nodes have a version of ${
+            unseen.join(", ")
+          } that this directory has not seen. ${origin}. `,
+        ) +
+          `No node was changed. Fetch their files, or add --overwrite to replace them with yours; try: carillon rollout fetch --dir ${
+            word(this.#workspace.directory)
+          }`,
+      );
+    }
+    if (rollout.isDryRun) return;
+    const origin = { by: hostName(), at: new Date().toISOString(), commit: await seen.commit() };
+    this.#receipt = receiptFor(this.#own, this.#installed, origin);
+    await this.#remember(rollout, this.#installed.flatMap(({ recorded, versions }) => [recorded, versions]));
+  }
+
+  async record(rollout: Rollout, nodes: readonly DeployNode[]): Promise<void> {
+    if (this.#receipt === null) return;
+    const text = JSON.stringify(this.#receipt);
+    await allOf(
+      nodes.filter((node) => !this.#recorded.has(node)).map(async (node) => {
+        try {
+          if (JSON.stringify(this.#on(node)?.receipt) !== text) await rollout.driver.saveReceipt(node, text);
+          this.#recorded.add(node);
+        } catch (error) {
+          // A full disk must not stop the rollout that may cure it.
+          if (!(error instanceof CarillonError) || error.code === "cancelled") throw error;
+          rollout.say(`warning: ${error.message}`);
+        }
+      }),
+    );
+    if (this.#members.every((node) => this.#recorded.has(node))) await this.#remember(rollout, [], true);
+  }
+
+  isAltered(node: DeployNode): boolean {
+    const { files, versions } = this.#on(node) ?? {};
+    // Kubernetes gives running pods their token.
+    const needsRestart = (path: string): boolean =>
+      path === configFile || path.startsWith(`${secretPaths.node}/`) ||
+      path === secretPaths.token && this.#own.has(unitFile);
+    return versions !== undefined &&
+      differing(versions, this.#own).some((path) =>
+        files!.has(path) && this.#own.has(path) && needsRestart(path)
+      );
+  }
+
+  async previousOf(rollout: Rollout, node: DeployNode): Promise<Previous | null> {
+    const installed = this.#on(node);
+    if (installed === undefined) return null;
+    const versions = neededBy(installed);
+    // An interrupted run may have installed the faulty files already. A replaced secret stays replaced.
+    for (const [path, version] of installed.recorded) {
+      if (!isSecret(path) && versions.get(path)!.digest === this.#own.get(path)?.digest) {
+        versions.set(path, version);
+      }
+    }
+    const changed = new Map(
+      [...versions].filter(([path, { digest }]) => digest !== this.#own.get(path)?.digest),
+    );
+    const digest = changed.get(executableFile)?.digest;
+    if (digest !== undefined) {
+      const content = await this.#executable(rollout, digest);
+      if (content === undefined) changed.delete(executableFile);
+      else changed.set(executableFile, { digest, content });
+    }
+    if (changed.size === 0) return null;
+    for (const [path, content] of installed.files) {
+      if (pairOf(node).includes(path)) changed.set(path, versionOf(content));
+    }
+    return (use) => this.#inCopy(changed, use);
+  }
+
+  async #unseen(seen: Seen): Promise<string[]> {
+    const newest = newestOf(this.#installed)?.receipt ?? null;
+    const unseen = new Set<string>();
+    for (const installed of this.#installed) {
+      const { receipt, recorded, versions, node } = installed;
+      const isBehind = (receipt?.serial ?? 0) < (newest?.serial ?? 0);
+      for (const theirs of receipt === null ? [versions] : [recorded, versions]) {
+        for (const path of differing(theirs, this.#own)) {
+          const [version, own] = [theirs.get(path), this.#own.get(path)];
+          // A step that needs the executable asks for it.
+          if (path === executableFile && own === undefined) continue;
+          const isKnown = isBehind && (version === undefined || wasReplaced(path, version, newest)) ||
+            await seen.follows(path, version, own, newest) ||
+            await seen.mayBring(path, own, newest, this.#options.isDisposable);
+          if (!isKnown) unseen.add(path);
+        }
+      }
+      if (await hasLaterCertificate(installed, this.#workspace)) unseen.add(pairOf(node)[1]);
+    }
+    return [...unseen];
+  }
+
+  #showChanges({ say }: Rollout): void {
+    const names = new Map<string, string[]>();
+    for (const { node, receipt, versions } of this.#installed) {
+      const paths = differing(versions, this.#own).filter((path) => receipt !== null || versions.has(path));
+      const text = changesBetween(versions, this.#own, paths).join("\n");
+      if (text !== "") names.set(text, [...names.get(text) ?? [], node.name]);
+    }
+    for (const [text, nodes] of names) {
+      for (const line of [`changes for ${nodes.join(", ")}:`, ...text.split("\n")]) say(line);
+    }
+  }
+
+  async #remember({ say }: Rollout, others: readonly Versions[], isAll: boolean = false): Promise<void> {
+    await (await Seen.in(this.#workspace)).save([this.#own, ...others], isAll).catch((error: unknown) =>
+      say(
+        `warning: cannot write to ${stateDirectory} (${
+          describeSystemError(error)
+        }), so the next change may need --overwrite`,
+      )
+    );
+  }
+
+  /** It is copied beforehand, because a container that has crashed cannot be asked. */
+  async #executable({ driver, say }: Rollout, digest: string): Promise<Uint8Array | undefined> {
+    for (const { node, versions } of this.#installed) {
+      if (this.#executables.has(digest) || versions.get(executableFile)?.digest !== digest) continue;
+      await executableOf(driver, node, digest).then(
+        (content) => this.#executables.set(digest, content),
+        (error: Error) => say(`warning: ${error.message}`),
+      );
+    }
+    return this.#executables.get(digest);
+  }
+
+  async #inCopy(changed: Versions, use: (driver: Driver) => Promise<void>): Promise<void> {
+    const { directory } = this.#workspace;
+    const copy = await temporaryDirectory("carillon-previous-");
+    try {
+      for (const name of await this.#workspace.present(await namesIn(directory))) {
+        if ([stateDirectory, ".git"].includes(name) || changed.has(name)) continue;
+        await copyTree(joinPath(directory, name), joinPath(copy, name));
+      }
+      for (const [path, { content }] of changed) {
+        if (content !== undefined) await replaceFile(joinPath(copy, path), content, modeOf(path));
+      }
+      await use(await this.#options.driverIn(copy));
+    } finally {
+      await removeTree(copy);
+    }
+  }
+
+  #on(node: DeployNode): Installed | undefined {
+    return this.#installed.find((one) => one.node.name === node.name);
+  }
+}
+
+/** The files of the members whose machines can be reached. Only a node that responds must show them. */
+export async function readNodes(rollout: Rollout, found: Survey, own: Versions): Promise<Installed[]> {
+  const read = await allOf(
+    membersIn(rollout, found).map(async (node) => {
+      const sighting = found.seen.get(node.name)!;
+      if (sighting.kind === "absent" || isUnreachable(sighting)) return [];
+      try {
+        const filesOf = (): Promise<Installed["files"]> => rollout.driver.filesOf(node);
+        return [installedOn(node, await filesOf().catch(filesOf), own)];
+      } catch (error) {
+        if (sighting.kind === "responds" || !(error instanceof CarillonError)) throw error;
+        rollout.say(`the files of ${node.name} are not compared: ${error.message}`);
+        return [];
+      }
+    }),
+  );
+  return read.flat();
+}
+
+function membersIn({ records }: Rollout, { config }: Survey): DeployNode[] {
+  return records.nodes.filter(({ name }) => config?.nodes.some((node) => node.name === name) ?? true);
+}
+
+export function pairOf({ name }: DeployNode): readonly [key: string, certificate: string] {
+  return [`${secretPaths.tls}/${name}.key`, `${secretPaths.tls}/${name}.crt`];
+}
+
+/** Certificates need no record, because they state when they were issued. */
+export async function hasLaterCertificate(
+  { node, files }: Installed,
+  workspace: Workspace,
+): Promise<boolean> {
+  const [, path] = pairOf(node);
+  const own = await workspace.read(path);
+  try {
+    return workspace.plan.shipsCertificates && own !== null &&
+      factsOf(textOf(files.get(path))).validFromMs > factsOf(own).validFromMs;
+  } catch {
+    return false;
+  }
+}

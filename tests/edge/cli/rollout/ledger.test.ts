@@ -1,0 +1,218 @@
+/** Several copies of a deployment directory, in and outside git, against nodes whose files are in memory. */
+import { afterAll, expect, test } from "bun:test";
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import type { DeployNode, Plan } from "../../../../edge/cli/deploy/platform.ts";
+import { fetchFiles } from "../../../../edge/cli/rollout/fetch.ts";
+import { DirectoryLedger } from "../../../../edge/cli/rollout/ledger.ts";
+import type { Rollout } from "../../../../edge/cli/rollout/rollout.ts";
+import type { Survey } from "../../../../edge/cli/rollout/survey.ts";
+import { bytesOf, textOf } from "../../../../edge/cli/rollout/versions.ts";
+import { Workspace } from "../../../../edge/cli/rollout/workspace.ts";
+import { filesIn, newFolder, runHere } from "../deploy/kit.ts";
+import { nodesOf } from "./fleet.ts";
+
+const root = newFolder();
+afterAll(() => rmSync(root, { recursive: true, force: true }));
+const nodes = nodesOf("fra");
+const [config, token, s3] = ["carillon.toml", "secrets/token", "secrets/node/s3"];
+const setting = (cacheMb: number): Record<string, string> => ({ [config]: `[node]\ncacheMb = ${cacheMb}\n` });
+const unseen = (path: string): string => `a version of ${path} that this directory has not seen`;
+const workspaceOf = (directory: string): Workspace => new Workspace(directory, { nodes } as unknown as Plan);
+const folder = (): string => mkdtempSync(join(root, "copy-"));
+
+function edit(directory: string, files: Readonly<Record<string, string>>): string {
+  for (const [path, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(directory, path)), { recursive: true });
+    writeFileSync(join(directory, path), text);
+  }
+  return directory;
+}
+
+function copyOf(directory: string): string {
+  const copy = folder();
+  cpSync(directory, copy, { recursive: true });
+  return copy;
+}
+
+function commit(cwd: string): string {
+  runHere([
+    "sh",
+    "-ec",
+    "git init -q; git add -A; git -c user.name=a -c user.email=a@b -c commit.gpgsign=false commit -qm change",
+  ], { cwd });
+  return cwd;
+}
+
+function cloneOf(directory: string, ...flags: string[]): string {
+  const cwd = folder();
+  runHere(["git", "clone", "-q", ...flags, `file://${directory}`, "."], { cwd });
+  cpSync(join(directory, "secrets"), join(cwd, "secrets"), { recursive: true });
+  return cwd;
+}
+
+class Team {
+  readonly mine = edit(folder(), {
+    ...setting(1),
+    [token]: "leaked",
+    [s3]: "first",
+    ".gitignore": "/secrets/\n",
+  });
+  readonly files = new Map(nodes.map((node) => [node, new Map<string, Uint8Array>()]));
+  readonly said: string[] = [];
+  readonly #found = {
+    config: null,
+    seen: new Map(nodes.map(({ name }) => [name, { kind: "responds" }])),
+  } as unknown as Survey;
+  readonly #rollout = {
+    records: { nodes },
+    say: (line: string) => this.said.push(line),
+    begins: () => true,
+    lookAlone: () => Promise.resolve(this.#found),
+    driver: {
+      filesOf: (node: DeployNode) => Promise.resolve(new Map(this.files.get(node))),
+      saveReceipt: (node: DeployNode, text: string) => this.files.get(node)!.set("receipt", bytesOf(text)),
+    },
+  } as unknown as Rollout;
+
+  /** As 0.2.0 does it, without a receipt. */
+  install(directory: string, chosen = nodes): void {
+    for (const node of chosen) {
+      for (const path of [config, token, s3]) {
+        this.files.get(node)!.set(path, readFileSync(join(directory, path)));
+      }
+    }
+  }
+
+  async up(
+    directory: string,
+    { overwrites = false, isDisposable = false, chosen = nodes, isKilled = false } = {},
+  ): Promise<void> {
+    const ledger = new DirectoryLedger(workspaceOf(directory), {
+      overwrites,
+      isDisposable,
+      driverIn: () => Promise.reject(),
+    });
+    this.said.length = 0;
+    await ledger.review(this.#rollout, this.#found);
+    this.install(directory, chosen);
+    if (!isKilled) await ledger.record(this.#rollout, chosen);
+  }
+
+  fetch(directory: string): Promise<readonly string[]> {
+    return fetchFiles(this.#rollout, workspaceOf(directory), false);
+  }
+}
+
+async function started(): Promise<{ team: Team; mine: string; theirs: string }> {
+  const team = new Team();
+  await team.up(team.mine);
+  return { team, mine: team.mine, theirs: copyOf(team.mine) };
+}
+
+test("an older copy cannot revive a rotated token, and a fetch keeps its own edit", async () => {
+  const { team, mine, theirs } = await started();
+  await team.up(edit(mine, { [token]: "rotated" }));
+  await expect(team.up(edit(theirs, setting(2)))).rejects.toThrow(unseen(token));
+  expect(team.said).toEqual([
+    "changes for fra-1, fra-2, fra-3:",
+    "  carillon.toml: node.cacheMb 1 → 2",
+    "  secrets/token: changed",
+  ]);
+  expect(await team.fetch(theirs)).toEqual([token]);
+  expect(filesIn(theirs)).toMatchObject({ ...setting(2), [token]: "rotated" });
+  await team.up(theirs);
+  await expect(team.up(mine)).rejects.toThrow(unseen(config));
+  await team.up(mine, { overwrites: true });
+});
+
+test("if both have edited a file, a fetch sets the directory's aside", async () => {
+  const { team, mine, theirs } = await started();
+  await team.up(edit(mine, setting(2)));
+  await team.fetch(edit(theirs, setting(3)));
+  expect(filesIn(theirs)).toMatchObject(setting(2));
+  expect(Object.values(filesIn(join(theirs, ".rollout")))).toContain(setting(3)[config]!);
+});
+
+test("a directory may return to earlier files, and a colleague does not undo that", async () => {
+  const { team, mine } = await started();
+  await team.up(edit(mine, setting(2)));
+  const theirs = copyOf(mine);
+  await team.up(edit(mine, setting(1)));
+  await expect(team.up(theirs)).rejects.toThrow(unseen(config));
+});
+
+test.each([true, false])(
+  "a rollout that has reached one node (killed: %p) stops only other copies",
+  async (isKilled) => {
+    const { team, mine, theirs } = await started();
+    await team.up(edit(mine, { [s3]: "second" }), { chosen: [nodes[1]!], isKilled });
+    await expect(team.up(theirs)).rejects.toThrow(unseen(s3));
+    await team.fetch(theirs);
+    expect(filesIn(theirs)[s3]).toBe("second");
+    await team.up(edit(mine, { [s3]: "third" }));
+  },
+);
+
+test("nodes of 0.2.0 accept changed settings, but another secret only on request", async () => {
+  const team = new Team();
+  team.install(team.mine);
+  await expect(team.up(edit(copyOf(team.mine), { [token]: "older" }))).rejects.toThrow(unseen(token));
+  await team.up(edit(team.mine, setting(2)));
+});
+
+test("a fresh copy for install.sh may bring new settings, but no replaced ones", async () => {
+  const team = new Team();
+  const install = (cacheMb: number): Promise<void> =>
+    team.up(edit(copyOf(team.mine), setting(cacheMb)), { isDisposable: true });
+  for (const cacheMb of [1, 2, 3]) await install(cacheMb);
+  await expect(install(2)).rejects.toThrow(unseen(config));
+  await expect(team.up(edit(team.mine, setting(4)))).rejects.toThrow(unseen(config));
+});
+
+test.each(["--no-tags", "--depth=1"])(
+  "each commit is rolled out from a fresh clone (%s), but no earlier one",
+  async (flag) => {
+    const team = new Team();
+    const first = cloneOf(commit(team.mine), flag);
+    for (const cacheMb of [1, 2, 3]) {
+      await team.up(cloneOf(commit(edit(team.mine, { ...setting(cacheMb), notes: `${cacheMb}` })), flag));
+    }
+    await expect(team.up(first)).rejects.toThrow(unseen(config));
+  },
+);
+
+test("git shows a revert, and says nothing about secrets", async () => {
+  const { team, mine } = await started();
+  await team.up(commit(edit(commit(mine), { ...setting(2), [token]: "rotated" })));
+  await expect(team.up(edit(cloneOf(mine), { [token]: "leaked" }))).rejects.toThrow(unseen(token));
+  const outdated = cloneOf(mine);
+  await team.up(cloneOf(commit(edit(mine, setting(1)))));
+  await expect(team.up(outdated)).rejects.toThrow(unseen(config));
+});
+
+test("a secret in the configuration is not shown", async () => {
+  const { team, mine } = await started();
+  await team.up(
+    edit(mine, {
+      [config]:
+        'node.cacheMb = 1\nlisten.token = [\n"hidden"]\ntls.key = "-----BEGIN"\nbackup.to = "s3://a:b@c"',
+    }),
+  );
+  expect(team.said.slice(1)).toEqual(
+    ["listen.token", "tls.key", "backup.to"].map((key) => `  carillon.toml: ${key} unset → ***`),
+  );
+});
+
+test("a receipt can name no other file, and a damaged one stops nothing", async () => {
+  const { team, mine } = await started();
+  const [first, second] = team.files.values();
+  const receipt = JSON.parse(textOf(first!.get("receipt")));
+  for (const path of ["../outside", "up.sh", "secrets/node/../../../outside"]) {
+    receipt.files[path] = { digest: "0", text: "" };
+  }
+  first!.set("receipt", bytesOf(JSON.stringify(receipt)));
+  second!.set("receipt", bytesOf('{"serial":'));
+  expect([await team.fetch(mine), existsSync(join(root, "outside"))]).toEqual([[], false]);
+  await team.up(mine);
+});

@@ -1,0 +1,67 @@
+/** Files that a node refuses, or with which it cannot start, against machines in memory. */
+import { expect, test } from "bun:test";
+import { vacate } from "../../../../edge/cli/rollout/replace.ts";
+import { up } from "../../../../edge/cli/rollout/up.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { Fleet } from "./fleet.ts";
+
+onVirtualTime();
+
+async function outdated(changes: Partial<Fleet> = {}): Promise<Fleet> {
+  const fleet = new Fleet(["fra"]);
+  await fleet.run(up);
+  fleet.actions.length = 0;
+  return Object.assign(fleet, { release: 2 }, changes);
+}
+
+const failureOf = (run: Promise<void>): Promise<string> =>
+  run.then(() => "none", (error: Error) => error.message);
+const installed = ({ boxes }: Fleet): number[] => [...boxes.values()].map((box) => box.installed);
+
+test("no machine changes if the last one refuses the files", async () => {
+  const fleet = await outdated({ refusing: "fra-3" });
+  expect(await failureOf(fleet.run(up))).toBe("Cannot use the files");
+  fleet.box("fra-3").state = "stopped";
+  expect(await failureOf(fleet.run((rollout) => vacate(rollout, fleet.node("fra-3"), null)))).toBe(
+    "Cannot use the files",
+  );
+  expect([fleet.actions, installed(fleet)]).toEqual([[], [1, 1, 1]]);
+});
+
+test("a node that the cluster cannot spare gets no files", async () => {
+  const fleet = await outdated();
+  fleet.box("fra-3").state = "stopped";
+  expect(await failureOf(fleet.run((rollout) => up(rollout, { nodes: [fleet.node("fra-1")] })))).toContain(
+    "would lose its quorum",
+  );
+  expect(installed(fleet)).toEqual([1, 1, 1]);
+});
+
+test.each([["running", "is ready"], ["stopped", "responds"]] as const)(
+  "a %s node that exits with its new files is put back within seconds",
+  async (state, outcome) => {
+    const fleet = await outdated({ crashingRelease: 2 });
+    fleet.box("fra-1").state = state;
+    const start = performance.now();
+    expect(await failureOf(fleet.run(up))).toStartWith(
+      `Cannot start fra-1: the port is in use. Its log: log fra-1. fra-1 is back on its previous files, and ${outcome}.`,
+    );
+    expect(performance.now() - start).toBeLessThan(15_000);
+    expect([installed(fleet), fleet.box("fra-1").state, fleet.outages]).toEqual([[1, 1, 1], "running", []]);
+    if (state === "running") expect(fleet.isReady("fra-1")).toBe(true);
+  },
+);
+
+test("a return that does not make the node ready is reported as a failure", async () => {
+  const fleet = await outdated({ crashingRelease: 2 });
+  fleet.crashOf = () => {
+    fleet.brokenRelease = 1;
+    return Promise.resolve("the port is in use");
+  };
+  expect(await failureOf(fleet.run(up))).toMatch(/the port is in use.*has failed too.*it is broken/);
+});
+
+test("a new cluster that cannot start shows the error", async () => {
+  const fleet = Object.assign(new Fleet(["fra"]), { crashingRelease: 1 });
+  expect(await failureOf(fleet.run(up))).toBe("Cannot start fra-1: the port is in use. Its log: log fra-1");
+});
