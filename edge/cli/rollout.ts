@@ -11,6 +11,7 @@ import { urlsOf } from "./connect.ts";
 import { addedFile, configFile } from "./deploy/files.ts";
 import { type DeployNode, hostOf } from "./deploy/platform.ts";
 import { refreshScripts } from "./deploy/scripts.ts";
+import { noNodeRuns } from "./doctor/outages.ts";
 import { word } from "./failure.ts";
 import { renew as renewCertificates } from "./rollout/certificates.ts";
 import { Directory, onlyDeployment, platformIn } from "./rollout/directory.ts";
@@ -278,9 +279,5 @@ async function firstRunning(driver: Driver, { nodes, path }: Directory): Promise
     const state = await driver.stateOf(node).catch((error: unknown) => void (failure ??= error));
     if (state === "running") return node;
   }
-  throw failure ??
-    new CarillonError(
-      "unreachable",
-      `Cannot run the command: no node is running; try: carillon rollout up --dir ${word(path)}`,
-    );
+  throw noNodeRuns(failure, path);
 }
