@@ -69,7 +69,7 @@ test("the content is the imported code, wherever it lies and whatever its commen
     writeFileSync(join(folder, name, "main.ts"), `export { a } from "./a.ts";`);
     writeFileSync(join(folder, name, "a.ts"), `export const a = () => import("./b.ts");`);
     writeFileSync(join(folder, name, "b.ts"), imported);
-    return contentHash(join(folder, name, "main.ts"), ignored);
+    return contentHash(join(folder, name, "main.ts"), ignored && [ignored]);
   };
   const first = hashOf("first", "export const b = 1;\n");
   expect(hashOf("commented", "// Why.\r\nexport const b: number = 1;\r\n")).toBe(first);
