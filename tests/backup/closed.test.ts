@@ -160,7 +160,7 @@ test(
     expect(await iad.admin.metrics()).toContain("carillon_restoring 1");
     const { position: meanwhile } = await fra.kv.read("fra/new");
 
-    await succeed(cluster, `backup restore ${file.path} --group sin --layout keep`);
+    await succeed(cluster, `backup restore ${file.path} --group sin --existing keep --layout keep`);
     expect(await iad.kv.get("sin/saved")).not.toBeNull();
     expect(await wrong).toEqual([]);
     expect(await iad.logs()).toMatchObject([{ name: "jobs", group: "sin", generation: 1, next: 1 }, {
