@@ -10,7 +10,7 @@ import { groupNamed, quote, refuse } from "./refusals.ts";
 export function checkCanClose(commandLevel: number): void {
   if (commandLevel >= 4) return;
   refuse(
-    "data can be closed for a restore only once the upgrade to 0.3.0 is finished, so stop the applications instead",
+    "data can be closed for a restore only once the upgrade to 0.3.0 is finished (carillon rollout finish, or carillon upgrade finish), so finish it or stop the applications instead",
     "doctor",
   );
 }

@@ -54,7 +54,10 @@ async function dueIn({ document, context, options, ask, skip }: Pass): Promise<D
   const affected = document.groups.filter((group) => recordedLosses(document, group).length > 0);
   if (affected.length === 0 || !await context.upgraded.supports(4, options)) {
     for (const { id } of affected) {
-      skip(id, "its lost history cannot be announced until all nodes are upgraded");
+      skip(
+        id,
+        "its lost history cannot be announced until all nodes are upgraded, and a hold is ended with carillon upgrade finish",
+      );
     }
     return { unannounced: [], jump: null };
   }
