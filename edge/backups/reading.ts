@@ -10,6 +10,8 @@ import { decrypted } from "./encryption.ts";
 import { regionMark } from "./location.ts";
 
 export interface Search extends Wanted {
+  /** False for a backup that is known to be of another cluster. It does not apply to a named one. */
+  readonly considers?: (backup: StoredBackup) => boolean;
   /** The private keys. */
   readonly identities: readonly string[];
   /** The locations, for messages. */
@@ -28,7 +30,9 @@ const ageMark = "age-";
 /** The destinations must stay open while the backup is read. */
 export async function findBackup(destinations: readonly Destination[], search: Search): Promise<FoundBackup> {
   const { name, where, identities } = search;
-  const backups = await listBackups(destinations);
+  const backups = (await listBackups(destinations)).filter((backup) =>
+    name !== undefined || (search.considers?.(backup) ?? true)
+  );
   const candidates = backups.filter((one) => one.name === (name ?? one.name));
   if (candidates.length === 0) {
     const what = name === undefined ? "a backup" : `the backup ${name}`;

@@ -7,7 +7,7 @@ import { isDirectory, joinPath, readTextIfThere } from "../runtime/system.ts";
 import { type Call, exits } from "./command.ts";
 import { type Addition, additionOf, withAdded } from "./deploy/added.ts";
 import { backupDirectoriesOf, checkBackupDirectories } from "./deploy/backup_directories.ts";
-import { restoreCommand, withBackups } from "./deploy/backups.ts";
+import { withBackups } from "./deploy/backups.ts";
 import { certificatesOf } from "./deploy/certificates.ts";
 import { type Cluster, clusterOf, loadAsNode } from "./deploy/cluster.ts";
 import { compose } from "./deploy/compose.ts";
@@ -142,11 +142,7 @@ export async function deploy(call: Call): Promise<number> {
   ];
   const commands = commandsOf(plan, platform, { program, directory, addition });
   const urls = platform.urlsOf?.(plan) ?? plan.nodes.map(({ http }) => http);
-  const restore = restoreCommand(loaded, cluster, platform, {
-    directory,
-    url: urls[0]!,
-    hasCa: plan.shipsCertificates,
-  });
+  const restore = loaded.backup === undefined ? null : `carillon rollout restore --dir ${word(directory)}`;
   if (output.format !== "text") {
     const nodes = cluster.nodes.map(({ keys: _, ...node }) => node);
     await output.json({
@@ -172,7 +168,9 @@ export async function deploy(call: Call): Promise<number> {
   const inside = (name: string): string => word(joinPath(directory, name));
   if (plan.regions.length > 0) await output.note(`\nto see the regions: sh ${inside(cliFile)} regions ls`);
   await output.note(`\nlater:\n${laterCommands(plan, directory).join("\n")}`);
-  if (restore !== null) await output.note(`\nto restore the latest backup into a new cluster:\n${restore}`);
+  if (restore !== null) {
+    await output.note(`\nto restore the cluster after a disaster, or with --region one region:\n${restore}`);
+  }
   const hasApp = cluster.credentials.some(({ name }) => name === "app");
   const needs = [
     ...hasApp ? [`the token in ${inside(secretPaths.app)}`] : [],

@@ -21,7 +21,9 @@ import { fetchFiles } from "./rollout/fetch.ts";
 import { DirectoryLedger } from "./rollout/ledger.ts";
 import { finish as finishUpgrade } from "./rollout/levels.ts";
 import { gapsIn, prepareClone, regenerate, seed } from "./rollout/lost_directory.ts";
+import { isBlank, restoreLine } from "./rollout/loss.ts";
 import { announceMove, currentBeside, vacate } from "./rollout/replace.ts";
+import { latestBackup } from "./rollout/restore/destinations.ts";
 import { type Records, Rollout } from "./rollout/rollout.ts";
 import { SystemdDriver } from "./rollout/systemd.ts";
 import { namesOf, up as bringUp } from "./rollout/up.ts";
@@ -32,7 +34,7 @@ const usualLimitMs = 600_000;
 const fetchesMax = 4;
 
 export async function up(call: Call): Promise<number> {
-  const directory = await Directory.of(call);
+  const directory = await beforeUp(call, await Directory.of(call));
   await directory.checkBackups();
   const nodes = [...new Set(call.operands)].map((name) => nodeNamed(call, directory, name));
   const options = {
@@ -83,13 +85,8 @@ export async function renew(call: Call): Promise<number> {
 export async function replace(call: Call): Promise<number> {
   const before = await Directory.of(call);
   const node = nodeNamed(call, before, call.operands[0]!);
-  const host = call.text("host")?.toLowerCase().replace(/^\[|\]$/g, "");
-  if (host !== undefined && !["systemd", "docker"].includes(before.platform)) {
-    call.fail(`--host is for systemd and docker; on ${before.platform}, the platform chooses the machine`);
-  }
-  if (host !== undefined && !/^(\w[\w.-]*|[\da-f]*:[\da-f]*:[\da-f:.]*)$/.test(host)) {
-    call.fail(`--host must be a host name or an IP address, without a user or a port, not "${host}"`);
-  }
+  const given = call.text("host");
+  const host = given === undefined ? undefined : hostIn(call, before, given);
   const move = host === undefined || host === hostOf(node) ? null : await before.moving(node, host);
   let current: readonly string[] = [];
   await running(call, before, async (rollout) => {
@@ -105,7 +102,9 @@ export async function replace(call: Call): Promise<number> {
   return await running(call, after, async (rollout) => {
     await bringUp(rollout, { nodes: [moved] });
     // An added node is in no file that nodes read.
-    if (host !== undefined && !node.isInvited) await announceMove(rollout, moved, current);
+    if (host !== undefined && (!node.isInvited || node.isRebuilt)) {
+      await announceMove(rollout, moved, current);
+    }
   });
 }
 
@@ -202,7 +201,7 @@ export async function served(call: Call): Promise<number> {
   return exits.fine;
 }
 
-async function running(
+export async function running(
   call: Call,
   directory: Directory,
   steps: (rollout: Rollout) => Promise<void>,
@@ -249,26 +248,57 @@ async function running(
     return exits.fine;
   } catch (error) {
     if (!(error instanceof CarillonError) || error.message.includes("; try: ")) throw error;
-    const flags = (call.command.flags ?? []).flatMap(({ name }) => {
-      const value = name === "dir" ? directory.path : call.text(name);
-      return value !== undefined ? [`--${name}`, word(value)] : call.on(name) ? [`--${name}`] : [];
-    });
-    const again = [...call.command.words, ...call.operands.map(word), ...flags].join(" ");
     throw restated(
       error,
-      `${error.message}; try: carillon ${again}   (continues where this run has stopped)`,
+      `${error.message}; try: ${commandLine(call, directory)}   (continues where this run has stopped)`,
     );
   } finally {
     await rollout.end().finally(off);
   }
 }
 
-function driverOf(call: Call, { platform, path, plan }: Directory): Driver {
+/** On empty machines, `up` starts an empty cluster, in which the nodes of the configuration file need no invitation. */
+async function beforeUp(call: Call, directory: Directory): Promise<Directory> {
+  if (call.on("here") || !directory.hasBackups && directory.rebuilt.length === 0) return directory;
+  const driver = driverOf(call, directory);
+  if (!await isBlank(driver, directory.nodes)) return directory;
+  const backup = await latestBackup(call, directory, driver);
+  if (backup !== null) {
+    await call.output.note(
+      `warning: no machine has data, so this starts an EMPTY cluster, although there is the backup ${backup}. ` +
+        `To bring the data back, run this instead: ${restoreLine(directory, [])}`,
+    );
+  }
+  if (!call.on("dry-run")) await directory.setRebuilt([]);
+  return await Directory.of(call);
+}
+
+/** The command that is running, with its directory. */
+export function commandLine(call: Call, { path }: Directory): string {
+  const flags = (call.command.flags ?? []).flatMap(({ name }) => {
+    const values = [name === "dir" ? path : call.text(name) ?? call.all(name)].flat();
+    return call.on(name) ? [`--${name}`] : values.flatMap((value) => [`--${name}`, word(value)]);
+  });
+  return ["carillon", ...call.command.words, ...call.operands.map(word), ...flags].join(" ");
+}
+
+export function hostIn(call: Call, { platform }: Directory, text: string): string {
+  const host = text.toLowerCase().replace(/^\[|\]$/g, "");
+  if (!["systemd", "docker"].includes(platform)) {
+    call.fail(`--host is for systemd and docker; on ${platform}, the platform chooses the machine`);
+  }
+  if (!/^(\w[\w.-]*|[\da-f]*:[\da-f]*:[\da-f:.]*)$/.test(host)) {
+    call.fail(`--host must be a host name or an IP address, without a user or a port, not "${host}"`);
+  }
+  return host;
+}
+
+export function driverOf(call: Call, { platform, path, plan }: Directory): Driver {
   if (call.on("here")) return new SystemdDriver(new Workspace(path, plan), true);
   return drivers[platform]?.(new Workspace(path, plan)) ?? call.fail(`there is no driver for ${platform}`);
 }
 
-function nodeNamed(call: Call, { nodes }: Directory, name: string): DeployNode {
+export function nodeNamed(call: Call, { nodes }: Directory, name: string): DeployNode {
   return nodes.find((node) => node.name === name) ??
     call.fail(`there is no node ${name}; the directory lists ${namesOf(nodes)}`);
 }

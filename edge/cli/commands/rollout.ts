@@ -102,6 +102,52 @@ export const rolloutCommands: readonly Command[] = [
     run: async (call) => (await import("../rollout.ts")).fetchDirectory(call),
   },
   {
+    words: ["rollout", "restore"],
+    summary: "rebuild a lost region or cluster, with its last backup from before the loss",
+    flags: [
+      { name: "region", value: "REGION", many: true, help: "a lost region (default: the whole cluster)" },
+      {
+        name: "host",
+        value: "NODE=HOST",
+        many: true,
+        help: "the new machine of a node (default: the same host name)",
+      },
+      { name: "yes", help: "carry out the plan without asking" },
+      { name: "backup", value: "NAME", help: "another backup than the last from before the loss" },
+      {
+        name: "from",
+        value: "LOCATION",
+        many: true,
+        help: "file, directory or s3:// URL (default: the nodes' backup.to)",
+      },
+      {
+        name: "identity",
+        value: "FILE",
+        many: true,
+        help: "private key of the backups (default: secrets/backup.key)",
+      },
+      { name: "discard", help: "also empty machines that may still have data" },
+      { name: "partial", help: "accept a backup that lacks some data" },
+      {
+        name: "layout",
+        value: "MODE",
+        help: "exact (default), or restore, which lets data change its region",
+      },
+      { name: "empty", help: "with --region, use no backup, and lose the data that only the region had" },
+      ...flags,
+    ],
+    examples: [
+      "rollout restore --region sin",
+      "rollout restore --region sin --host sin-1=sin-4",
+      "rollout restore --dry-run",
+    ],
+    notes: [
+      "It verifies the backup and shows its plan before it changes anything. Applications get 503 until the data is back, and other regions keep serving.",
+      repeatable,
+    ],
+    run: async (call) => (await import("../rollout_restore.ts")).restore(call),
+  },
+  {
     words: ["rollout", "run"],
     summary: "run a carillon command on a node of a deployment, with the root token",
     operands: [{ name: "WORD", help: "the command, after --", optional: true, many: true }],

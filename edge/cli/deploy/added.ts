@@ -8,6 +8,7 @@ import { readNodes, readRegions } from "../../config/tables.ts";
 import { parseToml } from "../../config/toml.ts";
 import { joinPath, readTextIfThere } from "../../runtime/system.ts";
 import type { Call } from "../command.ts";
+import { word } from "../failure.ts";
 import { type Cluster, type Member, withScheme } from "./cluster.ts";
 import { regionSection } from "./config_text.ts";
 import { addedFile, type ConfigFile } from "./files.ts";
@@ -26,7 +27,7 @@ export async function withAdded(cluster: Cluster, directory: string): Promise<Cl
   return text === null ? cluster : extended(cluster, { path, text });
 }
 
-/** The nodes of the configuration file that a restore has invited again. */
+/** The nodes that a restore has invited again. */
 export function rebuiltIn(file: ConfigFile): readonly string[] {
   const { rebuilt } = parseToml(file);
   return rebuilt === undefined ? [] : read(names, rebuilt, `${file.path}, rebuilt`);
@@ -84,7 +85,8 @@ export async function additionOf(
   }
   if (!present.every(({ isInvited }) => isInvited)) {
     call.fail(
-      `the cluster already has nodes in ${region}; to give it a group, use: carillon regions add ${region}`,
+      `the cluster already has nodes in ${region}; to give it a group, use: carillon regions add ${region}; ` +
+        `if they are lost: carillon rollout restore --region ${region} --dir ${word(directory)}`,
     );
   }
   const isDescribed = ["nodes", ...placementFlags].some((flag) => call.text(flag) !== undefined);

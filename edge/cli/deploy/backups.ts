@@ -1,7 +1,6 @@
-/** The flags of `deploy` that schedule backups, and the command that restores them. */
+/** The flags of `deploy` that schedule backups. */
 import { identitiesIn, newIdentityFile, recipientsOf } from "../../backups/encryption.ts";
-import { isS3, regionMark } from "../../backups/location.ts";
-import type { Config } from "../../config.ts";
+import { isS3 } from "../../backups/location.ts";
 import { section } from "../../config/toml_text.ts";
 import { joinPath, readTextIfThere } from "../../runtime/system.ts";
 import type { Call } from "../command.ts";
@@ -9,10 +8,9 @@ import { word } from "../failure.ts";
 import type { FileSetting } from "./carried.ts";
 import type { Cluster } from "./cluster.ts";
 import { nodeFilesDirectory, type Secret, secretPaths, secretsDirectory } from "./files.ts";
-import type { Platform } from "./platform.ts";
 
 /** No node gets it. */
-const keyPath = `${secretsDirectory}/backup.key`;
+export const keyPath: string = `${secretsDirectory}/backup.key`;
 const credentials = [
   ["backup.accessKeyId", "AWS_ACCESS_KEY_ID", "backup-access-key-id"],
   ["backup.secretAccessKey", "AWS_SECRET_ACCESS_KEY", "backup-secret-access-key"],
@@ -105,37 +103,4 @@ export async function withBackups(
       },
     },
   };
-}
-
-/** Null without scheduled backups. `url`: that of a node, as clients reach it. */
-export function restoreCommand(
-  { backup }: Pick<Config, "backup">,
-  { nodes }: Pick<Cluster, "nodes">,
-  platform: Pick<Platform, "token">,
-  { directory, url, hasCa }: { readonly directory: string; readonly url: string; readonly hasCa: boolean },
-): string | null {
-  if (backup === undefined) return null;
-  const { to, regions = {}, endpoint, s3Region, recipients = [] } = backup;
-  const names = new Set([...nodes.map(({ region = "local" }) => region), ...Object.keys(regions)]);
-  // In a path, the command finds the regions itself, also those that are added later.
-  const isInPath = (text: string): boolean => !/^s3:\/\/[^/]*\{|\?.*\{region/.test(text);
-  const locations = [
-    ...new Set([...names].flatMap((region) => {
-      const text = regions[region] ?? to;
-      return text === undefined ? [] : isInPath(text) ? text : text.replaceAll(regionMark, region);
-    })),
-  ];
-  const inside = (path: string): string => word(joinPath(directory, path));
-  return [
-    platform.token.startsWith("env:")
-      ? `CARILLON_TOKEN=$(cut -d= -f2- ${inside(secretPaths.tokenEnv)})`
-      : `CARILLON_TOKEN=$(cat ${inside(secretPaths.token)})`,
-    ...s3Region === undefined ? [] : [`AWS_REGION=${word(s3Region)}`],
-    "carillon backup restore",
-    ...locations.map(word),
-    ...endpoint === undefined ? [] : [`--endpoint ${word(endpoint)}`],
-    ...recipients.length === 0 ? [] : [`--identity ${inside(keyPath)}`],
-    `--url ${word(url)}`,
-    ...hasCa ? [`--ca ${inside(secretPaths.ca)}`] : [],
-  ].join(" ");
 }

@@ -141,7 +141,7 @@ async function fileOf(call: Call, own: string): Promise<ConfigFile | null> {
 }
 
 /** The configuration as the first of the nodes would load it. Throws CarillonError `config` if it could not. */
-export function loadAsNode(file: ConfigFile): Config {
+export function loadAsNode(file: ConfigFile, readSecret: (path: string) => string = () => ""): Config {
   const { nodes } = parseToml(file);
   const first = nodes === undefined ? undefined : readNodes(nodes)[0]?.name;
   return loadConfig({
@@ -153,7 +153,7 @@ export function loadAsNode(file: ConfigFile): Config {
       ...(first === undefined ? [] : [["node.name", first] as const]),
     ]),
     hostName: hostName(),
-    readSecret: () => "",
+    readSecret,
   });
 }
 

@@ -45,10 +45,28 @@ export class Directory implements Records {
   readonly label: string;
   readonly nodes: readonly DeployNode[];
   readonly regions: Plan["regions"];
+  /** The cluster's name. */
+  readonly cluster: string;
+  /** The nodes that a restore has invited again. */
+  readonly rebuilt: readonly string[];
+  readonly restoredFrom: string | undefined;
+  readonly hasBackups: boolean;
   readonly #call: Call;
   readonly #cluster: Cluster;
 
-  private constructor(call: Call, path: string, platform: string, cluster: Cluster) {
+  private constructor(
+    call: Call,
+    path: string,
+    platform: string,
+    cluster: Cluster,
+    rebuilt: readonly string[],
+  ) {
+    this.cluster = cluster.name;
+    this.rebuilt = rebuilt;
+    this.restoredFrom = cluster.settings.find(({ key }) => key === "cluster.restoredFrom")?.value as
+      | string
+      | undefined;
+    this.hasBackups = cluster.settings.some(({ key }) => key.startsWith("backup."));
     this.#call = call;
     this.path = path;
     this.platform = platform;
@@ -80,12 +98,12 @@ export class Directory implements Records {
         ? { ...node, isInvited: true, isRebuilt: true } as const
         : node
     );
-    return new Directory(call, path, platform, { ...cluster, nodes });
+    return new Directory(call, path, platform, { ...cluster, nodes }, rebuilt);
   }
 
-  /** Records which nodes of the configuration file join by invitation. Read the directory again afterwards. */
+  /** These nodes join by invitation, even if the configuration file lists them. Read the directory again afterwards. */
   async setRebuilt(names: readonly string[]): Promise<void> {
-    const before = this.nodes.filter(({ isRebuilt }) => isRebuilt).map(({ name }) => name);
+    const before = this.rebuilt;
     if (before.join() === names.join()) return;
     for (const name of before) if (!names.includes(name)) await this.saveInvitation(name, null);
     const path = joinPath(this.path, addedFile);
@@ -109,6 +127,13 @@ export class Directory implements Records {
     const path = joinPath(this.path, secretsDirectory, `${node}.key`);
     const pairs = await isThere(path) ? await readKeyFile(path, this.#call.runtime.cryptography) : [];
     return pairs.map(({ publicKey }) => keyText(publicKey));
+  }
+
+  /** A node that could start from the directory's files alone. */
+  async nodeWithKey(): Promise<DeployNode | undefined> {
+    for (const node of this.#cluster.nodes.filter(({ isInvited }) => !isInvited)) {
+      if ((await this.keysOf(node.name)).some((key) => node.keys?.includes(key))) return node;
+    }
   }
 
   async serialOf(name: string): Promise<string | null> {

@@ -9,6 +9,7 @@ import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { checkRelease } from "./levels.ts";
 import { allOf } from "./lock.ts";
+import { refuseEmptied, refuseLostQuorum, regionOf, restoreLine, unrestoredRegions } from "./loss.ts";
 import { dependingOn, obstacleToEmptying } from "./quorum.ts";
 import type { Rollout } from "./rollout.ts";
 import { isUnreachable, troubleOf, witnessOf } from "./survey.ts";
@@ -28,6 +29,11 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   const found = await rollout.untilNoTwin(first, () => [node]);
   await checkRelease(rollout, found);
   const { config, seen } = found;
+  const restore = (...regions: string[]): string =>
+    restoreLine(rollout.records, regions).replace("carillon ", "");
+  if ([...seen.values()].every((one) => one.kind === "absent")) {
+    refuse(name, "no machine has a node", restore());
+  }
   if (config === null) {
     const [other] = [...seen].filter(([other]) => other !== name);
     refuse(
@@ -36,6 +42,11 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
     );
   }
   const { state, keys = [] } = config.nodes.find((one) => one.name === name) ?? {};
+  if (state === undefined && unrestoredRegions(config).includes(regionOf(node))) {
+    refuse(name, `the cluster has given up ${regionOf(node)}`, restore(regionOf(node)));
+  }
+  await refuseLostQuorum(rollout, found, [node]);
+  await refuseEmptied(rollout, found, [node]);
   if (!node.isInvited && (state === undefined || state === "leaving")) {
     refuse(name, `the cluster has removed it. List a machine under a new name in ${addedFile}`, "rollout up");
   }

@@ -25,6 +25,8 @@ import { complaintOf, quote } from "./workspace.ts";
 export interface Records extends Pick<Plan, "label" | "nodes" | "regions"> {
   /** What the directory would install; null if that is unknown. */
   releaseOf?(ask: AskImage): Promise<Release | null>;
+  /** For printed commands. Default: the current directory. */
+  readonly path?: string;
   hasInvitation(node: string): Promise<boolean>;
   /** Null deletes it. */
   saveInvitation(node: string, invitation: string | null): Promise<void>;
@@ -82,7 +84,7 @@ export class Rollout {
   readonly clock: RolloutOptions["clock"];
   readonly isDryRun: boolean;
   readonly say: (line: string) => void;
-  readonly #limitMs: number;
+  readonly limitMs: number;
   readonly #lock: Lock;
   readonly #interruption = new Interruption();
   #locked: readonly DeployNode[] = [];
@@ -97,7 +99,7 @@ export class Rollout {
     this.clock = clock;
     this.isDryRun = isDryRun;
     this.say = (line) => this.#interruption.isStopped ? undefined : say(line);
-    this.#limitMs = limitMs;
+    this.limitMs = limitMs;
     this.#lock = new Lock(driver, owner, records.label);
   }
 
@@ -149,15 +151,15 @@ export class Rollout {
       const reason = await obstacle();
       if (reason === null) return;
       const now = this.clock.mono();
-      if (now - start >= this.#limitMs) {
+      if (now - start >= this.limitMs) {
         const log = node === undefined ? "" : `. Its log: ${this.driver.logOf(node)}`;
         throw new CarillonError(
           "timeout",
-          `Cannot wait longer than ${span(this.#limitMs)} until ${what}: ${reason}${log}`,
+          `Cannot wait longer than ${span(this.limitMs)} until ${what}: ${reason}${log}`,
         );
       }
       if (now - toldAt >= (reason === told ? 6 : 1) * reportMs) {
-        this.say(`waiting until ${what} (${span(now - start)} of ${span(this.#limitMs)}): ${reason}`);
+        this.say(`waiting until ${what} (${span(now - start)} of ${span(this.limitMs)}): ${reason}`);
         [toldAt, told] = [now, reason];
       }
       if (now - this.#lockedAt >= renewLockMs) await this.#hold(this.#locked);

@@ -11,6 +11,7 @@ import { tryBackups } from "./backup_check.ts";
 import { serveCertificates } from "./certificates.ts";
 import { checkRelease, hold, reportHold } from "./levels.ts";
 import { allOf } from "./lock.ts";
+import { refuseEmptied, refuseLostQuorum, unrestored } from "./loss.ts";
 import { dependingOn, obstacleTo } from "./quorum.ts";
 import type { Previous, Rollout } from "./rollout.ts";
 import { restartOrRevert, reverted, start } from "./start.ts";
@@ -27,10 +28,14 @@ export interface UpOptions {
   readonly restartsAll?: boolean;
   /** A region that must get its group, and whose nodes are invited even if the cluster has removed them all. */
   readonly region?: string;
+  /** It is a step of a restore, so closed data needs no warning. */
+  readonly isRestoring?: boolean;
 }
 
 /** Longer than any election. A cluster in which no node becomes ready in this time is not serving. */
 const stalledMs = 20_000;
+/** How often a wait for readiness asks whether the data is lost. */
+const lossCheckMs = 5_000;
 
 export async function up(rollout: Rollout, options: UpOptions = {}): Promise<void> {
   await new Up(rollout, options).run();
@@ -57,9 +62,13 @@ class Up {
     const first = await this.#firstLook();
     await rollout.ledger.review(rollout, first);
     let found = await rollout.untilNoTwin(first, this.#members);
-    const isNew = rollout.records.nodes.every(({ name, isInvited }) =>
-      isInvited || found.seen.get(name)!.kind === "absent"
-    );
+    // Before its first change, a cluster that lacks machines may just be in the middle of its installation.
+    if (found.config?.version) await refuseLostQuorum(rollout, found, this.#members(found));
+    await refuseEmptied(rollout, found, this.#members(found));
+    const isNew = rollout.records.nodes.some(({ isInvited }) => !isInvited) &&
+      rollout.records.nodes.every(({ name, isInvited }) =>
+        isInvited || found.seen.get(name)!.kind === "absent"
+      );
     const release = await checkRelease(rollout, found);
     if (!rollout.isDryRun) await this.#checkAll(found);
     const held = this.#options.holds ? await hold(rollout, found, release) : null;
@@ -76,11 +85,14 @@ class Up {
     await rollout.ledger.record(rollout, members);
     if (!isSettled) return;
     await serveCertificates(rollout, members.filter((node) => !this.#started.has(node)));
-    await this.#admit(newcomers);
+    await this.#admit(newcomers, found);
     await this.#recordOthers(found, newcomers);
     await this.#addRegions(found, newcomers);
     if (!rollout.isDryRun) await tryBackups(rollout);
     reportHold(rollout, this.#started.size === 0 ? found : await rollout.look(), held);
+    for (const line of this.#options.isRestoring ? [] : unrestored(rollout.records, found.config)) {
+      rollout.say(`warning: ${line}`);
+    }
     for (const warning of await rollout.driver.warnings?.() ?? []) rollout.say(`warning: ${warning}`);
     if (rollout.isDryRun) rollout.say("dry run; nothing was changed");
     else rollout.say(`up to date and ready: ${namesOf([...members, ...newcomers]) || "no node"}`);
@@ -309,12 +321,18 @@ class Up {
   async #settle(nodes: readonly DeployNode[]): Promise<boolean> {
     const rollout = this.#rollout;
     const end = rollout.clock.mono() + stalledMs;
+    let lossCheckAt = rollout.clock.mono() + lossCheckMs;
     let missing: readonly string[] = [];
     await rollout.until("all nodes are ready", async () => {
-      const { seen, config } = await rollout.look(() => nodes);
+      const found = await rollout.look(() => nodes);
+      const { seen, config } = found;
       await this.#noticeCrashes(nodes, seen);
       const late = nodes.find(({ name }) => troubleOf(seen.get(name)) !== null);
       if (late === undefined) return unconnected(nodes, seen);
+      if (rollout.clock.mono() >= lossCheckAt) {
+        await refuseEmptied(rollout, found, nodes);
+        lossCheckAt = rollout.clock.mono() + lossCheckMs;
+      }
       const away = config?.nodes.map(({ name }) =>
         name
       ).filter((name) => seen.get(name)?.kind !== "responds" && !nodes.some((node) => node.name === name)) ??
@@ -336,12 +354,20 @@ class Up {
     return missing.length === 0;
   }
 
-  async #admit(nodes: readonly DeployNode[]): Promise<void> {
+  async #admit(nodes: readonly DeployNode[], { config }: Survey): Promise<void> {
     const rollout = this.#rollout;
     if (nodes.length === 0) return;
     if (!rollout.begins(`inviting ${namesOf(nodes)}`, `invite, install and start ${namesOf(nodes)}`)) return;
     // Change the cluster only if the machines can be reached.
-    await allOf(nodes.map((node) => rollout.driver.stateOf(node)));
+    const states = await allOf(nodes.map((node) => rollout.driver.stateOf(node)));
+    // A region that returns may have its old machines, whose data belongs to removed nodes.
+    const { region } = this.#options;
+    const isReturning = region !== undefined && config !== null && config.version > 0 &&
+      config.nodes.every((node) => node.region !== region);
+    for (const node of nodes.filter((_, index) => isReturning && states[index] !== "absent")) {
+      rollout.say(`retiring the removed ${node.name}`);
+      await rollout.driver.retire(node);
+    }
     for (const { name, region, link, http } of nodes) {
       const words = ["nodes", "invite", name, "--region", region!, "--link", link, "--http", http];
       const { invitation } = await rollout.command(words) as { invitation: string };

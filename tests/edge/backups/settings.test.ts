@@ -1,6 +1,5 @@
 /** The settings of scheduled backups, the flags of `deploy` that write them, and the stored format. */
 import { afterAll, expect, test } from "bun:test";
-import { execFileSync } from "node:child_process";
 import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { identitiesIn, recipientsOf } from "../../../edge/backups/encryption.ts";
@@ -83,11 +82,9 @@ test.each(["systemd", "docker", "compose", "kubernetes", "fly"])(
     const first = await deploy(cwd, [platform, "--regions", "fra,iad", "--nodes-per-region", "1", ...flags]);
     expect(first.code).toBe(0);
     expect(first.stderr).toContain(
-      `carillon backup restore 's3://b/{region}' --endpoint ${endpoint} --identity out/secrets/backup.key --url `,
+      "\ncarillon rollout restore --dir out\n",
     );
     const files = filesIn(join(cwd, "out"));
-    const token = /CARILLON_TOKEN=(\S.*?\)) .*backup restore/.exec(first.stderr)![1];
-    expect(execFileSync("sh", ["-c", `echo ${token}`], { cwd, encoding: "utf8" })).toMatch(/^[\w-]{32}\n$/);
     const identities = identitiesIn(files["secrets/backup.key"]!, "the key");
     expect(load(files["carillon.toml"]!).backup).toMatchObject({
       to: "s3://b/{region}",
@@ -107,7 +104,7 @@ test.each(["systemd", "docker", "compose", "kubernetes", "fly"])(
       const { code, stderr } = await deploy(cwd, [platform, ...again], { AWS_SECRET_ACCESS_KEY: "" });
       expect({ code, stderr }).toEqual({
         code: 0,
-        stderr: expect.stringContaining("carillon backup restore"),
+        stderr: expect.stringContaining("carillon rollout restore"),
       });
       expect(filesIn(join(cwd, "out"))).toEqual(files);
     }

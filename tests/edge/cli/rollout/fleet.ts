@@ -284,6 +284,7 @@ export class Fleet implements Driver, Records {
     });
     const [first, second, operand = ""] = words;
     if (first === "rollout") return json({ serial: this.box(via).serial, expires: "later" });
+    if (first === "recover") return json({ error: { message: "every group has a quorum" } }, 2);
     const node = second === "--url" ? new URL(operand).hostname : via;
     if (!this.#responds(node)) return json({ error: { message: "no server is listening" } }, 5);
     if (first === "status") {

@@ -1,0 +1,129 @@
+/** Recognises a loss that no wait can mend, so that a rollout names the restore instead of running into its limit. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { ClusterConfig, Emptied, QuorumLoss } from "../../cluster/config_view.ts";
+import type { Uncopied } from "../../cluster/recovery.ts";
+import { exits } from "../command.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+import type { Driver } from "./driver.ts";
+import { allOf } from "./lock.ts";
+import type { Records, Rollout } from "./rollout.ts";
+import { documentIn, isDown, isUnreachable, type Survey, troubleOf, witnessOf } from "./survey.ts";
+import { complaintOf, quote } from "./workspace.ts";
+
+/** What `carillon recover` reports. */
+export interface Losses {
+  readonly losses: readonly QuorumLoss[];
+  readonly silent?: readonly string[];
+  readonly emptied?: Emptied;
+  readonly uncopied?: readonly Uncopied[];
+}
+
+/** Returns the reason if the node cannot tell yet. */
+export async function lossesAt({ driver }: Rollout, via: DeployNode): Promise<Losses | string> {
+  const ran = await driver.exec(via, "carillon recover --ndjson");
+  const said = documentIn(ran) as Losses & { error?: { message: string } } | null;
+  if (ran.code === exits.precondition && said?.losses !== undefined) return said;
+  const reason = said?.error?.message ?? complaintOf(ran);
+  return reason.includes("every group has a quorum") ? { losses: [] } : reason;
+}
+
+/** Throws if one of `nodes` is among so many lost machines that their group has no quorum. The cluster must have run before. */
+export async function refuseLostQuorum(
+  rollout: Rollout,
+  found: Survey,
+  nodes: readonly DeployNode[],
+): Promise<void> {
+  const { config, seen } = found;
+  const away = rollout.records.nodes.filter(({ name }) =>
+    (isDown(seen.get(name)) || isUnreachable(seen.get(name))) && witnessOf(name, found) === undefined
+  );
+  for (const { name, acceptors, q1, q2 } of config?.groups ?? []) {
+    const isFatal = (lost: readonly DeployNode[]): boolean =>
+      acceptors.length - lost.length < Math.max(q1, q2) && lost.some((node) => nodes.includes(node));
+    const own = away.filter((node) => acceptors.includes(node.name));
+    if (!isFatal(own)) continue;
+    const kept = await allOf(
+      own.map(async (node) => isDown(seen.get(node.name)) && await rollout.driver.mayHaveData(node)),
+    );
+    const lost = own.filter((_, index) => !kept[index]);
+    if (!isFatal(lost)) continue;
+    const state = lost.some((node) => isUnreachable(seen.get(node.name))) ? "empty or unreachable" : "empty";
+    throw lostError(rollout, `group ${name} has no quorum, and the machines are ${state}`, lost);
+  }
+}
+
+/** Throws if some of `nodes` have started empty, and their group cannot give them its data. */
+export async function refuseEmptied(
+  rollout: Rollout,
+  { responding, seen }: Survey,
+  nodes: readonly DeployNode[],
+): Promise<void> {
+  if (responding.every(({ name }) => troubleOf(seen.get(name)) === null)) return;
+  const report = await lossesAt(rollout, responding[0]!);
+  if (typeof report === "string") return;
+  const emptied = report.emptied?.nodes ?? [];
+  const missing = [
+    ...report.losses.map((loss) => loss.missing),
+    ...report.uncopied?.map(({ holders }) => holders) ?? [],
+  ];
+  // A node that is still starting may bring the quorum back.
+  const stuck = missing.filter((names) =>
+    names.every((name) => emptied.includes(name) || seen.get(name)?.kind === "absent")
+  );
+  const lost = rollout.records.nodes.filter(({ name }) =>
+    emptied.includes(name) && stuck.flat().includes(name)
+  );
+  if (lost.some((node) => nodes.includes(node))) {
+    throw lostError(rollout, "they have started empty, and no quorum has their data", lost);
+  }
+}
+
+/** Whether no machine has a node's data. The first that has ends the search. */
+export async function isBlank(driver: Driver, nodes: readonly DeployNode[]): Promise<boolean> {
+  for (const node of nodes) {
+    const hasNone = driver.stateOf(node).then(async (state) =>
+      state !== "running" && !await driver.mayHaveData(node)
+    );
+    if (!await hasNone.catch(() => false)) return false;
+  }
+  return true;
+}
+
+/** A warning for data that is closed, or that was given up and never restored. */
+export function unrestored(records: Records, config: ClusterConfig | null): string[] {
+  if (config?.restoring !== undefined && config.restoring.groups === undefined) {
+    return [`the cluster is closed to applications until it is restored: ${restoreLine(records, [])}`];
+  }
+  return unrestoredRegions(config).map((name) =>
+    `the data of ${name} was given up; to bring it back: ${restoreLine(records, [name])}`
+  );
+}
+
+export function unrestoredRegions(config: ClusterConfig | null): string[] {
+  return (config?.regions ?? []).filter(({ policy }) =>
+    policy !== null && isUnrestored(config!, policy.group)
+  ).map(({ name }) => name);
+}
+
+export function isUnrestored({ lostGroups = [] }: ClusterConfig, group: string): boolean {
+  const last = lostGroups.findLast(({ name }) => name === group);
+  return last !== undefined && last.isRestored !== true;
+}
+
+export function regionOf({ region = "local" }: Pick<DeployNode, "region">): string {
+  return region;
+}
+
+/** Without `regions`, the command for the whole cluster. */
+export function restoreLine({ path = "." }: Pick<Records, "path">, regions: readonly string[]): string {
+  const flags = [...new Set(regions)].map((region) => ` --region ${quote(region)}`).join("");
+  return `carillon rollout restore${flags} --dir ${quote(path)}`;
+}
+
+function lostError({ records }: Rollout, reason: string, lost: readonly DeployNode[]): CarillonError {
+  return new CarillonError(
+    "check-failed",
+    `Cannot bring back ${lost.map(({ name }) => name).join(", ")}: ${reason}. ` +
+      `Unless their disks return, they need a restore; try: ${restoreLine(records, lost.map(regionOf))}`,
+  );
+}

@@ -1,0 +1,154 @@
+/**
+ * Finds and verifies a backup on the operator's machine, which alone has the private key. The data is then streamed to a
+ * command beside a node, because a platform's network may be closed to that machine. No disk stores it on the way.
+ */
+import { CarillonError, restated } from "../../../../core/errors.ts";
+import { identitiesIn } from "../../../backups/encryption.ts";
+import { findBackup, plain, type Search } from "../../../backups/reading.ts";
+import { isDirectory, isThere, joinPath, readTextIfThere } from "../../../runtime/system.ts";
+import { type Joined, joinedFile, joinParts } from "../../../storage/backup/parts.ts";
+import type { Call } from "../../command.ts";
+import { keyPath } from "../../deploy/backups.ts";
+import type { DeployNode } from "../../deploy/platform.ts";
+import { chunksOf } from "../../io/input.ts";
+import { bytesText, count, span } from "../../io/units.ts";
+import type { Directory } from "../directory.ts";
+import type { Rollout } from "../rollout.ts";
+import { complaintOf, quote } from "../workspace.ts";
+import type { Opened } from "./destinations.ts";
+
+export interface Verified extends Joined {
+  readonly name: string;
+  readonly series?: string | undefined;
+  /** The lines of a plan. */
+  readonly description: readonly string[];
+}
+
+const reportMs = 10_000;
+
+export class Backups {
+  /** The operator has chosen the backup, or where it is. */
+  readonly isChosen: boolean;
+  readonly isPartial: boolean;
+  readonly #call: Call;
+  readonly #directory: Directory;
+  readonly #open: () => Promise<Opened>;
+  #opened: Opened | null = null;
+
+  constructor(call: Call, directory: Directory, open: () => Promise<Opened>) {
+    this.isChosen = call.text("backup") !== undefined || call.all("from").length > 0;
+    this.isPartial = call.on("partial");
+    this.#call = call;
+    this.#directory = directory;
+    this.#open = open;
+  }
+
+  /** Reads all of it. The operator's `--backup` overrides the name in the query. */
+  async find(rollout: Rollout, query: Omit<Search, "identities" | "where">): Promise<Verified> {
+    const call = this.#call;
+    try {
+      const identities = await this.#identities();
+      const from = call.all("from");
+      if (from.length > 0 && await isThere(from[0]!) && !await isDirectory(from[0]!)) {
+        const files = from.map((name) => ({
+          name,
+          open: () => plain(chunksOf(call, name), identities, name),
+        }));
+        const joined = await rollout.during(joinParts(files));
+        const cluster = joined.head.layout?.cluster ?? this.#directory.cluster;
+        const notes = cluster === this.#directory.cluster
+          ? []
+          : [`warning: it is a backup of cluster "${cluster}"`];
+        // A file keeps its name when it is saved again.
+        return this.#verified(`${joined.head.at.replaceAll(":", "")}-file`, joined, notes);
+      }
+      const { destinations, failures } = this.#opened ??= await this.#open();
+      for (const { message } of failures) rollout.say(`warning: ${message}`);
+      const { backup, skipped, warnings, verify } = await findBackup(destinations, {
+        ...query,
+        cluster: this.#directory.cluster,
+        name: call.text("backup") ?? query.name,
+        identities,
+        where: destinations.map(({ name }) => name).join(", "),
+      });
+      rollout.say(`verifying backup ${backup.name}`);
+      const notes = [
+        ...[...new Set(skipped.map(({ why }) => why))].map((why) =>
+          `skip ${count(skipped.filter((one) => one.why === why).length, "newer backup")}: ${why}`
+        ),
+        ...warnings.map((warning) => `warning: ${warning}`),
+      ];
+      const series = backup.parts[0]!.series ?? backup.series;
+      return { ...this.#verified(backup.name, await rollout.during(verify()), notes), series };
+    } catch (error) {
+      if (!(error instanceof CarillonError) || error.message.includes("; try: ")) throw error;
+      const key = error.message.includes("--identity")
+        ? `, or put it at ${joinPath(this.#directory.path, keyPath)}`
+        : "";
+      throw restated(
+        error,
+        `${error.message}${key}. Nothing was changed; try: carillon rollout restore --help`,
+      );
+    }
+  }
+
+  /** Runs `backup restore` with these flags, which opens the data when all of it is back. */
+  async write(rollout: Rollout, backup: Verified, via: DeployNode, flags: readonly string[]): Promise<void> {
+    const { clock, say } = rollout;
+    let failure: unknown = null;
+    async function* stream(): AsyncGenerator<Uint8Array> {
+      let [bytes, toldAt] = [0, clock.mono()];
+      try {
+        for await (const chunk of joinedFile(backup, backup.name)) {
+          yield chunk;
+          bytes += chunk.byteLength;
+          if (clock.mono() - toldAt < reportMs) continue;
+          say(`sent ${bytesText(bytes)}`);
+          toldAt = clock.mono();
+        }
+      } catch (error) {
+        failure = error;
+      }
+    }
+    say(`writing the data of backup ${backup.name} at ${via.name}`);
+    const words = ["--existing", "keep", ...flags, ...this.isPartial ? ["--partial"] : []];
+    const script = `carillon backup restore - ${words.map(quote).join(" ")}`;
+    const ran = await rollout.during(rollout.driver.exec(via, script, { stream: stream() }));
+    if (failure !== null) throw failure;
+    // The command that it suggests would lack its input.
+    const lines = ran.stderr.split("\n").filter((line) => line.trim() !== "" && !/^\s*try: /.test(line));
+    for (const line of ran.code === 0 ? lines : lines.slice(0, -1)) say(line);
+    if (ran.code === 0) return;
+    throw new CarillonError(
+      "internal",
+      `Cannot finish the restore at ${via.name}: ${complaintOf({ ...ran, stderr: lines.at(-1) ?? "" })}. ` +
+        `The data stays closed; "carillon rollout run --dir ${
+          quote(this.#directory.path)
+        } -- backup open" opens it as it is`,
+    );
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.#opened?.destinations.map((destination) => destination.close()) ?? []);
+  }
+
+  #verified(name: string, joined: Joined, notes: readonly string[]): Verified {
+    const { at, keys, logs } = joined.head;
+    const age = span(Math.max(0, this.#call.runtime.clock.unixMs() - Date.parse(at)));
+    const first = `use backup ${name}, made at ${at} (${age} ago), with ${count(keys, "key")} and ${
+      count(logs, "log")
+    } in all`;
+    return { ...joined, name, description: [first, ...notes] };
+  }
+
+  async #identities(): Promise<string[]> {
+    const given = this.#call.all("identity");
+    const identities: string[] = [];
+    for (const path of given.length > 0 ? given : [joinPath(this.#directory.path, keyPath)]) {
+      const text = await readTextIfThere(path);
+      if (text !== null) identities.push(...identitiesIn(text, path));
+      else if (given.length > 0) this.#call.fail(`there is no file ${path}`);
+    }
+    return identities;
+  }
+}

@@ -1,0 +1,330 @@
+/**
+ * Restores lost regions while the others serve. The cluster removes their nodes, and closes the groups of which it has no copy.
+ * New nodes join under the old names. The data follows only when its group is back on them.
+ */
+import { CarillonError } from "../../../../core/errors.ts";
+import { parseName } from "../../../backups/stored.ts";
+import type { ClusterConfig, GroupConfig } from "../../../cluster/config_view.ts";
+import { joinPath, readTextIfThere } from "../../../runtime/system.ts";
+import { pendingButMoves } from "../../cluster/cluster.ts";
+import { regionOf } from "../loss.ts";
+import { announceMove, currentBeside } from "../replace.ts";
+import type { Rollout } from "../rollout.ts";
+import { reaches } from "../survey.ts";
+import { namesOf, up } from "../up.ts";
+import { quote } from "../workspace.ts";
+import type { Verified } from "./backups.ts";
+import { lossOf, type RegionLoss } from "./region_loss.ts";
+import {
+  checkRelease,
+  closingLevel,
+  refuse,
+  refuseHolders,
+  type Request,
+  type Rest,
+  untilOpen,
+} from "./request.ts";
+
+/** By group. */
+type Sources = ReadonlyMap<string, Verified>;
+
+/** Null if there is nothing more to do. `isEmpty`: groups without a copy continue without a backup. */
+export async function restoreRegions(
+  rollout: Rollout,
+  request: Request,
+  regions: readonly string[],
+  isEmpty: boolean,
+): Promise<Rest | null> {
+  const { machines } = request;
+  const loss = await lossOf(rollout, request, regions);
+  const { found, config, lost, joining, uncopied, givenUp } = loss;
+  if (lost.length + joining.length + givenUp.length === 0) {
+    return nothingLost(rollout, request, regions, config);
+  }
+  await rollout.ledger.review(rollout, { ...found, config }, { isQuiet: true });
+  await checkPossible(request, regions, loss);
+  await machines.check(rollout, joining);
+  await checkRelease(rollout, request, loss.via);
+  await refuseHolders(rollout, request, found, joining.filter(({ name }) => lost.includes(name)));
+  const sources: Sources = isEmpty ? new Map() : await sourcesOf(rollout, request, regions, loss);
+  const roles = manualRoles(loss, sources);
+  const emptied = isEmpty ? [...uncopied, ...givenUp] : [];
+  if (!await request.confirm(rollout, planOf(request, loss, sources, roles, emptied))) return null;
+
+  await rollout.driver.check?.([loss.via]);
+  const moved = joining.find((node) => machines.moved.has(node.name) && (!node.isInvited || node.isRebuilt));
+  const current = moved === undefined ? [] : await currentBeside(rollout, moved);
+  await removeLost(rollout, request, loss, sources);
+  if (emptied.length > 0) await rollout.command(["backup", "open", "--group", emptied.join()], loss.via);
+  await machines.move();
+  return async (next) => {
+    const nodes = next.records.nodes.filter(({ name }) => joining.some((node) => node.name === name));
+    if (nodes.length > 0) await up(next, { nodes, isRestoring: true });
+    else await next.lookAlone();
+    if (moved !== undefined) {
+      await announceMove(
+        next,
+        nodes.find(({ name }) => name === moved.name)!,
+        current,
+      );
+    }
+    for (const words of roles) await next.command(words);
+    await fill(next, request, regions, sources);
+    next.say(`${regions.join(", ")} ${regions.length === 1 ? "is" : "are"} restored, and open`);
+  };
+}
+
+function nothingLost(
+  rollout: Rollout,
+  { directory }: Request,
+  regions: readonly string[],
+  config: ClusterConfig,
+): null {
+  const wasRestored = (region: string): boolean =>
+    directory.rebuilt.some((name) =>
+      config.nodes.some((node) => node.name === name && node.region === region)
+    );
+  if (!regions.every(wasRestored)) {
+    refuse(
+      `all nodes of ${regions.join(", ")} are running, and nothing is lost`,
+      "carillon backup restore --help",
+    );
+  }
+  rollout.say(`${regions.join(", ")} was restored before, and has lost nothing since; nothing was changed`);
+  return null;
+}
+
+async function checkPossible(
+  { directory, machines }: Request,
+  regions: readonly string[],
+  loss: RegionLoss,
+): Promise<void> {
+  const { config, status, lost, losses, joining, uncopied, givenUp } = loss;
+  const dir = `--dir ${quote(directory.path)}`;
+  const staying = [...machines.moved.keys()].find((name) => joining.every((node) => node.name !== name));
+  if (staying !== undefined) {
+    refuse(`--host names ${staying}, which is not lost`, "carillon rollout replace --help");
+  }
+  const hasSurvivors = regions.every((region) =>
+    config.nodes.some((node) => node.region === region && !lost.includes(node.name))
+  );
+  if (
+    lost.length === 1 && hasSurvivors && losses.length + uncopied.length + givenUp.length === 0 &&
+    !directory.rebuilt.includes(lost[0]!)
+  ) {
+    refuse(
+      `only ${lost[0]} is lost, and every group has a quorum`,
+      `carillon rollout replace ${lost[0]} ${dir}`,
+    );
+  }
+  if ((status.heldLevel ?? closingLevel) < closingLevel) {
+    refuse(
+      "the upgrade is held, so the nodes cannot keep applications away from the data",
+      `carillon rollout finish ${dir}${lost.length > 0 ? ` --lost ${lost.join()}` : ""}`,
+    );
+  }
+  if ((status.commandLevel ?? 0) < closingLevel) {
+    refuse(
+      "the nodes must run 0.3.0 to keep applications away from the data. Recover without the lost nodes, " +
+        'upgrade the others with "rollout up", and repeat this command',
+      `carillon rollout run ${dir} --via ${loss.via.name} -- recover`,
+    );
+  }
+  const tied = config.groups.find(({ name, spans }) =>
+    uncopied.includes(name) &&
+    (config.merge !== "ts" || spans.length > 0 || config.groups.some((one) => one.spans.includes(name)))
+  );
+  if (tied !== undefined) {
+    refuse(
+      `group ${tied.name} is merged with others, so only the whole cluster can be restored`,
+      `carillon rollout restore ${dir} --discard`,
+    );
+  }
+  const manifest = directory.platform === "kubernetes"
+    ? await readTextIfThere(joinPath(directory.path, "nodes.yaml"))
+    : null;
+  if (manifest?.split(/^kind: StatefulSet/m).slice(1).some((set) => !set.includes(".invitation"))) {
+    refuse(
+      "nodes.yaml is from an earlier release, whose pods take no invitation",
+      `carillon deploy kubernetes --out ${quote(directory.path)} --force`,
+    );
+  }
+}
+
+async function sourcesOf(
+  rollout: Rollout,
+  request: Request,
+  regions: readonly string[],
+  loss: RegionLoss,
+): Promise<Sources> {
+  const { config, status, uncopied, givenUp } = loss;
+  const sources = new Map<string, Verified>();
+  // Groups that were lost together get one snapshot, which keeps their transactions whole.
+  for (const groups of [uncopied, ...givenUp.map((group) => [group])].filter(({ length }) => length > 0)) {
+    const awaited = config.groups.find(({ name }) => name === groups[0])!.restoring;
+    const backup = await request.backups.find(rollout, {
+      groups,
+      region: config.regions?.find(({ policy }) => policy?.group === groups[0])?.name ?? regions[0],
+      series: status.backup?.series,
+      restoredFrom: config.restoredFrom,
+      loss: groups === uncopied ? "now" : "given-up",
+      losses: status.backup?.losses,
+      name: awaited !== undefined && parseName(awaited) !== null ? awaited : undefined,
+    });
+    const lacking = groups.find((group) => backup.head.missing?.groups.includes(group));
+    if (lacking !== undefined) {
+      refuse(`backup ${backup.name} lacks group ${lacking}`, "carillon backup ls --help");
+    }
+    const { layout } = backup.head;
+    for (const group of groups) {
+      const before = layout?.groups.find(({ name }) => name === group)?.learners;
+      const wasHere = layout?.nodes.some(({ name, region }) =>
+        before?.includes(name) && regions.includes(region)
+      );
+      if (groups === uncopied || isPlaced(config, group) || before === undefined || wasHere) {
+        sources.set(group, backup);
+      }
+    }
+  }
+  return sources;
+}
+
+/** The commands that give the new nodes their roles in groups without a policy. */
+function manualRoles({ config, lost, joining, givenUp }: RegionLoss, sources: Sources): string[][] {
+  const isKept = (name: string): boolean =>
+    joining.some((node) => node.name === name) ||
+    !lost.includes(name) && config.nodes.some((node) => node.name === name);
+  return config.groups.filter(({ name }) => !isPlaced(config, name)).flatMap((now) => {
+    const before = givenUp.includes(now.name)
+      ? sources.get(now.name)?.head.layout?.groups.find(({ name }) => name === now.name)
+      : [...now.acceptors, ...now.learners].some((name) => lost.includes(name))
+      ? now
+      : undefined;
+    const acceptors = before?.acceptors.filter(isKept) ?? [];
+    if (before === undefined || acceptors.length === 0) return [];
+    const learners = [...new Set([...acceptors, ...before.learners.filter(isKept)])];
+    const quorums = acceptors.length === before.acceptors.length
+      ? ["--q1", `${before.q1}`, "--q2", `${before.q2}`]
+      : [];
+    return [[
+      "groups",
+      "set",
+      now.name,
+      "--acceptors",
+      acceptors.join(),
+      "--learners",
+      learners.join(),
+      ...quorums,
+    ]];
+  });
+}
+
+function isPlaced({ global, regions = [] }: ClusterConfig, group: string): boolean {
+  return global?.group === group || regions.some(({ policy }) => policy?.group === group);
+}
+
+function planOf(
+  { machines }: Request,
+  loss: RegionLoss,
+  sources: Sources,
+  roles: readonly string[][],
+  emptied: readonly string[],
+): string[] {
+  const { found, config, lost, joining, losses, givenUp } = loss;
+  return [
+    ...new Set([...sources.values()].flatMap(({ description }) => description)),
+    ...sources.size + emptied.length === 0 ? ["use no backup, because every group has a surviving copy"] : [],
+    ...lost.length > 0 ? [`remove the old ${lost.join(", ")} from the cluster`] : [],
+    ...machines.describe(found, joining),
+    ...joining.length > 0 ? [`invite and start ${namesOf(joining)}, with new node keys`] : [],
+    ...roles.map((words) => `run: carillon ${words.join(" ")}`),
+    ...losses.map(({ group, by }) =>
+      group === ""
+        ? `continue the configuration from its copy on ${by}; tokens that were revoked just before the loss may work again`
+        : `continue group ${group} from its copy on ${by}, and LOSE the last writes that had not reached it`
+    ),
+    ...[...sources].flatMap(([group, { head }]) => [
+      `keep group ${group} closed to applications until its data is back; credentials stay as they are`,
+      ...givenUp.includes(group) && !config.restoring?.groups?.includes(group)
+        ? [
+          `keep what was written to ${group} since it was given up; keys that were deleted since then return`,
+        ]
+        : [],
+      `LOSE the writes to group ${group} between ${head.at} and its loss`,
+    ]),
+    ...emptied.map((group) => `LOSE all keys, logs and queues that group ${group} had`),
+  ];
+}
+
+async function removeLost(
+  rollout: Rollout,
+  { directory, machines }: Request,
+  loss: RegionLoss,
+  sources: Sources,
+): Promise<void> {
+  const { found, via, config, lost, joining, uncopied, givenUp } = loss;
+  // Once they are removed, only the directory tells them from nodes that were removed on purpose.
+  await directory.setRebuilt([...new Set([...directory.rebuilt, ...joining.map(({ name }) => name)])]);
+  for (const { name } of joining) await directory.saveInvitation(name, null);
+  // A recovery would keep nodes that run empty, and with them the keys of the old machines.
+  const running = joining.filter(({ name }) =>
+    lost.includes(name) && found.seen.get(name)!.kind === "responds"
+  );
+  await machines.empty(rollout, found, running);
+  if (lost.length > 0) {
+    await rollout.until("the cluster has lost contact with them", async () => {
+      const sighting = await rollout.lookAt(via);
+      const late = running.find(({ name }) => reaches(sighting, name));
+      return late === undefined ? null : `${via.name} is connected to ${late.name}`;
+    });
+    rollout.say(`removing the old ${lost.join(", ")} from the cluster`);
+    const backup = sources.get(uncopied[0] ?? "");
+    await rollout.command([
+      ...["recover", "--lose", lost.join(), "--force"],
+      ...uncopied.length > 0 ? ["--give-up", uncopied.join()] : [],
+      ...backup === undefined ? [] : ["--restoring", backup.name],
+    ], via);
+  }
+  for (const [group, { name }] of sources) {
+    if (!givenUp.includes(group) || config.groups.find((one) => one.name === group)!.restoring === name) {
+      continue;
+    }
+    rollout.say(`closing group ${group}`);
+    await rollout.command(["backup", "close", name, "--group", group], via);
+  }
+  // The earlier recovery may have been interrupted before its repair.
+  if (lost.length === 0) await rollout.command(["recover", "--repair"], via);
+  await machines.empty(rollout, found, joining.filter((node) => !running.includes(node)));
+}
+
+async function fill(
+  rollout: Rollout,
+  { backups }: Request,
+  regions: readonly string[],
+  sources: Sources,
+): Promise<void> {
+  const home = rollout.records.nodes.filter((node) => regions.includes(regionOf(node)));
+  let groups: readonly GroupConfig[] = [];
+  await rollout.until(`the groups are back in ${regions.join(", ")}`, async () => {
+    const { config } = await rollout.look();
+    if (config === null) return "no node reports the cluster's members";
+    groups = config.groups.filter(({ name }) => sources.has(name));
+    const away = groups.find(({ acceptors }) => !home.some(({ name }) => acceptors.includes(name)));
+    return pendingButMoves(config)[0] ??
+      (away === undefined ? null : `group ${away.name} is on ${away.acceptors.join(", ")}`);
+  });
+  for (const { name, acceptors, restoring } of groups) {
+    const backup = sources.get(name)!;
+    if (restoring !== backup.name) {
+      throw new CarillonError(
+        "check-failed",
+        `Cannot write the data: group ${name} is not closed for backup ${backup.name}`,
+      );
+    }
+    await backups.write(rollout, backup, home.find((node) => acceptors.includes(node.name))!, [
+      "--group",
+      name,
+    ]);
+  }
+  await untilOpen(rollout, [...sources.keys()]);
+}

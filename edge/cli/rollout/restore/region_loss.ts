@@ -1,0 +1,122 @@
+/** Finds out what regions have lost, and how far an earlier restore has come. It changes nothing. */
+import type { ClusterStatus } from "../../../../services/api.ts";
+import type { ClusterConfig } from "../../../cluster/config_view.ts";
+import { uncopiedGroups } from "../../../cluster/recovery.ts";
+import type { DeployNode } from "../../deploy/platform.ts";
+import { isUnrestored, type Losses, lossesAt, regionOf, restoreLine } from "../loss.ts";
+import type { Rollout } from "../rollout.ts";
+import { reaches, type Survey, troubleOf } from "../survey.ts";
+import { quote } from "../workspace.ts";
+import { refuse, type Request } from "./request.ts";
+
+export interface RegionLoss extends Pick<Losses, "losses"> {
+  readonly found: Survey;
+  /** A surviving node, and what it reports. */
+  readonly via: DeployNode;
+  readonly status: ClusterStatus;
+  readonly config: ClusterConfig;
+  /** The members to remove. */
+  readonly lost: readonly string[];
+  /** The nodes to invite. */
+  readonly joining: readonly DeployNode[];
+  /** The groups of which no copy is left. */
+  readonly uncopied: readonly string[];
+  /** The groups that have been given up, and not restored. */
+  readonly givenUp: readonly string[];
+}
+
+export async function lossOf(
+  rollout: Rollout,
+  request: Request,
+  regions: readonly string[],
+): Promise<RegionLoss> {
+  const { directory, machines } = request;
+  const isInside = (node: Pick<DeployNode, "region">): boolean => regions.includes(regionOf(node));
+  const found = await machines.look(rollout);
+  const responds = (name: string): boolean => found.seen.get(name)?.kind === "responds";
+  // Old machines that have returned know nothing of their removal.
+  let via = found.responding.find((node) => !isInside(node)) ?? found.responding[0] ??
+    refuse("no node responds, so the whole cluster is down", restoreLine(directory, []));
+  const report = await reportAt(rollout, via);
+  const { losses, emptied } = report;
+  const isEmptied = (name: string): boolean =>
+    emptied?.nodes.includes(name) === true && losses.every(({ by }) => by !== name);
+  if (isEmptied(via.name)) {
+    via = found.responding.find(({ name }) => !isEmptied(name)) ??
+      refuse("no running node has data", restoreLine(directory, []));
+  }
+  const config = await rollout.command(["nodes", "ls"], via) as ClusterConfig;
+  const { status } = found.seen.get(via.name) as { readonly status: ClusterStatus };
+  if (config.restoring !== undefined && config.restoring.groups === undefined) {
+    refuse("the whole cluster is waiting for its backup", restoreLine(directory, []));
+  }
+  const members = config.nodes.filter(({ state }) => state !== "invited");
+  const away = members.filter(({ name }) => !responds(name) || isEmptied(name));
+  const lost = away.filter(isInside).map(({ name }) => name);
+  const doctor = `carillon rollout run --dir ${quote(directory.path)} --via ${via.name} -- doctor`;
+  const now = await rollout.lookAt(via);
+  for (const { name } of members.filter(isInside)) {
+    if (!responds(name) && reaches(now, name)) {
+      refuse(
+        `${via.name} is connected to ${name}, so it is not lost, although it ${
+          troubleOf(found.seen.get(name))
+        }`,
+        doctor,
+      );
+    }
+    if (!lost.includes(name) && report.silent?.includes(name)) {
+      refuse(
+        `${name} is running and may have its data, but ${via.name} cannot reach it. Connect them, or stop it`,
+        doctor,
+      );
+    }
+  }
+  const others = away.filter((node) => !isInside(node) && (isEmptied(node.name) || !reaches(now, node.name)));
+  if (lost.length > 0 && others.length > 0) {
+    refuse(
+      `the cluster also lacks ${
+        others.map(({ name }) => name).join(", ")
+      }, which may hold writes that no other node has. ` +
+        "Start what can be started, and restore the rest together",
+      request.again(
+        [...new Set(others.map(regionOf))].map((region) => `--region ${quote(region)}`).join(" "),
+      ),
+    );
+  }
+  const joining: DeployNode[] = [];
+  for (const region of regions) joining.push(...await joiningIn(request, region, config, lost));
+  const uncopied = uncopiedGroups(config, lost, emptied).map(({ name }) => name);
+  const isForeign = (group: string): boolean =>
+    config.regions?.some(({ name, policy }) => policy?.group === group && !regions.includes(name)) ?? false;
+  const givenUp = config.groups.map(({ name }) => name)
+    .filter((name) => isUnrestored(config, name) && !isForeign(name) && !uncopied.includes(name));
+  return { found, via, status, config, losses, lost, joining, uncopied, givenUp };
+}
+
+async function reportAt(rollout: Rollout, via: DeployNode): Promise<Losses> {
+  let report: Losses | string = "";
+  await rollout.until("the cluster knows what it has lost", async () => {
+    report = await lossesAt(rollout, via);
+    return typeof report === "string" ? report : null;
+  }, via);
+  return report as unknown as Losses;
+}
+
+/** A node that was removed on purpose stays out, unless its region has no other. */
+async function joiningIn(
+  { directory }: Request,
+  region: string,
+  config: ClusterConfig,
+  lost: readonly string[],
+): Promise<DeployNode[]> {
+  const own = directory.nodes.filter((node) => regionOf(node) === region);
+  const joining: DeployNode[] = [];
+  for (const node of own) {
+    const state = config.nodes.find(({ name }) => name === node.name)?.state;
+    const isAwaited = state === undefined && node.isInvited && !await directory.hasInvitation(node.name);
+    if (isAwaited || state === "invited" || lost.includes(node.name) && state !== "leaving") {
+      joining.push(node);
+    }
+  }
+  return joining.length === 0 && config.nodes.every((node) => node.region !== region) ? own : joining;
+}

@@ -1,0 +1,81 @@
+/** What the restores of a region and of a cluster are given, and the checks that they share. */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { DeployNode } from "../../deploy/platform.ts";
+import type { Directory } from "../directory.ts";
+import type { Rollout } from "../rollout.ts";
+import type { Survey } from "../survey.ts";
+import { quote } from "../workspace.ts";
+import type { Backups } from "./backups.ts";
+import type { Machines } from "./machines.ts";
+
+export interface Request {
+  readonly directory: Directory;
+  readonly backups: Backups;
+  readonly machines: Machines;
+  /** The operator accepts the loss of what the machines still hold. */
+  readonly discards: boolean;
+  /** Throws unless the operator agrees. False in a dry run. */
+  confirm(rollout: Rollout, plan: readonly string[]): Promise<boolean>;
+  /** This command with more words. */
+  again(more: string): string;
+}
+
+/** The steps that follow once the directory has been rewritten and read again. */
+export type Rest = (rollout: Rollout) => Promise<void>;
+
+export function refuse(reason: string, next: string): never {
+  throw new CarillonError("check-failed", `Cannot restore: ${reason}. Nothing was changed; try: ${next}`);
+}
+
+/** Closing data needs this command level. */
+export const closingLevel = 4;
+
+/** The new nodes must be able to start before the old ones are taken away. `node`: where an image can be tried. */
+export async function checkRelease(
+  { driver }: Rollout,
+  { directory, again }: Request,
+  node: DeployNode,
+): Promise<void> {
+  const release = await directory.releaseOf(async (image) => await driver.versionOf?.(node, image) ?? null);
+  if (release !== null && release.level < closingLevel) {
+    refuse(
+      `${release.name} is too old to keep applications away from the data. Replace it with 0.3.0 or later`,
+      again("").trim(),
+    );
+  }
+}
+
+/** A copy on a machine is newer than any backup. */
+export async function refuseHolders(
+  rollout: Rollout,
+  request: Request,
+  found: Survey,
+  nodes: readonly DeployNode[],
+): Promise<void> {
+  const holders = request.discards ? [] : await request.machines.holding(rollout, found, nodes);
+  if (holders.length === 0) return;
+  const names = holders.map(({ name }) => name);
+  refuse(
+    `${
+      names.join(", ")
+    } may still have data, which would be newer than any backup. Start what can be started. ` +
+      `Only if that data is lost or worthless, run "${request.again("--discard")}"`,
+    `carillon rollout up ${names.join(" ")} --dir ${quote(request.directory.path)}`,
+  );
+}
+
+/** Waits until no node refuses calls for these groups, or for the cluster. */
+export function untilOpen(rollout: Rollout, groups: readonly string[] = []): Promise<void> {
+  return rollout.until("the data is open", async () => {
+    const { seen, responding } = await rollout.look();
+    const closed = [...seen].find(([, one]) =>
+      one.kind === "responds" && one.status.restoring !== undefined &&
+      (one.status.restoring.groups?.some((name) => groups.includes(name)) ?? true)
+    );
+    return responding.length === 0
+      ? "no node responds"
+      : closed === undefined
+      ? null
+      : `it is closed at ${closed[0]}`;
+  });
+}
