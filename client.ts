@@ -63,6 +63,7 @@ export type {
   MoveRange,
   MoveStatus,
   NewGlobal,
+  NewGroups,
   NewRegion,
   NodeConfig,
   PrefixWrites,

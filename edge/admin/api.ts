@@ -28,6 +28,7 @@ import type {
   ListOptions,
   MovedLogs,
   MoveRange,
+  NewGroups,
   RecoveryOptions,
   RestoreOptions,
   RestoringOptions,
@@ -103,6 +104,8 @@ export interface AdminChanges {
   ): Promise<ClusterConfig>;
   /** The new group owns no keys. */
   addGroup(name: string, roles: GroupRoles, options?: ChangeOptions): Promise<ClusterConfig>;
+  /** Adds all or none. A group can span only those that are added with it. */
+  addGroups(groups: NewGroups, options?: ChangeOptions): Promise<ClusterConfig>;
   setGroup(name: string, update: GroupUpdate, options?: ChangeOptions): Promise<ClusterConfig>;
   /** The group must have no keys and no logs. An unknown name is not an error. */
   removeGroup(name: string, options?: ChangeOptions): Promise<ClusterConfig>;

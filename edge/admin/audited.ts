@@ -32,6 +32,7 @@ const descriptionsAt = (nowMs: () => number): {
   repair: () => ["cluster", {}],
   announceRestore: (options) => ["cluster", { replaces: options?.replaces }],
   finishRestore: (options) => ["cluster", { groups: options?.groups }],
+  addGroups: (groups) => [groups.map(({ name }) => name).join(), {}],
   splitKeys: (key, group) => [group, { key }],
   // These validate first, because malformed input could have a token in any field.
   createToken: (name, terms) => {

@@ -91,6 +91,7 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
     name: about(nonEmpty, "The group's name.", "asia"),
     roles: args.GroupRoles,
   }),
+  addGroups: call("PUT /v1/groups", { groups: args.NewGroups }, args.ChangeOptions, true),
   setGroup: change("PUT /v1/groups/{group}", { name, update: args.GroupUpdate }),
   removeGroup: change("DELETE /v1/groups/{group}", { name }),
   moveKeys: change("PUT /v1/groups/{group}/keys", { group: name, range: args.MoveRange }),

@@ -109,6 +109,7 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       return await control(options).removeGlobal(prefix ?? "", removal, isDry(options));
     },
     addGroup: async (name, roles, options) => await control(options).addGroup(name, roles, isDry(options)),
+    addGroups: async (groups, options) => await control(options).addGroups(groups, isDry(options)),
     setGroup: (name, update, options) => change(setGroup(name, update), options),
     removeGroup: async (name, options) => await control(options).removeGroup(name, isDry(options)),
 

@@ -68,6 +68,7 @@ export function remoteAdmin(transport: Transport): Admin {
     addGlobal: call("addGlobal", configOf),
     removeGlobal: call("removeGlobal", configOf),
     addGroup: call("addGroup", configOf),
+    addGroups: call("addGroups", configOf, (groups) => ({ groups })),
     setGroup: call("setGroup", configOf),
     removeGroup: call("removeGroup", configOf),
     moveKeys: call("moveKeys", configOf),

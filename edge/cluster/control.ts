@@ -22,6 +22,7 @@ import { removeGroup, unacknowledgedBy } from "./removal.ts";
 import { pendingLosses } from "./give_up.ts";
 import { formatInvitation } from "./invitation.ts";
 import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./refusals.ts";
+import { addGroups, type NamedGroup } from "./spanning.ts";
 import { silentIn } from "./placement.ts";
 import { prefixRange } from "./prefixes.ts";
 import type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval } from "./regions/arguments.ts";
@@ -173,6 +174,11 @@ export class ClusterControl {
   /** Adds a group. It has no keys yet. */
   addGroup(name: string, roles: NewGroup, dryRun: boolean): Promise<ClusterConfig> {
     return this.change(addGroup(name, roles, this.#incarnations), dryRun);
+  }
+
+  addGroups(groups: readonly NamedGroup[], dryRun: boolean): Promise<ClusterConfig> {
+    const level = this.#options.commandLevel?.() ?? currentLevel;
+    return this.change(addGroups(groups, this.#incarnations, level), dryRun);
   }
 
   /** Gives a region a policy, a group and a key prefix. */

@@ -139,7 +139,7 @@ test("a backup is restored into a cluster of another shape, also after an interr
       code: 0,
       stdout: "",
       stderr: expect.stringMatching(
-        `^This cluster's layout differs from the backup's:\n  group eu is absent.*\n(  .*\n)+` +
+        `^(layout: .*\n)*This cluster's layout differs from the backup's:\n(  .*\n)+` +
           `restored ${keyCount} keys, and 1267 records in 3 logs\n$`,
       ),
     });

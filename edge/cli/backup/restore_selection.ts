@@ -104,6 +104,7 @@ async function ofGroup(
     if (now.group === group) return true;
     // A log that has moved away has all its records. A shorter one was created after the loss.
     if (was !== group || !(now.next < next)) return false;
+    if (groups.some(({ name, restoring }) => name === now.group && restoring)) return false;
     if (call.text("layout") === "keep") return true;
     problems.set(
       name,

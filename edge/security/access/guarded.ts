@@ -205,6 +205,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     addGlobal: guard("addGlobal", toAdminister),
     removeGlobal: guard("removeGlobal", toAdminister),
     addGroup: guard("addGroup", toAdminister),
+    addGroups: guard("addGroups", toAdminister),
     setGroup: guard("setGroup", toAdminister),
     removeGroup: guard("removeGroup", toAdminister),
     moveKeys: guard("moveKeys", toAdminister),

@@ -112,10 +112,14 @@ class Planner {
     }
     // An operator has laid this cluster out in another way, which only the placement of data overrides.
     const names = Array.from(this.#places.values(), ({ name }) => name);
-    const foreign = ordinary(this.#now).filter(({ name, keys }) =>
+    let foreign = ordinary(this.#now).filter(({ name, keys }) =>
       keys.length > 0 && !names.includes(name) && !this.#scope.isForced
     );
-    for (const group of groups) this.#planGroup(group, foreign);
+    const added = this.#scope.ranges === undefined ? this.#planSpanning(foreign) : [];
+    // Otherwise the only group of a new cluster would keep the keys of the spanned groups.
+    const spanned = [...added, ...this.#now.groups].flatMap(({ spans }) => spans);
+    if (foreign.length === 1 && groups.some(({ name }) => spanned.includes(name))) foreign = [];
+    for (const group of groups) if (!added.includes(group)) this.#planGroup(group, foreign);
     const { existingLogs } = this.#scope;
     const homes = new Map<string, string>();
     for (const group of groups) {
@@ -135,10 +139,6 @@ class Planner {
       this.#differences.push(
         "logs that exist already stay in their regions, since a pipe lists its logs too late",
       );
-    }
-    for (const { name, spans } of this.#scope.ranges === undefined ? this.#saved.groups : []) {
-      if (spans.length === 0 || this.#now.groups.some((group) => group.name === name)) continue;
-      this.#differences.push(`group ${name}, which spanned ${spans.join(", ")}, is absent`);
     }
     return { steps: this.#steps, homes, relocations: this.#relocations, differences: this.#differences };
   }
@@ -168,7 +168,57 @@ class Planner {
     const region = regionOf(this.#saved, group.name);
     if (region !== undefined) this.#planRegion(group, region.name, region.policy!);
     else if (this.#saved.global?.group === group.name) this.#planGlobal(group);
-    else this.#planHandMade(group, foreign);
+    else this.#planHandMade(group, foreign, this.#counterpart(group));
+  }
+
+  /** Only a new group can be spanned, so all are added in one step. Returns those. */
+  #planSpanning(foreign: readonly GroupConfig[]): readonly GroupConfig[] {
+    const { groups } = this.#saved;
+    const existing = (name: string): GroupConfig | undefined =>
+      this.#now.groups.find((one) => one.name === name);
+    const isPossible = (name: string): boolean =>
+      !existing(name) && this.#rolesFor(groups.find((one) => one.name === name)!) !== null;
+    const spanning = groups.filter(({ spans }) => spans.length > 0);
+    const names = spanning.map(({ name, spans }) => [name, ...spans]).filter((all) => all.every(isPossible))
+      .flat();
+    const added = groups.filter(({ name }) => names.includes(name));
+    const specs = added.map((group) => {
+      const { name, spans, leadMs } = group;
+      const { acceptors, learners } = this.#rolesFor(group)!;
+      // A node has the logs of a spanned group only if it replicates this one too.
+      const merging = added.filter((one) =>
+        spans.includes(one.name) && one.learners.every((node) => group.learners.includes(node))
+      )
+        .flatMap((one) => this.#rolesFor(one)!.learners);
+      return {
+        name,
+        acceptors,
+        learners: [...new Set([...learners, ...merging])],
+        leadMs,
+        ...spans.length > 0 && { spans },
+      };
+    });
+    const isTaken = added.length > 0 && (foreign.length === 0 || this.#now.groups.length === 1) &&
+      this.#take({
+        text: `add groups ${
+          some(specs.map(({ name, spans }) => spans ? `${name} (spanning ${spans.join(" ")})` : name))
+        }`,
+        run: (admin, options) => admin.addGroups(specs, options),
+      });
+    for (const spec of isTaken ? specs : []) this.#places.set(spec.name, placeOf(this.#now, spec));
+    for (const group of spanning.filter((one) => !isTaken || !added.includes(one))) {
+      const { name, spans } = group;
+      const known = existing(name);
+      if (known?.spans.toSorted().join() === spans.toSorted().join()) {
+        this.#planHandMade(group, foreign, known);
+      } else {
+        const remedy = spans.some(existing)
+          ? "; an existing group cannot be spanned, so start a new cluster with all of these or none"
+          : "";
+        this.#differences.push(`group ${name}, which spanned ${spans.join(", ")}, is absent${remedy}`);
+      }
+    }
+    return isTaken ? added : [];
   }
 
   #planRegion(group: GroupConfig, name: string, policy: Policy): void {
@@ -256,10 +306,9 @@ class Planner {
     } else this.#differences.push(`there is no global data; group ${group.name} had it`);
   }
 
-  #planHandMade(group: GroupConfig, foreign: readonly GroupConfig[]): void {
+  #planHandMade(group: GroupConfig, foreign: readonly GroupConfig[], known: GroupConfig | undefined): void {
     const { name, q1, q2, shape } = group;
     const roles = this.#rolesFor(group);
-    const known = this.#counterpart(group);
     const was = placeOf(this.#saved, group);
     const had = rolesText(this.#saved, group);
     let has = known && rolesText(this.#now, known);
@@ -464,7 +513,7 @@ function regionsOf(nodes: Layout["nodes"]): readonly string[] {
   return [...new Set(nodes.map(({ region }) => region))];
 }
 
-function placeOf(layout: Layout, { name, acceptors, learners }: GroupConfig): Place {
+function placeOf(layout: Layout, { name, acceptors, learners }: Roles & { readonly name: string }): Place {
   return { name, regions: regionsOf(nodesNamed(layout, [...acceptors, ...learners])) };
 }
 

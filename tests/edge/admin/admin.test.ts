@@ -289,6 +289,7 @@ describe("a client whose node misbehaves", () => {
     removeRegion: ["r", {}],
     addGlobal: ["p/", {}],
     removeGlobal: ["p/", {}],
+    addGroups: [[]],
     addGroup: ["g", { acceptors: ["n"] }],
     setGroup: ["g", { q1: 1 }],
     removeGroup: ["g"],

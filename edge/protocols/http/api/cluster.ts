@@ -1,6 +1,8 @@
 /** The routes that change the cluster's configuration. */
 import { guarded } from "./failures.ts";
 import type { Failure, Operation } from "./operation.ts";
+import { timeout } from "./parameters.ts";
+import { ref } from "./schema_fields.ts";
 
 /** Errors that any mutating request can return. */
 const mutating: readonly Failure[] = [...guarded, "unsupported-type", "draining"];
@@ -201,6 +203,16 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     details: "The new group has no keys. Use `PUT /v1/groups/{group}/keys` to move some to it.",
     ...creates,
     curl: 'curl -X POST "localhost:4100/v1/groups?name=asia&acceptors=n1&dry-run"',
+  },
+  "PUT /v1/groups": {
+    id: "addGroups",
+    summary: "Add several groups, of which some may span others",
+    details: "All are added, or none. A group can span only those that are added with it.",
+    query: { timeout: timeout("How long the body may take to arrive; 10 s by default.") },
+    body: { "application/json": { schema: ref("NewGroups"), example: { groups: [] } } },
+    ...changes,
+    errors: [...errors, "too-large", [408, "timeout"]],
+    curl: `curl -X PUT localhost:4100/v1/groups -d '{"groups":[]}'`,
   },
   "PUT /v1/groups/{group}/keys": {
     id: "moveKeys",

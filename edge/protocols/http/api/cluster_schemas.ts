@@ -1,4 +1,5 @@
 /** Schemas of the status, configuration and events of a cluster. */
+import { NewGroups } from "../../../admin/arguments.ts";
 import {
   BackupCheck,
   DescribedEvent,
@@ -86,6 +87,7 @@ const dataLoss = object({
 });
 
 export const clusterSchemas = {
+  NewGroups: object({ groups: NewGroups }),
   Group,
   Groups: object({ groups: list(Group), position }),
   Node,

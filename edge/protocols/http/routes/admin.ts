@@ -70,11 +70,13 @@ async function argumentsInBody(
     admittedOf(request)!.timeoutMs = duration(timeout, "timeout", 1, limits.timeoutMsMax);
   }
   // `configured` is ignored, so that the response of GET can be sent back as it is.
-  const known = Object.keys(credentialSchemas[method === "createToken" ? "NewToken" : "Credentials"].entries);
+  const known = method === "addGroups"
+    ? ["groups"]
+    : Object.keys(credentialSchemas[method === "createToken" ? "NewToken" : "Credentials"].entries);
   const { json } = await readObject(request, known, credentialsBodyBytesMax);
   try {
-    const { name, credentials, ...terms } = JSON.parse(new TextDecoder().decode(json));
-    return method === "createToken" ? [name, terms] : [credentials];
+    const { name, credentials, groups, ...terms } = JSON.parse(new TextDecoder().decode(json));
+    return method === "createToken" ? [name, terms] : [groups ?? credentials];
   } catch {
     // `readObject` does not check nested values.
     throw badRequest("Cannot read the body: it is not valid JSON");

@@ -246,6 +246,7 @@ test("changes of the cluster that cannot be made now", async () => {
       Promise.reject(new CarillonError(code, "Cannot change the cluster yet"));
     const control = {
       addGroup: wait,
+      addGroups: wait,
       addRegion: wait,
       removeGroup: wait,
       invite: wait,

@@ -30,6 +30,7 @@ export interface Additions {
 
 /** The bodies of operations that read JSON. All others take any text. */
 const bodies: Readonly<Record<string, string>> = {
+  addGroups: '{"groups":[]}',
   createLog: "{}",
   createToken: '{"name":"shop","grants":[{"kind":"keys","prefix":"shop/","rights":["write"]}]}',
   importCredentials: '{"credentials":[]}',
