@@ -151,7 +151,7 @@ test("a wiped node that learns the command level late keeps its history across a
     durability: "sync",
     options: (name) => name === "n3" ? { checkpoints: { everyMs: 200, lookMs: 100 } } : {},
   });
-  const { version } = await cluster.node(1).kv.put("key", "first");
+  const { position } = await cluster.node(1).kv.put("key", "first");
   await cluster.node(1).kv.put("key", "second");
   await cluster.sleep(1_000);
   {
@@ -163,5 +163,5 @@ test("a wiped node that learns the command level late keeps its history across a
   }
   await cluster.restart([3]);
   await cluster.ready(3);
-  expect((await cluster.node(3).kv.get("key", { at: version }))?.text()).toBe("first");
+  expect((await cluster.node(3).kv.get("key", { at: position }))?.text()).toBe("first");
 });
