@@ -24,6 +24,7 @@ import {
   readScript,
   receiptScript,
   redirectScript,
+  requireScript,
   writeScript,
 } from "./node_files.ts";
 import { commandMs, logIn, outputOf, slowMs, type Workspace } from "./workspace.ts";
@@ -117,6 +118,7 @@ abstract class ContainerDriver implements Driver {
         `set -e; here=$(mktemp -d); trap 'rm -rf "$here"' EXIT; cd "$here"`,
         script,
         redirectScript(secrets, moved),
+        ...(await workspace.unshippedSecrets()).map(requireScript),
         ...isEmpty ? ["export CARILLON_NODE_DATA=data CARILLON_NODE_KEY="] : [],
         `[ -s "$CARILLON_NODE_KEY" ] || export CARILLON_NODE_KEY=${key}`,
         `[ ! -f ${invitation} ] || export CARILLON_NODE_JOIN=${invitation}`,

@@ -132,6 +132,10 @@ export class DirectoryLedger implements Ledger {
     const changed = new Map(
       [...versions].filter(([path, { digest }]) => digest !== this.#own.get(path)?.digest),
     );
+    // A node that has missed a rotation must not come back with the revoked secret.
+    for (const [path, { digest }] of newestOf(this.#installed)!.recorded) {
+      if (isSecret(path) && digest === this.#own.get(path)?.digest) changed.delete(path);
+    }
     const digest = changed.get(executableFile)?.digest;
     if (digest !== undefined) {
       const content = await this.#executable(rollout, digest);
@@ -140,7 +144,9 @@ export class DirectoryLedger implements Ledger {
     }
     if (changed.size === 0) return null;
     for (const [path, content] of installed.files) {
-      if (pairOf(node).includes(path)) changed.set(path, versionOf(content));
+      if (pairOf(node).includes(path) && (changed.has(secretPaths.ca) || !this.#own.has(secretPaths.ca))) {
+        changed.set(path, versionOf(content));
+      }
     }
     return (use) => this.#inCopy(changed, use);
   }
@@ -156,6 +162,11 @@ export class DirectoryLedger implements Ledger {
           const [version, own] = [theirs.get(path), this.#own.get(path)];
           // A step that needs the executable asks for it.
           if (path === executableFile && own === undefined) continue;
+          // A rollback by the executable of 0.2.0 leaves the receipt, which is compared too.
+          if (
+            version?.digest !== recorded.get(path)?.digest && !isSecret(path) &&
+            wasReplaced(path, version, receipt)
+          ) continue;
           const isKnown = isBehind && (version === undefined || wasReplaced(path, version, newest)) ||
             await seen.follows(path, version, own, newest) ||
             await seen.mayBring(path, own, newest, this.#options.isDisposable);

@@ -1,5 +1,6 @@
 /** The parts of `rollout fetch` for a directory that has lost files: the first contact, generated files, and what no node has. */
 import { CarillonError } from "../../../core/errors.ts";
+import { identitiesIn, recipientsOf } from "../../backups/encryption.ts";
 import { replaceFile } from "../../runtime/copies.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
 import {
@@ -12,6 +13,7 @@ import {
   temporaryDirectory,
 } from "../../runtime/system.ts";
 import { isKeyOf } from "../../runtime/x509.ts";
+import { hashOf } from "../../security/credentials/secret.ts";
 import type { Call } from "../command.ts";
 import { deploy, platforms } from "../deploy.ts";
 import { loadAsNode } from "../deploy/cluster.ts";
@@ -101,18 +103,24 @@ export async function gapsIn(workspace: Workspace, platform: string, { config }:
         } --renew", give clients both CAs, and roll out`,
     );
   }
-  if (backup?.recipients?.length && await lacks(`${secretsDirectory}/backup.key`)) {
+  const backupKey = `${secretsDirectory}/backup.key`;
+  const identities = backup?.recipients?.length ? await workspace.read(backupKey) : null;
+  const readable = identities === null ? [] : await recipientsOf(identitiesIn(identities, backupKey));
+  if (backup?.recipients?.length && !backup.recipients.some((one) => readable.includes(one))) {
     gaps.push(
-      `${secretsDirectory}/backup.key is missing, and no node has it. NO BACKUP CAN BE RESTORED without a key of backup.recipients. ` +
+      `${backupKey} ${
+        identities === null ? "is missing" : "is not the key of the backups"
+      }, and no node has it. No backup can be restored without a key of backup.recipients. ` +
         `Without a copy, create one there with age-keygen, put its public key in backup.recipients, roll out, and take a backup`,
     );
   }
   for (const name of ["app", "metrics"] as const) {
-    if (!credentials.some((one) => one.name === name) || !await lacks(secretPaths[name])) continue;
+    const hash = hashOf((await workspace.read(secretPaths[name]))?.trim() ?? "");
+    if (credentials.every((one) => one.name !== name || one.hash === hash)) continue;
     gaps.push(
       `${
         secretPaths[name]
-      } is missing, and nodes have only its hash. It stays valid: copy it from a client, or use "carillon token create"`,
+      } is missing or outdated, and nodes have only its hash. Copy it from a client, or use "carillon token create"`,
     );
   }
   for (const node of plan.nodes) {

@@ -94,3 +94,8 @@ export function redirectScript(secrets: readonly string[], moved: Readonly<Recor
   const edits = pairs.map(([from, to]) => `s#${literal(from)}\\(["']\\)#${literal(to)}\\1#g`);
   return `sed -i -e ${quote(edits.join(";"))} ${configFile}`;
 }
+
+/** `config check` does not read the secrets of backups. */
+export function requireScript(path: string): string {
+  return `[ -s ${quote(path)} ] || { echo ${quote(`there is no secret in ${path}`)} >&2; exit 2; }`;
+}

@@ -17,6 +17,7 @@ import {
   receiptName,
   receiptScript,
   redirectScript,
+  requireScript,
 } from "./node_files.ts";
 import { commandMs, logIn, outputOf, quote, slowMs, type Workspace } from "./workspace.ts";
 
@@ -102,6 +103,7 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
       await this.#send(node, "install", files, [
         hasProgram ? `ln -s ${executablePath} carillon` : "chmod 755 carillon",
         "chmod -R go= secrets",
+        ...(await this.#workspace.unshippedSecrets()).map(requireScript),
         redirectScript(secrets, { ...moved, [tokenPath]: secretPaths.token }),
         `data=${isEmpty ? "data" : dataOf(node)}; key=$data/node.key; join=$data/join.token`,
         `[ -s $key ] || key=${key}; [ ! -f ${invitation} ] || join=${invitation}`,

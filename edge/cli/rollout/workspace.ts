@@ -51,10 +51,21 @@ export class Workspace {
 
   /** The same for the secrets that the configuration names, on a platform where only `secrets/node` provides them. */
   async requireSecrets(action: string): Promise<void> {
-    const prefix = `file:${nodeFilesDirectory}/`;
-    const named = settingsIn({ path: configFile, text: await this.read(configFile) ?? "" })
-      .flatMap(({ value }) => [value].flat().map(String)).filter((value) => value.startsWith(prefix));
-    await this.require(action, named.map((value) => `${secretPaths.node}/${value.slice(prefix.length)}`));
+    const prefix = `${nodeFilesDirectory}/`;
+    const named = (await this.unshippedSecrets()).filter((path) => path.startsWith(prefix));
+    await this.require(action, named.map((path) => `${secretPaths.node}/${path.slice(prefix.length)}`));
+  }
+
+  /** The paths on a node from which the configuration reads secrets, and that `secrets/node` does not provide. The root token has its own check. */
+  async unshippedSecrets(): Promise<string[]> {
+    const shipped = (await this.nodeSecrets()).map((name) => `file:${nodeFilesDirectory}/${name}`);
+    return settingsIn({ path: configFile, text: await this.read(configFile) ?? "" })
+      .flatMap(({ key, kind, value }) =>
+        kind === "secrets" && key !== "listen.token" ? [value].flat().map(String) : []
+      )
+      .filter((value) => value.startsWith("file:/") && !shipped.includes(value)).map((value) =>
+        value.slice("file:".length)
+      );
   }
 
   /** The names of the files in `secrets/node`, which every node gets. */

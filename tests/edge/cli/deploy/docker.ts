@@ -162,7 +162,7 @@ function start(wanted: Wanted): void {
   const { command, env } = processOf(wanted);
   const log = openSync(`/var/log/${wanted.name}.log`, "a");
   const [program, ...args] = command;
-  const child = spawn(program!, args, { detached: true, stdio: ["ignore", log, log], env });
+  const child = spawn(program!, args, { cwd: "/", detached: true, stdio: ["ignore", log, log], env });
   save(`${wanted.name}.container`, { image: load("image.json", newImage), pid: child.pid, env });
   child.unref();
 }

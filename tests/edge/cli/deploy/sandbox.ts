@@ -37,7 +37,7 @@ export function runOnce(sandbox: Sandbox): boolean {
 /** Every start is a line in the file `starts`. */
 export function start(sandbox: Sandbox): void {
   const { command: [program, ...args], options } = launchOf(sandbox);
-  const child = spawn(program!, args, { ...options, detached: true });
+  const child = spawn(program!, args, { ...options, cwd: "/", detached: true });
   child.unref();
   writeFileSync(
     `${home}/${sandbox.name}.json`,

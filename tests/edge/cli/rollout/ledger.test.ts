@@ -99,6 +99,23 @@ class Team {
     if (!isKilled) await ledger.record(this.#rollout, chosen);
   }
 
+  /** The files that the node would get back. */
+  async previousOf(directory: string, node: DeployNode): Promise<Record<string, string>> {
+    let files = {};
+    const driverIn = (copy: string): Promise<Rollout["driver"]> => {
+      files = filesIn(copy);
+      return Promise.resolve(this.#rollout.driver);
+    };
+    const ledger = new DirectoryLedger(workspaceOf(directory), {
+      overwrites: false,
+      isDisposable: false,
+      driverIn,
+    });
+    await ledger.review(this.#rollout, this.#found);
+    await (await ledger.previousOf(this.#rollout, node))!(() => Promise.resolve());
+    return files;
+  }
+
   fetch(directory: string): Promise<readonly string[]> {
     return fetchFiles(this.#rollout, workspaceOf(directory), false);
   }
@@ -159,6 +176,23 @@ test("nodes of 0.2.0 accept changed settings, but another secret only on request
   team.install(team.mine);
   await expect(team.up(edit(copyOf(team.mine), { [token]: "older" }))).rejects.toThrow(unseen(token));
   await team.up(edit(team.mine, setting(2)));
+});
+
+test("a rollback by the executable of 0.2.0 does not stop the next upgrade", async () => {
+  const { team, mine } = await started();
+  await team.up(edit(mine, setting(2)));
+  team.install(edit(mine, setting(1)));
+  await team.up(edit(mine, setting(3)));
+});
+
+test("a node that has missed a rotation is put back without the revoked token", async () => {
+  const { team, mine } = await started();
+  await team.up(edit(mine, { [token]: "rotated" }), { chosen: nodes.slice(1) });
+  expect(await team.previousOf(edit(mine, { ...setting(2), [s3]: "second" }), nodes[0]!)).toMatchObject({
+    ...setting(1),
+    [s3]: "first",
+    [token]: "rotated",
+  });
 });
 
 test("a fresh copy for install.sh may bring new settings, but no replaced ones", async () => {
