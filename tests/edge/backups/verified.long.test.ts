@@ -114,6 +114,7 @@ test(
     bucket.intercept = () => undefined;
     await until("it is complete", async () => await lastAtMs(cluster, "eu1") === atMs);
     expect(await metric(cluster, "eu1", "failing")).toBe(0);
+    expect(failuresOf(cluster)).toHaveLength(1);
     await using target = await startRegional({ regions: { eu: 1 } });
     expect(await command(target, bucket, "restore", "s3://b/orders")).toMatchObject({ code: 0 });
     expect(await keysOf(target)).toEqual(before);

@@ -200,6 +200,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Ready: { status: "ready" },
   Identity: shop,
   CreatedToken: { ...shop, token: "ct1_…" },
+  BackupCheck: { node: "fra-1", to: "s3://backups/fra", error: null, warnings: [] },
   Credentials: { credentials: [{ ...shop, hash: `sha256:${"5e".repeat(32)}` }], configured: [] },
   ImportedCredentials: { changed: ["shop"] },
   Revoked: { existed: true },
