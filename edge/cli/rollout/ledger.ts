@@ -143,8 +143,9 @@ export class DirectoryLedger implements Ledger {
       else changed.set(executableFile, { digest, content });
     }
     if (changed.size === 0) return null;
+    const hasItsCa = changed.has(secretPaths.ca) || !differing(versions, this.#own).includes(secretPaths.ca);
     for (const [path, content] of installed.files) {
-      if (pairOf(node).includes(path) && (changed.has(secretPaths.ca) || !this.#own.has(secretPaths.ca))) {
+      if (pairOf(node).includes(path) && hasItsCa) {
         changed.set(path, versionOf(content));
       }
     }

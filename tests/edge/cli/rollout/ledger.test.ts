@@ -250,3 +250,14 @@ test("a receipt can name no other file, and a damaged one stops nothing", async 
   expect([await team.fetch(mine), existsSync(join(root, "outside"))]).toEqual([[], false]);
   await team.up(mine);
 });
+
+test("a receipt of 0.3.0 is read", async () => {
+  const team = new Team();
+  team.files.get(nodes[0]!)!.set(
+    "receipt",
+    readFileSync(join(import.meta.dir, "../../../data/rollout_receipt.ndjson")),
+  );
+  await expect(team.up(team.mine)).rejects.toThrow(
+    `${unseen(config)}. Their last recorded rollout was from laptop`,
+  );
+});
