@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import { formatPosition } from "../../core/position.ts";
-import { type GroupSpec, metaId } from "../../core/topology.ts";
+import { type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import { peerCall } from "../../services/call/peers/operations.ts";
 import { polled } from "../../services/call/polled.ts";
@@ -87,7 +87,7 @@ const endCall = peerCall("restore.end", async (context, group: GroupId, options)
 });
 
 const adoptedCall = peerCall("restore.adopted", async (context, version: number, options) => {
-  const adopted: Partial<ClusterDocument> = context.orderer.topology;
+  const adopted: Topology & { readonly version?: number } = context.orderer.topology;
   await polled(context, what, options, () => (adopted.version ?? 0) >= version);
   return null;
 });
