@@ -17,6 +17,7 @@ import { type DeployNode, hostOf } from "../../../../edge/cli/deploy/platform.ts
 import type { Driver } from "../../../../edge/cli/rollout/driver.ts";
 import { drivers } from "../../../../edge/cli/rollout/drivers.ts";
 import { receiptName } from "../../../../edge/cli/rollout/node_files.ts";
+import { Workspace } from "../../../../edge/cli/rollout/workspace.ts";
 import { type Ended, runProgram } from "../../../harness/program.ts";
 import { SimulatedProgram } from "../../../harness/simulation/program.ts";
 import { Simulation } from "../../../harness/simulation/simulation.ts";
@@ -41,7 +42,11 @@ export class Site implements AsyncDisposable {
   #hasDied = false;
   readonly #hosts = new Map<string, string>();
   readonly #processes = new Map<string, SimulatedProgram>();
-  readonly #undo = replace(drivers, { systemd: () => this.#driver() });
+  readonly #undos = [
+    replace(drivers, { systemd: () => this.#driver() }),
+    // Virtual time would not wait for git.
+    replace(Workspace.prototype, { run: () => Promise.resolve({ code: 127, stdout: "", stderr: "no such tool" }) }),
+  ];
 
   /** `sizes`: the number of nodes by region. `layout`: the TOML for their groups. */
   async start(
@@ -102,7 +107,7 @@ export class Site implements AsyncDisposable {
   /** Waits for a complete backup that begins after now. */
   async backedUp(): Promise<void> {
     const now = new Date(Date.now() + 1_000).toISOString().replaceAll(":", "");
-    await until("a backup is complete", () => {
+    await until(() => `a backup is complete, among ${[...this.bucket.objects.keys()].slice(-20).join("\n")}`, () => {
       const manifests = [...this.bucket.objects].filter(([key]) =>
         key.endsWith("part.json") && key.split("/")[1]! > now
       )
@@ -152,7 +157,7 @@ export class Site implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#undo();
+    for (const undo of this.#undos) undo();
     await this.bucket?.[Symbol.asyncDispose]();
     this.#simulation[Symbol.dispose]();
     rmSync(this.#root, { recursive: true, force: true });
