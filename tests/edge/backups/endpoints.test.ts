@@ -1,11 +1,14 @@
 /** Endpoints as the providers' dashboards show them. No request leaves the process. */
 import { expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { runtime } from "#runtime";
 import { type Location, parseLocation, withFormer } from "../../../edge/backups/location.ts";
 import { openDestination } from "../../../edge/backups/open.ts";
 import type { Runtime } from "../../../edge/runtime.ts";
+import { runProgram } from "../../harness/program.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
-import { credentials, s3Error, startBucket } from "./bucket.ts";
+import { awsVariables, credentials, s3Error, startBucket } from "./bucket.ts";
 
 onVirtualTime();
 const at = (endpoint: string): Location =>
@@ -66,6 +69,17 @@ test("that place causes a warning if it has backups, and no error if it is forbi
   server.intercept = () => s3Error(403, "AccessDenied");
   expect(await former!.list("")).toEqual([]);
   expect(await current!.list("").catch(String)).toContain("AccessDenied");
+});
+
+test("a backup that release 0.2.0 has stored there is read with the same location and endpoint", async () => {
+  await using server = await startBucket();
+  const fixture = join(import.meta.dir, "../../data/scheduled-backup");
+  for (const file of new Bun.Glob("*/*/*").scanSync(fixture)) {
+    server.objects.set(`backups/local/${file}`, new Uint8Array(readFileSync(join(fixture, file))));
+  }
+  const flags = ["--endpoint", `${server.url}/backups`, "--identity", join(fixture, "test.key")];
+  expect(await runProgram(["backup", "inspect", "s3://backups/{region}", ...flags], { env: awsVariables }))
+    .toMatchObject({ code: 0 });
 });
 
 test.each(["arn:aws:s3:::backups", "s3:/backups"])("%s is not taken for a directory", (text) => {
