@@ -136,7 +136,7 @@ export const RestoreOptions = object({
   ),
 });
 
-export const backupName = matching("the name of a backup", /^[ -~]{1,200}$/);
+export const backupName = rule("the name of a backup", nonEmpty, (name) => /^\P{C}{1,200}$/u.test(name));
 
 export type RecoveryOptions = Static<typeof RecoveryOptions>;
 export const RecoveryOptions = object({

@@ -50,7 +50,8 @@ test("a region is given up, and only its data is restored from a backup", async 
   expect((await carillon(fra, restore.replace(" --existing keep", ""))).stderr).toContain(
     "--group sin --existing keep",
   );
-  await succeed(fra, restore);
+  expect(done.stderr).toContain("Add nodes to region sin first, or add --layout keep");
+  await succeed(fra, `${restore} --layout keep`);
   expect((await client.kv.scan()).entries.map(({ key }) => key)).toEqual(["sin/new", "sin/saved"]);
   expect(await client.logs()).toMatchObject([{ name: "sin/saved", group: "sin", next: 1 }]);
   expect((await client.admin.audit()).records).toContainEqual(

@@ -1,6 +1,11 @@
 /** The catalog of logs. */
 import { expect, test } from "bun:test";
-import { Catalog, encodeCreate, encodeRehome } from "../../../services/machines/log/catalog.ts";
+import {
+  Catalog,
+  encodeCreate,
+  encodeRehome,
+  encodeReplace,
+} from "../../../services/machines/log/catalog.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 
@@ -43,4 +48,17 @@ test("a late duplicate of a move does not undo the next move", () => {
     catalog.apply(at, reader.reset(command, headerBytes));
   }
   expect(catalog.all()).toMatchObject([{ name: "a", home: 3 }]);
+});
+
+test("only the log of the lost group is replaced, and only once", () => {
+  const catalog = new Catalog();
+  const apply = (command: Uint8Array) => catalog.apply(at, reader.reset(command, headerBytes));
+  apply(encodeCreate("a", 2, true));
+  expect([1, 2, 2].map((lost) => apply(encodeReplace("a", lost, 4, true)))).toEqual([
+    { kind: "differs", home: 2, generation: 0 },
+    { kind: "found", home: 4, generation: 1, created: true },
+    { kind: "found", home: 4, generation: 1, created: false },
+  ]);
+  // Journals hold these bytes.
+  expect([...encodeReplace("a", 2, 4, true).subarray(headerBytes)]).toEqual([9, 2, 0, 1, 4, 0, 1, 97]);
 });

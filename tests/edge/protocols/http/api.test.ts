@@ -41,6 +41,9 @@ async function told(what: Described, additions?: Additions): Promise<string> {
     additions = { ...additions, query: { to: real["at"]!, ...additions?.query } };
   }
   const response = await cluster.nodes[0]!.request(...requestFor(what, additions));
+  if (what.operation.id === "beginRestore") {
+    await cluster.nodes[0]!.request("/v1/restores", { method: "DELETE" });
+  }
   // What a condition refuses has been understood.
   if (response.status < 400 || response.status === 412) {
     await response.body?.cancel();
