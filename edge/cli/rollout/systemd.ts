@@ -10,6 +10,7 @@ import { configPath, dataPath, tlsDirectory, tokenPath, unitFile } from "../depl
 import type { Driver, ExecOptions, NodeState } from "./driver.ts";
 import { allOf } from "./lock.ts";
 import {
+  executableDigestName,
   executablePath,
   filesIn,
   type NodeFiles,
@@ -19,6 +20,7 @@ import {
   redirectScript,
   requireScript,
 } from "./node_files.ts";
+import { textOf } from "./versions.ts";
 import { commandMs, logIn, outputOf, quote, slowMs, type Workspace } from "./workspace.ts";
 
 const programs = "/usr/local/bin";
@@ -32,6 +34,8 @@ const ssh = ["ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "-o", "Ser
 export class SystemdDriver implements Driver {
   readonly #workspace: Workspace;
   readonly #isHere: boolean;
+  /** By machine, the digest of its executable. A check need not send the same one. */
+  readonly #executables = new Map<string, string>();
   /** By machine, the last installation. Nodes on one machine share their files. */
   readonly #turns = new Map<string, Promise<unknown>>();
 
@@ -74,7 +78,9 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
       [secretPaths.token]: tokenPath,
     };
     const script = readScript(node, { key: `${dataOf(node)}/node.key`, tls: tlsDirectory, others });
-    return filesIn(node, await this.#run(node, this.#asRoot(node, `CARILLON_TOKEN=\n${script}`)));
+    const files = filesIn(node, await this.#run(node, this.#asRoot(node, `CARILLON_TOKEN=\n${script}`)));
+    this.#executables.set(machineOf(node), textOf(files.get(executableDigestName)));
+    return files;
   }
 
   async saveReceipt(node: DeployNode, text: string): Promise<void> {
@@ -92,7 +98,7 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
     await allOf(nodes.map(async (node) => {
       const { name } = node;
       const [key, invitation, pair] = [`secrets/${name}.key`, invitationOf(name), this.#pairOf(node)];
-      const hasProgram = (await this.#run(node, `sha256sum ${executablePath}`)).stdout.includes(digest);
+      const hasProgram = this.#executables.get(machineOf(node))?.startsWith(digest) === true;
       const files = [
         ...shared.filter((path) => path !== "carillon" || !hasProgram),
         ...(await this.#workspace.present([invitation, key])).slice(0, 1),
