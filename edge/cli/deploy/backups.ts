@@ -5,9 +5,9 @@ import { section } from "../../config/toml_text.ts";
 import { joinPath, readTextIfThere } from "../../runtime/system.ts";
 import type { Call } from "../command.ts";
 import { word } from "../failure.ts";
-import type { FileSetting } from "./carried.ts";
+import { type FileSetting, settingsIn } from "./carried.ts";
 import type { Cluster } from "./cluster.ts";
-import { nodeFilesDirectory, type Secret, secretPaths, secretsDirectory } from "./files.ts";
+import { configFile, nodeFilesDirectory, type Secret, secretPaths, secretsDirectory } from "./files.ts";
 
 /** No node gets it. */
 export const keyPath: string = `${secretsDirectory}/backup.key`;
@@ -27,7 +27,7 @@ export async function withBackups(
   const encrypts = call.on("backup-encrypt");
   if (to === undefined) {
     if (endpoint ?? every ?? encrypts) call.fail("the other --backup flags need --backup-to");
-    return cluster;
+    return await withEarlierBackups(cluster, joinPath(directory, configFile));
   }
   if (isS3(to) && endpoint === undefined && !/[?&]endpoint=/.test(to)) {
     call.fail("--backup-to s3://… needs --backup-endpoint, such as https://s3.eu-central-1.amazonaws.com");
@@ -102,5 +102,19 @@ export async function withBackups(
         text: [cluster.file!.text.trimEnd(), ...section("[backup]", table), ""].join("\n"),
       },
     },
+  };
+}
+
+/** A file that `--config` names lacks what the flags of an earlier run have added to the generated one, at `path`. */
+async function withEarlierBackups(cluster: Cluster, path: string): Promise<Cluster> {
+  const isBackup = ({ key }: FileSetting): boolean => key.startsWith("backup.");
+  const text = await readTextIfThere(path);
+  if (text === null || !/^\[backup\]/m.test(text) || cluster.isOwn || cluster.settings.some(isBackup)) {
+    return cluster;
+  }
+  return {
+    ...cluster,
+    settings: [...cluster.settings, ...settingsIn({ path, text }).filter(isBackup)],
+    notes: [...cluster.notes, `the backups stay as they are; to end them, remove [backup] from ${path}`],
   };
 }
