@@ -136,13 +136,6 @@ export class Upgraded {
 
   /** Records the current level in spite of a hold. Throws `joining` unless every node has it, or is `lost` and silent. */
   async finish(lost: readonly string[], options: CallOptions): Promise<Level> {
-    const unknown = lost.find((name) => !this.#peers.some((peer) => peer.name === name));
-    if (unknown !== undefined) {
-      throw new CarillonError(
-        "config",
-        `Cannot finish the upgrade: the cluster has no other node ${JSON.stringify(unknown)}`,
-      );
-    }
     const releases = new Map<NodeId, number>();
     const isOver = (): boolean =>
       this.reached(currentLevel) || this.#closed || this.#peers.every(({ id }) => releases.has(id));
@@ -152,6 +145,7 @@ export class Upgraded {
       await new Promise<void>((resolve) => this.#after(surveyMs, resolve));
     }
     this.#surveys.delete(releases);
+    if (this.#closed) throw new CarillonError("closed", "Cannot finish the upgrade: the node is closed");
     if (this.reached(currentLevel)) return currentLevel;
     const nodes = this.#peers
       .filter(({ id, name }) => (releases.get(id) ?? (lost.includes(name) ? currentLevel : 0)) < currentLevel)
