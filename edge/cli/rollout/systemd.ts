@@ -78,7 +78,9 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
       [secretPaths.token]: tokenPath,
     };
     const script = readScript(node, { key: `${dataOf(node)}/node.key`, tls: tlsDirectory, others });
-    const files = filesIn(node, await this.#run(node, this.#asRoot(node, `CARILLON_TOKEN=\n${script}`)));
+    const ran = await this.#run(node, this.#asRoot(node, `CARILLON_TOKEN=\n${script}`));
+    // Unlike the tools of other platforms, ssh fails if output is lost, so the end needs no mark.
+    const files = filesIn(node, { ...ran, stdout: `${ran.stdout}\nfiles:end` });
     this.#executables.set(machineOf(node), textOf(files.get(executableDigestName)));
     return files;
   }
