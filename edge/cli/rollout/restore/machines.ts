@@ -30,10 +30,14 @@ export class Machines {
   /** Surveys all nodes, and takes the lock. */
   async look(rollout: Rollout): Promise<Survey> {
     const end = rollout.clock.mono() + Math.min(startMs, rollout.limitMs / 2);
+    // Kubernetes starts a lost pod again by itself.
+    const starting = this.#platform === "kubernetes" ? ["silent", "stopped"] : ["silent"];
     let found!: Survey;
     await rollout.until("the running nodes respond", async () => {
       found = await rollout.lookAlone();
-      const silent = rollout.records.nodes.filter(({ name }) => found.seen.get(name)!.kind === "silent");
+      const silent = rollout.records.nodes.filter(({ name }) =>
+        starting.includes(found.seen.get(name)!.kind)
+      );
       return silent.length === 0 || rollout.clock.mono() >= end
         ? null
         : `no response from ${namesOf(silent)}`;

@@ -3,6 +3,7 @@ import { expect } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { freePorts } from "../../../harness/real_cluster.ts";
+import { expectRestorable } from "../rollout/disasters.ts";
 import {
   bring,
   bringFiles,
@@ -14,6 +15,7 @@ import {
   underLoad,
 } from "./kit.ts";
 import { Machine, withMachine } from "./machine.ts";
+import { Operator } from "./operator.ts";
 import { expectSecured } from "./secured.ts";
 
 /**
@@ -115,4 +117,24 @@ withMachine("Docker: the same for three nodes of a configuration file, which the
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
+}, 300_000);
+
+withMachine("Compose: a region and the cluster are restored", async () => {
+  await using machine = await Machine.make();
+  await expectRestorable(
+    new Operator(machine, "compose"),
+    ["fra-1", "sin-1"],
+    (node) => `(cd deploy/compose; docker compose rm --stop --force ${node}); docker volume rm ${node}`,
+  );
+}, 300_000);
+
+withMachine("Docker: a region and the cluster are restored", async () => {
+  await using machine = await Machine.make();
+  const entries = ["fra", "sin"].map((name, index) =>
+    `[[nodes]]\nname = "${name}-1"\nregion = "${name}"\nlink = "127.0.0.1:41${index}1"\nhttp = "http://127.0.0.1:41${index}0"\n[regions.${name}]\n`
+  );
+  machine.write("/root/carillon.toml", entries.join(""));
+  const lose = (node: string): string =>
+    ["stop", "rm", "volume rm"].map((verb) => `docker ${verb} carillon-${node}`).join("\n");
+  await expectRestorable(new Operator(machine, "docker"), ["fra-1", "sin-1"], lose, { flags: "" });
 }, 300_000);

@@ -1,5 +1,6 @@
 /** Rollouts with real nodes and the generated image, through a stand-in for flyctl (fly.ts). */
 import { expect } from "bun:test";
+import { expectRestorable } from "../rollout/disasters.ts";
 import type { App } from "./fly.ts";
 import { Machine, withMachine } from "./machine.ts";
 import { Operator } from "./operator.ts";
@@ -64,3 +65,19 @@ withMachine(
   },
   600_000,
 );
+
+withMachine("Fly: a region and the cluster are restored", async () => {
+  await using machine = await Machine.make();
+  machine.write(
+    "/usr/local/bin/fly",
+    `#!/bin/sh\nexec ${process.execPath} ${import.meta.dir}/fly.ts "$@"\n`,
+    0o755,
+  );
+  await expectRestorable(
+    new Operator(machine, "fly"),
+    ["fra-1", "sin-1"],
+    (node) =>
+      `fly machine destroy m1 --force --app c-${node}
+    fly volumes destroy $(fly volumes list --app c-${node} --json | grep -o 'vol_[0-9a-f-]*') --app c-${node} --yes`,
+  );
+}, 600_000);

@@ -5,6 +5,7 @@
 import { expect } from "bun:test";
 import { join } from "node:path";
 import { needs } from "../../../harness/prerequisite.ts";
+import { expectRestorable } from "../rollout/disasters.ts";
 import { expectShareable } from "../rollout/shared_directory.ts";
 import { canMakeMachines, Machine } from "./machine.ts";
 import { Operator } from "./operator.ts";
@@ -115,3 +116,20 @@ withKubernetes("Kubernetes: a team shares a deployment, and rebuilds its directo
   await operator.install("--name c --nodes one");
   await expectShareable(operator, "kubernetes", "--via c-0");
 }, 600_000);
+
+withKubernetes(
+  "Kubernetes: a region and the cluster are restored after their pods have started empty",
+  async () => {
+    await using machine = await Machine.make();
+    machine.write("/usr/local/bin/kubectl", wrapper, 0o755);
+    const operator = new Operator(machine, "kubernetes");
+    await operator.run(startControlPlane);
+    await expectRestorable(
+      operator,
+      ["c-fra-0", "c-sin-0"],
+      (pod) => `kubectl delete pvc data-${pod} --wait=false; kubectl delete pod ${pod}`,
+      { discards: true },
+    );
+  },
+  600_000,
+);

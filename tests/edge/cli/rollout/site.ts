@@ -45,7 +45,9 @@ export class Site implements AsyncDisposable {
   readonly #undos = [
     replace(drivers, { systemd: () => this.#driver() }),
     // Virtual time would not wait for git.
-    replace(Workspace.prototype, { run: () => Promise.resolve({ code: 127, stdout: "", stderr: "no such tool" }) }),
+    replace(Workspace.prototype, {
+      run: () => Promise.resolve({ code: 127, stdout: "", stderr: "no such tool" }),
+    }),
   ];
 
   /** `sizes`: the number of nodes by region. `layout`: the TOML for their groups. */
@@ -107,13 +109,21 @@ export class Site implements AsyncDisposable {
   /** Waits for a complete backup that begins after now. */
   async backedUp(): Promise<void> {
     const now = new Date(Date.now() + 1_000).toISOString().replaceAll(":", "");
-    await until(() => `a backup is complete, among ${[...this.bucket.objects.keys()].slice(-20).join("\n")}`, () => {
-      const manifests = [...this.bucket.objects].filter(([key]) =>
-        key.endsWith("part.json") && key.split("/")[1]! > now
-      )
-        .map(([, bytes]) => JSON.parse(new TextDecoder().decode(bytes)) as { part: string; parts: string[] });
-      return manifests[0]?.parts.every((name) => manifests.some(({ part }) => part === name));
-    }, 60_000);
+    await until(
+      () => `a backup is complete, among ${[...this.bucket.objects.keys()].slice(-20).join("\n")}`,
+      () => {
+        const manifests = [...this.bucket.objects].filter(([key]) =>
+          key.endsWith("part.json") && key.split("/")[1]! > now
+        )
+          .map(([, bytes]) =>
+            JSON.parse(new TextDecoder().decode(bytes)) as { part: string; parts: string[] }
+          );
+        return manifests.some(({ parts }) =>
+          parts.every((name) => manifests.some(({ part }) => part === name))
+        );
+      },
+      60_000,
+    );
   }
 
   /** Kills the nodes whose names begin with one of the prefixes. Returns their hosts. */
