@@ -24,6 +24,7 @@ import {
   type Rest,
   untilOpen,
 } from "./request.ts";
+import { isPlaced, manualRoles, savedRoles, saveRoles } from "./roles.ts";
 
 /** By group. */
 type Sources = ReadonlyMap<string, Verified>;
@@ -38,7 +39,8 @@ export async function restoreRegions(
   const { machines } = request;
   const loss = await lossOf(rollout, request, regions);
   const { found, config, lost, joining, uncopied, givenUp } = loss;
-  if (lost.length + joining.length + givenUp.length === 0) {
+  const saved = await savedRoles(request.directory);
+  if (saved.length + lost.length + joining.length + givenUp.length === 0) {
     return nothingLost(rollout, request, regions, config);
   }
   await rollout.ledger.review(rollout, { ...found, config }, { isQuiet: true });
@@ -47,13 +49,17 @@ export async function restoreRegions(
   await checkRelease(rollout, request, loss.via);
   await refuseHolders(rollout, request, found, joining.filter(({ name }) => lost.includes(name)));
   const sources: Sources = isEmpty ? new Map() : await sourcesOf(rollout, request, regions, loss);
-  const roles = manualRoles(loss, sources);
+  const roles = [
+    ...saved,
+    ...manualRoles(loss, sources).filter(([group]) => saved.every(([one]) => one !== group)),
+  ];
   const emptied = isEmpty ? [...uncopied, ...givenUp] : [];
   if (!await request.confirm(rollout, planOf(request, loss, sources, roles, emptied))) return null;
 
   await rollout.driver.check?.([loss.via]);
   const moved = joining.find((node) => machines.moved.has(node.name) && (!node.isInvited || node.isRebuilt));
   const current = moved === undefined ? [] : await currentBeside(rollout, moved);
+  await saveRoles(request.directory, roles);
   await removeLost(rollout, request, loss, sources);
   if (emptied.length > 0) await rollout.command(["backup", "open", "--group", emptied.join()], loss.via);
   await machines.move();
@@ -68,7 +74,8 @@ export async function restoreRegions(
         current,
       );
     }
-    for (const words of roles) await next.command(words);
+    for (const words of roles) await next.command(["groups", "set", ...words]);
+    await saveRoles(request.directory, []);
     await fill(next, request, regions, sources);
     next.say(`${regions.join(", ")} ${regions.length === 1 ? "is" : "are"} restored, and open`);
   };
@@ -189,40 +196,6 @@ async function sourcesOf(
   return sources;
 }
 
-/** The commands that give the new nodes their roles in groups without a policy. */
-function manualRoles({ config, lost, joining, givenUp }: RegionLoss, sources: Sources): string[][] {
-  const isKept = (name: string): boolean =>
-    joining.some((node) => node.name === name) ||
-    !lost.includes(name) && config.nodes.some((node) => node.name === name);
-  return config.groups.filter(({ name }) => !isPlaced(config, name)).flatMap((now) => {
-    const before = givenUp.includes(now.name)
-      ? sources.get(now.name)?.head.layout?.groups.find(({ name }) => name === now.name)
-      : [...now.acceptors, ...now.learners].some((name) => lost.includes(name))
-      ? now
-      : undefined;
-    const acceptors = before?.acceptors.filter(isKept) ?? [];
-    if (before === undefined || acceptors.length === 0) return [];
-    const learners = [...new Set([...acceptors, ...before.learners.filter(isKept)])];
-    const quorums = acceptors.length === before.acceptors.length
-      ? ["--q1", `${before.q1}`, "--q2", `${before.q2}`]
-      : [];
-    return [[
-      "groups",
-      "set",
-      now.name,
-      "--acceptors",
-      acceptors.join(),
-      "--learners",
-      learners.join(),
-      ...quorums,
-    ]];
-  });
-}
-
-function isPlaced({ global, regions = [] }: ClusterConfig, group: string): boolean {
-  return global?.group === group || regions.some(({ policy }) => policy?.group === group);
-}
-
 function planOf(
   { machines }: Request,
   loss: RegionLoss,
@@ -237,7 +210,7 @@ function planOf(
     ...lost.length > 0 ? [`remove the old ${lost.join(", ")} from the cluster`] : [],
     ...machines.describe(found, joining),
     ...joining.length > 0 ? [`invite and start ${namesOf(joining)}, with new node keys`] : [],
-    ...roles.map((words) => `run: carillon ${words.join(" ")}`),
+    ...roles.map((words) => `run: carillon groups set ${words.join(" ")}`),
     ...losses.map(({ group, by }) =>
       group === ""
         ? `continue the configuration from its copy on ${by}; tokens that were revoked just before the loss may work again`

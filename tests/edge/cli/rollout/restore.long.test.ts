@@ -215,6 +215,8 @@ for (
     await fill(site, group);
     const before = await placement(site);
     await site.lose("sin");
+    site.diesAfter = (action) => action === "recover --lose";
+    expect((await site.rollout("restore --region sin --yes")).code).not.toBe(0);
     expect(await site.must("restore --region sin --yes")).toContain("use no backup");
     await expectFilled(site);
     expect(await placement(site)).toEqual(before);
