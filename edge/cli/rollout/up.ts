@@ -330,7 +330,12 @@ class Up {
       const late = nodes.find(({ name }) => troubleOf(seen.get(name)) !== null);
       if (late === undefined) return unconnected(nodes, seen);
       if (rollout.clock.mono() >= lossCheckAt) {
-        await refuseEmptied(rollout, found, nodes);
+        // A survivor waits for the other nodes of its region, even if they were not chosen.
+        const needed = rollout.records.nodes.filter((node) =>
+          node.region === late.region || nodes.includes(node)
+        );
+        if (config?.version) await refuseLostQuorum(rollout, found, needed);
+        await refuseEmptied(rollout, found, needed);
         lossCheckAt = rollout.clock.mono() + lossCheckMs;
       }
       const away = config?.nodes.map(({ name }) =>

@@ -14,11 +14,9 @@ export async function expectRestorable(
   await operator.run(`rm deploy/*/secrets/backup.key; head -c 500000 /dev/urandom > value
     ${cli} kv put sin/a - < value; ${cli} backup save - > saved`);
   await operator.run(lose(nodes[1]));
-  await operator.starts();
   const restore = "carillon rollout restore --from saved --yes --wait 90s";
   const compare = `${cli} kv get sin/a | cmp - value`;
-  await operator.run(`${restore} --region sin; ${compare}`);
-  expect((await operator.starts()).join()).not.toContain("fra");
+  expect(await operator.run(`${restore} --region sin; ${compare}`)).not.toMatch(/starting .*fra/);
   await operator.run(`carillon rollout up ${nodes[1]} --restart; ${compare}`);
   await operator.run(nodes.map(lose).join("\n"));
   await operator.run(`${restore}${discards ? " --discard" : ""}; ${compare}`);

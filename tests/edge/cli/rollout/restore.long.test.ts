@@ -102,11 +102,11 @@ test("a surviving copy is never discarded", async () => {
   await site.start({ fra: 3 });
   await fill(site, "fra");
   await site.at("fra-1", "kv put newer 1");
+  await site.at("fra-1", "regions set fra --local-reads home");
   site.stop("fra-1");
   await site.lose("fra-2", "fra-3");
   expect(await site.refused("restore --yes")).toContain("fra-1 may still have data");
-  site.boot("fra-1");
-  await site.noticed();
+  expect((await site.rollout("up fra-1")).stderr).toContain("restore --region fra");
   expect(await site.refused("restore --yes")).toContain("restore --region fra");
   expect(await site.must("restore --region fra --yes")).toContain("use no backup");
   expect(await site.at("fra-3", "kv get newer")).toBe("1");

@@ -22,7 +22,7 @@ import { type Ended, runProgram } from "../../../harness/program.ts";
 import { SimulatedProgram } from "../../../harness/simulation/program.ts";
 import { Simulation } from "../../../harness/simulation/simulation.ts";
 import { replace } from "../../../harness/simulation/time.ts";
-import { until } from "../../../harness/until.ts";
+import { elapse, until } from "../../../harness/until.ts";
 import { awsVariables, type FakeBucket, startBucket } from "../../backups/bucket.ts";
 
 /** The nth node of the nth region begins on the host 10.0.0.NN. */
@@ -143,9 +143,8 @@ export class Site implements AsyncDisposable {
     await this.noticed();
   }
 
-  /** Longer than the nodes need to suspect a peer. */
   noticed(): Promise<void> {
-    return new Promise((resolve) => setTimeout(resolve, 4_000));
+    return elapse(4_000, "the nodes suspect a peer, on virtual time");
   }
 
   boot(name: string, host: string = this.#hosts.get(name)!): void {
