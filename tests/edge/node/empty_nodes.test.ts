@@ -151,7 +151,8 @@ test("a wiped node that learns the command level late keeps its history across a
     durability: "sync",
     options: (name) => name === "n3" ? { checkpoints: { everyMs: 200, lookMs: 100 } } : {},
   });
-  const { position } = await cluster.node(1).kv.put("key", "first");
+  await cluster.node(1).kv.put("key", "first");
+  const { position } = await cluster.node(1).kv.read("key");
   await cluster.node(1).kv.put("key", "second");
   await cluster.sleep(1_000);
   {
