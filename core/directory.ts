@@ -12,7 +12,7 @@ import { type Ballot, ballotNode, type GroupId, type Millis, type NodeId } from 
 import type { GroupReport, Reports } from "./message.ts";
 import { type IndirectLiveness, startingMs } from "./peers.ts";
 import { start } from "./position.ts";
-import type { GroupSpec, Topology } from "./topology.ts";
+import { type GroupSpec, hasRole, type Topology } from "./topology.ts";
 import type { OutsideView, PeerView } from "./view.ts";
 
 /** How often this node compares its report with its state, if nothing else prompts it. */
@@ -190,7 +190,9 @@ export class Directory implements IndirectLiveness {
     const stalls = ballot === 0 ? latest.filter(({ missing }) => missing.length > 0) : [];
     const stalled = stalls.find(({ fullest }) => fullest !== 0) ?? stalls[0];
     // Only a node's own report counts, because the others may just be unable to reach it.
-    const emptied = stalls.filter(({ node, missing, fullest }) => fullest === 0 || missing.includes(node));
+    const emptied = stalls.filter(({ node, missing, fullest }) =>
+      fullest === 0 && (hasRole(spec, node) || acceptors.includes(node)) || missing.includes(node)
+    );
     const reports = this.#byGroup.get(spec.id) ?? [];
     const epoch = latest[0]?.epoch ?? Math.max(0, ...reports.map((report) => report.epoch));
     const isSettled = epoch === 0 || reports.some((report) => report.epoch === epoch && report.isSettled);

@@ -1,9 +1,10 @@
 /** Builds the read-only view of a group: see core/view.ts. */
+import { mark } from "../mark.ts";
 import { nodesToStart } from "../founding.ts";
 import { type NodeId, originNode } from "../ids.ts";
 import { type Position, slotPosition, start } from "../position.ts";
 import type { GroupReport } from "../message.ts";
-import { metaId, replicates } from "../topology.ts";
+import { hasRole, metaId, replicates } from "../topology.ts";
 import type { GroupView } from "../view.ts";
 import type { Group } from "./group.ts";
 
@@ -117,7 +118,7 @@ function emptiedIn(group: Group): readonly NodeId[] {
   const { spec, context: { self, peers, now } } = group;
   const missing = missingIn(group);
   const lost = missing.length > 0 && fullestOf(group) === 0
-    ? spec.members.filter((node) => !group.rejoining.isNewcomer(node))
+    ? spec.members.filter((node) => !group.rejoining.isNewcomer(node) && !hasOnlyTail(group, node))
     : missing;
   return lost.filter((node) => node === self || group.beatOf(node) !== null && !peers.suspected(node, now));
 }
@@ -143,6 +144,11 @@ function fullestOf(group: Group): NodeId {
   }
   const { recovering, hasLostHistory } = group.rejoining;
   if (hasLostHistory && logs.every(({ last }) => last === 0)) return 0;
+  const nonEmpty = logs.filter(({ last }) => last > 0);
+  if (nonEmpty.length > 0 && nonEmpty.every(({ node }) => hasOnlyTail(group, node))) {
+    MARK: mark?.("recovery: only a former replica has some of the log");
+    return 0;
+  }
   logs.sort((a, b) =>
     b.decided - a.decided || b.logBallot - a.logBallot || b.last - a.last ||
     Number(recovering.includes(a.node)) - Number(recovering.includes(b.node)) || a.node - b.node
@@ -150,4 +156,11 @@ function fullestOf(group: Group): NodeId {
   // A node without a replica has no checkpoint either. If it has trimmed entries that every replica lacks, none could follow it.
   const replica = logs.find(({ node, last }) => last > 0 && replicates(spec, node));
   return logs.find((one) => one === replica || one.trimmed <= (replica?.decided ?? Infinity))!.node;
+}
+
+/** A node that has lost its roles may host the group a while longer. Its checkpoint goes, so a trimmed log is no copy. */
+function hasOnlyTail(group: Group, node: NodeId): boolean {
+  const { spec, log, context: { self } } = group;
+  const { trimmed = 0 } = (node === self ? log : group.beatOf(node)) ?? {};
+  return trimmed > 0 && !hasRole(spec, node);
 }

@@ -386,8 +386,6 @@ export class Wipes {
           coverage.add("recoveries: commands that fail");
           if (error.message.includes("recover --repair")) flags = { repair: true };
           else if (error.message.includes("nothing is lost")) return;
-          // The first advice may count on the copy of a former replica. The next one is checked like it.
-          else if (!flags["give-up"] && error.message.includes("no other node has a copy")) return;
           throw error;
         }),
       [...earlyRecovery, /recover --repair/, ...interrupted],

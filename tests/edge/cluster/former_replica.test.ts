@@ -1,0 +1,65 @@
+/** A group loses its only replica while a node that has just lost its role still hosts the end of the log. */
+import { expect, test } from "bun:test";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import { Cluster, wipe } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
+import { until } from "../../harness/until.ts";
+
+async function giveUpAfter(lose: (cluster: Cluster) => unknown): Promise<void> {
+  const topology = parseTopology({
+    nodes: ["n1", "n2", "n3"].map((name) => ({ name })),
+    groups: [
+      { name: "wide", keys: [{ to: "m" }] },
+      { name: "own", acceptors: ["n3"], learners: ["n2", "n3"], keys: [{ from: "m" }] },
+    ],
+  });
+  const limits = { retainBytes: 0, retainEntries: 0, sparseIndexEvery: 2 };
+  await using cluster = await Cluster.start(withMeta(topology), {
+    delayMs: () => 1,
+    durability: "sync",
+    segmentBytes: 1 << 18,
+    limits,
+  });
+  await cluster.settled();
+  await until("n2 has trimmed its log", async () => {
+    await cluster.node("n3").kv.put("z", "old");
+    await Promise.all(["n2", "n3"].map((node) => cluster.node(node).components.checkpoints.makeAll()));
+    return cluster.running("n2").view().groups.some(({ group, trimmed }) => group === 2 && trimmed > 0);
+  });
+  // A node holds its log like this for half a minute after it has offered a checkpoint.
+  cluster.running("n2").checkpointing.submit({
+    kind: "hold",
+    holder: 1_000,
+    groups: [{ group: 2, instance: 1 }],
+  });
+  expect(await cluster.carillon("n1", ["groups", "set", "own", "--learners", "n3"])).toMatchObject({
+    code: 0,
+  });
+  await until("n2 has dropped its replica", () => cluster.at("n2").replicas.every(({ home }) => home !== 2));
+  await lose(cluster);
+  await cluster.sleep(5_000);
+
+  const command = "recover --lose n3 --give-up own";
+  for (const node of ["n1", "n2"]) {
+    expect((await cluster.carillon(node, ["recover"])).stderr).toContain(command);
+  }
+  expect(await cluster.carillon("n1", command.split(" "))).toMatchObject({ code: 0 });
+  expect((await cluster.node("n2").kv.put("z", "new")).ok).toBe(true);
+}
+
+test(
+  "the trimmed log of a former replica is no copy of a wiped group",
+  reaching(
+    ["recovery: only a former replica has some of the log"],
+    () => giveUpAfter((cluster) => cluster.restart(["n3"], wipe)),
+  ),
+);
+
+test(
+  "nor of one whose machine is gone",
+  reaching(
+    ["recovery: only a former replica has some of the log"],
+    () => giveUpAfter((cluster) => cluster.kill("n3")),
+  ),
+);
