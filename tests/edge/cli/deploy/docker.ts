@@ -8,13 +8,15 @@ import {
   chmodSync,
   copyFileSync,
   existsSync,
+  linkSync,
   mkdirSync,
+  mkdtempSync,
   openSync,
   readdirSync,
   readFileSync,
   writeFileSync,
 } from "node:fs";
-import { basename, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 
 const home = "/var/lib/docker-of-the-test";
 const path = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -143,6 +145,13 @@ function processOf(
     }
     return `mount --bind ${directory} ${target} && `;
   });
+  // A container keeps its executable and configuration when the image is built again.
+  for (const file of ["/usr/local/bin/carillon", "/usr/local/etc/carillon.toml"].filter(existsSync)) {
+    const layer = mkdtempSync(join(home, "layer-"));
+    chmodSync(layer, 0o755);
+    linkSync(file, join(layer, basename(file)));
+    mounts.push(`mount --bind ${layer} ${dirname(file)} && `);
+  }
   const rights = uid === "0"
     ? ""
     : `setpriv --reuid ${uid} --regid ${gid} --clear-groups --no-new-privs --inh-caps=-all --bounding-set=-all`;
