@@ -47,7 +47,13 @@ test("a restored spanning group orders appends, also for a node that was down, a
 test("only a new, ordinary group can be spanned, and a repetition changes nothing", async () => {
   await using cluster = await start();
   await cluster.at(1).logs();
-  const { admin } = await cluster.client(1);
+  const client = await cluster.client(1);
+  const { admin } = client;
+  const malformed = new Request("http://node/v1/groups", {
+    method: "PUT",
+    body: '{"groups":[{"name":"x"}]}',
+  });
+  expect((await client.fetch(malformed)).status).toBe(400);
   const side = { name: "side", acceptors: ["n1"], learners: ["n1"] };
   const world = { name: "world", acceptors: ["n2"], spans: ["side"] };
   for (

@@ -87,7 +87,8 @@ export async function restoreLayout(
         ({ version } = await retriesOn(call.clock)(() => step.run(carillon.admin, timeoutOf(call))));
       } catch (error) {
         if (!isRefusal(error)) throw unfinished(error);
-        failures.push(`could not ${step.text}: ${error.message}`);
+        const why = "allowed" in error.facts ? "the node runs an earlier release" : error.message;
+        failures.push(`could not ${step.text}: ${why}`);
         continue;
       }
       changes.push(step.text);

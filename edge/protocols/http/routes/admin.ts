@@ -4,7 +4,7 @@ import { adminCalls, type AdminMethod, fieldsOf, methodOf, optionsAt } from "../
 import { credentialsBodyBytesMax } from "../../../security/credentials/parse.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
-import { entriesOf } from "../../../schema.ts";
+import { entriesOf, parse } from "../../../schema.ts";
 import { queryOf } from "../api/admin_query.ts";
 import { credentialSchemas } from "../api/credential_schemas.ts";
 import type { Operation } from "../api/operation.ts";
@@ -45,6 +45,7 @@ async function run(call: RouteCall<Fields>, method: AdminMethod): Promise<object
   const options = given[optionsAt(method)] as Fields;
   if (!route!.startsWith("GET")) given[optionsAt(method)] = carrying(options, admittedOf(request)?.effects);
   if (hasBody) Object.assign(given, await argumentsInBody(server, request, query, method));
+  if (method === "addGroups") given[0] = parse(parameters["groups"]!, given[0], "groups");
   return await (admin as unknown as Methods)[method](...given);
 }
 
@@ -58,7 +59,7 @@ function named(url: string): string {
   }
 }
 
-/** The administration interface validates the values. */
+/** The values are not validated yet. */
 async function argumentsInBody(
   { limits }: ServerContext,
   request: Request,

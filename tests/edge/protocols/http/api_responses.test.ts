@@ -114,6 +114,9 @@ test("logs, groups and names that are not there", async () => {
     path: { log: "none" },
   });
   await askAll(node, called("createLog"), { path: { log: "new" } });
+  for (const groups of [undefined, [null], [{ name: "x" }], Array(1_001).fill(0)]) {
+    await askAll(node, called("addGroups"), { body: JSON.stringify({ groups }) });
+  }
   await askAll(node, called("createLog"), { body: '{"group":"none"}' });
   await askAll(node, called("createLog"), { body: '{"group":"other"}' });
   await askAll(node, called("createLog"), { headers: { "if-none-match": "*" } });
