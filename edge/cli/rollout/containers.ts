@@ -298,7 +298,18 @@ export class ComposeDriver extends ContainerDriver {
     await this.must(first!, "prepare", [...this.shellArguments(first!), "-c", "true"]);
   }
 
+  override async mayHaveData(node: DeployNode): Promise<boolean> {
+    return !await this.#isUnused(node) && await super.mayHaveData(node);
+  }
+
+  /** On a new machine, a look into the volume would first build the image and create the network. */
+  async #isUnused(node: DeployNode): Promise<boolean> {
+    const volumes = (await this.must(node, "check", ["volume", "ls", "--quiet"])).split("\n");
+    return !volumes.some((name) => name.endsWith(node.name)) && await this.stateOf(node) === "absent";
+  }
+
   async retire(node: DeployNode): Promise<void> {
+    if (await this.#isUnused(node)) return;
     await this.must(node, "retire", ["compose", "rm", "--stop", "--force", node.name]);
     // The volume's name depends on the project's, which the environment can change.
     const script = `find ${volume} -mindepth 1 -delete`;
