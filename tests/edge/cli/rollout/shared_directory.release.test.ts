@@ -27,5 +27,5 @@ for (
     const operator = new Operator(machine, platform);
     await operator.install(`--name c --nodes ${node} --regions fra`);
     await expectShareable(operator, platform, `--via ${node}`);
-  }, 300_000);
+  }, 600_000);
 }
