@@ -310,7 +310,9 @@ export class ComposeDriver extends ContainerDriver {
 
   async retire(node: DeployNode): Promise<void> {
     if (await this.#isUnused(node)) return;
-    await this.must(node, "retire", ["compose", "rm", "--stop", "--force", node.name]);
+    if (await this.stateOf(node) !== "absent") {
+      await this.must(node, "retire", ["compose", "rm", "--stop", "--force", node.name]);
+    }
     // The volume's name depends on the project's, which the environment can change.
     const script = `find ${volume} -mindepth 1 -delete`;
     await this.must(node, "retire", [...this.shellArguments(node), "-c", script]);
