@@ -145,8 +145,9 @@ export class Directory implements Records {
   }
 
   setScraped(node: string, isScraped: boolean): Promise<void> {
-    return this.#editScrapes((text) =>
-      withTarget(text, this.plan, platforms[this.platform]!, node, isScraped)
+    return editScrapes(
+      this.path,
+      (text) => withTarget(text, this.plan, platforms[this.platform]!, node, isScraped),
     );
   }
 
@@ -202,7 +203,7 @@ export class Directory implements Records {
         other !== node && machineOf(other) === machineOf({ link })
       );
       if (this.plan.shipsCertificates) await this.issue([...neighbours, { ...node, link, http }]);
-      await this.#editScrapes((text) => swapped(text, url.host, new URL(http).host));
+      await moveScrapes(this.path, [[node.http, http]]);
       // This comes last, so that a repetition after an interruption does all of it again.
       await replaceText(file, moved);
     };
@@ -213,12 +214,21 @@ export class Directory implements Records {
   async addRegion(region: string, flags: ReadonlyMap<string, string>): Promise<void> {
     await deploy(deployCall(this.#call, this.platform, this.path, [["add-region", region], ...flags]));
   }
+}
 
-  async #editScrapes(edit: (text: string) => string): Promise<void> {
-    const path = joinPath(this.path, scrapesName);
-    const text = await readTextIfThere(path);
-    if (text !== null && edit(text) !== text) await replaceText(path, edit(text));
-  }
+/** `moves`: the earlier and the present URL of each node. */
+export function moveScrapes(directory: string, moves: readonly (readonly [string, string])[]): Promise<void> {
+  const hosts = new Map(moves.map(([from, to]) => [new URL(from).host, new URL(to).host]));
+  return editScrapes(
+    directory,
+    (text) => text.replace(/(?<=["'])[^"'\s]+(?=["'])/g, (host) => hosts.get(host) ?? host),
+  );
+}
+
+async function editScrapes(directory: string, edit: (text: string) => string): Promise<void> {
+  const path = joinPath(directory, scrapesName);
+  const text = await readTextIfThere(path);
+  if (text !== null && edit(text) !== text) await replaceText(path, edit(text));
 }
 
 function swapped(text: string, before: string, after: string): string {

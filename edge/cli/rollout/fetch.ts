@@ -2,8 +2,9 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { contentDigest, replaceFile } from "../../runtime/copies.ts";
 import { isThere, joinPath, readBytes, removeTree } from "../../runtime/system.ts";
-import { secretPaths, secretsDirectory } from "../deploy/files.ts";
+import { addedFile, configFile, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import { changesBetween } from "./changes.ts";
+import { moveScrapes } from "./directory.ts";
 import { hasLaterCertificate, pairOf, readNodes } from "./ledger.ts";
 import type { Rollout } from "./rollout.ts";
 import { saveState, Seen, stateDirectory } from "./seen.ts";
@@ -74,6 +75,14 @@ export async function fetchFiles(
   for (const line of changesBetween(own, theirs, paths.toSorted())) say(line);
   if (isDryRun) return paths;
 
+  // No node has the scrape targets.
+  if (paths.includes(configFile) || paths.includes(addedFile)) {
+    const urls = new Map(found.config?.nodes.map(({ name, http }) => [name, http]));
+    await moveScrapes(
+      workspace.directory,
+      workspace.plan.nodes.map(({ name, http }) => [http, urls.get(name) || http]),
+    );
+  }
   const aside = `${stateDirectory}/replaced-${new Date().toISOString().replace(/\D/g, "")}`;
   for (const path of paths) {
     const version = theirs.get(path);

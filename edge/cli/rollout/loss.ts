@@ -52,6 +52,19 @@ export async function refuseLostQuorum(
   }
 }
 
+/** The regions whose machines neither the operator nor a node can reach, and without which a group has no quorum. */
+export function deadRegions(found: Survey): string[] {
+  const { nodes = [], groups = [] } = found.config ?? {};
+  const dead = nodes.filter(({ name }) =>
+    isUnreachable(found.seen.get(name)) && witnessOf(name, found) === undefined
+  );
+  const needed = groups.flatMap(({ acceptors, q1, q2 }) => {
+    const own = dead.filter(({ name }) => acceptors.includes(name));
+    return acceptors.length - own.length < Math.max(q1, q2) ? own : [];
+  });
+  return [...new Set(needed.map(regionOf))];
+}
+
 /** Throws if some of `nodes` have started empty, and their group cannot give them its data. */
 export async function refuseEmptied(
   rollout: Rollout,

@@ -111,11 +111,11 @@ export async function announceMove(
     const link = (await rollout.look()).config?.nodes.find(({ name }) => name === node.name)?.link;
     return link === node.link ? null : `it lists ${link ?? "none"}`;
   }, node);
-  await allOf(
-    records.nodes.filter(({ name }) => current.includes(name)).map(async (other) =>
-      await driver.amend?.(other)
-    ),
-  );
+  if (driver.amend !== undefined) {
+    const others = records.nodes.filter(({ name }) => current.includes(name));
+    await allOf(others.map((other) => driver.amend!(other)));
+    await rollout.ledger.record(rollout, others);
+  }
   say(`the cluster has the new address of ${node.name}`);
 }
 

@@ -14,7 +14,7 @@ export async function restartOrRevert(
     await start(rollout, node);
     await rollout.untilReady(node, wasReady);
   } catch (error) {
-    throw await reverted(rollout, error, new Map([[node, previous]]), wasReady);
+    throw await reverted(rollout, error, new Map([[node, previous]]), wasReady, node);
   }
 }
 
@@ -31,12 +31,16 @@ export async function start({ driver }: Rollout, node: DeployNode): Promise<void
   });
 }
 
-/** Returns the error to report, after it has put the nodes back if `error` shows that they cannot use their new files. */
+/**
+ * Returns the error to report, after it has put the nodes back if `error` shows that they cannot use their new files.
+ * `failed`: the node of the error, which may respond for a moment between two exits.
+ */
 export async function reverted(
   rollout: Rollout,
   error: unknown,
   nodes: ReadonlyMap<DeployNode, Previous | null>,
   wasReady: boolean,
+  failed?: DeployNode,
 ): Promise<unknown> {
   if (!(error instanceof CarillonError) || !error.facts["crashed"] && !error.facts["certificate"]) {
     return error;
@@ -45,7 +49,8 @@ export async function reverted(
   const back: DeployNode[] = [];
   try {
     for (const [node, previous] of nodes) {
-      if (previous === null || (await sight(rollout.driver, node)).kind === "responds") continue;
+      if (previous === null) continue;
+      if (node !== failed && (await sight(rollout.driver, node)).kind === "responds") continue;
       if (back.length === 0) rollout.say(reason);
       back.push(node);
       rollout.say(`putting ${node.name} back on its previous files`);

@@ -11,7 +11,7 @@ import { tryBackups } from "./backup_check.ts";
 import { serveCertificates } from "./certificates.ts";
 import { checkRelease, hold, reportHold } from "./levels.ts";
 import { allOf } from "./lock.ts";
-import { refuseEmptied, refuseLostQuorum, unrestored } from "./loss.ts";
+import { deadRegions, refuseEmptied, refuseLostQuorum, restoreLine, unrestored } from "./loss.ts";
 import { dependingOn, obstacleTo } from "./quorum.ts";
 import type { Previous, Rollout } from "./rollout.ts";
 import { restartOrRevert, reverted, start } from "./start.ts";
@@ -110,7 +110,9 @@ class Up {
   /** If only some machines cannot be reached, the error says how to continue without them. */
   async #firstLook(): Promise<Survey> {
     let others: readonly DeployNode[] = [];
+    let dead: readonly string[] = [];
     return await this.#rollout.lookAlone((found) => {
+      dead = deadRegions(found);
       const members = this.#members(found);
       others = members.filter(({ name }) => !isUnreachable(found.seen.get(name)));
       if (others.length === members.length) others = [];
@@ -120,9 +122,16 @@ class Up {
         throw error;
       }
       const names = others.map(({ name }) => name).join(" ");
+      const restore = dead.length === 0
+        ? ""
+        : `. The machines of ${
+          dead.join(", ")
+        } need a restore only if their disks are permanently lost; try: ${
+          restoreLine(this.#rollout.records, dead)
+        }`;
       throw restated(
         error,
-        `${error.message}; to leave out a dead machine, give "rollout up" the other nodes: ${names}`,
+        `${error.message}; to leave out a dead machine, give "rollout up" the other nodes: ${names}${restore}`,
       );
     });
   }
@@ -171,12 +180,10 @@ class Up {
 
   /** Throws if a node that this run has started keeps exiting. */
   async #noticeCrashes(nodes: readonly DeployNode[], seen: Survey["seen"]): Promise<void> {
-    try {
-      for (const node of nodes.filter((one) => this.#started.has(one))) {
-        await this.#rollout.noticeCrash(node, seen.get(node.name));
-      }
-    } catch (error) {
-      throw await reverted(this.#rollout, error, this.#previous, false);
+    for (const node of nodes.filter((one) => this.#started.has(one))) {
+      await this.#rollout.noticeCrash(node, seen.get(node.name)).catch(async (error: unknown) => {
+        throw await reverted(this.#rollout, error, this.#previous, false, node);
+      });
     }
   }
 

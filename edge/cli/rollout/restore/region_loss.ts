@@ -57,6 +57,8 @@ export async function lossOf(
   const now = await rollout.lookAt(via);
   for (const { name } of members.filter(isInside)) {
     if (!responds(name) && reaches(now, name)) {
+      // A colleague may have restored it on another host.
+      await rollout.ledger.review(rollout, { ...found, config }, { isQuiet: true });
       refuse(
         `${via.name} is connected to ${name}, so it is not lost, although it ${
           troubleOf(found.seen.get(name))

@@ -124,6 +124,17 @@ describe("up", () => {
     expect(fleet.said).toEqual([expect.stringMatching(/^trying again: .*No route to host/)]);
   });
 
+  test("dead machines that cost a quorum name the restore, unless only ssh fails", async () => {
+    const fleet = await running(["fra", "sin"]);
+    const boxes = [fleet.box("sin-1"), fleet.box("sin-2")];
+    for (const box of boxes) box.failure = noSsh;
+    expect(await failureOf(fleet.run(up))).not.toContain("restore");
+    boxes[0]!.state = "stopped";
+    expect(await failureOf(fleet.run(up))).not.toContain("restore");
+    boxes[1]!.state = "stopped";
+    expect(await failureOf(fleet.run(up))).toEndWith("try: carillon rollout restore --region sin --dir .");
+  });
+
   test("a node stops only if its groups have a quorum without it", async () => {
     const fleet = await running();
     fleet.release++;

@@ -52,6 +52,18 @@ test.each([["running", "is ready"], ["stopped", "responds"]] as const)(
   },
 );
 
+test("a node that responds between its exits is put back too", async () => {
+  const fleet = await outdated({ crashingRelease: 2 });
+  let exits = 0;
+  fleet.crashOf = ({ name }) => {
+    // It opens its HTTP port before the one that fails.
+    if (++exits === 3) Object.assign(fleet.box(name), { state: "running", notReady: "it is stopping" });
+    return Promise.resolve("the etcd port is in use");
+  };
+  expect(await failureOf(fleet.run(up))).toContain("fra-1 is back on its previous files");
+  expect(installed(fleet)).toEqual([1, 1, 1]);
+});
+
 test("a return that does not make the node ready is reported as a failure", async () => {
   const fleet = await outdated({ crashingRelease: 2 });
   fleet.crashOf = () => {
