@@ -3,6 +3,7 @@ import { wallBeginsAtMs } from "../../core/ids.ts";
 import { allGroups, metaId, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { DataLoss } from "../../services/api.ts";
+import type { Manifest } from "./stored.ts";
 
 /** With `view`, also the recoveries that are not finished: their groups serve before the configuration records them. */
 export function lossesIn(topology: Topology, view?: NodeView): DataLoss[] {
@@ -25,6 +26,14 @@ export function lossesIn(topology: Topology, view?: NodeView): DataLoss[] {
 /** Whether a part that lists `known` was made after the loss. Only a group's last recovery is listed. */
 export function isAfter(known: readonly DataLoss[], { cause, id, epoch = 0 }: DataLoss): boolean {
   return known.some((one) => one.cause === cause && one.id === id && (one.epoch ?? 0) >= epoch);
+}
+
+/** Whether the first part's writer knew that a group of the second was given up. */
+export function supersedes(
+  { losses = [] }: Pick<Manifest, "losses">,
+  { groups = [] }: Pick<Manifest, "groups">,
+): boolean {
+  return losses.some(({ cause, id }) => cause === "give-up" && groups.some((group) => group.id === id));
 }
 
 /** Completes "before …". */

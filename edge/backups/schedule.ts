@@ -19,13 +19,13 @@ import type { BackupFile, Service } from "../security/access/service.ts";
 import type { Destination } from "./destination.ts";
 import { type Hold, Ledger } from "./ledger.ts";
 import { describeLocation } from "./location.ts";
-import { isAfter, lossesIn } from "./losses.ts";
+import { isAfter, lossesIn, supersedes } from "./losses.ts";
 import { openDestination } from "./open.ts";
 import { type Part, partsOf } from "./parts.ts";
 import type { BackupPlan } from "./plan.ts";
 import { probe } from "./probe.ts";
 import { expire } from "./retention.ts";
-import { formatName, type Manifest, type NewPart } from "./stored.ts";
+import { formatName, type Manifest, type NewPart, readManifest } from "./stored.ts";
 import { type Attempt, writePart } from "./writer.ts";
 
 export interface ScheduleOptions {
@@ -84,6 +84,8 @@ export class Schedule {
   readonly #warnings = new Map<string, string>();
   readonly #deleted = new Set<string>();
   #holds: readonly Hold[] = [];
+  /** A manifest which shows that a group of this node has been given up. */
+  #successor: Manifest | null = null;
   #probing: Promise<string[]> | null = null;
   #series: string | null = null;
   #lastAtMs = 0;
@@ -305,6 +307,7 @@ export class Schedule {
     const { self, tell } = this.#options;
     const { backup, part, writer } = attempt.about;
     return this.#withDestination(attempt.signal, async (destination) => {
+      await this.#checkNotReplaced(destination, atMs, attempt.about);
       const manifest = await writePart({
         ...attempt,
         destination,
@@ -318,6 +321,25 @@ export class Schedule {
       }
       return manifest;
     });
+  }
+
+  /**
+   * The old machines of a rebuilt region have a quorum among themselves, and the file names of their successors. Only the
+   * destination can tell them so. A node that knows of the previous backup is in touch with the cluster, and need not ask.
+   */
+  async #checkNotReplaced(destination: Destination, atMs: number, about: NewPart): Promise<void> {
+    const previousMs = atMs - this.#options.plan.everyMs;
+    for (const ms of this.#lastAtMs < previousMs ? [previousMs, atMs] : []) {
+      const backup = formatName({ atMs: ms, series: this.#series! });
+      // A key that cannot read must still store the part.
+      const found = await readManifest(destination, backup, about.part).catch((error: CarillonError) =>
+        error.retryable ? Promise.reject(error) : null
+      );
+      if (found !== null && supersedes(found, about)) this.#successor = found;
+    }
+    if (this.#successor === null || !supersedes(this.#successor, about)) return;
+    MARK: mark?.("backup: a successor stores this part");
+    throw new Error("its group has been given up, and other nodes store this part now; run: carillon doctor");
   }
 
   /** Undefined if the next backup is due first. The pauses grow, because each attempt may upload the whole part. */

@@ -5,6 +5,7 @@
 import type { NodeId } from "../../core/ids.ts";
 import type { BackupFile } from "../security/access/service.ts";
 import type { Destination } from "./destination.ts";
+import { supersedes } from "./losses.ts";
 import { type Manifest, manifestFile, type NewPart, readManifest, readText, storePart } from "./stored.ts";
 import { damaged, isDamage, verifyFile, verifyListed } from "./verify.ts";
 
@@ -78,9 +79,10 @@ async function storedAlready(attempt: Attempt): Promise<Manifest | null> {
   return found;
 }
 
-/** False also if this node's snapshot has data that the stored part lacks. */
+/** False also if this node's snapshot has data that the stored part lacks, or is of the successor of its group. */
 async function isIntact(attempt: Attempt, manifest: Manifest): Promise<boolean> {
   const { destination, about: { partial, parts, cluster } } = attempt;
+  if (supersedes(attempt.about, manifest)) return false;
   if (manifest.partial && !partial || manifest.cluster !== cluster || `${manifest.parts}` !== `${parts}`) {
     return false;
   }

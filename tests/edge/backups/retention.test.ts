@@ -61,6 +61,33 @@ test(
   }),
 );
 
+test(
+  "the old machines of a rebuilt region leave their successors' parts alone",
+  reaching(["backup: a successor stores this part"], async () => {
+    await using bucket = await startBucket();
+    await using cluster = await start(inBucket(bucket), { ap: 1, eu: 1, us: 1 });
+    await nextBackup(cluster, "eu1");
+    cluster.cut(["us1"], ["ap1", "eu1"]);
+    await cluster.sleep(2 * everyMs);
+    const last = namesIn(bucket, "us").at(-1)!;
+    const old: Manifest = JSON.parse(
+      new TextDecoder().decode(bucket.objects.get(`orders/${last}/us/part.json`)),
+    );
+    const successor = Buffer.from(
+      JSON.stringify({
+        ...old,
+        groups: [{ name: "us", id: 9 }],
+        losses: [{ ...givenUp, id: old.groups![0]!.id }],
+      }),
+    );
+    const next = formatName({ ...parseName(last)!, atMs: parseName(last)!.atMs + 2 * everyMs });
+    bucket.objects.set(`orders/${next}/us/part.json`, successor);
+    await cluster.sleep(6 * everyMs);
+    expect(bucket.objects.get(`orders/${next}/us/part.json`)).toBe(successor);
+    expect(namesIn(bucket, "us").sort().at(-1)).toBe(next);
+  }),
+);
+
 test("the backup from before a recovery stays, even while that is unfinished", async () => {
   await using bucket = await startBucket();
   await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 3 });
