@@ -10,6 +10,8 @@ import { manualSeries } from "./stored.ts";
 export interface Wanted {
   /** The backup that the user has named. */
   readonly name?: string | undefined;
+  /** The backup for which the data is closed. `name` overrides it. */
+  readonly awaited?: string | undefined;
   /** The cluster's name. Absent if any will do. */
   readonly cluster?: string | undefined;
   /** Only the cluster with this series will do. */
@@ -51,7 +53,9 @@ export function choose(backups: History, wanted: Wanted, where: string): Choice 
   const latest = stored.at(-1) ?? refuseIncomplete(history.at(-1)!, where);
   const { groups, loss } = wanted;
   const losses = wanted.losses ?? lossesIn(latest);
-  const earlier = groups && loss !== "now" ? beforeGiveUp(stored, latest, groups, losses) : undefined;
+  const precedesLoss = loss === "now" ||
+    groups?.every((name) => losses.some(({ cause, id }) => cause === "give-up" && id === idOf(latest, name)));
+  const earlier = groups && !precedesLoss ? beforeGiveUp(stored, latest, groups, losses) : undefined;
   // A give-up under 0.2.0 has no time, and may have been restored without a record.
   const isCertain = loss !== undefined || losses.some(({ group, atMs }) => atMs && groups?.includes(group));
   if (earlier !== undefined && !isCertain && hasData(latest, wanted)) {
@@ -78,6 +82,21 @@ export function choose(backups: History, wanted: Wanted, where: string): Choice 
     ...chosen(backups, backup, wanted),
     skipped: newer.map((one) => ({ name: one.name, why: why(one) })),
   };
+}
+
+/** `cluster.restoredFrom` may stay in the settings, so a second loss closes the new cluster for the first one's backup. */
+export function checkAwaited(backups: History, { awaited, groups, targetSeries }: Wanted): void {
+  if (awaited === undefined || groups !== undefined) return;
+  const later = backups.findLast((one) =>
+    one.isComplete && one.parts[0]!.restoredFrom === awaited &&
+    (!targetSeries || seriesOf(one) !== targetSeries)
+  );
+  if (later === undefined) return;
+  throw new CarillonError(
+    "config",
+    `Cannot choose a backup: the cluster is closed for ${awaited}, but one that was restored from that has made newer ` +
+      `backups; for the latest, pass --backup ${later.name}`,
+  );
 }
 
 /** What there is to say about a backup that has been chosen, also by the user. */

@@ -4,7 +4,15 @@ import { newSha256 } from "../runtime/digest.ts";
 import { readBackup } from "../storage/backup/content.ts";
 import { type BackupSource, type Joined, joinParts, type OnProgress } from "../storage/backup/parts.ts";
 import { listBackups, type StoredBackup, type StoredPart } from "./catalog.ts";
-import { type Choice, choose, chosen, namingEarlier, neededParts, type Wanted } from "./choice.ts";
+import {
+  checkAwaited,
+  type Choice,
+  choose,
+  chosen,
+  namingEarlier,
+  neededParts,
+  type Wanted,
+} from "./choice.ts";
 import type { Destination } from "./destination.ts";
 import { decrypted } from "./encryption.ts";
 import { regionMark } from "./location.ts";
@@ -29,10 +37,11 @@ const ageMark = "age-";
 
 /** The destinations must stay open while the backup is read. */
 export async function findBackup(destinations: readonly Destination[], search: Search): Promise<FoundBackup> {
-  const { name, where, identities } = search;
+  const { name = search.awaited, where, identities } = search;
   const backups = (await listBackups(destinations)).filter((backup) =>
     name !== undefined || (search.considers?.(backup) ?? true)
   );
+  if (search.name === undefined) checkAwaited(backups, search);
   const candidates = backups.filter((one) => one.name === (name ?? one.name));
   if (candidates.length === 0) {
     const what = name === undefined ? "a backup" : `the backup ${name}`;
@@ -46,8 +55,14 @@ export async function findBackup(destinations: readonly Destination[], search: S
   // The other parts matter only for what has moved since.
   const parts = backup.parts.filter((part) => needed.length === 0 || needed.includes(part) || !part.damage);
   const verify = async (onProgress?: OnProgress): Promise<Joined> => {
+    const join = (parts: readonly StoredPart[]): Promise<Joined> =>
+      joinParts(parts.map((part) => sourceOf(backup, part, identities)), onProgress);
     try {
-      const joined = await joinParts(parts.map((part) => sourceOf(backup, part, identities)), onProgress);
+      const joined = await join(parts).catch((error: unknown) => {
+        const mayBeOfOthers = error instanceof CarillonError && error.code === "corrupt" &&
+          needed.length > 0 && needed.length < parts.length;
+        return mayBeOfOthers ? join(needed) : Promise.reject(error);
+      });
       const damage = parts.find(({ damage }) => damage)?.damage;
       if (damage === undefined) return joined;
       throw new CarillonError("corrupt", `Cannot read the backup ${backup.name}: ${damage}`);

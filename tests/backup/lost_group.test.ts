@@ -3,7 +3,7 @@ import { afterAll, expect, test } from "bun:test";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Directory } from "../../edge/backups/directory.ts";
-import { formatName, storePart } from "../../edge/backups/stored.ts";
+import { formatName, type NewPart, storePart } from "../../edge/backups/stored.ts";
 import { BlockWriter } from "../../edge/storage/backup/blocks.ts";
 import { readBackup } from "../../edge/storage/backup/content.ts";
 import { newFolder } from "../edge/cli/deploy/kit.ts";
@@ -26,16 +26,23 @@ async function ends(cluster: Cluster, command: string, code = 0, text = ""): Pro
 }
 
 /** Stores a part for each group. As with 0.2.0, the manifests do not list the groups. */
-async function store(cluster: Cluster, folder: string): Promise<string> {
+async function store(
+  cluster: Cluster,
+  folder: string,
+  series = "5f3a9c1e",
+  more: Partial<NewPart> = {},
+): Promise<string> {
   const { admin } = cluster.node("eu1");
   const config = await admin.config();
   const parts = config.groups.map(({ name }) => name);
   const at = Date.now() + 1_000;
-  const backup = formatName({ atMs: at, series: "5f3a9c1e" });
+  const backup = formatName({ atMs: at, series });
   const about = { backup, cluster: config.cluster, parts, writer: "w", partial: false, recipients: [] };
   const destination = new Directory(join(root, folder));
   await Promise.all(
-    parts.map((part) => storePart(destination, { ...about, part }, admin.backup({ groups: [part], at }))),
+    parts.map((part) =>
+      storePart(destination, { ...about, ...more, part }, admin.backup({ groups: [part], at }))
+    ),
   );
   return backup;
 }
@@ -135,4 +142,50 @@ test("an empty backup is refused, and one without credentials gives a warning", 
   writeFileSync(join(root, "bare"), Buffer.concat(blocks));
   await ends(cluster, "backup inspect bare", 0, "has no credentials");
   await ends(cluster, "backup restore bare --existing keep", 0, "has no credentials");
+});
+
+test("a closed group stays closed after a backup without its data, and needs only its own part intact", async () => {
+  await using cluster = await startRegional({ durability: "sync" });
+  for (const key of ["eu/a", "us/a"]) await cluster.node("eu1").kv.put(key, "1");
+  const before = await store(cluster, "successor");
+  await giveUp(cluster);
+  await store(cluster, "successor");
+  await ends(cluster, `backup close ${before} --group us`);
+  const restore = "backup restore successor --existing keep --layout keep";
+  await ends(cluster, restore, 0, "Group us stays closed");
+  await expect(cluster.node("eu1").kv.get("us/a")).rejects.toThrow("is closed");
+
+  const other = join(root, "successor", before, "ap", "w.carillon");
+  writeFileSync(other, readFileSync(other).fill(0, 40, 50));
+  await ends(cluster, `${restore} --group us`, 0, "opened group us");
+  expect(await keysOf(cluster)).toEqual(["eu/a", "us/a"]);
+});
+
+test("after a second loss, the backup that the settings still name is not taken unasked", async () => {
+  let [first, latest] = ["", ""];
+  {
+    await using lost = await startRegional({ regions: { eu: 1 } });
+    await lost.node("eu1").kv.put("a", "1");
+    first = await store(lost, "twice");
+    await lost.node("eu1").kv.put("b", "1");
+    latest = await store(lost, "twice", "0000000b", { restoredFrom: first });
+  }
+  await using cluster = await startRegional({ regions: { eu: 1 } });
+  await ends(cluster, `backup close ${first}`);
+  await ends(cluster, "backup restore twice", 2, `--backup ${latest}`);
+  await ends(cluster, `backup restore twice --backup ${latest}`, 0, "opened the cluster");
+  expect(await keysOf(cluster)).toEqual(["a", "b"]);
+});
+
+test("closing a cluster that is in use does not make its data count as none", async () => {
+  await using cluster = await startRegional();
+  const { kv } = cluster.node("eu1");
+  for (const key of ["eu/a", "eu/moved/a"]) await kv.put(key, "good");
+  const name = await store(cluster, "used");
+  await kv.put("eu/a", "bad");
+  await ends(cluster, "keys move us --prefix eu/moved/");
+  await ends(cluster, `backup close ${name}`);
+  await ends(cluster, "backup restore used", 4, "it has data");
+  await ends(cluster, "backup restore used --existing replace", 0, "so it keeps its layout");
+  expect((await kv.get("eu/a"))!.text()).toBe("good");
 });

@@ -115,7 +115,7 @@ export async function withInput<T>(
   };
   return await withDestinations(call, async (destinations, named) => {
     const search = { ...await wanted(), identities, where: placesOf(call) };
-    const name = call.text("backup") ?? named ?? search.name;
+    const name = call.text("backup") ?? named;
     const found = await findBackup(destinations, { ...search, name }).catch(atDestination);
     await noteChoice(call, found);
     return await use({ name: found.backup.name, verify: found.verify }).catch((error: unknown) => {

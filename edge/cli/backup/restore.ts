@@ -116,10 +116,16 @@ async function restoreInto(
   const { missing } = only ?? head;
   if (!request.partial && missing) refusePartial({ missing });
   const prefix = call.text("prefix");
-  // Closed data is from an earlier attempt, so the same command resumes.
+  const group = call.text("group");
+  const series = parseName(input.name ?? "")?.series;
+  const isOwn = series !== undefined && series === target.status.backup?.series;
+  // Unless the closed data was in use, it is from an earlier attempt, so the same command resumes.
+  const resumes = awaited !== undefined &&
+    (target.config?.restoredFrom === awaited || target.givenUp.includes(group ?? "") ||
+      !isOwn && !await predates(call, carillon, target, head));
   const isAwaited = awaited !== undefined && prefix === undefined &&
     awaited === (input.name ?? head.joined?.backup);
-  const existing = request.existing ?? (isAwaited ? "keep" : undefined);
+  const existing = request.existing ?? (isAwaited && resumes ? "keep" : undefined);
   const isSomething = isAwaited || only === undefined && asksForSettings(request, head) ||
     Boolean(only?.problems.size) || await selectsData(backup, only);
   if (isSomething === false) refuseNothing(call);
@@ -130,7 +136,7 @@ async function restoreInto(
     probe ??= someData(call, carillon).catch((error) =>
       existing ? "that of a group that is down" : Promise.reject(error)
     );
-  const isInUse = async (): Promise<boolean> => awaited === undefined && await found() !== null;
+  const isInUse = async (): Promise<boolean> => !resumes && await found() !== null;
   const layoutRequest: LayoutRequest = {
     saved: head.layout,
     ranges: only?.ranges,
@@ -142,8 +148,6 @@ async function restoreInto(
   const savedCredentials = request.credentials === undefined && only === undefined
     ? head.credentials ?? []
     : [];
-  const series = parseName(input.name ?? "")?.series;
-  const isOwn = series !== undefined && series === target.status.backup?.series;
   const omissions = isOwn
     ? []
     : await omissionsOf(call, carillon, target, head, layoutRequest, savedCredentials);
@@ -163,7 +167,6 @@ async function restoreInto(
   const addsCredentials = savedCredentials.length > 0 && !await isInUse() &&
     !await hasRevoked(call, carillon.admin, savedCredentials);
   if (addsCredentials) flags.push("--credentials", "add");
-  const group = call.text("group");
   const layout = await interruptible(call, "the restore", async () => {
     if (group !== undefined) return await checkPlacement(call, carillon, head, group);
     const touched = target.config?.groups.filter(({ name, keys }) =>

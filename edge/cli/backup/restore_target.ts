@@ -20,6 +20,8 @@ export interface Target {
   readonly awaited: string | undefined;
   /** Those of the restored groups that are closed, or were given up and never restored. */
   readonly lost: readonly string[];
+  /** All groups that were given up and never restored. */
+  readonly givenUp: readonly string[];
 }
 
 const sampledKeys = 1_000;
@@ -30,11 +32,14 @@ export async function targetOf(call: Call, carillon: CarillonWithAdmin): Promise
   const { restoring } = config ?? status;
   const group = call.text("group");
   const givenUp =
-    status.backup?.losses.filter(({ cause, isRestored }) => cause === "give-up" && !isRestored) ?? [];
-  const lost = new Set([...restoring?.groups ?? [], ...givenUp.map(({ group }) => group)]);
+    status.backup?.losses.filter(({ cause, isRestored }) => cause === "give-up" && !isRestored).map((
+      { group },
+    ) => group) ?? [];
+  const lost = new Set([...restoring?.groups ?? [], ...givenUp]);
   return {
     status,
     config,
+    givenUp,
     awaited: restoring?.groups
       ? config?.groups.find(({ name }) => name === group)?.restoring
       : restoring?.backup,
@@ -45,7 +50,7 @@ export async function targetOf(call: Call, carillon: CarillonWithAdmin): Promise
 export function wantedBy(call: Call, { status, config, awaited }: Target): Wanted {
   const group = call.text("group");
   const { series, losses } = status.backup ?? {};
-  const common = { cluster: status.cluster, ...awaited && parseName(awaited) && { name: awaited } };
+  const common = { cluster: status.cluster, ...awaited && parseName(awaited) && { awaited } };
   if (group === undefined) return { ...common, targetSeries: series };
   return {
     ...common,
@@ -94,7 +99,7 @@ export async function finishRestore(
   target: Target,
   head: Head,
 ): Promise<void> {
-  const { config, lost } = target;
+  const { config, lost, givenUp } = target;
   const { restoring } = config ?? target.status;
   const isWhole = restoring !== undefined && restoring.groups === undefined;
   if (call.text("prefix") !== undefined || isWhole && call.text("group") !== undefined) {
@@ -105,13 +110,23 @@ export async function finishRestore(
   }
   const idIn = (layout: Head["layout"], group: string): number | undefined =>
     layout?.groups.find(({ name }) => name === group)?.id;
-  // A backup of the group's successor does not undo the loss.
-  const groups = lost.filter((name) =>
-    !head.missing?.groups.includes(name) &&
-    (restoring?.groups?.includes(name) || idIn(head.layout, name) !== idIn(config, name))
-  );
+  const isClosed = (name: string): boolean => restoring?.groups?.includes(name) === true;
+  const groups = lost.filter((name) => {
+    const isNamed = name === call.text("group");
+    if (head.missing?.groups.includes(name) || !isNamed && !head.groups.includes(name)) return false;
+    // A backup of the group's successor does not undo the loss.
+    return isNamed && isClosed(name) || !givenUp.includes(name) ||
+      idIn(head.layout, name) !== idIn(config, name);
+  });
+  for (const name of lost.filter((name) => isClosed(name) && !groups.includes(name))) {
+    await call.output.note(
+      `! Group ${name} stays closed, because this backup lacks its data. Restore it with --group ${
+        quoted(name)
+      }`,
+    );
+  }
   if (!isWhole && groups.length === 0) return;
-  const opened = groups.filter((name) => restoring?.groups?.includes(name));
+  const opened = groups.filter(isClosed);
   try {
     await retriesOn(call.clock)(() => admin.finishRestore({ ...timeoutOf(call), ...!isWhole && { groups } }));
   } catch (error) {

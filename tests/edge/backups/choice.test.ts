@@ -53,6 +53,10 @@ test.each<[string, StoredBackup[], Wanted, string]>([
     "2-a",
   ],
   ["a second loss of the region", [first, backup("2-a", givenUp)], { ...sin, loss: "now" }, "2-a"],
+  ["a second give-up, and no backup since", [first, backup("2-a", givenUp)], {
+    ...sin,
+    losses: [loss, { ...loss, id: 2 }],
+  }, "2-a"],
   ["only the region's part", [first, backup("2-a", {}, ["fra"])], sin, "2-a"],
   ["no backup since a restore", [first, backup("2-a")], { ...sin, series: "b", restoredFrom: "1-a" }, "1-a"],
 ])("with %s, the manifests decide", (_, backups, wanted, name) => {
