@@ -5,12 +5,14 @@ import { mark } from "../../core/mark.ts";
 import { formatPosition } from "../../core/position.ts";
 import { type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
+import type { Context } from "../../services/call/context.ts";
 import { peerCall } from "../../services/call/peers/operations.ts";
 import { polled } from "../../services/call/polled.ts";
 import { ready } from "../../services/call/ready.ts";
 import { closedSuccessor } from "../../services/call/restoring.ts";
 import { announceLoss } from "../../services/losses/announce.ts";
 import type { Services } from "../../services/services.ts";
+import { lossesCall } from "./check/rising.ts";
 import type { ClusterConfig } from "./config_view.ts";
 import type { ClusterDocument } from "./document.ts";
 import { silentIn } from "./placement.ts";
@@ -38,7 +40,8 @@ export class RestoreSteps {
       closed.filter(({ spans }) => spans.length === 0).map(async (group) => {
         // A read of the time when the group was empty would deny the restored keys, and a revert would delete them.
         if (
-          beganEmpty(document, group) && document.order.merge === "ts" && await context.upgraded.supports(4)
+          document.order.merge === "ts" && await context.upgraded.supports(4) &&
+          await beganEmpty(context, document, group)
         ) {
           await announceLoss(context, group, { cause: "restore", epoch: 0 });
         }
@@ -75,9 +78,20 @@ export class RestoreSteps {
   }
 }
 
-function beganEmpty(document: ClusterDocument, { id, name }: GroupSpec): boolean {
-  const isSuccessor = document.lostGroups?.some((lost) => lost.name === name && !lost.isRestored) ?? false;
-  return id !== metaId && (isSuccessor || awaitsFirstRestore(document));
+async function beganEmpty(
+  context: Context,
+  document: ClusterDocument,
+  { id, name }: GroupSpec,
+): Promise<boolean> {
+  if (id === metaId) return false;
+  if (document.lostGroups?.some((lost) => lost.name === name && !lost.isRestored)) return true;
+  if (!awaitsFirstRestore(document)) return false;
+  // The setting may have been added to a running cluster by mistake. Without a restore, its history is true.
+  const { losses } = await context.peers.call(lossesCall, [id], { group: id, args: null }, {
+    what,
+    avoidsLag: true,
+  });
+  return losses.some(({ cause }) => cause === "restore");
 }
 
 const endCall = peerCall("restore.end", async (context, group: GroupId, options) => {

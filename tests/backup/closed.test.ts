@@ -1,16 +1,22 @@
 /** Data that is closed for a restore: running applications are refused until it is back, and never find it absent. */
+import { runtime } from "#runtime";
 import { expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { CarillonError } from "../../core/errors.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
+import { parseInvitation } from "../../edge/cluster/invitation.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
+import { join as joinCluster } from "../../edge/node/join.ts";
+import { SnapshotRead } from "../../edge/protocols/facades/deno/messages.ts";
+import { encode } from "../../edge/protocols/facades/protobuf.ts";
 import type { Carillon } from "../../services/api.ts";
 import { movesEnded } from "../edge/cluster/lagging.ts";
 import { hasCatalog } from "../harness/catalog.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { reaching } from "../harness/marks.ts";
+import { freePorts } from "../harness/ports.ts";
 import { until } from "../harness/until.ts";
 
 const token = "the-root-token-of-this-test";
@@ -199,6 +205,7 @@ test("a cluster that is bootstrapped for a restore is closed until it opens once
     return (await fetch(`${cluster.url("fra")}/v1/kv/sin/saved`, { headers })).status;
   };
   expect([await statusFor(other), await statusFor(token)]).toEqual([503, 404]);
+  const { position: meanwhile } = await cluster.at("sin").forRestore.kv.read("sin/saved", { at: "1ms ago" });
   await cluster.sleep(3_000);
 
   await succeed(cluster, `backup restore ${file.path}`);
@@ -206,11 +213,42 @@ test("a cluster that is bootstrapped for a restore is closed until it opens once
   expect(await (await etcd(cluster, "kv/range", { key: btoa("leader") })).json()).toMatchObject({
     kvs: [{ lease: "7" }],
   });
+  await expect(app.kv.get("sin/saved", { at: meanwhile })).rejects.toMatchObject({ code: "compacted" });
   expect(cluster.notices.filter((notice) => notice.includes("closed until"))).toEqual([]);
   await cluster.restart(regions);
   await cluster.ready();
   expect(await app.kv.get("sin/saved", local)).not.toBeNull();
   expect(await app.admin.whoami()).toMatchObject({ name: "app" });
+});
+
+test("the setting also closes Deno KV and invited nodes, and costs no history if nothing is restored", async () => {
+  using data = backupFile();
+  await using cluster = await start("monday");
+  const { kv } = cluster.at("sin").forRestore;
+  const { version } = await kv.put("sin/saved", "old") as { version: string };
+  await kv.put("sin/saved", "new");
+  const link = `127.0.0.1:${(await freePorts(1))[0]}`;
+  const { invitation } = await cluster.node("fra").admin.inviteNode("fra-2", { region: "fra", link });
+  await using invited = await joinCluster({ data: data.path }, parseInvitation(invitation!), runtime);
+  await invited.ready(30_000);
+  const readByDeno = async (): Promise<number> => {
+    const headers = {
+      authorization: `Bearer ${token}`,
+      "content-type": "application/x-protobuf",
+      "x-denokv-version": "3",
+    };
+    const body = Buffer.from(
+      encode(SnapshotRead, { ranges: [{ start: Uint8Array.of(0), end: Uint8Array.of(255), limit: 1 }] }),
+    );
+    return (await fetch(`${cluster.url("iad")}/v1/deno/app/snapshot_read`, { method: "POST", headers, body }))
+      .status;
+  };
+  expect(await readByDeno()).toBe(503);
+  await expectClosed(invited.kv.get("fra/saved", local));
+
+  await succeed(cluster, "backup open");
+  expect(await readByDeno()).toBe(200);
+  expect((await invited.kv.get("sin/saved", { at: version }))!.text()).toBe("old");
 });
 
 test("a replica refuses the calls of a node that has not heard of the closing", async () => {

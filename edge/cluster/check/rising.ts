@@ -11,7 +11,7 @@ import { isAnnounced, type LossId } from "../../../services/machines/kv/losses.t
 import { recordedLosses } from "../losses.ts";
 import type { Invariant, Pass, Violation } from "./invariant.ts";
 
-const lossesCall = factsCall("check.losses", ({ replicas }, group) => {
+export const lossesCall = factsCall("check.losses", ({ replicas }, group) => {
   const { losses, revisions } = replicas.kv(group).machine;
   return { losses: losses.all, revision: revisions.counter?.revision ?? null };
 });
