@@ -243,7 +243,10 @@ function checked(
   const isObject = method === "GET" && key !== "";
   const text = isObject ? "" : new TextDecoder().decode(bytes).replace(/<\?xml.*?\?>/, "").trim();
   if (status < 300 && !/^<Error[\s>]/.test(text)) {
-    if (root === undefined || new RegExp(`</${root}(Result)?>|<${root}[^>]*/>`).test(text)) return response;
+    const ends = text.match(/<\/\w+>|<\w[^>]*\/>/g) ?? [];
+    if (root === undefined || ends.some((tag) => tag.startsWith(root, tag[1] === "/" ? 2 : 1))) {
+      return response;
+    }
     // S3 sends the status first, and then spaces while it works.
     if (text === "" || text.includes(`<${root}`)) {
       const message =
