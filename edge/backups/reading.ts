@@ -50,7 +50,7 @@ export async function findBackup(destinations: readonly Destination[], search: S
   const choice = name === undefined
     ? choose(await withGroups(backups, search), search, where)
     : chosen(backups, named(candidates, search), search);
-  const { backup, before } = choice;
+  const backup = (await withGroups([choice.backup], search))[0]!;
   const needed = neededParts(backup, search);
   // The other parts matter only for what has moved since.
   const parts = backup.parts.filter((part) => needed.length === 0 || needed.includes(part) || !part.damage);
@@ -69,7 +69,7 @@ export async function findBackup(destinations: readonly Destination[], search: S
     } catch (error) {
       const isOfBackup = error instanceof CarillonError && !error.retryable &&
         !/--identity/.test(error.message);
-      throw isOfBackup ? namingEarlier(error, before) : error;
+      throw isOfBackup ? namingEarlier(error, choice.before) : error;
     }
   };
   return { ...choice, verify };

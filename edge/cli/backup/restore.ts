@@ -27,7 +27,7 @@ import {
   omittedChanges,
   restoreLayout,
 } from "./restore_layout.ts";
-import { refuseNothing, selection, selectsData } from "./restore_selection.ts";
+import { neededOf, refuseNothing, selection, selectsData } from "./restore_selection.ts";
 import { finishRestore, predates, type Target, targetOf, wantedBy } from "./restore_target.ts";
 import { noteMissing } from "./save.ts";
 import { type Call, exits } from "../command.ts";
@@ -205,7 +205,8 @@ async function restoreInto(
     await finishRestore(call, carillon, target, head);
   }
   if (restoring !== null) return await report(call, restoring, { ...missing && { missing }, ...settings });
-  if (call.output.format !== "text") await call.output.json({ dryRun: true, ...settings });
+  const needed = head.joined && only && neededOf(only, backup);
+  if (call.output.format !== "text") await call.output.json({ dryRun: true, ...settings, needed });
   else await call.output.note("Nothing was changed (dry run)");
   return exits.fine;
 }

@@ -23,6 +23,21 @@ export interface Selected extends Selection {
   readonly problems: ReadonlyMap<string, string>;
 }
 
+/** A selection as JSON. A dry run tells it to the sender of a joined file. */
+export interface Needed {
+  readonly ranges: readonly KeyRange[];
+  readonly logs: readonly string[];
+}
+
+export function neededOf({ ranges, hasLog }: Selected, { logs = [] }: Joined): Needed {
+  return { ranges, logs: logs.filter(hasLog).map(({ name }) => name) };
+}
+
+export function selectionOf({ ranges, logs }: Needed): Selection {
+  const names = new Set(logs);
+  return { ...within(ranges), hasLog: ({ name }) => names.has(name) };
+}
+
 /** Undefined for the whole backup. */
 export async function selection(
   call: Call,

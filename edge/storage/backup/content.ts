@@ -20,7 +20,7 @@ export interface Head extends Settings {
   /** Absent if the backup is complete. */
   readonly missing?: Missing;
   readonly part?: Part;
-  /** In a file that was joined from a stored backup: its name, and its logs, which a pipe would reveal too late. */
+  /** In a file that was joined from a stored backup: its name, and its logs, which a pipe would reveal too late. It may have only some of the data. */
   readonly joined?: {
     readonly backup: string;
     readonly logs: readonly Pick<SavedLog, "name" | "group" | "next">[];
@@ -223,7 +223,7 @@ export async function* readBackup(
         isComplete = true;
         const { keys, logs, records, bytes } = part.content;
         const isRight = keys === found.keys && logs === found.logs && records === found.records &&
-          bytes === found.bytes && keys === head!.keys && logs === head!.logs;
+          bytes === found.bytes && (head!.joined !== undefined || keys === head!.keys && logs === head!.logs);
         if (!isRight) {
           refuse(`it has ${found.keys} of ${head!.keys} keys and ${found.logs} of ${head!.logs} logs`);
         }

@@ -9,6 +9,7 @@ import { type Missing, unionOf } from "../../../services/backup/missing.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
 import { BlockWriter } from "./blocks.ts";
 import { type BackupSection, type Head, readBackup, type SavedEntry, type SavedLog } from "./content.ts";
+import type { Selection } from "./restore.ts";
 import { findStaleKeys, type KeysFile, type StaleKeys } from "./stale_keys.ts";
 
 export interface BackupSource {
@@ -84,15 +85,42 @@ export async function joinParts(sources: readonly BackupSource[], onProgress?: O
   return { head, logs, staleKeys, sections };
 }
 
-/** One file that restores from a pipe as the verified parts would. */
+/** One file that restores from a pipe as the verified parts would. Its head describes all of them, even with `only`. */
 export async function* joinedFile(
   { head, logs, sections }: Joined,
   backup: string,
+  only?: Selection,
 ): AsyncGenerator<Uint8Array> {
   const writer = new BlockWriter(head.missing !== undefined);
   const joined = { backup, logs: logs!.map(({ name, group, next }) => ({ name, group, next })) };
-  for await (const { kind, content } of sections()) {
+  for await (const { kind, content } of only ? selected(sections(), only) : sections()) {
     yield writer.block(kind, kind === "head" ? [{ ...content, joined } satisfies Head] : [content].flat());
+  }
+}
+
+async function* selected(
+  sections: AsyncIterable<BackupSection>,
+  only: Selection,
+): AsyncGenerator<BackupSection> {
+  const totals = { keys: 0, logs: 0, records: 0, bytes: 0 };
+  let hasLog = false;
+  for await (let section of sections) {
+    if (section.kind === "keys") {
+      section = {
+        ...section,
+        content: section.content.filter(({ key }) => only.hasKey(key)),
+      };
+    }
+    const { kind, content } = section;
+    if (kind === "log") hasLog = only.hasLog(content);
+    if (!hasLog && ["log", "records", "consumer"].includes(kind)) continue;
+    if (kind === "log") totals.logs++;
+    if (kind === "keys" || kind === "records") {
+      if (content.length === 0) continue;
+      totals[kind] += content.length;
+      for (const { bytes } of content) totals.bytes += bytes.byteLength;
+    }
+    yield kind === "end" ? { kind, content: totals } : section;
   }
 }
 

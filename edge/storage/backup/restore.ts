@@ -91,7 +91,11 @@ export class Restore {
           await this.#openLog(content);
         } else if (kind === "records") await this.#withLog((log) => log.write(content));
         else if (kind === "consumer") await this.#withLog((log) => log.place(content));
-        else await this.#finishLog();
+        else {
+          // The sender of a joined file omits what is not selected.
+          if (this.#options.only !== undefined) keys = content.keys;
+          await this.#finishLog();
+        }
         await this.#options.onProgress?.();
       }
       await Promise.all(writing);

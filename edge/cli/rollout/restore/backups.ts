@@ -3,10 +3,14 @@
  * command beside a node, because a platform's network may be closed to that machine. No disk stores it on the way.
  */
 import { CarillonError, restated } from "../../../../core/errors.ts";
+import { neededParts } from "../../../backups/choice.ts";
 import { identitiesIn } from "../../../backups/encryption.ts";
 import { findBackup, plain, type Search } from "../../../backups/reading.ts";
+import type { Ran } from "../../../runtime/subprocess.ts";
 import { isDirectory, isThere, joinPath, readTextIfThere } from "../../../runtime/system.ts";
 import { type Joined, joinedFile, joinParts } from "../../../storage/backup/parts.ts";
+import type { Selection } from "../../../storage/backup/restore.ts";
+import { type Needed, selectionOf } from "../../backup/restore_selection.ts";
 import type { Call } from "../../command.ts";
 import { keyPath } from "../../deploy/backups.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
@@ -14,6 +18,7 @@ import { chunksOf } from "../../io/input.ts";
 import { bytesText, count, span } from "../../io/units.ts";
 import type { Directory } from "../directory.ts";
 import type { Rollout } from "../rollout.ts";
+import { documentIn } from "../survey.ts";
 import { complaintOf, quote } from "../workspace.ts";
 import type { Opened } from "./destinations.ts";
 
@@ -73,6 +78,9 @@ export class Backups {
       });
       rollout.say(`verifying backup ${backup.name}`);
       const notes = [
+        ...(query.groups ? neededParts(backup, query) : []).map(({ part, keys, logs }) =>
+          `restore from its part ${part}, with ${count(keys, "key")} and ${count(logs, "log")}`
+        ),
         ...[...new Set(skipped.map(({ why }) => why))].map((why) =>
           `skip ${count(skipped.filter((one) => one.why === why).length, "newer backup")}: ${why}`
         ),
@@ -95,12 +103,14 @@ export class Backups {
   /** Runs `backup restore` with these flags, which opens the data when all of it is back. */
   async write(rollout: Rollout, backup: Verified, via: DeployNode, flags: readonly string[]): Promise<void> {
     const { clock, say } = rollout;
+    const words = ["--existing", "keep", ...flags, ...this.isPartial ? ["--partial"] : []];
     let failure: unknown = null;
-    async function* stream(): AsyncGenerator<Uint8Array> {
+    async function* stream(isDry: boolean, only?: Selection): AsyncGenerator<Uint8Array> {
       let [bytes, toldAt] = [0, clock.mono()];
       try {
-        for await (const chunk of joinedFile(backup, backup.name)) {
+        for await (const chunk of joinedFile(backup, backup.name, only)) {
           yield chunk;
+          if (isDry) return;
           bytes += chunk.byteLength;
           if (clock.mono() - toldAt < reportMs) continue;
           say(`sent ${bytesText(bytes)}`);
@@ -110,10 +120,19 @@ export class Backups {
         failure = error;
       }
     }
-    say(`writing the data of backup ${backup.name} at ${via.name}`);
-    const words = ["--existing", "keep", ...flags, ...this.isPartial ? ["--partial"] : []];
-    const script = `carillon backup restore - ${words.map(quote).join(" ")}`;
-    const ran = await rollout.during(rollout.driver.exec(via, script, { stream: stream() }));
+    const send = (isDry: boolean, only?: Selection): Promise<Ran> => {
+      const script = `carillon backup restore - ${words.map(quote).join(" ")}${
+        isDry ? " --dry-run --json" : ""
+      }`;
+      return rollout.during(rollout.driver.exec(via, script, { stream: stream(isDry, only) }));
+    };
+    // Only the cluster knows what has moved to a group since the backup. It needs just the head to tell.
+    let ran = flags.includes("--group") ? await send(true) : null;
+    if (ran === null || ran.code === 0) {
+      const needed = ran && (documentIn(ran) as { readonly needed?: Needed } | null)?.needed;
+      say(`writing the data of backup ${backup.name} at ${via.name}`);
+      ran = await send(false, needed ? selectionOf(needed) : undefined);
+    }
     if (failure !== null) throw failure;
     // The command that it suggests would lack its input.
     const lines = ran.stderr.split("\n").filter((line) => line.trim() !== "" && !/^\s*try: /.test(line));

@@ -79,6 +79,7 @@ test("a region, and later the cluster, come back although every step is interrup
     );
   expect(await reading(site, "fra/a", region)).toEqual([200]);
   expect(site.actions.join()).not.toMatch(/fra|iad/);
+  expect(["fra/a", "iad/a", "sin/a"].filter((key) => site.streamed.includes(key))).toEqual(["sin/a"]);
   await expectFilled(site);
   expect(await placement(site)).toEqual(before);
   expect(await site.must("restore --region sin --yes")).toContain("nothing was changed");

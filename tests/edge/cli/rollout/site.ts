@@ -39,6 +39,8 @@ export class Site implements AsyncDisposable {
   bucket!: FakeBucket;
   /** The rollout dies after an action for which this is true. Of a backup, it has then sent only the beginning. */
   diesAfter: (action: string) => boolean = () => false;
+  /** All input that was sent to commands beside nodes. */
+  streamed = "";
   #hasDied = false;
   readonly #hosts = new Map<string, string>();
   readonly #processes = new Map<string, SimulatedProgram>();
@@ -224,8 +226,9 @@ export class Site implements AsyncDisposable {
         const [action] =
           /recover --lose|nodes invite \S+|regions add|groups set|backup (restore|close|open)/.exec(script) ??
             [];
-        if (action !== undefined) this.#note(action);
+        if (action !== undefined && !script.includes("--dry-run")) this.#note(action);
         const blocks = stream === undefined ? [] : await Array.fromAsync(stream);
+        this.streamed += Buffer.concat(blocks).toString("latin1");
         const words = script.replaceAll("'", "").split(" ").slice(1);
         return await this.#carillon(
           hostOf(node),
