@@ -52,7 +52,7 @@ export interface ConnectOptions<Token extends string | TokenFunction = string> {
    */
   readonly token?: Token;
   /**
-   * The CAs to trust for https:// URLs: the path of a PEM file, or its content. Default: the system's CAs. Not available
+   * The CAs to trust for https:// URLs: the path of a PEM file, or its content. Default: the runtime's CAs. Not available
    * with `send`, or in `@carillon/carillon/client`.
    */
   readonly ca?: string | Uint8Array | undefined;

@@ -59,7 +59,7 @@ export interface TlsSettings {
   /** The certificate, followed by those of its issuers. With this and `key`, the HTTP port accepts only TLS. */
   readonly cert?: string;
   readonly key?: string;
-  /** The CAs that the node trusts when it calls the https:// URL of another node. Default: the system's. */
+  /** The CAs that the node trusts when it calls the https:// URL of another node. Default: the runtime's. */
   readonly ca?: string;
   /** Every client of the etcd port must present a certificate of one of these CAs. Its common name is a credential. */
   readonly etcdClientCa?: string;

@@ -36,7 +36,7 @@ export const clientFlags: readonly Flag[] = [
   {
     name: "ca",
     value: "FILE",
-    help: "CA to trust for https:// URLs (default: $CARILLON_CA, else tls.ca, else the system's)",
+    help: "CA to trust for https:// URLs (default: $CARILLON_CA, else tls.ca, else the runtime's)",
   },
   { name: "timeout", value: "TIME", help: "give up after this time, such as 500ms or 2s (default: 10s)" },
 ];

@@ -8,7 +8,7 @@ export function prefersTls(call: Call): boolean {
   return Boolean(call.text("ca") || CARILLON_CA || CARILLON_TLS_CERT);
 }
 
-/** Returns PEM, or undefined for the system's CAs. Nothing is read unless a URL needs it. Throws `config`. */
+/** Returns PEM, or undefined for the runtime's CAs. Nothing is read unless a URL needs it. Throws `config`. */
 export async function authoritiesOf(call: Call, urls: readonly string[]): Promise<string | undefined> {
   if (!urls.some((url) => /^https:/i.test(url))) return undefined;
   const [flag, variable] = [call.text("ca"), call.environment.CARILLON_CA || undefined];

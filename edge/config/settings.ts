@@ -206,7 +206,7 @@ export const settingsByKey = {
   "tls.ca": setting(
     path,
     null,
-    "PEM file with the CAs that this node and its commands trust (default: the system's)",
+    "PEM file with the CAs that this node and its commands trust (default: the runtime's)",
   ),
   "tls.etcdClientCa": setting(
     path,
