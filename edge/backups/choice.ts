@@ -260,5 +260,7 @@ function hasData(backup: StoredBackup, wanted: Wanted = {}): boolean {
 }
 
 function described(backup: StoredBackup, wanted: Wanted = {}): string {
-  return `${backup.name} (keys: ${neededParts(backup, wanted).reduce((sum, { keys }) => sum + keys, 0)})`;
+  const keys = neededParts(backup, wanted).reduce((sum, { keys }) => sum + keys, 0);
+  const source = backup.parts[0]?.restoredFrom;
+  return `${backup.name} (keys: ${keys}${source ? `; its cluster was restored from ${source}` : ""})`;
 }

@@ -45,7 +45,10 @@ export async function findBackup(destinations: readonly Destination[], search: S
   const candidates = backups.filter((one) => one.name === (name ?? one.name));
   if (candidates.length === 0) {
     const what = name === undefined ? "a backup" : `the backup ${name}`;
-    throw new CarillonError("not-found", `Cannot find ${what} in ${where}; ${whereToLook}`);
+    const alike = backups.filter((one) => name && (one.name.startsWith(name) || name.includes(one.name)));
+    const others = (alike.length > 0 ? alike : backups).slice(-3).map((one) => one.name).join(", ");
+    const choices = others && `it has others, such as ${others}. Give --backup a whole name, or `;
+    throw new CarillonError("not-found", `Cannot find ${what} in ${where}; ${choices}${whereToLook}`);
   }
   const choice = name === undefined
     ? choose(await withGroups(backups, search), search, where)

@@ -165,7 +165,9 @@ export class Directory implements Records {
       this.#call.fail(`the nodes use no certificates from ${secretPaths.tls}`);
     }
     for (const path of [secretPaths.ca, secretPaths.caKey].map((name) => joinPath(this.path, name))) {
-      if (!await isThere(path)) this.#call.fail(`issuing certificates needs ${path}`);
+      if (!await isThere(path)) {
+        this.#call.fail(`issuing certificates needs ${path}. ${withoutAuthority(this.platform, this.path)}`);
+      }
     }
   }
 
@@ -214,6 +216,12 @@ export class Directory implements Records {
   async addRegion(region: string, flags: ReadonlyMap<string, string>): Promise<void> {
     await deploy(deployCall(this.#call, this.platform, this.path, [["add-region", region], ...flags]));
   }
+}
+
+/** The remedy for a lost key of the CA. */
+export function withoutAuthority(platform: string, directory: string): string {
+  const command = `carillon deploy ${platform} --out ${word(directory)} --renew`;
+  return `Without a copy, move ${secretPaths.tls} away, run "${command}", and give clients both CAs`;
 }
 
 /** `moves`: the earlier and the present URL of each node. */

@@ -20,8 +20,7 @@ import { loadAsNode } from "../deploy/cluster.ts";
 import { addedFile, configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import { imageIn } from "../deploy/kept_image.ts";
 import { inUrl, ports } from "../deploy/platform.ts";
-import { word } from "../failure.ts";
-import { deployCall, Directory, platformIn } from "./directory.ts";
+import { deployCall, Directory, platformIn, withoutAuthority } from "./directory.ts";
 import { drivers } from "./drivers.ts";
 import { pairOf } from "./ledger.ts";
 import type { Survey } from "./survey.ts";
@@ -98,9 +97,7 @@ export async function gapsIn(workspace: Workspace, platform: string, { config }:
       `${secretPaths.caKey} ${
         key === null ? "is missing" : "is that of another CA"
       }, and no node has it. Renewals and new machines need it. ` +
-        `Without a copy, move ${secretPaths.tls} away, run "carillon deploy ${platform} --out ${
-          word(directory)
-        } --renew", give clients both CAs, and roll out`,
+        `${withoutAuthority(platform, directory)}; then roll out`,
     );
   }
   const backupKey = `${secretsDirectory}/backup.key`;

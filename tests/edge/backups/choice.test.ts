@@ -83,3 +83,8 @@ test("a whole backup from after a give-up names the one with the group's data", 
     warnings: [expect.stringContaining("--group sin --backup 1-a")],
   });
 });
+
+test("if old machines have returned and made backups, the question tells their cluster from its successor", () => {
+  expect(() => choose([backup("2-b", { restoredFrom: "1-a" }), backup("3-a")], {}, "here"))
+    .toThrow("2-b (keys: 1; its cluster was restored from 1-a) and 3-a (keys: 1)");
+});

@@ -176,6 +176,7 @@ test("a cluster that is started after a disaster neither expires nor hides the b
   expect((await command(cluster, bucket, ...again)).stderr).toContain(
     `Their latest are ${good} (keys: 1) and `,
   );
+  expect((await command(cluster, bucket, ...again, "--backup", good.slice(0, -1))).stderr).toContain(good);
   expect(await command(cluster, bucket, ...again, "--backup", good)).toMatchObject({ code: 0 });
 });
 

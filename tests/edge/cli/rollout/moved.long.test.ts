@@ -1,9 +1,13 @@
-/** An older copy of the directory, after a restore has moved a region to another host. */
-import { expect, test } from "bun:test";
-import { cpSync, readFileSync } from "node:fs";
+/** Restores onto other hosts, with copies of the directory that are outdated or incomplete. */
+import { afterAll, expect, test } from "bun:test";
+import { cpSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { runProgram } from "../../../harness/program.ts";
+import { deployed, newFolder } from "../deploy/kit.ts";
 import { Site } from "./site.ts";
+
+const place = newFolder();
+afterAll(() => rmSync(place, { recursive: true, force: true }));
 
 test("an older copy is told to fetch, and then knows the new machine", async () => {
   await using site = new Site();
@@ -20,4 +24,12 @@ test("an older copy is told to fetch, and then knows the new machine", async () 
   for (const file of ["carillon.toml", "added.toml", "prometheus.yml"]) {
     expect(readFileSync(join(copy, file), "utf8")).toBe(readFileSync(join(site.directory, file), "utf8"));
   }
+});
+
+test("a move without the CA's key names a way to continue", async () => {
+  await deployed(place, ["systemd", "--nodes", "a"]);
+  const directory = join(place, "deploy/systemd");
+  rmSync(join(directory, "secrets/tls/ca.key"));
+  const { stderr } = await runProgram(["rollout", "restore", "--host", "a=b", "--dir", directory]);
+  expect(stderr).toContain(`"carillon deploy systemd --out ${directory} --renew"`);
 });
