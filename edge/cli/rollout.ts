@@ -53,6 +53,7 @@ export async function up(call: Call): Promise<number> {
   const { isInvited: _, ...node } = nodes[0]!;
   const records: Records = {
     label: directory.label,
+    path: directory.path,
     nodes: [node],
     regions: [],
     hasInvitation: (name) => directory.hasInvitation(name),

@@ -13,6 +13,8 @@ export type NodeState = "absent" | "stopped" | "running";
 export type ExecOptions = Pick<RunOptions, "isAttached" | "stream">;
 
 export interface Driver {
+  /** `retire` sets the data aside. Otherwise it deletes it. */
+  readonly keepsRetiredData?: boolean;
   /** Throws if the platform cannot be asked: that says nothing about the node. */
   stateOf(node: DeployNode): Promise<NodeState>;
   /** For a node that does not respond. False only if its data is known to be gone. */

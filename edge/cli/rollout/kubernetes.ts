@@ -188,7 +188,9 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     },
     async mayHaveData(node) {
       if (!await exists("pvc", `data-${node.name}`)) return false;
-      // This container fails only on a volume that has never had a node.
+      const secrets = await dataOf("secrets");
+      if (`${node.name}.key` in secrets || `${node.name}.invitation` in secrets) return true;
+      // With nothing to write, this container fails only on a volume that has never had a node.
       const key = (await podOf(node))?.status?.initContainerStatuses?.find(({ name }) => name === "key");
       return (key?.state?.terminated ?? key?.lastState?.terminated)?.exitCode !== 1;
     },

@@ -3,16 +3,18 @@ import { CarillonError } from "../../../core/errors.ts";
 import { printable } from "../../escape.ts";
 import { copyTree, replaceFile } from "../../runtime/copies.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
-import { hostName, joinPath, removeTree, temporaryDirectory } from "../../runtime/system.ts";
+import { hostName, joinPath, readBytes, removeTree, temporaryDirectory } from "../../runtime/system.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { factsOf } from "../../runtime/x509.ts";
-import { configFile, secretPaths } from "../deploy/files.ts";
+import { configFile, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { unitFile } from "../deploy/systemd.ts";
 import { word } from "../failure.ts";
 import { changesBetween } from "./changes.ts";
 import type { Driver } from "./driver.ts";
+import { levelOf } from "./levels.ts";
 import { allOf } from "./lock.ts";
+import { releaseIn } from "./release.ts";
 import type { Ledger, Previous, Rollout } from "./rollout.ts";
 import { Seen, stateDirectory, wasReplaced } from "./seen.ts";
 import { isUnreachable, type Survey } from "./survey.ts";
@@ -23,6 +25,7 @@ import {
   type Installed,
   installedOn,
   isSecret,
+  kustomizationFile,
   modeOf,
   neededBy,
   newestOf,
@@ -42,6 +45,9 @@ export interface LedgerOptions {
   /** The driver for another copy of the directory. */
   driverIn(directory: string): Promise<Driver>;
 }
+
+/** Those that have the executable, or name its image. */
+const releaseFiles = [executableFile, "Dockerfile", kustomizationFile];
 
 export class DirectoryLedger implements Ledger {
   readonly #workspace: Workspace;
@@ -64,7 +70,9 @@ export class DirectoryLedger implements Ledger {
     this.#own = await versionsIn(this.#workspace);
     this.#members = membersIn(rollout, found);
     this.#installed = await readNodes(rollout, found, this.#own);
-    const unseen = await this.#unseen(seen);
+    const unseen = [
+      ...new Set([...await this.#unseen(seen), ...await this.#ofLostCluster(rollout, found, seen)]),
+    ];
     if (!isQuiet || unseen.length > 0) this.#showChanges(rollout);
     if (unseen.length > 0 && !this.#options.overwrites) {
       const receipt = newestOf(this.#installed)?.receipt;
@@ -149,7 +157,7 @@ export class DirectoryLedger implements Ledger {
         changed.set(path, versionOf(content));
       }
     }
-    return (use) => this.#inCopy(changed, use);
+    return (use) => this.#inCopy(rollout, changed, use);
   }
 
   async #unseen(seen: Seen): Promise<string[]> {
@@ -177,6 +185,26 @@ export class DirectoryLedger implements Ledger {
       if (await hasLaterCertificate(installed, this.#workspace)) unseen.add(pairOf(node)[1]);
     }
     return [...unseen];
+  }
+
+  /** The files that are from before a restore. The new nodes have no record of them, and git has no node keys. */
+  async #ofLostCluster({ records }: Rollout, { config }: Survey, seen: Seen): Promise<string[]> {
+    const backup = config?.restoredFrom;
+    if (backup === undefined) return [];
+    const paths: string[] = [];
+    const own = this.#own.get(configFile);
+    for (const { node, files, versions, receipt } of this.#installed) {
+      const theirs = versions.get(configFile);
+      const isEarlier = textOf(theirs?.content).includes(backup) && !textOf(own?.content).includes(backup);
+      if (isEarlier && !await seen.follows(configFile, theirs, own, receipt)) paths.push(configFile);
+      const path = `${secretsDirectory}/${node.name}.key`;
+      const keys = node.isInvited || node.isRebuilt || !files.has(path)
+        ? []
+        : await records.keysOf(node.name);
+      const listed = config!.nodes.flatMap((one) => one.keys);
+      if (keys.length > 0 && !keys.some((key) => listed.includes(key))) paths.push(path);
+    }
+    return paths;
   }
 
   #showChanges({ say }: Rollout): void {
@@ -213,7 +241,7 @@ export class DirectoryLedger implements Ledger {
     return this.#executables.get(digest);
   }
 
-  async #inCopy(changed: Versions, use: (driver: Driver) => Promise<void>): Promise<void> {
+  async #inCopy(rollout: Rollout, changed: Versions, use: (driver: Driver) => Promise<void>): Promise<void> {
     const { directory } = this.#workspace;
     const copy = await temporaryDirectory("carillon-previous-");
     try {
@@ -223,6 +251,19 @@ export class DirectoryLedger implements Ledger {
       }
       for (const [path, { content }] of changed) {
         if (content !== undefined) await replaceFile(joinPath(copy, path), content, modeOf(path));
+      }
+      // Without a hold, the new release may have raised the level before it failed.
+      const release = await releaseIn(copy, () => Promise.resolve(null));
+      const newer = await this.#workspace.present(releaseFiles.filter((path) => changed.has(path)));
+      if (
+        newer.length > 0 && release !== null && release.level < await levelOf(rollout, await rollout.look())
+      ) {
+        rollout.say(
+          "keeping the new release, because the previous one is too old for the cluster's command level",
+        );
+        for (const path of newer) {
+          await replaceFile(joinPath(copy, path), await readBytes(joinPath(directory, path)), modeOf(path));
+        }
       }
       await use(await this.#options.driverIn(copy));
     } finally {

@@ -7,7 +7,7 @@ import type { DeployNode } from "../deploy/platform.ts";
 import { dataPath } from "../deploy/systemd.ts";
 import { allOf } from "./lock.ts";
 import { levelOfVersion, type Release } from "./release.ts";
-import type { Rollout } from "./rollout.ts";
+import { type Rollout, rolloutLine } from "./rollout.ts";
 import { isUnreachable, type Survey, troubleOf } from "./survey.ts";
 import { complaintOf } from "./workspace.ts";
 
@@ -15,11 +15,7 @@ import { complaintOf } from "./workspace.ts";
 export async function checkRelease(rollout: Rollout, found: Survey): Promise<Release | null> {
   const [node] = [...found.responding, ...installed(rollout, found)];
   if (node === undefined) return null;
-  const release =
-    await rollout.records.releaseOf?.(async (image) =>
-      await rollout.driver.versionOf?.(node, image) ?? null
-    ) ??
-      null;
+  const release = await releaseOf(rollout, node);
   if (release === null) return null;
   const level = await levelOf(rollout, found);
   if (release.level >= level) return release;
@@ -28,6 +24,11 @@ export async function checkRelease(rollout: Rollout, found: Survey): Promise<Rel
     `Cannot install ${release.name}: it is too old. It supports command level ${release.level}, and the cluster's data has level ${level}, ` +
       "which cannot be lowered. Nothing was changed. Put back the release that the nodes run, or a later one",
   );
+}
+
+/** What the directory would install; null if that is unknown. `node`: where an image can be tried. */
+export async function releaseOf({ records, driver }: Rollout, node: DeployNode): Promise<Release | null> {
+  return await records.releaseOf?.(async (image) => await driver.versionOf?.(node, image) ?? null) ?? null;
 }
 
 /** Must precede the first start of the new release. Returns the level that is held; null if it would not rise anyway. */
@@ -70,13 +71,17 @@ export function reportHold(rollout: Rollout, found: Survey, wanted: number | nul
   if (risen !== undefined) {
     throw new CarillonError(
       "internal",
-      `Cannot hold the upgrade: ${risen.node} already has command level ${risen.commandLevel}, so it cannot be rolled back; try: carillon rollout run -- status`,
+      `Cannot hold the upgrade: ${risen.node} already has command level ${risen.commandLevel}, so it cannot be rolled back; try: ${
+        rolloutLine(rollout.records, "run")
+      } -- status`,
     );
   }
   const level = statuses.find(({ heldLevel }) => heldLevel !== undefined)?.heldLevel;
   if (level === undefined) return;
   rollout.say(
-    `the upgrade is held at command level ${level}; roll back with the earlier release, or run: carillon rollout finish`,
+    `the upgrade is held at command level ${level}; roll back with the earlier release, or run: ${
+      rolloutLine(rollout.records, "finish")
+    }`,
   );
 }
 
@@ -94,7 +99,9 @@ export async function finish(rollout: Rollout, lost: readonly string[]): Promise
     const names = older.map(({ node }) => node).join(", ");
     throw new CarillonError(
       "config",
-      `Cannot finish the upgrade: ${names} must be upgraded first. Nothing was changed; try: carillon rollout up --hold`,
+      `Cannot finish the upgrade: ${names} must be upgraded first. Nothing was changed; try: ${
+        rolloutLine(rollout.records, "up --hold")
+      }`,
     );
   }
   if (!rollout.begins("raising the command level", "raise the command level, which cannot be undone")) return;
@@ -113,7 +120,7 @@ export async function finish(rollout: Rollout, lost: readonly string[]): Promise
 }
 
 /** The highest level that a node reports or has on its disk, or 0. One that has just started reports too little. */
-async function levelOf(rollout: Rollout, found: Survey): Promise<number> {
+export async function levelOf(rollout: Rollout, found: Survey): Promise<number> {
   const stored = await allOf(
     installed(rollout, found).map(async (node) => {
       // The superblock's format is its level + 2. Of its four copies, two must agree.

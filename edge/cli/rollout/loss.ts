@@ -6,7 +6,7 @@ import { exits } from "../command.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import type { Driver } from "./driver.ts";
 import { allOf } from "./lock.ts";
-import type { Records, Rollout } from "./rollout.ts";
+import { type Records, type Rollout, rolloutLine } from "./rollout.ts";
 import { documentIn, isDown, isUnreachable, type Survey, troubleOf, witnessOf } from "./survey.ts";
 import { complaintOf, quote } from "./workspace.ts";
 
@@ -91,6 +91,25 @@ export async function refuseEmptied(
   }
 }
 
+/** Throws if retiring these nodes of a region that was given up may delete its data. `next`: the command that accepts that. */
+export async function refuseLastCopies(
+  { driver }: Rollout,
+  nodes: readonly DeployNode[],
+  next: string,
+): Promise<void> {
+  if (driver.keepsRetiredData) return;
+  const held = await allOf(nodes.map((node) => driver.mayHaveData(node)));
+  const names = nodes.filter((_, index) => held[index]).map(({ name }) => name);
+  if (names.length === 0) return;
+  throw new CarillonError(
+    "check-failed",
+    `Cannot delete the volumes of ${
+      names.join(", ")
+    }: they may have the only copy of data that was given up. ` +
+      `No node was changed. Copy them first if you need it; try: ${next}`,
+  );
+}
+
 /** Whether no machine has a node's data. The first that has ends the search. */
 export async function isBlank(driver: Driver, nodes: readonly DeployNode[]): Promise<boolean> {
   for (const node of nodes) {
@@ -128,9 +147,9 @@ export function regionOf({ region = "local" }: Pick<DeployNode, "region">): stri
 }
 
 /** Without `regions`, the command for the whole cluster. */
-export function restoreLine({ path = "." }: Pick<Records, "path">, regions: readonly string[]): string {
+export function restoreLine(records: Pick<Records, "path">, regions: readonly string[]): string {
   const flags = [...new Set(regions)].map((region) => ` --region ${quote(region)}`).join("");
-  return `carillon rollout restore${flags} --dir ${quote(path)}`;
+  return rolloutLine(records, `restore${flags}`);
 }
 
 function lostError({ records }: Rollout, reason: string, lost: readonly DeployNode[]): CarillonError {

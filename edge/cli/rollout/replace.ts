@@ -66,8 +66,9 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
     refuse(name, `${needing.join(", ")} cannot continue without its data`, "recover");
   }
   if (!rollout.begins(`retiring the old ${name}`, `retire the old ${name}, and set its data aside`)) return;
-  // An added node can be checked only with its next invitation.
-  if (!node.isInvited) await rollout.driver.check?.([moved ?? node], { isEmpty: true });
+  // An added node can be checked only with its next invitation, so a running one checks the shared files.
+  if (node.isInvited) await rollout.driver.check?.([found.responding[0]!]);
+  else await rollout.driver.check?.([moved ?? node], { isEmpty: true });
   await rollout.untilSpared(node, undefined, obstacleToEmptying);
   await retire(rollout, node, isUnreachable(old));
   // On a disk from an earlier time, the node would have forgotten its later votes.

@@ -285,6 +285,11 @@ export class Rollout {
   }
 }
 
+/** A command to paste. Without `--dir`, it could apply to another deployment. */
+export function rolloutLine({ path = "." }: Pick<Records, "path">, words: string): string {
+  return `carillon rollout ${words} --dir ${quote(path)}`;
+}
+
 function checked(sighting: Sighting): Sighting {
   if (sighting.kind === "failed") throw sighting.error;
   return sighting;

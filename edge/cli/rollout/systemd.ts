@@ -32,6 +32,7 @@ const shared = ["carillon", configFile, unitFile, secretPaths.token];
 const ssh = ["ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=10"];
 
 export class SystemdDriver implements Driver {
+  readonly keepsRetiredData = true;
   readonly #workspace: Workspace;
   readonly #isHere: boolean;
   /** By machine, the digest of its executable. A check need not send the same one. */

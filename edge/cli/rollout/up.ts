@@ -11,7 +11,15 @@ import { tryBackups } from "./backup_check.ts";
 import { serveCertificates } from "./certificates.ts";
 import { checkRelease, hold, reportHold } from "./levels.ts";
 import { allOf } from "./lock.ts";
-import { deadRegions, refuseEmptied, refuseLostQuorum, restoreLine, unrestored } from "./loss.ts";
+import {
+  deadRegions,
+  refuseEmptied,
+  refuseLastCopies,
+  refuseLostQuorum,
+  restoreLine,
+  unrestored,
+  unrestoredRegions,
+} from "./loss.ts";
 import { dependingOn, obstacleTo } from "./quorum.ts";
 import type { Previous, Rollout } from "./rollout.ts";
 import { restartOrRevert, reverted, start } from "./start.ts";
@@ -246,6 +254,9 @@ class Up {
       config?.nodes.find((node) => node.name === name)?.state;
     const { region } = this.#options;
     const isRegionGone = region !== undefined && config?.nodes.every((node) => node.region !== region);
+    if (isRegionGone && unrestoredRegions(config).includes(region)) {
+      await refuseLastCopies(this.#rollout, this.#chosen, `${restoreLine(records, [region])} --discard`);
+    }
     const newcomers: DeployNode[] = [];
     for (const node of records.nodes.filter(({ isInvited }) => isInvited)) {
       // The invitation is from an earlier cluster, which these files also described.

@@ -34,6 +34,7 @@ const reportMs = 10_000;
 export class Backups {
   /** The operator has chosen the backup, or where it is. */
   readonly isChosen: boolean;
+  readonly isNamed: boolean;
   readonly isPartial: boolean;
   readonly #call: Call;
   readonly #directory: Directory;
@@ -41,7 +42,8 @@ export class Backups {
   #opened: Opened | null = null;
 
   constructor(call: Call, directory: Directory, open: () => Promise<Opened>) {
-    this.isChosen = call.text("backup") !== undefined || call.all("from").length > 0;
+    this.isNamed = call.text("backup") !== undefined;
+    this.isChosen = this.isNamed || call.all("from").length > 0;
     this.isPartial = call.on("partial");
     this.#call = call;
     this.#directory = directory;

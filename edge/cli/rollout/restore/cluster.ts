@@ -6,12 +6,20 @@ import type { ClusterConfig } from "../../../cluster/config_view.ts";
 import { addedFile } from "../../deploy/files.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
 import { regionOf, restoreLine, unrestoredRegions } from "../loss.ts";
-import type { Rollout } from "../rollout.ts";
+import { type Rollout, rolloutLine } from "../rollout.ts";
 import { type Survey, troubleOf } from "../survey.ts";
 import { namesOf, up } from "../up.ts";
 import { quote } from "../workspace.ts";
 import type { Verified } from "./backups.ts";
-import { checkRelease, refuse, refuseHolders, type Request, type Rest, untilOpen } from "./request.ts";
+import {
+  checkRelease,
+  refuse,
+  refuseHolders,
+  refuseReturned,
+  type Request,
+  type Rest,
+  untilOpen,
+} from "./request.ts";
 import { successorOf } from "./successor.ts";
 
 /** Null if there is nothing more to do. */
@@ -25,6 +33,14 @@ export async function restoreCluster(
   const found = await machines.look(rollout);
   const statuses = [...found.seen.values()].flatMap((one) => one.kind === "responds" ? [one.status] : []);
   const open = statuses.filter((status) => !isClosed(status));
+  const source = found.config === null ? directory.restoredFrom : found.config.restoredFrom;
+  const isClosedByHand = statuses.some((status) => isClosed(status) && status.restoring!.backup !== source);
+  if (open.length === 0 && isClosedByHand && !request.discards) {
+    refuse(
+      "the cluster is running, and was closed by hand, so it may have data. --discard replaces that with the backup",
+      `${rolloutLine(directory, "run")} -- doctor`,
+    );
+  }
   const backup = open.length === 0
     ? await lastBackup(rollout, request)
     : await overRunning(rollout, request, found, open);
@@ -45,8 +61,9 @@ export async function restoreCluster(
   const isAgreed = await request.confirm(rollout, [
     ...backup.description,
     ...continues ? ["continue an interrupted restore"] : [
-      ...machines.describe(found, nodes),
+      ...await machines.describe(rollout, found, nodes),
       `start a new cluster on ${namesOf(nodes)}, with new node keys, and closed to applications`,
+      "give it the settings and the root token of this directory, which must be your latest copy",
     ],
     "restore the layout and the data, then open the cluster",
     credentials === undefined
@@ -54,12 +71,15 @@ export async function restoreCluster(
       : `bring back the stored credentials, even if they were revoked since: ${
         credentials.map(({ name }) => name).join(", ") || "none"
       }`,
-    `LOSE all writes since ${at}${open.length > 0 ? ", including all that the running nodes have" : ""}`,
+    `LOSE all writes since ${at}${
+      open.length > 0 || isClosedByHand ? ", including all that the running nodes have" : ""
+    }`,
   ]);
   if (!isAgreed) return null;
   if (!continues) {
     const probe = await directory.nodeWithKey();
     if (probe !== undefined) await rollout.driver.check?.([machines.target(probe)], { isEmpty: true });
+    await refuseReturned(rollout, request, found, nodes);
     await machines.empty(rollout, found, nodes);
     rollout.say(
       `writing new node keys to ${directory.path}; commit it afterwards, and update your copies of its secrets`,
@@ -103,8 +123,20 @@ async function overRunning(
     regionOf,
   );
   const troubled = [lost, unwell, strangers].find((regions) => regions.length > 0);
+  if (troubled !== undefined && discards) {
+    const backup = await lastBackup(rollout, request);
+    const { restoredFrom } = config ?? directory;
+    if (restoredFrom === undefined || backups.isNamed && backup.name !== restoredFrom) return backup;
+    // This may be the command that has restored it, repeated while a node is down.
+    const how = backup.name === restoredFrom ? "stop all its nodes first" : `add --backup ${backup.name}`;
+    refuse(
+      `the cluster was already restored from backup ${restoredFrom}, and is open on ${
+        namesOf(responding)
+      }. Only to replace it again, ${how}`,
+      `${rolloutLine(directory, "run")} -- doctor`,
+    );
+  }
   if (troubled !== undefined) {
-    if (discards) return await lastBackup(rollout, request);
     refuse(
       `the cluster is not lost, because it runs on ${open.map(({ node }) => node).join(", ")}. ` +
         "A restore of regions keeps their data; --discard replaces it with the backup",

@@ -45,9 +45,21 @@ export class Machines {
     return found;
   }
 
-  /** Throws unless each of the nodes has a machine to run on. */
+  /** Throws unless each of the nodes has a machine to run on. No survey covers a new host, so none may run there. */
   async check({ driver }: Rollout, nodes: readonly DeployNode[]): Promise<void> {
     const results = await Promise.allSettled(nodes.map((node) => driver.stateOf(this.target(node))));
+    const taken = nodes.find(({ name }, index) =>
+      this.moved.has(name) && results[index]!.status === "fulfilled" && results[index]!.value === "running"
+    );
+    if (taken !== undefined) {
+      throw new CarillonError(
+        "check-failed",
+        `Cannot restore: ${taken.name} is already running on ${
+          hostOf(this.target(taken))
+        }. Nothing was changed. ` +
+          "If a colleague has restored it, use that copy of the directory. Otherwise stop it there",
+      );
+    }
     const failure: unknown = results.find((one) => one.status === "rejected")?.reason;
     if (failure === undefined) return;
     if (!(failure instanceof CarillonError) || !["systemd", "docker"].includes(this.#platform)) throw failure;
@@ -75,16 +87,31 @@ export class Machines {
   }
 
   /** The lines of a plan. */
-  describe({ seen }: Survey, nodes: readonly DeployNode[]): string[] {
-    const used = nodes.filter(({ name }) =>
-      seen.get(name)!.kind !== "absent" && !isUnreachable(seen.get(name))
+  async describe({ driver }: Rollout, { seen }: Survey, nodes: readonly DeployNode[]): Promise<string[]> {
+    // A volume outlasts its container.
+    const isUsed = await allOf(
+      nodes.map(async (node) =>
+        seen.get(node.name)!.kind === "absent"
+          ? await driver.mayHaveData(node)
+          : !isUnreachable(seen.get(node.name))
+      ),
     );
+    const used = nodes.filter((_, index) => isUsed[index]);
     const stop = used.every(({ name }) => isDown(seen.get(name))) ? "" : "stop the nodes and ";
-    const fate = this.#platform === "systemd" ? "set aside the data" : "DELETE the volumes";
-    return [
-      ...used.length > 0 ? [`${stop}${fate} of ${namesOf(used)}`] : [],
-      ...[...this.moved.values()].map((node) => `move ${node.name} to ${hostOf(node)}`),
-    ];
+    const fate = driver.keepsRetiredData ? "set aside the data" : "DELETE the volumes";
+    const lines = used.length > 0 ? [`${stop}${fate} of ${namesOf(used)}`] : [];
+    for (const node of nodes.filter(({ name }) => this.moved.has(name))) {
+      const target = this.target(node);
+      lines.push(`move ${node.name} to ${hostOf(target)}`);
+      if (await driver.mayHaveData(target)) lines.push(`${fate} of ${node.name} on ${hostOf(target)}`);
+      if (!isUnreachable(seen.get(node.name))) continue;
+      lines.push(
+        `warning: ${
+          hostOf(node)
+        } cannot be reached, and may still be serving; if it returns, wipe it before clients can reach its old data`,
+      );
+    }
+    return lines;
   }
 
   /** Takes the nodes off their old machines, as far as those can be reached, and off their new ones. */
@@ -92,11 +119,7 @@ export class Machines {
     if (nodes.length === 0) return;
     rollout.say(`emptying the machines of ${namesOf(nodes)}`);
     await allOf(nodes.map(async (node) => {
-      if (this.moved.has(node.name) && isUnreachable(seen.get(node.name))) {
-        rollout.say(
-          `${hostOf(node)} cannot be reached; if it returns, wipe it before clients can reach its old data`,
-        );
-      } else if (this.moved.has(node.name)) await rollout.driver.retire(node);
+      if (this.moved.has(node.name) && !isUnreachable(seen.get(node.name))) await rollout.driver.retire(node);
       await rollout.driver.retire(this.target(node));
     }));
   }

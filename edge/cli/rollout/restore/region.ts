@@ -7,10 +7,10 @@ import { parseName } from "../../../backups/stored.ts";
 import type { ClusterConfig, GroupConfig } from "../../../cluster/config_view.ts";
 import { joinPath, readTextIfThere } from "../../../runtime/system.ts";
 import { pendingButMoves } from "../../cluster/cluster.ts";
-import { regionOf } from "../loss.ts";
+import { refuseLastCopies, regionOf } from "../loss.ts";
 import { announceMove, currentBeside } from "../replace.ts";
 import type { Rollout } from "../rollout.ts";
-import { reaches } from "../survey.ts";
+import { isUnreachable, reaches } from "../survey.ts";
 import { namesOf, up } from "../up.ts";
 import { quote } from "../workspace.ts";
 import type { Verified } from "./backups.ts";
@@ -20,6 +20,7 @@ import {
   closingLevel,
   refuse,
   refuseHolders,
+  refuseReturned,
   type Request,
   type Rest,
   untilOpen,
@@ -47,18 +48,27 @@ export async function restoreRegions(
   await checkPossible(request, regions, loss);
   await machines.check(rollout, joining);
   await checkRelease(rollout, request, loss.via);
-  await refuseHolders(rollout, request, found, joining.filter(({ name }) => lost.includes(name)));
+  const replaced = joining.filter(({ name }) => lost.includes(name));
+  await refuseHolders(rollout, request, found, replaced);
+  if (givenUp.length > 0 && !request.discards) {
+    const removed = joining.filter(({ name }) =>
+      config.nodes.every((node) => node.name !== name) && !isUnreachable(found.seen.get(name))
+    );
+    await refuseLastCopies(rollout, removed, request.again("--discard"));
+  }
   const sources: Sources = isEmpty ? new Map() : await sourcesOf(rollout, request, regions, loss);
   const roles = [
     ...saved,
     ...manualRoles(loss, sources).filter(([group]) => saved.every(([one]) => one !== group)),
   ];
   const emptied = isEmpty ? [...uncopied, ...givenUp] : [];
-  if (!await request.confirm(rollout, planOf(request, loss, sources, roles, emptied))) return null;
+  const plan = planOf(await machines.describe(rollout, found, joining), loss, sources, roles, emptied);
+  if (!await request.confirm(rollout, plan)) return null;
 
   await rollout.driver.check?.([loss.via]);
   const moved = joining.find((node) => machines.moved.has(node.name) && (!node.isInvited || node.isRebuilt));
   const current = moved === undefined ? [] : await currentBeside(rollout, moved);
+  await refuseReturned(rollout, request, found, replaced);
   await saveRoles(request.directory, roles);
   await removeLost(rollout, request, loss, sources);
   if (emptied.length > 0) await rollout.command(["backup", "open", "--group", emptied.join()], loss.via);
@@ -197,18 +207,18 @@ async function sourcesOf(
 }
 
 function planOf(
-  { machines }: Request,
+  onMachines: readonly string[],
   loss: RegionLoss,
   sources: Sources,
   roles: readonly string[][],
   emptied: readonly string[],
 ): string[] {
-  const { found, config, lost, joining, losses, givenUp } = loss;
+  const { config, lost, joining, losses, givenUp } = loss;
   return [
     ...new Set([...sources.values()].flatMap(({ description }) => description)),
     ...sources.size + emptied.length === 0 ? ["use no backup, because every group has a surviving copy"] : [],
     ...lost.length > 0 ? [`remove the old ${lost.join(", ")} from the cluster`] : [],
-    ...machines.describe(found, joining),
+    ...onMachines,
     ...joining.length > 0 ? [`invite and start ${namesOf(joining)}, with new node keys`] : [],
     ...roles.map((words) => `run: carillon groups set ${words.join(" ")}`),
     ...losses.map(({ group, by }) =>

@@ -2,9 +2,10 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
 import type { Directory } from "../directory.ts";
-import type { Rollout } from "../rollout.ts";
-import type { Survey } from "../survey.ts";
-import { quote } from "../workspace.ts";
+import { releaseOf } from "../levels.ts";
+import { allOf } from "../lock.ts";
+import { type Rollout, rolloutLine } from "../rollout.ts";
+import { sight, type Survey } from "../survey.ts";
 import type { Backups } from "./backups.ts";
 import type { Machines } from "./machines.ts";
 
@@ -32,11 +33,11 @@ export const closingLevel = 4;
 
 /** The new nodes must be able to start before the old ones are taken away. `node`: where an image can be tried. */
 export async function checkRelease(
-  { driver }: Rollout,
-  { directory, again }: Request,
+  rollout: Rollout,
+  { again }: Request,
   node: DeployNode,
 ): Promise<void> {
-  const release = await directory.releaseOf(async (image) => await driver.versionOf?.(node, image) ?? null);
+  const release = await releaseOf(rollout, node);
   if (release !== null && release.level < closingLevel) {
     refuse(
       `${release.name} is too old to keep applications away from the data. Replace it with 0.3.0 or later`,
@@ -60,8 +61,26 @@ export async function refuseHolders(
       names.join(", ")
     } may still have data, which would be newer than any backup. Start what can be started. ` +
       `Only if that data is lost or worthless, run "${request.again("--discard")}"`,
-    `carillon rollout up ${names.join(" ")} --dir ${quote(request.directory.path)}`,
+    rolloutLine(request.directory, `up ${names.join(" ")}`),
   );
+}
+
+/**
+ * Must come just before the first change. Verifying a backup and confirming a plan can take hours, in which machines may
+ * return or a colleague may restore them: where no node runs, there is no lock.
+ */
+export async function refuseReturned(
+  rollout: Rollout,
+  request: Request,
+  found: Survey,
+  nodes: readonly DeployNode[],
+): Promise<void> {
+  const away = nodes.filter(({ name }) => found.seen.get(name)!.kind !== "responds");
+  const now = await allOf(away.map(async (node) => [node.name, await sight(rollout.driver, node)] as const));
+  const [name] = now.find(([, { kind }]) => kind === "responds") ?? [];
+  if (name !== undefined) refuse(`${name} has come up since the plan was made`, request.again("").trim());
+  await request.machines.check(rollout, nodes);
+  await refuseHolders(rollout, request, { ...found, seen: new Map([...found.seen, ...now]) }, nodes);
 }
 
 /** Waits until no node refuses calls for these groups, or for the cluster. */

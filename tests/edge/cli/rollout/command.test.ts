@@ -226,3 +226,17 @@ test("systemd: the unit may write to the directory of the backups", async () => 
     '\nReadWritePaths="-/mnt/my backups"\n',
   );
 });
+
+test(
+  "Kubernetes: a volume that is too full for the invitation may have data",
+  inRealTime(async () => {
+    const directory = folder();
+    const kubectl = `case "$*" in
+    create*) echo '{"metadata":{}}' ;;
+    "get pod"*) echo '{"status":{"initContainerStatuses":[{"name":"key","state":{"terminated":{"exitCode":1}}}]}}' ;;
+    *) echo '{"fra-1.invitation":"","fra-2.key":""}' ;;
+  esac`;
+    const driver = drivers["kubernetes"]!(workspaceWith(directory, { kubectl }));
+    expect(await Promise.all(nodes.map((node) => driver.mayHaveData(node)))).toEqual([true, true, false]);
+  }),
+);

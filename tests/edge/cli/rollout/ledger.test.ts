@@ -60,20 +60,37 @@ class Team {
   });
   readonly files = new Map(nodes.map((node) => [node, new Map<string, Uint8Array>()]));
   readonly said: string[] = [];
+  /** The command level of the nodes' data. */
+  level = 3;
   readonly #found = {
     config: null,
-    seen: new Map(nodes.map(({ name }) => [name, { kind: "responds" }])),
+    seen: new Map(nodes.map(({ name }) => [name, { kind: "responds", status: {} }])),
   } as unknown as Survey;
   readonly #rollout = {
     records: { nodes },
     say: (line: string) => this.said.push(line),
     begins: () => true,
     lookAlone: () => Promise.resolve(this.#found),
+    look: () => Promise.resolve(this.#found),
     driver: {
+      exec: (_: DeployNode, script: string) =>
+        Promise.resolve({
+          code: 0,
+          stdout: script.includes("superblock") ? `format ${this.level + 2}\n`.repeat(4) : btoa("commands/3"),
+        }),
       filesOf: (node: DeployNode) => Promise.resolve(new Map(this.files.get(node))),
       saveReceipt: (node: DeployNode, text: string) => this.files.get(node)!.set("receipt", bytesOf(text)),
     },
   } as unknown as Rollout;
+
+  /** A new cluster, whose nodes have no history. */
+  async restore(directory: string): Promise<void> {
+    for (const node of nodes) this.files.set(node, new Map([[`secrets/${node.name}.key`, bytesOf("new")]]));
+    await this.up(edit(directory, { [config]: 'cluster.restoredFrom = "monday"\n' }));
+    Object.assign(this.#found, {
+      config: { restoredFrom: "monday", nodes: nodes.map(({ name }) => ({ name, keys: ["new"] })) },
+    });
+  }
 
   /** As 0.2.0 does it, without a receipt. */
   install(directory: string, chosen = nodes): void {
@@ -94,6 +111,8 @@ class Team {
       driverIn: () => Promise.reject(),
     });
     this.said.length = 0;
+    this.#rollout.records.keysOf = async (name) =>
+      [await workspaceOf(directory).read(`secrets/${name}.key`) ?? []].flat();
     await ledger.review(this.#rollout, this.#found);
     this.install(directory, chosen);
     if (!isKilled) await ledger.record(this.#rollout, chosen);
@@ -193,6 +212,29 @@ test("a node that has missed a rotation is put back without the revoked token", 
     [s3]: "first",
     [token]: "rotated",
   });
+});
+
+test("a node is not put back on an executable that its data has outgrown", async () => {
+  const team = new Team();
+  await team.up(edit(team.mine, { carillon: "commands/3", "carillon@.service": "" }));
+  edit(team.mine, { ...setting(2), carillon: "commands/4" });
+  for (team.level of [3, 4]) {
+    expect(await team.previousOf(team.mine, nodes[0]!)).toMatchObject({
+      ...setting(1),
+      carillon: `commands/${team.level}`,
+    });
+  }
+});
+
+test("no copy brings the files or node keys of a lost cluster to the restored one", async () => {
+  const team = new Team();
+  const theirs = copyOf(team.mine);
+  await team.restore(team.mine);
+  await expect(team.up(theirs)).rejects.toThrow(unseen(config));
+  edit(theirs, { [config]: filesIn(team.mine)[config]!, "secrets/fra-2.key": "old" });
+  await expect(team.up(theirs)).rejects.toThrow(unseen("secrets/fra-2.key"));
+  await team.fetch(theirs);
+  await team.up(theirs);
 });
 
 test("a fresh copy for install.sh may bring new settings, but no replaced ones", async () => {

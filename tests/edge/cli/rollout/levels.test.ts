@@ -25,6 +25,7 @@ const failureOf = (run: Promise<void>): Promise<string> => run.then(() => "", ({
 /** Release 1 is 0.2.0, and release 2 is 0.3.0. */
 class Levelled extends Fleet {
   level = 3;
+  readonly path = "my deployment";
   readonly data = folder();
 
   static async running(): Promise<Levelled> {
@@ -67,6 +68,7 @@ test("an upgrade is held, rolled back and finished, and then the earlier release
   fleet.release = 2;
   await fleet.run((rollout) => up(rollout, { holds: true }));
   expect(fleet.said.join("\n")).toContain("the upgrade is held at command level 3");
+  expect(fleet.said.join("\n")).toContain("carillon rollout finish --dir 'my deployment'");
   fleet.release = 1;
   await fleet.run(up);
   expect(await failureOf(fleet.run((rollout) => finish(rollout, [])))).toContain(

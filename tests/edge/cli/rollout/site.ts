@@ -41,6 +41,9 @@ export class Site implements AsyncDisposable {
   diesAfter: (action: string) => boolean = () => false;
   /** All input that was sent to commands beside nodes. */
   streamed = "";
+  /** Runs when the machines check their files, which a restore has them do after its plan. */
+  onCheck: () => Promise<void> = () => Promise.resolve();
+  keepsRetiredData = true;
   #hasDied = false;
   readonly #hosts = new Map<string, string>();
   readonly #processes = new Map<string, SimulatedProgram>();
@@ -188,6 +191,8 @@ export class Site implements AsyncDisposable {
     const record = (node: DeployNode): void =>
       writeFileSync(path(node, "started"), this.#read("carillon.toml"));
     return {
+      keepsRetiredData: this.keepsRetiredData,
+      check: () => this.onCheck(),
       stateOf: on(null, (node) => {
         const process = this.#processes.get(hostOf(node));
         if (process?.exitCode === null && process.signalCode === null) return "running";

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { vacate } from "../../../../edge/cli/rollout/replace.ts";
 import { up } from "../../../../edge/cli/rollout/up.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
-import { Fleet } from "./fleet.ts";
+import { Fleet, nodesOf } from "./fleet.ts";
 
 onVirtualTime();
 
@@ -26,6 +26,16 @@ test("no machine changes if the last one refuses the files", async () => {
     "Cannot use the files",
   );
   expect([fleet.actions, installed(fleet)]).toEqual([[], [1, 1, 1]]);
+});
+
+test("an added node is not retired for files that no node accepts", async () => {
+  const fleet = new Fleet(["fra"]);
+  fleet.nodes.push(...nodesOf("sin", { isInvited: true }));
+  await fleet.run(up);
+  [fleet.actions.length, fleet.refusing] = [0, "fra-1"];
+  const node = fleet.node("sin-1");
+  expect(await failureOf(fleet.run((rollout) => vacate(rollout, node, node)))).toBe("Cannot use the files");
+  expect(fleet.actions).toEqual([]);
 });
 
 test("a node that the cluster cannot spare gets no files", async () => {

@@ -1,0 +1,75 @@
+/** Restores that would destroy live data or its only copy, against real nodes on virtual time. */
+import { expect, test } from "bun:test";
+import { cpSync, rmSync } from "node:fs";
+import { Site } from "./site.ts";
+
+async function start(site: Site, sizes: Readonly<Record<string, number>>): Promise<void> {
+  await site.start(sizes);
+  await site.at("fra-1", "kv put a 1");
+  await site.backedUp();
+}
+
+test("a repetition with --discard keeps the restored cluster, also while a node is down", async () => {
+  await using site = new Site();
+  await start(site, { fra: 1, sin: 1 });
+  await site.lose("");
+  const first = /use backup (\S+),/.exec(await site.must("restore --yes --discard"))![1];
+  await site.backedUp();
+  site.stop("sin");
+  expect(await site.refused(`restore --yes --discard --backup ${first}`)).toContain("stop all its nodes");
+  const named = /--backup [\w-]+/.exec(await site.refused("restore --yes --discard"))![0];
+  expect(await site.must(`restore --dry-run --discard ${named}`)).toContain(
+    "all that the running nodes have",
+  );
+});
+
+test("a cluster that was closed by hand is not taken for an empty one", async () => {
+  await using site = new Site();
+  await start(site, { fra: 1 });
+  await site.at("fra-1", "backup close yesterday");
+  expect(await site.refused("restore --yes")).toContain("closed by hand");
+});
+
+test("a node that returns while the operator reads the plan is kept", async () => {
+  await using site = new Site();
+  await start(site, { fra: 1 });
+  site.stop("fra");
+  site.onCheck = () => (site.boot("fra-1"), site.noticed());
+  expect(await site.refused("restore --yes --discard")).toContain("fra-1 has come up since");
+});
+
+test("an older copy of the directory does not empty the machines of a colleague's restore", async () => {
+  await using site = new Site();
+  await start(site, { fra: 1 });
+  const older = `${site.directory}.older`;
+  cpSync(site.directory, older, { recursive: true });
+  site.dead.add(site.stop("fra")[0]!);
+  const restore = "restore --yes --discard --host fra-1=10.0.0.41";
+  const plan = await site.must(`${restore} --dry-run`);
+  await site.must(restore);
+  rmSync(site.directory, { recursive: true });
+  cpSync(older, site.directory, { recursive: true });
+  expect(await site.refused(restore)).toContain("fra-1 is already running on 10.0.0.41");
+  expect(plan).toContain("10.0.0.11 cannot be reached");
+  site.stop("fra");
+  expect(await site.must(`${restore} --dry-run`)).toContain("set aside the data of fra-1 on 10.0.0.41");
+});
+
+test("the volumes of a region that was given up by hand are deleted only on request", async () => {
+  await using site = new Site();
+  site.keepsRetiredData = false;
+  await site.start({ fra: 1 });
+  await site.addRegion("sin", 1);
+  await site.at("fra-1", "kv put sin/a 1");
+  await site.backedUp();
+  site.stop("sin");
+  await site.noticed();
+  await site.at("fra-1", "recover --lose sin-1 --give-up sin");
+  for (const words of ["add-region sin", "restore --region sin --yes"]) {
+    expect(await site.refused(words)).toMatch(/only copy.*rollout restore .*--discard/s);
+  }
+  expect(await site.must("up")).toContain("skipping sin-1");
+  expect(await site.must("restore --region sin --discard --dry-run")).toContain(
+    "DELETE the volumes of sin-1",
+  );
+});
