@@ -43,6 +43,15 @@ export class OlderRelease implements AsyncDisposable {
     return [process.execPath, join(this.directory, "edge/main.ts")];
   }
 
+  /** Builds its executable. */
+  compile(file: string): void {
+    const flags = ["--compile", "--bytecode", "--format=esm", "--outfile", file];
+    const { exitCode, stderr } = Bun.spawnSync([process.execPath, "build", "edge/main.ts", ...flags], {
+      cwd: this.directory,
+    });
+    if (exitCode !== 0) throw new Error(`Cannot build ${file}: ${stderr}`);
+  }
+
   /** Its library. Today's types describe it well enough. */
   async library(): Promise<typeof import("../../mod.ts")> {
     return await import(join(this.directory, "mod.ts"));

@@ -304,6 +304,12 @@ export class ComposeDriver extends ContainerDriver {
 
   /** On a new machine, a look into the volume would first build the image and create the network. */
   async #isUnused(node: DeployNode): Promise<boolean> {
+    // The operator may have mounted something else.
+    const mounts = (await this.workspace.read("compose.yaml") ?? "").replaceAll('"', "");
+    const overrides = await this.workspace.present(["compose.override.yaml", "compose.override.yml"]);
+    const isGenerated = mounts.includes(`type: volume, source: ${node.name},`) &&
+      !/^volumes:[^]*\b(name|driver\w*):/m.test(mounts);
+    if (!isGenerated || overrides.length > 0) return false;
     const volumes = (await this.must(node, "check", ["volume", "ls", "--quiet"])).split("\n");
     return !volumes.some((name) => name.endsWith(node.name)) && await this.stateOf(node) === "absent";
   }

@@ -6,7 +6,7 @@ import { namesIn } from "../../runtime/subprocess.ts";
 import { hostName, joinPath, readBytes, removeTree, temporaryDirectory } from "../../runtime/system.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { factsOf } from "../../runtime/x509.ts";
-import { configFile, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import { addedFile, configFile, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { unitFile } from "../deploy/systemd.ts";
 import { word } from "../failure.ts";
@@ -73,7 +73,7 @@ export class DirectoryLedger implements Ledger {
     const unseen = [
       ...new Set([...await this.#unseen(seen), ...await this.#ofLostCluster(rollout, found, seen)]),
     ];
-    if (!isQuiet || unseen.length > 0) this.#showChanges(rollout);
+    if (!isQuiet || unseen.length > 0) this.#showChanges(rollout, unseen);
     if (unseen.length > 0 && !this.#options.overwrites) {
       const receipt = newestOf(this.#installed)?.receipt;
       const origin = receipt
@@ -198,19 +198,19 @@ export class DirectoryLedger implements Ledger {
       const isEarlier = textOf(theirs?.content).includes(backup) && !textOf(own?.content).includes(backup);
       if (isEarlier && !await seen.follows(configFile, theirs, own, receipt)) paths.push(configFile);
       const path = `${secretsDirectory}/${node.name}.key`;
-      const keys = node.isInvited || node.isRebuilt || !files.has(path)
-        ? []
-        : await records.keysOf(node.name);
+      const keys = node.isInvited || !files.has(path) ? [] : await records.keysOf(node.name);
       const listed = config!.nodes.flatMap((one) => one.keys);
       if (keys.length > 0 && !keys.some((key) => listed.includes(key))) paths.push(path);
     }
     return paths;
   }
 
-  #showChanges({ say }: Rollout): void {
+  #showChanges({ say }: Rollout, unseen: readonly string[]): void {
     const names = new Map<string, string[]>();
     for (const { node, receipt, versions } of this.#installed) {
-      const paths = differing(versions, this.#own).filter((path) => receipt !== null || versions.has(path));
+      const paths = differing(versions, this.#own).filter((path) => receipt !== null || versions.has(path))
+        // No node reads that file.
+        .filter((path) => path !== addedFile || unseen.includes(path));
       const text = changesBetween(versions, this.#own, paths).join("\n");
       if (text !== "") names.set(text, [...names.get(text) ?? [], node.name]);
     }

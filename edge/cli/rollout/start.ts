@@ -42,9 +42,9 @@ export async function reverted(
   wasReady: boolean,
   failed?: DeployNode,
 ): Promise<unknown> {
-  if (!(error instanceof CarillonError) || !error.facts["crashed"] && !error.facts["certificate"]) {
-    return error;
-  }
+  if (!(error instanceof CarillonError)) return error;
+  const isLate = wasReady && error.code === "timeout";
+  if (!isLate && !error.facts["crashed"] && !error.facts["certificate"]) return error;
   const reason = error.message.replace(/; try: .*/s, "");
   const back: DeployNode[] = [];
   try {
@@ -72,5 +72,10 @@ export async function reverted(
   const outcomes = back.map(({ name }) =>
     `${name} is back on its previous files, and ${wasReady ? "is ready" : "responds"}`
   );
-  return restated(error, `${reason}. ${outcomes.join(". ")}. Correct the files in the directory first`);
+  return restated(
+    error,
+    `${reason}. ${outcomes.join(". ")}. Correct the files in the directory first${
+      isLate ? ", or give it more time with --wait" : ""
+    }`,
+  );
 }

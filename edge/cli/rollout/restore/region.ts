@@ -5,6 +5,7 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import { parseName } from "../../../backups/stored.ts";
 import type { ClusterConfig, GroupConfig } from "../../../cluster/config_view.ts";
+import { recoverCommand } from "../../../cluster/recovery.ts";
 import { joinPath, readTextIfThere } from "../../../runtime/system.ts";
 import { pendingButMoves } from "../../cluster/cluster.ts";
 import { refuseLastCopies, regionOf } from "../loss.ts";
@@ -57,6 +58,7 @@ export async function restoreRegions(
     await refuseLastCopies(rollout, removed, request.again("--discard"));
   }
   const sources: Sources = isEmpty ? new Map() : await sourcesOf(rollout, request, regions, loss);
+  checkLevel(request, loss);
   const roles = [
     ...saved,
     ...manualRoles(loss, sources).filter(([group]) => saved.every(([one]) => one !== group)),
@@ -116,7 +118,7 @@ async function checkPossible(
   regions: readonly string[],
   loss: RegionLoss,
 ): Promise<void> {
-  const { config, status, lost, losses, joining, uncopied, givenUp } = loss;
+  const { config, lost, losses, joining, uncopied, givenUp } = loss;
   const dir = `--dir ${quote(directory.path)}`;
   const staying = [...machines.moved.keys()].find((name) => joining.every((node) => node.name !== name));
   if (staying !== undefined) {
@@ -132,19 +134,6 @@ async function checkPossible(
     refuse(
       `only ${lost[0]} is lost, and every group has a quorum`,
       `carillon rollout replace ${lost[0]} ${dir}`,
-    );
-  }
-  if ((status.heldLevel ?? closingLevel) < closingLevel) {
-    refuse(
-      "the upgrade is held, so the nodes cannot keep applications away from the data",
-      `carillon rollout finish ${dir}${lost.length > 0 ? ` --lost ${lost.join()}` : ""}`,
-    );
-  }
-  if ((status.commandLevel ?? 0) < closingLevel) {
-    refuse(
-      "the nodes must run 0.3.0 to keep applications away from the data. Recover without the lost nodes, " +
-        'upgrade the others with "rollout up", and repeat this command',
-      `carillon rollout run ${dir} --via ${loss.via.name} -- recover`,
     );
   }
   const tied = config.groups.find(({ name, spans }) =>
@@ -164,6 +153,32 @@ async function checkPossible(
     refuse(
       "nodes.yaml is from an earlier release, whose pods take no invitation",
       `carillon deploy kubernetes --out ${quote(directory.path)} --force`,
+    );
+  }
+}
+
+/** What it suggests cannot be undone, so it follows the checks of the machines and the backup. */
+function checkLevel({ directory }: Request, { via, status, lost, losses, uncopied }: RegionLoss): void {
+  const dir = `--dir ${quote(directory.path)}`;
+  if ((status.heldLevel ?? closingLevel) < closingLevel) {
+    refuse(
+      "the upgrade is held, so the nodes cannot keep applications away from the data",
+      `carillon rollout finish ${dir}${lost.length > 0 ? ` --lost ${lost.join()}` : ""}`,
+    );
+  }
+  if ((status.commandLevel ?? 0) < closingLevel) {
+    const reason = "the nodes must run 0.3.0 to keep applications away from the data";
+    if (lost.length === 0) {
+      refuse(`${reason}. Upgrade them, and repeat this command`, `carillon rollout up ${dir}`);
+    }
+    refuse(
+      `${reason}. If the disks of ${
+        lost.join(", ")
+      } are lost for good, stop their applications, recover without them, ` +
+        'upgrade the others with "rollout up", and repeat this command',
+      `carillon rollout run ${dir} --via ${via.name} -- ${
+        losses.length + uncopied.length === 0 ? `nodes remove ${lost[0]}` : recoverCommand(lost, uncopied)
+      }`,
     );
   }
 }

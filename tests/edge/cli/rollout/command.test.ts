@@ -240,3 +240,16 @@ test(
     expect(await Promise.all(nodes.map((node) => driver.mayHaveData(node)))).toEqual([true, true, false]);
   }),
 );
+
+test(
+  "Compose: a node on an edited mount may have data, although it has no volume",
+  inRealTime(async () => {
+    const cwd = folder();
+    await deployed(cwd, ["compose", "--nodes", "fra-1,fra-2,fra-3", "--out", "d"]);
+    runHere(["sed", "-i.old", "s#type: volume, source: fra-1#type: bind, source: /data#", "d/compose.yaml"], {
+      cwd,
+    });
+    const driver = drivers["compose"]!(workspaceWith(join(cwd, "d"), { docker: "" }));
+    expect(await Promise.all(nodes.map((node) => driver.mayHaveData(node)))).toEqual([true, false, false]);
+  }),
+);

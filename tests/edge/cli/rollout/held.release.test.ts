@@ -1,14 +1,16 @@
-/** A deployment of one node that 0.2.0 has generated and started. */
+/** Deployments that 0.2.0 has generated and started. */
 import { expect } from "bun:test";
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { needsRelease, OlderRelease } from "../../../harness/older_release.ts";
 import { bring, newFolder, runHere } from "../deploy/kit.ts";
 import { Machine, withMachine } from "../deploy/machine.ts";
+import { Operator } from "../deploy/operator.ts";
 
 const release = "a419f3e2";
+const withRelease = OlderRelease.exists(release) ? withMachine : needsRelease(release);
 
-(OlderRelease.exists(release) ? withMachine : needsRelease(release))(
+withRelease(
   "its upgrade is held, interrupted, rolled back and finished",
   async () => {
     await using older = await OlderRelease.of(release);
@@ -17,16 +19,7 @@ const release = "a419f3e2";
     try {
       const [written, directory] = [join(cwd, "deploy/systemd"), "/root/deploy"];
       runHere([...older.command, "deploy", "systemd"], { cwd });
-      runHere([
-        process.execPath,
-        "build",
-        "--compile",
-        "--bytecode",
-        "--format=esm",
-        "edge/main.ts",
-        "--outfile",
-        join(written, "old"),
-      ], { cwd: older.directory });
+      older.compile(join(written, "old"));
       bring(machine, written, directory);
       machine.write(
         "/usr/local/bin/systemctl",
@@ -64,3 +57,54 @@ const release = "a419f3e2";
   },
   400_000,
 );
+
+type Run = (script: string) => Promise<string>;
+
+/** Two regions of 0.2.0 on Compose, with a backup in `saved`. In scripts, `carillon` is this release. */
+async function composed(machine: Machine): Promise<Run> {
+  await using older = await OlderRelease.of(release);
+  older.compile(join(older.directory, "old"));
+  machine.copy(join(older.directory, "old"), "/root/old");
+  const operator = new Operator(machine, "compose");
+  await operator.run(`mkdir new; cp /usr/local/bin/carillon new
+    ./old deploy compose --regions fra,sin --nodes-per-region 1 --out d; cp old d/carillon; sh d/up.sh
+    sh d/cli.sh kv put sin/a kept; sh d/cli.sh backup save - > saved; cp new/carillon d`);
+  return (script) => operator.run(`PATH=/root/new:$PATH; exec 2>&1; ${script}`);
+}
+
+const loseSin = "(cd d; docker compose rm --stop --force sin-1); docker volume rm sin-1";
+const restore = "carillon rollout restore --dir d --region sin --from saved --yes --wait 90s";
+
+/** The command that a refused restore suggests, once the cluster has noticed the loss. */
+async function wayOut(run: Run): Promise<string> {
+  await run(`${loseSin}; until sh d/cli.sh recover 2>&1 | grep -q sin-1; do sleep 1; done`);
+  return /try: (.*)/.exec(await run(`! ${restore}`))![1]!;
+}
+
+withRelease(
+  "Compose: a held upgrade is reverted and rolled back, and is finished for a lost region",
+  async () => {
+    await using machine = await Machine.make();
+    const run = await composed(machine);
+    expect(await run("sed -i s#/tls.key#/none.key# d/carillon.toml; ! sh d/up.sh --hold")).toContain(
+      "fra-1 is back on its previous files",
+    );
+    expect(await run("sed -i s#/none.key#/tls.key# d/carillon.toml; sh d/up.sh --hold")).toContain(
+      "held at command level 3",
+    );
+    expect(await run("cp old d/carillon; sh d/up.sh; sh d/cli.sh --version")).toEndWith("0.2.0\n");
+    await run("cp new/carillon d; sh d/up.sh");
+    const finish = await wayOut(run);
+    expect(finish).toBe("carillon rollout finish --dir d --lost sin-1");
+    expect(await run(`${finish}; ${restore}; sh d/cli.sh kv get sin/a`)).toEndWith("kept");
+    expect(await run("cp old d/carillon; ! sh d/up.sh")).toContain("too old");
+  },
+  600_000,
+);
+
+withRelease("Compose: a region of 0.2.0 is restored by the printed steps", async () => {
+  await using machine = await Machine.make();
+  const run = await composed(machine);
+  const recover = await wayOut(run);
+  expect(await run(`${recover}; sh d/up.sh; ${restore}; sh d/cli.sh kv get sin/a`)).toEndWith("kept");
+}, 600_000);

@@ -267,6 +267,13 @@ test("git shows a revert, and says nothing about secrets", async () => {
   await expect(team.up(outdated)).rejects.toThrow(unseen(config));
 });
 
+test("added nodes are no change for the others", async () => {
+  const { team, mine, theirs } = await started();
+  await team.up(edit(mine, { "added.toml": "[regions.sin]" }));
+  expect(team.said).toEqual([]);
+  await expect(team.up(theirs)).rejects.toThrow(unseen("added.toml"));
+});
+
 test("a secret in the configuration is not shown", async () => {
   const { team, mine } = await started();
   await team.up(

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { vacate } from "../../../../edge/cli/rollout/replace.ts";
 import { up } from "../../../../edge/cli/rollout/up.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
-import { Fleet, nodesOf } from "./fleet.ts";
+import { Fleet, nodesOf, noSsh } from "./fleet.ts";
 
 onVirtualTime();
 
@@ -72,6 +72,32 @@ test("a node that responds between its exits is put back too", async () => {
   };
   expect(await failureOf(fleet.run(up))).toContain("fra-1 is back on its previous files");
   expect(installed(fleet)).toEqual([1, 1, 1]);
+});
+
+test("a node that never responds with its new files is put back at the limit", async () => {
+  const fleet = await outdated();
+  const restart = fleet.restart.bind(fleet);
+  fleet.restart = async (node) => {
+    await restart(node);
+    if (fleet.release === 2) fleet.box(node.name).startedAt = Infinity;
+  };
+  expect(await failureOf(fleet.run(up))).toMatch(
+    /does not respond.*is back on its previous files, and is ready.*--wait/,
+  );
+  expect(installed(fleet)).toEqual([1, 1, 1]);
+});
+
+test("the restore is named for an unreachable region, but not for one machine", async () => {
+  const fleet = new Fleet(["fra", "sin"]);
+  await fleet.run(up);
+  for (const name of ["sin-1", "sin-2", "sin-3"]) {
+    Object.assign(fleet.box(name), { state: "stopped", failure: noSsh });
+    const failures = [
+      await failureOf(fleet.run(up)),
+      await failureOf(fleet.run((rollout) => vacate(rollout, fleet.node(name), null))),
+    ];
+    for (const text of failures) expect(text.includes("rollout restore --region sin")).toBe(name !== "sin-1");
+  }
 });
 
 test("a return that does not make the node ready is reported as a failure", async () => {
