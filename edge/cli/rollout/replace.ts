@@ -9,7 +9,14 @@ import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { checkRelease } from "./levels.ts";
 import { allOf } from "./lock.ts";
-import { refuseEmptied, refuseLostQuorum, regionOf, restoreLine, unrestoredRegions } from "./loss.ts";
+import {
+  deadRegions,
+  refuseEmptied,
+  refuseLostQuorum,
+  regionOf,
+  restoreLine,
+  unrestoredRegions,
+} from "./loss.ts";
 import { dependingOn, obstacleToEmptying } from "./quorum.ts";
 import type { Rollout } from "./rollout.ts";
 import { isUnreachable, troubleOf, witnessOf } from "./survey.ts";
@@ -24,7 +31,7 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   const moves = moved !== null;
   // A mistyped host must not cost the old node.
   if (moves) await rollout.driver.stateOf(moved);
-  const first = await rollout.lookAlone(() => moves ? [] : [node]);
+  const first = await rollout.lookAlone((found) => moves || deadRegions(found).length > 0 ? [] : [node]);
   await rollout.ledger.review(rollout, first, { isQuiet: true });
   const found = await rollout.untilNoTwin(first, () => [node]);
   await checkRelease(rollout, found);
@@ -46,11 +53,12 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
     refuse(name, `the cluster has given up ${regionOf(node)}`, restore(regionOf(node)));
   }
   await refuseLostQuorum(rollout, found, [node]);
+  const old = seen.get(name)!;
+  if (!moves && old.kind === "failed") throw old.error;
   await refuseEmptied(rollout, found, [node]);
   if (!node.isInvited && (state === undefined || state === "leaving")) {
     refuse(name, `the cluster has removed it. List a machine under a new name in ${addedFile}`, "rollout up");
   }
-  const old = seen.get(name)!;
   if (!moves && old.kind === "responds" && state !== undefined) {
     return rollout.say(`${name} responds, so it keeps its data; to empty it, stop it first`);
   }

@@ -50,7 +50,8 @@ export async function reverted(
   try {
     for (const [node, previous] of nodes) {
       if (previous === null) continue;
-      if (node !== failed && (await sight(rollout.driver, node)).kind === "responds") continue;
+      // One that responds, but is late, may be catching up.
+      if ((isLate || node !== failed) && (await sight(rollout.driver, node)).kind === "responds") continue;
       if (back.length === 0) rollout.say(reason);
       back.push(node);
       rollout.say(`putting ${node.name} back on its previous files`);

@@ -241,7 +241,12 @@ function planOf(
         ? `continue the configuration from its copy on ${by}; tokens that were revoked just before the loss may work again`
         : `continue group ${group} from its copy on ${by}, and LOSE the last writes that had not reached it`
     ),
-    ...[...sources].flatMap(([group, { head }]) => [
+    ...[...sources].flatMap(([group, { name, head }]) => [
+      ...config.groups.filter((one) => one.name === group && (one.restoring ?? name) !== name).map((
+        { restoring },
+      ) =>
+        `warning: group ${group} was closed for backup ${restoring}; keys that were already restored from that one keep their values`
+      ),
       `keep group ${group} closed to applications until its data is back; credentials stay as they are`,
       ...givenUp.includes(group) && !config.restoring?.groups?.includes(group)
         ? [

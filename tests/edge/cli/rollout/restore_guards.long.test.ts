@@ -69,7 +69,8 @@ test("the volumes of a region that was given up by hand are deleted only on requ
     expect(await site.refused(words)).toMatch(/only copy.*rollout restore .*--discard/s);
   }
   expect(await site.must("up")).toContain("skipping sin-1");
-  expect(await site.must("restore --region sin --discard --dry-run")).toContain(
-    "DELETE the volumes of sin-1",
+  await site.at("fra-1", "backup close monday --group sin");
+  expect(await site.must("restore --region sin --discard --dry-run")).toMatch(
+    /DELETE the volumes of sin-1.*warning: group sin was closed for backup monday/s,
   );
 });
