@@ -104,6 +104,13 @@ async function readPart(
 }
 
 function backupOf({ name, parts: byName, failure, isKept = false }: Found): StoredBackup {
+  // A region that is only cut off continues to store a group that was given up, beside the part with its successor.
+  const groups = [...byName.values()].flatMap((part) => part?.groups ?? []);
+  for (const [key, part] of byName) {
+    if (part?.groups?.some((own) => groups.some(({ name, id }) => name === own.name && id > own.id))) {
+      byName.delete(key);
+    }
+  }
   const parts = [...byName.keys()].sort().flatMap((part) => byName.get(part) ?? []);
   const expected = new Set([...byName.keys(), ...parts.flatMap(({ parts }) => parts)]);
   const missing = [...expected].filter((part) => !byName.get(part));

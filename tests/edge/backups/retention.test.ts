@@ -88,6 +88,20 @@ test(
   }),
 );
 
+test("a region that was given up while it was only cut off does not spoil the later backups", async () => {
+  await using bucket = await startBucket();
+  await using cluster = await start(inBucket(bucket), { ap: 1, eu: 1, us: 1 });
+  await nextBackup(cluster, "eu1");
+  cluster.cut(["us1"], ["ap1", "eu1"]);
+  await cluster.sleep(everyMs);
+  await cluster.node("eu1").admin.finishRecovery(["us1"], { giveUp: ["us"] });
+  await nextBackup(cluster, "eu1");
+  const name = namesIn(bucket, "eu").at(-1)!;
+  await until("the old node has stored its part too", () => namesIn(bucket, "us").includes(name));
+  const { code, stderr } = await command(cluster, bucket, "inspect", `s3://b/orders/${name}`);
+  expect(code, stderr).toBe(0);
+});
+
 test("the backup from before a recovery stays, even while that is unfinished", async () => {
   await using bucket = await startBucket();
   await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 3 });
