@@ -5,7 +5,7 @@
 import { CarillonError, restated } from "../../../../core/errors.ts";
 import { neededParts } from "../../../backups/choice.ts";
 import { identitiesIn } from "../../../backups/encryption.ts";
-import { findBackup, plain, type Search } from "../../../backups/reading.ts";
+import { findBackup, plain, type Search, whereToLook } from "../../../backups/reading.ts";
 import type { Ran } from "../../../runtime/subprocess.ts";
 import { isDirectory, isThere, joinPath, readTextIfThere } from "../../../runtime/system.ts";
 import { type Joined, joinedFile, joinParts } from "../../../storage/backup/parts.ts";
@@ -30,6 +30,8 @@ export interface Verified extends Joined {
 }
 
 const reportMs = 10_000;
+const elsewhere =
+  "name another location with --from. A directory of backups must be mounted on the new machines";
 
 export class Backups {
   /** The operator has chosen the backup, or where it is. */
@@ -97,7 +99,9 @@ export class Backups {
         : "";
       throw restated(
         error,
-        `${error.message}${key}. Nothing was changed; try: carillon rollout restore --help`,
+        `${
+          error.message.replace(whereToLook, elsewhere)
+        }${key}. Nothing was changed; try: carillon rollout restore --help`,
       );
     }
   }

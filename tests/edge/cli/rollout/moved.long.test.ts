@@ -16,6 +16,9 @@ test("an older copy is told to fetch, and then knows the new machine", async () 
   cpSync(site.directory, copy, { recursive: true });
   for (const host of site.stop("sin")) site.dead.add(host);
   await site.noticed();
+  expect(await site.refused("restore --region sin --host sin-1=10.0.0.41 --backup monday")).toContain(
+    "with --from",
+  );
   await site.must("restore --region sin --yes --empty --host sin-1=10.0.0.41");
 
   const refused = await runProgram(["rollout", "restore", "--region", "sin", "--dir", copy]);
