@@ -22,10 +22,15 @@ export function partsOf(topology: RegionalTopology): Part[] {
   const all = topology.groups.filter(({ spans }) => spans.length === 0);
   const closed = all.filter((group) => awaitedBackup(topology, group) !== undefined);
   const open = all.filter((group) => !closed.includes(group));
-  return [
-    ...divide(topology, open, closed.length === 0),
-    ...closed.map(({ name }) => ({ name: `group.${name}`, groups: [name], writers: [] })),
-  ];
+  return withUncovered(divide(topology, open, closed.length === 0), topology);
+}
+
+/** Adds a part without writers for each group that these lack. */
+export function withUncovered(parts: readonly Part[], { groups }: RegionalTopology): Part[] {
+  const uncovered = groups.filter(({ name, spans }) =>
+    spans.length === 0 && !parts.some((part) => part.groups?.includes(name) ?? true)
+  );
+  return [...parts, ...uncovered.map(({ name }) => ({ name: `group.${name}`, groups: [name], writers: [] }))];
 }
 
 /** Writers are in regions that have the data already, and they store it in their own region's destination. */

@@ -21,7 +21,7 @@ import { type Hold, Ledger } from "./ledger.ts";
 import { describeLocation } from "./location.ts";
 import { isAfter, lossesIn, supersedes } from "./losses.ts";
 import { openDestination } from "./open.ts";
-import { type Part, partsOf } from "./parts.ts";
+import { type Part, partsOf, withUncovered } from "./parts.ts";
 import type { BackupPlan } from "./plan.ts";
 import { probe } from "./probe.ts";
 import { expire } from "./retention.ts";
@@ -234,13 +234,15 @@ export class Schedule {
   /** Throws if the snapshot fails or is partial. Later failures are reported and retried here. */
   async #make(job: Job, atMs: number, take: () => Promise<BackupFile>): Promise<void> {
     const { plan, topology, view, runtime, tell } = this.#options;
-    const { part, parts } = job;
+    const { part } = job;
     const losses = lossesIn(topology, view());
     const groups = topology.groups.filter(({ name, spans }) =>
       part.groups?.includes(name) ?? spans.length === 0
     );
     const { cluster, restoredFrom } = topology;
     const file = await take();
+    // The parts were planned before the snapshot's time, and a group may have been added since.
+    const parts = withUncovered(job.parts, topology);
     let stored: readonly [series: string, Manifest] | undefined;
     try {
       // It would pass for a backup from before the loss.

@@ -138,6 +138,19 @@ test("no backup is complete while a group is closed, but the other groups are sa
   await nextBackup(cluster, "eu1");
 });
 
+test("a backup is not complete without a group that was added after its parts were planned", async () => {
+  await using bucket = await startBucket();
+  await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 1, us: 1 });
+  await nextBackup(cluster, "eu1");
+  const last = namesIn(bucket, "eu").at(-1)!;
+  await cluster.sleep(parseName(last)!.atMs + 0.75 * everyMs - Date.now());
+  await cluster.node("eu1").admin.addGroup("late", { acceptors: ["us1"] });
+  await cluster.sleep(0.75 * everyMs);
+  expect((await command(cluster, bucket, "ls", "s3://b/orders")).stdout).toContain("lacks group.late");
+  expect((await command(cluster, bucket, "inspect", "s3://b/orders")).stderr).toContain(last);
+  await nextBackup(cluster, "eu1");
+});
+
 test("an old backup that cannot be deleted is reported, and the others expire", async () => {
   await using bucket = await startBucket();
   await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 1 });
