@@ -16,6 +16,7 @@ import {
   refuseEmptied,
   refuseLastCopies,
   refuseLostQuorum,
+  regionOf,
   restoreLine,
   unrestored,
   unrestoredRegions,
@@ -391,8 +392,9 @@ class Up {
       rollout.say(`retiring the removed ${node.name}`);
       await rollout.driver.retire(node);
     }
-    for (const { name, region, link, http } of nodes) {
-      const words = ["nodes", "invite", name, "--region", region!, "--link", link, "--http", http];
+    for (const node of nodes) {
+      const { name, link, http } = node;
+      const words = ["nodes", "invite", name, "--region", regionOf(node), "--link", link, "--http", http];
       const { invitation } = await rollout.command(words) as { invitation: string };
       await rollout.records.saveInvitation(name, invitation);
     }

@@ -135,6 +135,13 @@ describe("up", () => {
     expect(await failureOf(fleet.run(up))).toEndWith("try: carillon rollout restore --region sin --dir .");
   });
 
+  test("a node without a region is invited to the region local", async () => {
+    const fleet = await running(["fra"]);
+    fleet.nodes.push({ name: "d", link: "d:4101", http: "https://d:4100", isInvited: true });
+    await fleet.run(up);
+    expect(fleet.members.get("d")).toMatchObject({ region: "local", state: "member" });
+  });
+
   test("a node stops only if its groups have a quorum without it", async () => {
     const fleet = await running();
     fleet.release++;
