@@ -9,7 +9,7 @@ import { Exchange } from "../../../../edge/protocols/http/exchange.ts";
 test("a stream that cannot begin gets a problem document, is reported, and releases its admission", async () => {
   const reported: string[] = [];
   const admission = new Admission(runtime.clock);
-  const node = { platform: runtime, nodeName: "n1", position: () => "0".repeat(20), admission };
+  const node = { carillon: {}, platform: runtime, nodeName: "n1", position: () => "0".repeat(20), admission };
   const server = new ServerContext(new Access(node as unknown as AccessOptions), {
     report: (_, route) => void reported.push(route),
   });

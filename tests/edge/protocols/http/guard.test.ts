@@ -16,7 +16,7 @@ function asked(context: Partial<AppContext>, host: string, headers: Record<strin
       value: `http://${host}/v1/kv`,
     });
     authenticate(
-      { access: new Access({ platform: runtime, ...context } as AppContext), options: context },
+      { access: new Access({ platform: runtime, carillon: {}, ...context } as AppContext), options: context },
       request,
     );
     return "fine";
