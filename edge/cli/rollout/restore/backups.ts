@@ -146,7 +146,9 @@ export class Backups {
     if (ran.code === 0) return;
     throw new CarillonError(
       "internal",
-      `Cannot finish the restore at ${via.name}: ${complaintOf({ ...ran, stderr: lines.at(-1) ?? "" })}. ` +
+      `Cannot finish the restore at ${via.name}: ${
+        complaintOf({ ...ran, stderr: lines.at(-1)?.replace(/^✗ /, "") ?? "" })
+      }. ` +
         `The data stays closed; "carillon rollout run --dir ${
           quote(this.#directory.path)
         } -- backup open" opens it as it is`,

@@ -1,5 +1,5 @@
 /** Restores a lost cluster: a new one starts closed to applications, and gets the backup's layout, data and credentials. */
-import { CarillonError } from "../../../../core/errors.ts";
+import { CarillonError, restated } from "../../../../core/errors.ts";
 import type { ClusterStatus } from "../../../../services/api.ts";
 import { parseName } from "../../../backups/stored.ts";
 import type { ClusterConfig } from "../../../cluster/config_view.ts";
@@ -100,7 +100,18 @@ async function fill(rollout: Rollout, request: Request, backup: Verified, layout
       `Cannot write the data: the cluster is not closed for backup ${backup.name}`,
     );
   }
-  await request.backups.write(rollout, backup, via!, ["--layout", layout, "--credentials", "add"]);
+  await request.backups.write(rollout, backup, via!, ["--layout", layout, "--credentials", "add"]).catch(
+    (error: unknown) => {
+      // A repetition would fail in the same way.
+      if (!(error instanceof CarillonError) || !error.message.includes("the layout exactly")) throw error;
+      throw restated(
+        error,
+        `${error.message}. To get the data, accept the differences; try: ${
+          request.again("--layout restore")
+        }`,
+      );
+    },
+  );
   await untilOpen(rollout);
   rollout.say(`the cluster is restored to ${backup.head.at}, and open`);
 }

@@ -1,7 +1,8 @@
-/** Restores onto other hosts, with copies of the directory that are outdated or incomplete. */
+/** Restores from a directory that is outdated or incomplete. */
 import { afterAll, expect, test } from "bun:test";
 import { cpSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { exhaustiveTest } from "../../../harness/exhaustive.ts";
 import { runProgram } from "../../../harness/program.ts";
 import { deployed, newFolder } from "../deploy/kit.ts";
 import { Site } from "./site.ts";
@@ -35,4 +36,18 @@ test("a move without the CA's key names a way to continue", async () => {
   rmSync(join(directory, "secrets/tls/ca.key"));
   const { stderr } = await runProgram(["rollout", "restore", "--host", "a=b", "--dir", directory]);
   expect(stderr).toContain(`"carillon deploy systemd --out ${directory} --renew"`);
+});
+
+exhaustiveTest("a layout that cannot be recreated exactly names the command that finishes", async () => {
+  await using site = new Site();
+  await site.start({ fra: 3 }, "");
+  await site.at("fra-1", "groups set main --acceptors fra-1,fra-2");
+  await site.at("fra-1", "kv put a 1");
+  await site.backedUp();
+  await site.lose("");
+  expect((await site.rollout("restore --yes")).stderr).toMatch(
+    /try: carillon rollout restore .*--layout restore/,
+  );
+  await site.must("restore --yes --layout restore");
+  expect(await site.at("fra-1", "kv get a")).toBe("1");
 });
