@@ -10,7 +10,7 @@ import { joinPath, readTextIfThere } from "../../../runtime/system.ts";
 import { pendingButMoves } from "../../cluster/cluster.ts";
 import { refuseLastCopies, regionOf } from "../loss.ts";
 import { announceMove, currentBeside } from "../replace.ts";
-import type { Rollout } from "../rollout.ts";
+import { type Rollout, rolloutLine } from "../rollout.ts";
 import { isUnreachable, reaches } from "../survey.ts";
 import { namesOf, up } from "../up.ts";
 import { quote } from "../workspace.ts";
@@ -159,28 +159,25 @@ async function checkPossible(
 
 /** What it suggests cannot be undone, so it follows the checks of the machines and the backup. */
 function checkLevel({ directory }: Request, { via, status, lost, losses, uncopied }: RegionLoss): void {
-  const dir = `--dir ${quote(directory.path)}`;
-  if ((status.heldLevel ?? closingLevel) < closingLevel) {
-    refuse(
-      "the upgrade is held, so the nodes cannot keep applications away from the data",
-      `carillon rollout finish ${dir}${lost.length > 0 ? ` --lost ${lost.join()}` : ""}`,
-    );
-  }
-  if ((status.commandLevel ?? 0) < closingLevel) {
-    const reason = "the nodes must run 0.3.0 to keep applications away from the data";
-    if (lost.length === 0) {
-      refuse(`${reason}. Upgrade them, and repeat this command`, `carillon rollout up ${dir}`);
-    }
-    refuse(
-      `${reason}. If the disks of ${
-        lost.join(", ")
-      } are lost for good, stop their applications, recover without them, ` +
-        'upgrade the others with "rollout up", and repeat this command',
-      `carillon rollout run ${dir} --via ${via.name} -- ${
-        losses.length + uncopied.length === 0 ? `nodes remove ${lost[0]}` : recoverCommand(lost, uncopied)
-      }`,
-    );
-  }
+  if ((status.commandLevel ?? 0) >= closingLevel) return;
+  const isHeld = status.heldLevel !== undefined;
+  const reason = isHeld
+    ? "the upgrade is held, so the nodes cannot keep applications away from the data"
+    : "the nodes must run 0.3.0 to keep applications away from the data";
+  const upgrade = rolloutLine(directory, isHeld ? "finish" : "up");
+  if (lost.length === 0) refuse(reason, upgrade);
+  // The level can rise only while the configuration group has a quorum.
+  if (isHeld && losses.every(({ group }) => group !== "")) refuse(reason, `${upgrade} --lost ${lost.join()}`);
+  const removal = losses.length + uncopied.length === 0
+    ? `nodes remove ${lost[0]}`
+    : recoverCommand(lost, uncopied);
+  refuse(
+    `${reason}. If the disks of ${
+      lost.join(", ")
+    } are lost for good, stop their applications, continue without them, ` +
+      `run "${upgrade}", and repeat this command`,
+    `${rolloutLine(directory, "run")} --via ${via.name} -- ${removal}`,
+  );
 }
 
 async function sourcesOf(

@@ -51,6 +51,11 @@ const startControlPlane = `set -e; mkdir -p /root/kube /root/.kube; cd /root/kub
 const wrapper = `#!/bin/sh
 if [ "$2" = exec ] && [ -z "$KUBECONFIG" ]; then shift; exec ${process.execPath} ${import.meta.dir}/kubelet.ts "$@"; fi
 if [ "$2" = logs ]; then exec tail -n 20 "/var/log/$3.log"; fi
+# The API server must admit the pod that asks an image for its version.
+if [ "$2" = run ]; then
+  for word; do shift; case $word in --rm | --attach) ;; *) set -- "$@" "$word" ;; esac; done
+  ${kubectl} "$@" --dry-run=server >&2 && exec echo 0.2.0; exit 1
+fi
 exec ${kubectl} "$@"
 `;
 
@@ -115,6 +120,9 @@ withKubernetes("Kubernetes: a team shares a deployment, and rebuilds its directo
   await operator.run(startControlPlane);
   await operator.install("--name c --nodes one");
   await expectShareable(operator, "kubernetes", "--via c-0");
+  expect(
+    await operator.run("carillon deploy kubernetes --image own:stable --force; ! carillon rollout up 2>&1"),
+  ).toContain("the image own:stable: it is too old");
 }, 600_000);
 
 withKubernetes(

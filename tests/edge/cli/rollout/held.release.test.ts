@@ -60,32 +60,34 @@ withRelease(
 
 type Run = (script: string) => Promise<string>;
 
-/** Two regions of 0.2.0 on Compose, with a backup in `saved`. In scripts, `carillon` is this release. */
-async function composed(machine: Machine): Promise<Run> {
+/** A deployment of 0.2.0 in `d`, with a backup in `saved`. In scripts, `carillon` is this release. */
+async function installed(machine: Machine, platform: string, flags: string): Promise<Run> {
   await using older = await OlderRelease.of(release);
   older.compile(join(older.directory, "old"));
   machine.copy(join(older.directory, "old"), "/root/old");
-  const operator = new Operator(machine, "compose");
+  const operator = new Operator(machine, platform);
   await operator.run(`mkdir new; cp /usr/local/bin/carillon new
-    ./old deploy compose --regions fra,sin --nodes-per-region 1 --out d; cp old d/carillon; sh d/up.sh
+    ./old deploy ${platform} ${flags} --out d; cp old d/carillon; sh d/up.sh
     sh d/cli.sh kv put sin/a kept; sh d/cli.sh backup save - > saved; cp new/carillon d`);
   return (script) => operator.run(`PATH=/root/new:$PATH; exec 2>&1; ${script}`);
 }
 
+const twoRegions = "--regions fra,sin --nodes-per-region 1";
 const loseSin = "(cd d; docker compose rm --stop --force sin-1); docker volume rm sin-1";
 const restore = "carillon rollout restore --dir d --region sin --from saved --yes --wait 90s";
 
-/** The command that a refused restore suggests, once the cluster has noticed the loss. */
-async function wayOut(run: Run): Promise<string> {
+/** Loses sin, and follows the advice of the refused restore. */
+async function expectWayOut(run: Run): Promise<void> {
   await run(`${loseSin}; until sh d/cli.sh recover 2>&1 | grep -q sin-1; do sleep 1; done`);
-  return /try: (.*)/.exec(await run(`! ${restore}`))![1]!;
+  const [, upgrade, recover] = /run "(.*?)".*\n *try: (.*)/.exec(await run(`! ${restore}`))!;
+  expect(await run(`${recover}; ${upgrade}; ${restore}; sh d/cli.sh kv get sin/a`)).toEndWith("kept");
 }
 
 withRelease(
-  "Compose: a held upgrade is reverted and rolled back, and is finished for a lost region",
+  "Compose: a held upgrade is reverted and rolled back",
   async () => {
     await using machine = await Machine.make();
-    const run = await composed(machine);
+    const run = await installed(machine, "compose", twoRegions);
     expect(await run("sed -i s#/tls.key#/none.key# d/carillon.toml; ! sh d/up.sh --hold")).toContain(
       "fra-1 is back on its previous files",
     );
@@ -93,18 +95,42 @@ withRelease(
       "held at command level 3",
     );
     expect(await run("cp old d/carillon; sh d/up.sh; sh d/cli.sh --version")).toEndWith("0.2.0\n");
-    await run("cp new/carillon d; sh d/up.sh");
-    const finish = await wayOut(run);
-    expect(finish).toBe("carillon rollout finish --dir d --lost sin-1");
-    expect(await run(`${finish}; ${restore}; sh d/cli.sh kv get sin/a`)).toEndWith("kept");
-    expect(await run("cp old d/carillon; ! sh d/up.sh")).toContain("too old");
   },
   600_000,
 );
 
+withRelease("Compose: a region that is lost during a hold is restored by the printed steps", async () => {
+  await using machine = await Machine.make();
+  const run = await installed(machine, "compose", twoRegions);
+  await run("sh d/up.sh --hold");
+  await expectWayOut(run);
+  expect(await run("cp old d/carillon; ! sh d/up.sh")).toContain("too old");
+  // In the stand-in, every image has the machine's executable.
+  await run("mv old /usr/local/bin/carillon; carillon deploy compose --out d --image own:stable --force");
+  expect(await run("! sh d/up.sh")).toContain("the image own:stable: it is too old");
+}, 600_000);
+
 withRelease("Compose: a region of 0.2.0 is restored by the printed steps", async () => {
   await using machine = await Machine.make();
-  const run = await composed(machine);
-  const recover = await wayOut(run);
-  expect(await run(`${recover}; sh d/up.sh; ${restore}; sh d/cli.sh kv get sin/a`)).toEndWith("kept");
+  const run = await installed(machine, "compose", twoRegions);
+  await expectWayOut(run);
 }, 600_000);
+
+for (const platform of ["docker", "fly"]) {
+  withRelease(`${platform}: an upgrade is held, rolled back and finished`, async () => {
+    await using machine = await Machine.make();
+    machine.write(
+      "/usr/local/bin/fly",
+      `#!/bin/sh\nexec ${process.execPath} ${import.meta.dir}/../deploy/fly.ts "$@"\n`,
+      0o755,
+    );
+    const run = await installed(machine, platform, "--name c --nodes localhost --regions fra");
+    const finish = /held at command level 3.* run: (.*)/.exec(await run("sh d/up.sh --hold"))![1];
+    expect(await run("cp old d/carillon; sh d/up.sh; sh d/cli.sh status --ndjson")).toContain(
+      '"version":"0.2.0"',
+    );
+    expect(await run(`cp new/carillon d; sh d/up.sh; ${finish}`)).toMatch(
+      /held at.*all nodes have command level 4/s,
+    );
+  }, 600_000);
+}
