@@ -28,7 +28,7 @@ import type {
   ListOptions,
   MovedLogs,
   MoveRange,
-  NewGroups,
+  NewGroup,
   RecoveryOptions,
   RestoreOptions,
   RestoringOptions,
@@ -105,7 +105,7 @@ export interface AdminChanges {
   /** The new group owns no keys. */
   addGroup(name: string, roles: GroupRoles, options?: ChangeOptions): Promise<ClusterConfig>;
   /** Adds all or none. A group can span only those that are added with it. */
-  addGroups(groups: NewGroups, options?: ChangeOptions): Promise<ClusterConfig>;
+  addGroups(groups: readonly NewGroup[], options?: ChangeOptions): Promise<ClusterConfig>;
   setGroup(name: string, update: GroupUpdate, options?: ChangeOptions): Promise<ClusterConfig>;
   /** The group must have no keys and no logs. An unknown name is not an error. */
   removeGroup(name: string, options?: ChangeOptions): Promise<ClusterConfig>;

@@ -75,22 +75,21 @@ export const GroupRoles = object({
   ),
 });
 
-export type NewGroups = Static<typeof NewGroups>;
-export const NewGroups = listUpTo(
-  1_000,
-  fields({
-    name: nonEmpty,
-    ...GroupRoles.entries,
-    spans: optional(
-      rule("a list of one or more group names", commaList),
-      "Groups of this list that it spans.",
-    ),
-    leadMs: optional(
-      rule("a number from 0 to 1000", number, (ms) => ms >= 0 && ms <= 1_000),
-      "As in the configuration file.",
-    ),
-  }),
-);
+export type NewGroup = Static<typeof NewGroup>;
+export const NewGroup = fields({
+  name: nonEmpty,
+  ...GroupRoles.entries,
+  spans: optional(
+    rule("a list of one or more group names", commaList),
+    "Groups of this list that it spans.",
+  ),
+  leadMs: optional(
+    rule("a number from 0 to 1000", number, (ms) => ms >= 0 && ms <= 1_000),
+    "As in the configuration file.",
+  ),
+});
+
+export const NewGroups = listUpTo(1_000, NewGroup);
 
 export type GroupUpdate = Static<typeof GroupUpdate>;
 export const GroupUpdate = object({
