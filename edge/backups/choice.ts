@@ -64,7 +64,8 @@ export function choose(backups: History, wanted: Wanted, where: string): Choice 
         `${described(earlier, wanted)}, and the latest is ${described(latest, wanted)}`,
     );
   }
-  const backup = earlier ?? latest;
+  const last = earlier ?? latest;
+  const backup = earlier || precedesLoss ? unlessEmptied(stored, last, { ...wanted, losses }, ask) : last;
   const newer = backups.slice(backups.indexOf(backup) + 1);
   // The failure may be temporary, and an older backup loses more.
   const unread = newer.findLast((one) =>
@@ -207,6 +208,26 @@ function beforeGiveUp(
   const isRestored = (id: number): boolean => losses.some((loss) => loss.id === id && loss.isRestored);
   return history.findLast((backup) =>
     groups.some((name) => idOf(backup, name) < idOf(later, name) && !isRestored(idOf(backup, name)))
+  );
+}
+
+/** The last backup before a loss may be from between an earlier give-up and its restore, and so lack the restored data. */
+function unlessEmptied(
+  history: History,
+  last: StoredBackup,
+  wanted: Wanted,
+  ask: (why: string) => never,
+): StoredBackup {
+  const { groups = [], losses = [] } = wanted;
+  const then = lossesIn(last);
+  const open = then.filter(({ group, atMs, isRestored }) => groups.includes(group) && atMs && !isRestored);
+  const earlier = beforeGiveUp(history, last, open.map(({ group }) => group), then);
+  if (earlier === undefined) return last;
+  if (!hasData(last, wanted)) return unlessEmptied(history, earlier, wanted, ask);
+  const since = open.find(({ id }) => losses.some((loss) => loss.id === id && loss.isRestored));
+  return since === undefined ? last : ask(
+    `group ${since.group} was given up before, and has no backup since it was restored or opened. ` +
+      `${earlier.name} has its data from before that give-up, and ${last.name} only what was written afterwards`,
   );
 }
 

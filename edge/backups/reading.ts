@@ -62,7 +62,7 @@ export async function findBackup(destinations: readonly Destination[], search: S
       joinParts(parts.map((part) => sourceOf(backup, part, identities)), onProgress);
     try {
       const joined = await join(parts).catch((error: unknown) => {
-        const mayBeOfOthers = error instanceof CarillonError && error.code === "corrupt" &&
+        const mayBeOfOthers = error instanceof CarillonError && error.code !== "cancelled" &&
           needed.length > 0 && needed.length < parts.length;
         return mayBeOfOthers ? join(needed) : Promise.reject(error);
       });

@@ -2,6 +2,7 @@
 import { afterAll, expect, test } from "bun:test";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { CarillonError } from "../../core/errors.ts";
 import { Directory } from "../../edge/backups/directory.ts";
 import { formatName, type NewPart, storePart } from "../../edge/backups/stored.ts";
 import { BlockWriter } from "../../edge/storage/backup/blocks.ts";
@@ -10,6 +11,7 @@ import { newFolder } from "../edge/cli/deploy/kit.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import type { Ended } from "../harness/program.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
+import { replace } from "../harness/simulation/time.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -159,6 +161,29 @@ test("a closed group stays closed after a backup without its data, and needs onl
   writeFileSync(other, readFileSync(other).fill(0, 40, 50));
   await ends(cluster, `${restore} --group us`, 0, "opened group us");
   expect(await keysOf(cluster)).toEqual(["eu/a", "us/a"]);
+});
+
+test("a group is restored although the file of another region cannot be read", async () => {
+  await using cluster = await startRegional({ durability: "sync" });
+  await cluster.node("eu1").kv.put("us/a", "1");
+  await store(cluster, "denied");
+  await giveUp(cluster);
+  const { read } = Directory.prototype;
+  let denied = "us";
+  const undo = replace(Directory.prototype, {
+    read(this: Directory, file: string) {
+      if (file.endsWith(`/${denied}/w.carillon`)) throw new CarillonError("config", "Cannot read: denied");
+      return read.call(this, file);
+    },
+  });
+  try {
+    const restore = "backup restore denied --group us --existing keep --layout keep";
+    await ends(cluster, restore, 2, "Cannot read: denied");
+    denied = "ap";
+    await ends(cluster, restore, 0, "restored 1 key");
+  } finally {
+    undo();
+  }
 });
 
 test("after a second loss, the backup that the settings still name is not taken unasked", async () => {

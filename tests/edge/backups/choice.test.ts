@@ -31,6 +31,10 @@ function unreadable(name: string): StoredBackup {
 }
 
 const first = backup("1-a");
+const emptied = backup("2-a", { ...givenUp, keys: 0 });
+const restored = { ...loss, isRestored: true } as const;
+const lostAgain: Wanted = { ...sin, loss: "now", losses: [restored] };
+const twice = [restored, { ...loss, id: 2 }];
 
 test.each<[string, StoredBackup[], Wanted, string]>([
   ["another cluster's backup", [first, backup("2-manual", { cluster: "staging" })], {}, "1-a"],
@@ -57,6 +61,19 @@ test.each<[string, StoredBackup[], Wanted, string]>([
     ...sin,
     losses: [loss, { ...loss, id: 2 }],
   }, "2-a"],
+  ["a second loss just after a late restore", [first, emptied], lostAgain, "1-a"],
+  [
+    "a second give-up just after a late restore",
+    [first, emptied, backup("3-a", { groups: [{ name: "sin", id: 3 }], losses: twice })],
+    { ...sin, losses: twice },
+    "1-a",
+  ],
+  [
+    "a backup between a restore and a second loss",
+    [first, backup("2-a", { ...successor, losses: [restored], keys: 0 })],
+    lostAgain,
+    "2-a",
+  ],
   ["only the region's part", [first, backup("2-a", {}, ["fra"])], sin, "2-a"],
   ["no backup since a restore", [first, backup("2-a")], { ...sin, series: "b", restoredFrom: "1-a" }, "1-a"],
 ])("with %s, the manifests decide", (_, backups, wanted, name) => {
@@ -72,6 +89,7 @@ test.each<[string, StoredBackup[], Wanted]>([
   ["a namesake that still runs", [backup("0-b", { keys: 0 }), first], { targetSeries: "b" }],
   ["a group of a namesake", [backup("1-b")], sin],
   ["new data after a give-up under 0.2.0", [first, backup("2-a", successor)], sin],
+  ["writes before a late restore, and a second loss", [first, backup("2-a", givenUp)], lostAgain],
   ["an unreadable newest backup", [first, unreadable("2-a")], {}],
 ])("with %s, the user must choose", (_, backups, wanted) => {
   expect(() => choose(backups, { cluster: "prod", ...wanted }, "here")).toThrow("--backup");

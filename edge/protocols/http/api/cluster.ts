@@ -124,7 +124,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   "DELETE /v1/restores": {
     id: "finishRestore",
     summary: "Open what is closed for a restore",
-    details: "Applications then see whatever data it has. It changes nothing if nothing is closed.",
+    details: "Applications then see whatever data it has. The loss of given-up groups counts as accepted.",
     ...changes,
     curl: "curl -X DELETE localhost:4100/v1/restores",
   },
