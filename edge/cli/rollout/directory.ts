@@ -26,6 +26,7 @@ import { writeSecrets } from "../deploy/secrets.ts";
 import { word } from "../failure.ts";
 import { Output } from "../io/output.ts";
 import { type AskImage, type Release, releaseIn } from "./release.ts";
+import { type Roles, rolesFile } from "./roles.ts";
 import type { Records } from "./rollout.ts";
 import { certificateHolder } from "./systemd.ts";
 
@@ -112,6 +113,18 @@ export class Directory implements Records {
 
   releaseOf(ask: AskImage): Promise<Release | null> {
     return releaseIn(this.path, ask);
+  }
+
+  async savedRoles(): Promise<Roles> {
+    const lines = (await readTextIfThere(joinPath(this.path, rolesFile)) ?? "").split("\n");
+    return lines.map((line) => line.trim().split(" ")).filter(({ length }) => length > 1);
+  }
+
+  saveRoles(roles: Roles): Promise<void> {
+    const file = joinPath(this.path, rolesFile);
+    return roles.length === 0
+      ? removeTree(file)
+      : replaceText(file, roles.map((words) => `${words.join(" ")}\n`).join(""));
   }
 
   hasInvitation(node: string): Promise<boolean> {

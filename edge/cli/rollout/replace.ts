@@ -4,7 +4,6 @@
  * added node created its key on the old machine, so the cluster removes it and invites it again.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { ClusterConfig } from "../../cluster/config_view.ts";
 import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { checkRelease } from "./levels.ts";
@@ -18,6 +17,7 @@ import {
   unrestoredRegions,
 } from "./loss.ts";
 import { dependingOn, obstacleToEmptying } from "./quorum.ts";
+import { rolesToKeep } from "./roles.ts";
 import type { Rollout } from "./rollout.ts";
 import { isUnreachable, troubleOf, witnessOf } from "./survey.ts";
 import { up } from "./up.ts";
@@ -86,7 +86,9 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   }
   if (!node.isInvited) return;
   if (state !== undefined && state !== "invited") {
-    for (const line of manualRoles(name, config)) rollout.say(line);
+    await rollout.records.saveRoles?.(
+      await rolesToKeep(rollout.records, config, { lost: [name], joining: [name] }),
+    );
     rollout.say(`removing the old ${name} from the cluster`);
     await rollout.command(["nodes", "remove", name]);
   }
@@ -137,16 +139,6 @@ async function retire(rollout: Rollout, node: DeployNode, isLost: boolean): Prom
     return witness === undefined ? null : `its machine cannot be reached, but ${witness} is connected to it`;
   });
   rollout.say(`the old machine of ${name} cannot be reached; never start it again with its disk`);
-}
-
-/** Only a policy, of a region or of global data, gives its roles back to an invited node. */
-function manualRoles(name: string, config: ClusterConfig): string[] {
-  const placed = [config.global?.group, ...config.regions?.map(({ policy }) => policy?.group) ?? []];
-  return config.groups.filter((group) => group.acceptors.includes(name) && !placed.includes(group.name)).map((
-    group,
-  ) =>
-    `${name} loses its vote in ${group.name}; afterwards, run: carillon groups set ${group.name} --acceptors ${group.acceptors.join()}`
-  );
 }
 
 function refuse(name: string, reason: string, next?: string): never {

@@ -8,6 +8,7 @@ import { Interruption } from "./interruption.ts";
 import { Lock, type Owner } from "./lock.ts";
 import { obstacleTo } from "./quorum.ts";
 import type { AskImage, Release } from "./release.ts";
+import type { Roles } from "./roles.ts";
 import {
   documentIn,
   isDown,
@@ -27,6 +28,9 @@ export interface Records extends Pick<Plan, "label" | "nodes" | "regions"> {
   releaseOf?(ask: AskImage): Promise<Release | null>;
   /** For printed commands. Default: the current directory. */
   readonly path?: string;
+  /** Those that have yet to be set. A rollout of only this machine keeps none. */
+  savedRoles?(): Promise<Roles>;
+  saveRoles?(roles: Roles): Promise<void>;
   hasInvitation(node: string): Promise<boolean>;
   /** Null deletes it. */
   saveInvitation(node: string, invitation: string | null): Promise<void>;

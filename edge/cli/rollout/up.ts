@@ -22,6 +22,7 @@ import {
   unrestoredRegions,
 } from "./loss.ts";
 import { dependingOn, obstacleTo } from "./quorum.ts";
+import { setSavedRoles } from "./roles.ts";
 import type { Previous, Rollout } from "./rollout.ts";
 import { restartOrRevert, reverted, start } from "./start.ts";
 import { isDown, isUnreachable, reaches, sight, type Survey, troubleOf } from "./survey.ts";
@@ -97,6 +98,7 @@ class Up {
     await this.#admit(newcomers, found);
     await this.#recordOthers(found, newcomers);
     await this.#addRegions(found, newcomers);
+    if (found.config !== null) await setSavedRoles(rollout);
     if (!rollout.isDryRun) await tryBackups(rollout);
     reportHold(rollout, this.#started.size === 0 ? found : await rollout.look(), held);
     for (const line of this.#options.isRestoring ? [] : unrestored(rollout.records, found.config)) {
@@ -116,20 +118,28 @@ class Up {
       return state === "member" || state === "drained" || state === "invited" && !isInvited;
     });
 
-  /** If only some machines cannot be reached, the error says how to continue without them. */
+  /** If machines cannot be reached, the error says how to continue without them. */
   async #firstLook(): Promise<Survey> {
     let others: readonly DeployNode[] = [];
     let dead: readonly string[] = [];
+    let areAllAway = false;
     return await this.#rollout.lookAlone((found) => {
+      areAllAway = [...found.seen.values()].every(isUnreachable);
       dead = deadRegions(found);
       const members = this.#members(found);
       others = members.filter(({ name }) => !isUnreachable(found.seen.get(name)));
       if (others.length === members.length) others = [];
       return members;
     }).catch((error: unknown) => {
-      if (!(error instanceof CarillonError) || others.length === 0 || error.message.includes("; try: ")) {
-        throw error;
+      if (!(error instanceof CarillonError) || error.message.includes("; try: ")) throw error;
+      if (areAllAway) {
+        const restore = restoreLine(this.#rollout.records, []);
+        throw restated(
+          error,
+          `${error.message}. No machine can be reached. Only if all disks are permanently lost, run "${restore}"`,
+        );
       }
+      if (others.length === 0) throw error;
       const names = others.map(({ name }) => name).join(" ");
       const restore = dead.length === 0
         ? ""

@@ -33,18 +33,23 @@ export async function restoreCluster(
   const found = await machines.look(rollout);
   const statuses = [...found.seen.values()].flatMap((one) => one.kind === "responds" ? [one.status] : []);
   const open = statuses.filter((status) => !isClosed(status));
+  const backup = open.length === 0
+    ? await lastBackup(rollout, request)
+    : await overRunning(rollout, request, found, open);
+  if (backup === null) return null;
   const source = found.config === null ? directory.restoredFrom : found.config.restoredFrom;
-  const isClosedByHand = statuses.some((status) => isClosed(status) && status.restoring!.backup !== source);
+  // A cluster that has made the backup has been open.
+  const isClosedByHand = statuses.some((status) =>
+    isClosed(status) &&
+    (status.restoring!.backup !== source ||
+      backup.series !== undefined && status.backup?.series === backup.series)
+  );
   if (open.length === 0 && isClosedByHand && !request.discards) {
     refuse(
       "the cluster is running, and was closed by hand, so it may have data. --discard replaces that with the backup",
       `${rolloutLine(directory, "run")} -- doctor`,
     );
   }
-  const backup = open.length === 0
-    ? await lastBackup(rollout, request)
-    : await overRunning(rollout, request, found, open);
-  if (backup === null) return null;
   await rollout.ledger.review(rollout, found, { isQuiet: true });
   checkFits(request, backup, layout);
   await machines.check(rollout, nodes);

@@ -10,6 +10,7 @@ import { joinPath, readTextIfThere } from "../../../runtime/system.ts";
 import { pendingButMoves } from "../../cluster/cluster.ts";
 import { refuseLastCopies, regionOf } from "../loss.ts";
 import { announceMove, currentBeside } from "../replace.ts";
+import { isMerged, isPlaced, type Roles, rolesToKeep, setSavedRoles } from "../roles.ts";
 import { type Rollout, rolloutLine } from "../rollout.ts";
 import { isUnreachable, reaches } from "../survey.ts";
 import { namesOf, up } from "../up.ts";
@@ -26,7 +27,6 @@ import {
   type Rest,
   untilOpen,
 } from "./request.ts";
-import { isPlaced, manualRoles, savedRoles, saveRoles } from "./roles.ts";
 
 /** By group. */
 type Sources = ReadonlyMap<string, Verified>;
@@ -41,7 +41,7 @@ export async function restoreRegions(
   const { machines } = request;
   const loss = await lossOf(rollout, request, regions);
   const { found, config, lost, joining, uncopied, givenUp } = loss;
-  const saved = await savedRoles(request.directory);
+  const saved = await request.directory.savedRoles();
   if (saved.length + lost.length + joining.length + givenUp.length === 0) {
     return nothingLost(rollout, request, regions, config);
   }
@@ -59,10 +59,16 @@ export async function restoreRegions(
   }
   const sources: Sources = isEmpty ? new Map() : await sourcesOf(rollout, request, regions, loss);
   checkLevel(request, loss);
-  const roles = [
-    ...saved,
-    ...manualRoles(loss, sources).filter(([group]) => saved.every(([one]) => one !== group)),
-  ];
+  const roles = await rolesToKeep(request.directory, config, {
+    lost,
+    joining: joining.map(({ name }) => name),
+    former: new Map(
+      givenUp.map((group) => [
+        group,
+        sources.get(group)?.head.layout?.groups.find(({ name }) => name === group),
+      ]),
+    ),
+  });
   const emptied = isEmpty ? [...uncopied, ...givenUp] : [];
   const plan = planOf(await machines.describe(rollout, found, joining), loss, sources, roles, emptied);
   if (!await request.confirm(rollout, plan)) return null;
@@ -71,7 +77,7 @@ export async function restoreRegions(
   const moved = joining.find((node) => machines.moved.has(node.name) && (!node.isInvited || node.isRebuilt));
   const current = moved === undefined ? [] : await currentBeside(rollout, moved);
   await refuseReturned(rollout, request, found, replaced);
-  await saveRoles(request.directory, roles);
+  await request.directory.saveRoles(roles);
   await removeLost(rollout, request, loss, sources);
   if (emptied.length > 0) await rollout.command(["backup", "open", "--group", emptied.join()], loss.via);
   await machines.move();
@@ -86,8 +92,7 @@ export async function restoreRegions(
         current,
       );
     }
-    for (const words of roles) await next.command(["groups", "set", ...words]);
-    await saveRoles(request.directory, []);
+    await setSavedRoles(next);
     await fill(next, request, regions, sources);
     next.say(`${regions.join(", ")} ${regions.length === 1 ? "is" : "are"} restored, and open`);
   };
@@ -136,9 +141,8 @@ async function checkPossible(
       `carillon rollout replace ${lost[0]} ${dir}`,
     );
   }
-  const tied = config.groups.find(({ name, spans }) =>
-    uncopied.includes(name) &&
-    (config.merge !== "ts" || spans.length > 0 || config.groups.some((one) => one.spans.includes(name)))
+  const tied = config.groups.find((group) =>
+    uncopied.includes(group.name) && (config.merge !== "ts" || isMerged(config, group))
   );
   if (tied !== undefined) {
     refuse(
@@ -222,7 +226,7 @@ function planOf(
   onMachines: readonly string[],
   loss: RegionLoss,
   sources: Sources,
-  roles: readonly string[][],
+  roles: Roles,
   emptied: readonly string[],
 ): string[] {
   const { config, lost, joining, losses, givenUp } = loss;

@@ -7,7 +7,6 @@ import { joinPath, readTextIfThere, replacePrivateText } from "../../../runtime/
 import { loadAsNode } from "../../deploy/cluster.ts";
 import { configFile, secretsDirectory } from "../../deploy/files.ts";
 import { type Directory, replaceText } from "../directory.ts";
-import { saveRoles } from "./roles.ts";
 import { runtime } from "#runtime";
 
 const keySetting = /\b(?:keys?|join)\s*=\s*(?:\[[^\]]*\]|"[^"\n]*"|'[^'\n]*')/g;
@@ -34,7 +33,7 @@ export async function successorOf(directory: Directory, backup: string): Promise
   }
   return async () => {
     await directory.setRebuilt([]);
-    await saveRoles(directory, []);
+    await directory.saveRoles([]);
     for (const { name } of directory.nodes) await directory.saveInvitation(name, null);
     for (const { name, pair } of nodes) {
       await replacePrivateText(

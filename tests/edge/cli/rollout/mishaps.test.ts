@@ -37,3 +37,16 @@ test("renew continues past a dead machine, and reports it", async () => {
   expect(failure).toMatch(/^Cannot give fra-1 a new certificate.*No route to host/);
   expect([...fleet.boxes.values()].map(({ serial }) => serial)).toEqual(["first", "second", "second"]);
 });
+
+test("up names the restore of the cluster only if no machine can be reached", async () => {
+  const fleet = new Fleet(["fra"]);
+  await fleet.run(up);
+  for (const [name, box] of fleet.boxes) {
+    box.failure = noSsh;
+    const failure = await fleet.run((rollout) => up(rollout, { nodes: [fleet.node("fra-1")] })).catch((
+      { message },
+    ) => message);
+    expect(failure).toContain("No route to host");
+    expect(failure.includes("carillon rollout restore --dir .")).toBe(name === "fra-3");
+  }
+});

@@ -34,7 +34,10 @@ async function reading(site: Site, key: string, work: () => Promise<unknown>): P
   const reads: Promise<number>[] = [];
   const timer = setInterval(() => reads.push(site.statusOf("fra-1", key)), 200);
   await work().finally(() => clearInterval(timer));
-  return [...new Set(await Promise.all(reads))];
+  const statuses = [...new Set(await Promise.all(reads))];
+  // Reads that reach no data would prove nothing.
+  expect(statuses.some((status) => status === 200 || status === 503), statuses.join()).toBe(true);
+  return statuses;
 }
 
 /** Kills each run after its first action that no earlier one has reached. Returns the output of the last. */

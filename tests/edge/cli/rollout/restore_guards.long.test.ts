@@ -28,6 +28,11 @@ test("a cluster that was closed by hand is not taken for an empty one", async ()
   await start(site, { fra: 1 });
   await site.at("fra-1", "backup close yesterday");
   expect(await site.refused("restore --yes")).toContain("closed by hand");
+
+  const source = /use backup (\S+),/.exec(await site.must("restore --yes --discard"))![1];
+  await site.backedUp();
+  await site.at("fra-1", `backup close ${source}`);
+  expect(await site.refused("restore --yes")).toContain("closed by hand");
 });
 
 test("a node that returns while the operator reads the plan is kept", async () => {
