@@ -63,7 +63,7 @@ export type {
   MoveRange,
   MoveStatus,
   NewGlobal,
-  NewGroups,
+  NewGroup,
   NewRegion,
   NodeConfig,
   PrefixWrites,
