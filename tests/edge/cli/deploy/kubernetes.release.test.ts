@@ -120,13 +120,10 @@ withKubernetes("Kubernetes: a team shares a deployment, and rebuilds its directo
   await operator.run(startControlPlane);
   await operator.install("--name c --nodes one");
   await expectShareable(operator, "kubernetes", "--via c-0");
-  expect(
-    await operator.run("carillon deploy kubernetes --image own:stable --force; ! carillon rollout up 2>&1"),
-  ).toContain("the image own:stable: it is too old");
 }, 600_000);
 
 withKubernetes(
-  "Kubernetes: a region and the cluster are restored after their pods have started empty",
+  "Kubernetes: a region and the cluster are restored after their pods have started empty, and an old image is refused",
   async () => {
     await using machine = await Machine.make();
     machine.write("/usr/local/bin/kubectl", wrapper, 0o755);
@@ -138,6 +135,9 @@ withKubernetes(
       (pod) => `kubectl delete pvc data-${pod} --wait=false; kubectl delete pod ${pod}`,
       { discards: true },
     );
+    expect(
+      await operator.run("carillon deploy kubernetes --image own:stable --force; ! carillon rollout up 2>&1"),
+    ).toContain("the image own:stable: it is too old");
   },
   600_000,
 );
