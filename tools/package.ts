@@ -2,6 +2,7 @@
  * Makes the folder that `npm pack` packs: the program and the library as JavaScript that needs no other package, and
  * their types. All entry points are built together and share their code, so there is one `CarillonError`.
  */
+import { parse } from "@babel/parser";
 import {
   directoryOf,
   executable,
@@ -82,9 +83,18 @@ async function bundle(
   // The bundler adds a number to the names of what entry points export, and stack traces show a class by its name.
   return await Promise.all(
     outputs.map(async (output) =>
-      [output.path, (await output.text()).replace(/\bCarillonError\d\b/g, "CarillonError")] as const
+      [output.path, withTabs(await output.text()).replace(/\bCarillonError\d\b/g, "CarillonError")] as const
     ),
   );
+}
+
+/** Indentation is a large share of a bundle. Within a token, such as a template literal, it is content. */
+function withTabs(code: string): string {
+  let [result, at] = ["", 0];
+  for (const { start, end } of parse(code, { sourceType: "module", tokens: true }).tokens!) {
+    result += code.slice(at, start).replaceAll("  ", "\t") + code.slice(start, at = end);
+  }
+  return result;
 }
 
 /** The types of the library, and the files that they refer to. */
