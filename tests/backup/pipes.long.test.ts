@@ -50,12 +50,13 @@ test.each([
 
 test("on Deno too, which cannot use inherited descriptors by their numbers", async () => {
   await using served = await serve();
+  await fetch(`${served.url}/v1/kv/a`, { method: "PUT", body: "1" });
   const root = join(import.meta.dir, "../..");
   const ended = await served.shell(`
     D() { '${root}/node_modules/.bin/deno' run -A --config '${root}/deno.json' '${root}/edge/main.ts' "$@"; }
     D backup save /dev/fd/3 3> b
-    D backup restore <(cat b)`);
-  expect(ended).toMatchObject({ code: 0, stderr: expect.stringContaining("restored 0 keys") });
+    D backup restore <(cat b) --existing replace`);
+  expect(ended).toMatchObject({ code: 0, stderr: expect.stringContaining("restored 1 key") });
 }, 60_000);
 
 test("/dev/stdin and /dev/stdout may be sockets, as they are under a supervisor", async () => {
