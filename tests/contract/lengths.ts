@@ -32,6 +32,7 @@ function forwarder(
   const context = {
     platform: runtime,
     nodeName: "front",
+    carillon: {},
     position: () => "0".repeat(20),
     nodes: [{ id: 2, name: "back", http: url }],
     sendToNode: (_: number, path: string, outgoing: Outgoing) =>

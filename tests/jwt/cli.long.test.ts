@@ -67,7 +67,7 @@ test("an issuer needs only its URL, and doctor checks the keys of each", async (
   expect([code, ...stdout.match(/^.\tissuer [^,\n]*/gm)!]).toEqual([
     1,
     "✗\tissuer rsa\tits JWKS has no key for its algorithms",
-    "✓\tissuer web\tits keys are current",
     "✗\tissuer slash\tits keys cannot be fetched",
+    "✓\tissuer web\tits keys are current",
   ]);
 });
