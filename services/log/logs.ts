@@ -375,22 +375,23 @@ export class Logs {
     checkNames(names, context.limits.logsMax);
     const rest = withoutConsistency(options);
     let logs = await Promise.all(names.map((name) => find(context, name, rest)));
-    for (;;) {
+    for (let isRetry = false;; isRetry = true) {
       // While one log was awaited, another may have left its group, and that group may have been removed.
       while (logs.some(({ home }) => !hasGroup(context.orderer.topology, home))) {
         logs = await Promise.all(names.map((name) => find(context, name, rest)));
       }
-      const appended = await this.#appendTo(logs, records, options);
+      const appended = await this.#appendTo(logs, records, options, isRetry);
       if (appended !== null) return appended;
       logs = await Promise.all(logs.map((log) => checked(context, log, rest)));
     }
   }
 
-  /** Null if one of the logs has been deleted or has moved, and nothing was appended. */
+  /** Null if one of the logs may have been deleted or moved, and nothing was appended now. */
   async #appendTo(
     logs: readonly Homed[],
     records: readonly Content[],
     options: IdempotentOptions | undefined,
+    isRetry: boolean,
   ): Promise<Appended[] | null> {
     const { context } = this;
     const homes = [...new Set(logs.map(({ home }) => home))];
@@ -428,6 +429,8 @@ export class Logs {
       });
     }
     if (appended.size === logs.length) return logs.map((log) => appended.get(log)!);
+    // With a stale catalog, a repeated request misses the group that has the other offsets.
+    if (!isRetry) return null;
     throw new CarillonError(
       "key-reused",
       `Cannot ${what()}: it was applied with this idempotency key, but not all groups remember the offsets; nothing was done now`,

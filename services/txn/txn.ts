@@ -283,7 +283,7 @@ export class Transaction extends Steps {
   async #order(
     steps: readonly Step[],
     operations: readonly Operation[],
-    { options }: Attempt,
+    { options, isRetry, refusal }: Attempt,
   ): Promise<TxnResult | null> {
     const context = this.#context;
     const groups = groupsOf(operations);
@@ -334,6 +334,10 @@ export class Transaction extends Steps {
       }
     }
     if (replies.some(({ result: { kind } }) => kind === "moved" || kind === "gone" || kind === "stale")) {
+      return null;
+    }
+    // With a stale catalog, a repeated request misses the group that has the result of an append.
+    if (!isRetry && refusal === null && isDone && lacksAppend(operations, replies)) {
       return null;
     }
     const done = isDone
@@ -455,6 +459,16 @@ function asked(step: Step): Operation {
     default:
       return { ...step, group: 0 } as Operation;
   }
+}
+
+function lacksAppend(
+  operations: readonly Operation[],
+  replies: readonly Reply<{ readonly kind: string }>[],
+): boolean {
+  const done = replies.filter(({ result }) => result.kind === "done").flatMap(resultsOf);
+  return operations.some(({ kind, number }) =>
+    kind === "append" && !done.some((one) => one.number === number)
+  );
 }
 
 function resultsOf({ result }: Reply<{ readonly kind: string }>): readonly Done[] {

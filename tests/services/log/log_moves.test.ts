@@ -253,6 +253,27 @@ test("a repeated append gets its offsets although one of its groups lacks the id
   expect((await a.log("y").read()).records).toHaveLength(1);
 });
 
+test.each([
+  ["append", (node: Services) => node.append(["x", "y"], ["1"], { idempotencyKey: "once" })],
+  [
+    "transaction",
+    (node: Services) => node.txn().append("x", "1").append("y", "1").commit({ idempotencyKey: "once" }),
+  ],
+])("a repeated %s gets its offsets at a node that has yet to learn of a move", async (_, write) => {
+  await using moving = new Moving();
+  const { a, b, cluster: { orderers } } = moving;
+  for (const name of ["x", "y"]) await a.log(name).create({ group: "eu" });
+  await b.log("y").info();
+  orderers[1]!.pause();
+  await moving.finish(moving.task(eu, us, { name: "y" }), a);
+  const original = await moving.within<object>(write(a));
+  const repeated = write(b);
+  await settled();
+  orderers[1]!.resume();
+  expect(await moving.within<object>(repeated)).toMatchObject(original);
+  expect((await a.log("y").read()).records).toHaveLength(1);
+});
+
 test("requests that are repeated after moves get their original results", async () => {
   await using moving = new Moving();
   const { a, b } = moving;
