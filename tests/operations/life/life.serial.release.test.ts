@@ -1,92 +1,27 @@
 /**
- * The life of a deployment on hosts with a real sshd and systemd, under load, by the commands that `deploy` prints: install,
- * renew, replace a machine, upgrade, add a region, lose everything, and restore from an S3 server.
+ * The life of a deployment on hosts with a real sshd and systemd, by the commands that `deploy` prints: install the last release,
+ * upgrade, renew, replace a machine, add a region, lose one, and lose everything. One application runs throughout.
  */
 import { expect } from "bun:test";
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
-import type { ClusterConfig } from "../../../edge/admin/api.ts";
+import { executableOf, lastRelease } from "../../../bench/compare/builds.ts";
+import { version } from "../../../edge/version.ts";
 import { hasMinio, minioProgram } from "../../edge/backups/minio.ts";
 import { needs } from "../../harness/prerequisite.ts";
 import { builtCommand } from "../../harness/real_cluster.ts";
-import { elapse, until } from "../../harness/until.ts";
-import { canHaveHosts, type Host, Hosts, hostsNeed } from "./hosts.ts";
+import { Application } from "./application.ts";
+import { canHaveHosts, Hosts, hostsNeed } from "./hosts.ts";
+import { aws, backups, Operator, printed, secrets } from "./operator.ts";
 
 const hostsOf = (...regions: string[]): string[] =>
   regions.flatMap((one) => [1, 2, 3].map((n) => `${one}-${n}`));
-const secrets = "deploy/systemd/secrets";
-const aws = { AWS_ACCESS_KEY_ID: "operator", AWS_SECRET_ACCESS_KEY: "not-a-real-secret" };
-const backups = "'s3://backups/{region}'";
-
-/** The operator's machine. */
-class Operator {
-  readonly host: Host;
-  url = "";
-
-  constructor(host: Host) {
-    this.host = host;
-  }
-
-  async type(script: string): Promise<string> {
-    const began = performance.now();
-    const { code, output } = await this.host.run(script, aws);
-    if (process.env["TEST_VERBOSE"]) {
-      console.log(`$ ${script}\n${output}(${Math.round(performance.now() - began)} ms)`);
-    }
-    if (code !== 0) throw new Error(`${script} exited with ${code}:\n${output}`);
-    return output;
-  }
-
-  /** The environment of a client. */
-  as(token: string): string {
-    return `export CARILLON_URL=${this.url} CARILLON_CA=${secrets}/tls/ca.crt CARILLON_TOKEN=$(cat ${token})`;
-  }
-
-  carillon(words: string, token = `${secrets}/token`): Promise<string> {
-    return this.type(`${this.as(token)}\ncarillon ${words}`);
-  }
-
-  async json<T>(words: string): Promise<T> {
-    return JSON.parse(await this.carillon(`${words} --json 2>/dev/null`));
-  }
-
-  /** Waits for a complete backup of a later time than now, and returns that time. */
-  nextBackup(): Promise<number> {
-    const sinceMs = Date.now();
-    return until("a new backup is complete", async () => {
-      await elapse(2_000, "each check starts several processes");
-      const listed = await this.json<{ backups: { at: string; complete: boolean }[] }>(
-        `backup ls ${backups} --endpoint http://s3:9000`,
-      );
-      const times = listed.backups.filter(({ complete }) => complete).map(({ at }) => Date.parse(at));
-      return Math.max(...times) > sinceMs && Math.max(...times);
-    }, 90_000);
-  }
-
-  /** What must be as before. Ids and the choice among equal nodes may differ. */
-  async placement(): Promise<unknown> {
-    const regions = await this.json<ClusterConfig["regions"]>("regions ls");
-    const global = await this.json<ClusterConfig["global"]>("global ls");
-    return {
-      regions: regions!.map(({ name, policy, keys, survives }) => ({ name, policy, keys, survives })),
-      storedIn: regions!.filter(({ policy }) => policy?.survive === "node").map(({ storedIn }) => storedIn),
-      global: [global?.keys, global?.survives, global?.localIn],
-    };
-  }
-}
-
-/** The first line of the output that has this command, from the command on. */
-function printed(output: string, command: RegExp): string {
-  const found = new RegExp(`${command.source}.*`, "m").exec(output);
-  if (found === null) throw new Error(`No command like ${command} was printed:\n${output}`);
-  return found[0];
-}
+/** Enough that a restore can be interrupted while it writes them. */
+const bulkKeys = 30_000;
 
 needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
   "a deployment lives its whole life by the printed commands",
   async () => {
-    let machines = hostsOf("fra", "iad", "sin");
-    await using hosts = await Hosts.make(["operator", "s3", ...machines, "fra-4", ...hostsOf("syd")]);
+    let machines = hostsOf("fra", "sin");
+    await using hosts = await Hosts.make(["operator", "s3", ...machines, "fra-4", ...hostsOf("iad")]);
     await hosts.boot("operator", "s3", ...machines);
     const operator = new Operator(hosts.get("operator"));
     const onEach = (script: string): Promise<string[]> =>
@@ -98,40 +33,46 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
     systemd-run -E MINIO_ROOT_USER=${aws.AWS_ACCESS_KEY_ID} -E MINIO_ROOT_PASSWORD=${aws.AWS_SECRET_ACCESS_KEY} \\
       -E MINIO_UPDATE=off -E MINIO_BROWSER=off -E HOME=/root /usr/local/bin/minio server /srv/s3 --quiet`);
     expect(s3).toMatchObject({ code: 0 });
-    operator.host.copy(builtCommand()[0]!, "/usr/local/bin/carillon");
+    operator.host.copy(await executableOf(lastRelease.version), "/root/older");
+    operator.host.copy(builtCommand()[0]!, "/root/newer");
 
     // Install.
-    const told = await operator.type(
-      `carillon deploy systemd --regions fra,iad,sin --nodes-per-region 3 --global global/ --backup-encrypt \\
+    await operator.type("cp older /usr/local/bin/carillon");
+    let told = await operator.type(
+      `carillon deploy systemd --regions fra,sin --nodes-per-region 3 --backup-encrypt \\
       --backup-to ${backups} --backup-endpoint http://s3:9000 --backup-every 15s >commands`,
     );
-    const commands = readFileSync(operator.host.path("/root/commands"), "utf8");
     operator.url = printed(told, /^https:/);
-    await operator.type(commands);
+    await operator.type("sh -e commands");
     await operator.carillon("keys move sin --prefix tenant/42/");
-    await operator.carillon("regions set iad --survive region");
     await operator.carillon("token create reports --keys 'tenant/42/*=read' >reports.token");
     expect(await operator.type("printf on | sh deploy/systemd/cli.sh kv put flag - >/dev/null")).toBe("");
     expect(await operator.carillon("kv get flag")).toBe("on");
 
-    const bundle = await Bun.build({ entrypoints: [join(import.meta.dir, "users.ts")], target: "bun" });
-    writeFileSync(operator.host.path("/root/users.js"), await bundle.outputs[0]!.text());
-    operator.host.copy(process.execPath, "/usr/local/bin/bun");
-    const users = operator.host.run(
-      `${operator.as(`${secrets}/clients/app.token`)}\nexec bun users.js >users.log`,
-    );
-    const seen = (): { keys?: string[]; failure?: string; atMs: number }[] =>
-      existsSync(operator.host.path("/root/users.log"))
-        ? readFileSync(operator.host.path("/root/users.log"), "utf8").split("\n").slice(0, -1).map((line) =>
-          JSON.parse(line)
-        )
-        : [];
-    const expectUndisturbed = async (): Promise<void> => {
-      const { length } = seen();
-      await until("the users have written again", () => seen().length > length + 20, 60_000);
-      expect(seen().filter(({ failure }) => failure !== undefined)).toEqual([]);
+    const application = await Application.start(operator);
+    await application.expectUndisturbed();
+
+    // Upgrade: hold, roll back, hold again, and finish.
+    const expectAll = async (release: string, level: number): Promise<void> => {
+      const said = await onEach(`/proc/$(pgrep -x carillon)/exe --version
+        curl -sk https://localhost:4100/v1/cluster -H "Authorization: Bearer $(cat /etc/carillon/token)" | grep -o '"commandLevel":.'`);
+      expect(said.filter((one) => !one.includes(release) || !one.endsWith(`:${level}`))).toEqual([]);
+      await application.expectUndisturbed();
     };
-    await expectUndisturbed();
+    const rollOut = (executable: string): string =>
+      `cp ${executable} deploy/systemd/carillon; carillon rollout up`;
+    told = await operator.type("cp newer /usr/local/bin/carillon; carillon deploy systemd --force >commands");
+    await operator.type(`${rollOut("newer")} --hold`);
+    await operator.nextBackup();
+    await expectAll(version, 3);
+    await operator.type(rollOut("older"));
+    await expectAll(lastRelease.version, 3);
+    await operator.type(`${rollOut("newer")} --hold; carillon rollout finish`);
+    await expectAll(version, 4);
+    const upgraded = await pids();
+    await expect(operator.type(rollOut("older"))).rejects.toThrow(/nothing was changed/i);
+    await operator.type(rollOut("newer"));
+    expect(await pids()).toEqual(upgraded);
 
     // Renew.
     const serials = (): Promise<string[]> =>
@@ -142,7 +83,7 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
       (await serials()).filter((serial) => firstSerials.includes(serial) || !serial.startsWith("serial=")),
     ).toEqual([]);
     expect(await pids()).toEqual(installed);
-    await expectUndisturbed();
+    await application.expectUndisturbed();
 
     // Lose a machine, and replace it.
     await hosts.destroy("fra-1");
@@ -155,59 +96,81 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
       "fra/put/0",
     );
     expect(await operator.type("cat deploy/systemd/prometheus.yml")).toContain("fra-4:4100");
-    await expectUndisturbed();
-
-    // Upgrade. Bytes after its end make an executable differ, but do not change what it does.
-    const before = await pids();
-    await operator.type("cd /usr/local/bin; cp carillon next; echo next >>next; mv next carillon");
-    await operator.type(commands);
-    const sum = await operator.type("cksum </usr/local/bin/carillon");
-    expect(await onEach("cksum </proc/$(pgrep -x carillon)/exe")).toEqual(machines.map(() => sum.trim()));
-    const upgraded = await pids();
-    expect(upgraded.filter((pid, at) => pid === before[at])).toEqual([]);
-    await expectUndisturbed();
+    await application.expectUndisturbed();
 
     // Add a region.
-    await hosts.boot(...hostsOf("syd"));
-    await operator.type(printed(told, /carillon rollout add-region/).replace("REGION", "syd"));
+    const before = await pids();
+    await hosts.boot(...hostsOf("iad"));
+    await operator.type(printed(told, /carillon rollout add-region/).replace("REGION", "iad"));
     await operator.type("sh deploy/systemd/up.sh");
-    expect(await pids()).toEqual(upgraded);
-    machines = [...machines, ...hostsOf("syd")];
-    await operator.carillon("kv put syd/hello world");
-    await expectUndisturbed();
+    expect(await pids()).toEqual(before);
+    machines = [...machines, ...hostsOf("iad")];
+    await operator.carillon("regions set iad --survive region");
+    await operator.carillon("global add global/");
+    await application.expectUndisturbed();
 
-    // Lose everything, after the next backup.
-    const placement = await operator.placement();
-    const backupAtMs = await operator.nextBackup();
-    await expectUndisturbed();
-    await hosts.destroy(...machines);
-    await operator.type("pkill -KILL -x bun");
-    await users;
-    const acknowledged = seen().filter(({ atMs }) => atMs < backupAtMs).flatMap(({ keys = [] }) => keys);
-
-    // Restore.
-    await hosts.boot(...machines);
-    // The first command named the machine that has been replaced.
-    const toldNow = await operator.type("carillon deploy systemd >commands");
-    await operator.type("sh -e commands");
-    await operator.type(printed(toldNow, /CARILLON_TOKEN=.* carillon backup restore/) + " --layout exact");
-    expect(await operator.placement()).toEqual(placement);
-    const restored = new Map(
-      (await operator.carillon("kv ls '' --ndjson 2>/dev/null", `${secrets}/clients/app.token`)).trim().split(
-        "\n",
-      )
-        .map((line) => JSON.parse(line)).map(({ key, text }) => [key, text]),
+    await operator.type(
+      `${operator.as(`${secrets}/token`)}
+      seq -f '{"key":"sin/bulk/%g","text":"bulk"}' ${bulkKeys} | carillon kv import`,
     );
-    expect(acknowledged.length).toBeGreaterThan(500);
-    expect(acknowledged.filter((key) => restored.get(key) !== key)).toEqual([]);
-    const paid = (region: string): string[] =>
-      [...restored.keys()].filter((key) => key.startsWith(`${region}/paid/`)).map((key) => key.slice(3));
-    expect(paid("fra")).toEqual(paid("sin"));
-    expect(restored.get("syd/hello")).toBe("world");
-    expect(await operator.carillon("kv get tenant/42/put/0", "reports.token")).toBe("tenant/42/put/0");
-    const holders = await onEach("grep -rlaq tenant/42/put/0 /var/lib/carillon && hostname || true");
-    expect(holders.filter((name) => name !== "")).toEqual(hostsOf("sin"));
+    const placement = await operator.placement();
+    const restore = `${printed(told, /carillon rollout restore/)} --yes`;
+    /** Returns the keys of payments that lack their other half. */
+    const loseAndRestore = async (
+      lost: readonly string[],
+      affects: RegExp,
+      command: string,
+    ): Promise<string[]> => {
+      const backupAtMs = await operator.nextBackup();
+      const fromMs = Date.now();
+      await hosts.destroy(...lost);
+      await hosts.boot(...lost);
+      const restoreAtMs = Date.now();
+
+      // Once data arrives, the command dies, and so does what it has started on the machines.
+      const first = operator.host.run(`exec ${command}`, aws);
+      const arrival = hosts.get("sin-1").run(
+        "until grep -rlaq sin/bulk/ /var/lib/carillon; do sleep 0.2; done",
+      );
+      expect(await Promise.race([first, arrival.then(() => "data arrives")])).toBe("data arrives");
+      await Promise.all([
+        operator.type("pkill -KILL -x carillon"),
+        onEach("pkill -KILL -f 'backup [r]estore'"),
+      ]);
+      expect((await first).code).not.toBe(0);
+      await expect(operator.carillon("kv get sin/put/0 --timeout 2s")).rejects.toThrow(/restor/);
+
+      await operator.type(command);
+      const { stored, halves } = await application.expectRestored({
+        affects,
+        backupAtMs,
+        fromMs,
+        restoreAtMs,
+      });
+      expect([...stored.values()].filter((value) => value === "bulk").length).toBe(bulkKeys);
+      expect(await operator.placement()).toEqual(placement);
+      expect(await operator.carillon("kv get tenant/42/put/0", "reports.token")).toBe("tenant/42/put/0");
+      const holders = await onEach("grep -rlaq tenant/42/put/ /var/lib/carillon && hostname || true");
+      expect(holders.filter((name) => name !== "")).toEqual(hostsOf("sin"));
+      return halves;
+    };
+
+    // Lose a region. The others keep serving, and none of their nodes restarts.
+    const elsewhere = async (): Promise<string[]> =>
+      (await pids()).filter((_, at) => !machines[at]!.startsWith("sin"));
+    const undisturbed = await elsewhere();
+    const halves = await loseAndRestore(
+      hostsOf("sin"),
+      /^(sin\/|tenant\/42\/|payments)/,
+      `${restore} --region sin`,
+    );
+    expect(halves.filter((key) => !key.startsWith("fra/"))).toEqual([]);
+    await operator.type("sh deploy/systemd/up.sh");
+    expect(await elsewhere()).toEqual(undisturbed);
+
+    // Lose everything.
+    expect(await loseAndRestore(machines, /^/, restore)).toEqual(halves);
     await operator.nextBackup();
   },
-  900_000,
+  1_800_000,
 );
