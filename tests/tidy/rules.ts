@@ -66,6 +66,7 @@ const homes: readonly (readonly [name: string, homes: readonly string[]])[] = [
   ["jose", ["edge/security/jwt/", "edge/security/credentials/key_files.ts"]],
   ["aws4fetch", ["edge/backups/s3_client.ts"]],
   ["age-encryption", ["edge/backups/encryption.ts"]],
+  ["@babel/parser", ["tools/package.ts"]],
   ["valibot", ["edge/schema.ts"]],
   ["@valibot/to-json-schema", ["edge/schema.ts"]],
   ["preact", ["edge/console/"]],

@@ -17,7 +17,10 @@ for (const size of [1, 3]) {
     `a held upgrade can be rolled back with all data, in a cluster of ${size}`,
     async () => {
       await using older = await OlderRelease.of(release);
-      await using cluster = await RealCluster.start({ nodes: size, commands: Array(size).fill(older.command) });
+      await using cluster = await RealCluster.start({
+        nodes: size,
+        commands: Array(size).fill(older.command),
+      });
       const { nodes } = cluster;
       const first = nodes[0]!;
       await using client = await open(first.url);
