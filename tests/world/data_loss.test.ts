@@ -61,3 +61,15 @@ test("a node that lost its journal's tail has recovered once it has promised as 
   machine.incarnation = running({ last: 7, decided: 7, promised: 3 });
   expect(dataLoss.allRecovered).toBe(true);
 });
+
+test("the only acceptor of an added group keeps its disk", () => {
+  const plan = drawPlan(1, { only: [] });
+  const added = { group: 99, acceptors: [1] };
+  const machine = { id: 1, incarnation: { node: { wholeView: () => ({ groups: [added] }) } } };
+  const world = { plan, topology: { groups: [], meta: {} }, machines: new Map([[1, machine]]) };
+  const dataLoss = new DataLoss(world as never, new Prng(1));
+  const mayWipe = () => dataLoss.isTolerable({ kind: "wipe" } as never, machine as never);
+  expect(mayWipe()).toBe(false);
+  added.acceptors.push(2, 3);
+  expect(mayWipe()).toBe(true);
+});

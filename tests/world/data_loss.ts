@@ -57,11 +57,21 @@ export class DataLoss {
       kind === "crash" && durability === "async" && fault.how === "power";
     const isLoss = isEndLost || kind === "wipe" || kind === "flip" ||
       kind === "crash" && durability === "memory";
-    if (!isLoss || this.#othersHaveRecovered(machine) && (!isEndLost || this.#isKeptWithout(machine))) {
-      return true;
-    }
+    if (!isLoss) return true;
+    const hasHelp = this.#othersHaveRecovered(machine) && !this.#votesAlone(machine);
+    if (hasHelp && (!isEndLost || this.#isKeptWithout(machine))) return true;
     if (has(this.#world.plan, "write-loss")) this.mayLoseWrites = true;
     return this.mayLoseWrites;
+  }
+
+  /** Unlike those of the plan, a group that is added while a node is away may begin with one acceptor. */
+  #votesAlone({ id }: Machine): boolean {
+    const { topology: { groups, meta }, machines } = this.#world;
+    return [...machines.values()].some(({ incarnation }) =>
+      incarnation?.node?.wholeView().groups.some(({ group, acceptors }) =>
+        acceptors.join() === `${id}` && [...groups, meta!].every((planned) => planned.id !== group)
+      )
+    );
   }
 
   /**
