@@ -66,7 +66,7 @@ test("the only acceptor of an added group keeps its disk", () => {
   const plan = drawPlan(1, { only: [] });
   const added = { group: 99, acceptors: [1] };
   const machine = { id: 1, incarnation: { node: { wholeView: () => ({ groups: [added] }) } } };
-  const world = { plan, topology: { groups: [], meta: {} }, machines: new Map([[1, machine]]) };
+  const world = { plan, machines: new Map([[1, machine]]) };
   const dataLoss = new DataLoss(world as never, new Prng(1));
   const mayWipe = () => dataLoss.isTolerable({ kind: "wipe" } as never, machine as never);
   expect(mayWipe()).toBe(false);

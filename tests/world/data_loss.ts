@@ -3,6 +3,7 @@
  * same data, so the cluster must recover. This is guaranteed only for one node at a time, until that node votes again.
  */
 import type { Ballot, GroupId, Instance, Millis, NodeId } from "../../core/ids.ts";
+import { metaId } from "../../core/topology.ts";
 import type { GroupView } from "../../core/view.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Fault } from "./fault.ts";
@@ -66,10 +67,11 @@ export class DataLoss {
 
   /** Unlike those of the plan, a group that is added while a node is away may begin with one acceptor. */
   #votesAlone({ id }: Machine): boolean {
-    const { topology: { groups, meta }, machines } = this.#world;
+    const { plan, machines } = this.#world;
+    const planned = [metaId, ...plan.topology.groups.map((group) => group.id)];
     return [...machines.values()].some(({ incarnation }) =>
       incarnation?.node?.wholeView().groups.some(({ group, acceptors }) =>
-        acceptors.join() === `${id}` && [...groups, meta!].every((planned) => planned.id !== group)
+        acceptors.join() === `${id}` && !planned.includes(group)
       )
     );
   }
