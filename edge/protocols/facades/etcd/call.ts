@@ -162,6 +162,10 @@ export class Call {
     return this.facade.header(await this.facade.revisions.at(position));
   }
 
+  async headerAfter(position: Version): Promise<Header> {
+    return this.facade.header(await this.facade.revisions.atOrAfter(position));
+  }
+
   txn(): UpdatingTxn {
     return this.service.txn(stepsMax);
   }

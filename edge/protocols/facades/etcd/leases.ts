@@ -44,7 +44,7 @@ export async function grant(call: Call, request: Decoded<typeof m.GrantRequest>)
   const id = request.ID || (BigInt(entropy() >>> 1) << 32n | BigInt(entropy()) | 1n);
   const result = await call.kv.insert(grantedPrefix + leaseName(id), { json: { ttl } }, call.options());
   if (!result.ok) throw etcdError("leaseExists");
-  return { header: await call.headerAt(result.version), ID: id, TTL: ttl };
+  return { header: await call.headerAfter(result.version), ID: id, TTL: ttl };
 }
 
 /** Idempotent. */
@@ -56,8 +56,10 @@ export async function renew(call: Call, id: bigint): Promise<m.LeaseResponse> {
     if (ttl > 0) {
       const result = await call.txn().check(grantedPrefix + name, entry).put(renewedPrefix + name, noBytes)
         .commit(call.options());
-      if (result.ok) return { header: await call.headerAt(result.position), ID: id, TTL: ttl };
-    } else if (freshness === linearizable) return { header: await call.headerAt(position), ID: id, TTL: 0 };
+      if (result.ok) return { header: await call.headerAfter(result.position), ID: id, TTL: ttl };
+    } else if (freshness === linearizable) {
+      return { header: await call.headerAfter(position), ID: id, TTL: 0 };
+    }
   }
 }
 

@@ -131,7 +131,7 @@ function localHeader(call: Call): Promise<m.Header> {
 async function revokeLease(call: Call, { ID }: { readonly ID: bigint }): Promise<{ header: m.Header }> {
   const position = await revoke(call, ID);
   if (position === null) throw etcdError("leaseNotFound");
-  return { header: await call.headerAt(position) };
+  return { header: await call.headerAfter(position) };
 }
 
 async function status(call: Call) {

@@ -116,6 +116,14 @@ export class Revisions {
       this.#counterAt(position, options).then((counter) => counter?.revision ?? this.#uncounted(position));
   }
 
+  /** For a response that has no keys, and so need not fail if the position has left the history. */
+  async atOrAfter(after: Version, options?: CallOptions): Promise<number> {
+    const revision = await Promise.resolve(this.at(after, options)).catch(nullIfCompacted);
+    if (revision !== null) return revision;
+    const { entry, position } = await this.#host.own.service.kv.read(counterKey, options);
+    return this.ofCounter(entry, position);
+  }
+
   /** Like `at`, with the counter's entry as it was read there. */
   ofCounter(entry: Entry | null, position: Version): number {
     return this.#note(entry, position)?.revision ?? this.#uncounted(position);
@@ -277,8 +285,8 @@ function interpolate(a: Counter, b: Counter, revision: number): Micros {
   );
 }
 
-/** The announcement of lost history may follow the counter's first write. The caller then reads the current counter. */
-function nullIfCompacted(error: unknown): null {
+/** A position may be evicted or announced as lost right after it was reached. The caller then reads the current state. */
+export function nullIfCompacted(error: unknown): null {
   if (hasCode(error, "compacted")) return null;
   throw error;
 }

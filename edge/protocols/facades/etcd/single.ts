@@ -3,6 +3,7 @@ import type { Call } from "./call.ts";
 import { asKey, storedKey } from "./layout.ts";
 import type * as m from "./messages.ts";
 import { isFiltered } from "./range.ts";
+import { nullIfCompacted } from "./revisions.ts";
 import { local } from "./snapshot.ts";
 import { numberIn, transact } from "./txn.ts";
 
@@ -17,11 +18,14 @@ export async function range(call: Call, request: m.RangeRequest): Promise<m.Rang
   const isPlain = key.length > 0 && request.range_end.length === 0 && request.revision <= 0 &&
     request.sort_order === 0 && request.sort_target === 0 && !request.keys_only && !request.count_only &&
     !isFiltered(request);
-  if (!isPlain) return (await transact(call, only({ request_range: request }))).responses[0]!.response_range!;
-  const options = request.serializable ? { ...local, ...call.options() } : call.options();
-  const { entry, position } = await call.kv.read(asKey(storedKey(key)), options);
-  const kvs = entry === null ? [] : [call.facade.revisions.keyValueOf(entry, key)];
-  return { header: await call.headerAt(position), kvs, more: false, count: kvs.length };
+  if (isPlain) {
+    const options = request.serializable ? { ...local, ...call.options() } : call.options();
+    const { entry, position } = await call.kv.read(asKey(storedKey(key)), options);
+    const kvs = entry === null ? [] : [call.facade.revisions.keyValueOf(entry, key)];
+    const header = await call.headerAt(position).catch(nullIfCompacted);
+    if (header !== null) return { header, kvs, more: false, count: kvs.length };
+  }
+  return (await transact(call, only({ request_range: request }))).responses[0]!.response_range!;
 }
 
 export async function put(call: Call, request: m.PutRequest): Promise<Response<"response_put">> {

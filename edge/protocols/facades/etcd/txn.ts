@@ -384,10 +384,10 @@ class Attempt {
 export async function compact(call: Call, revision: number): Promise<m.Header> {
   for (;;) {
     const { entry, position } = await call.kv.read(compactedKey, call.options());
-    const now = await call.facade.revisions.at(position, call.options());
+    const now = await call.facade.revisions.atOrAfter(position, call.options());
     if (revision <= call.facade.compactedIn(entry, now)) throw etcdError("compacted");
     if (revision > now) throw etcdError("futureRevision");
     const result = await call.kv.put(compactedKey, { json: revision }, { ifEntry: entry, ...call.options() });
-    if (result.ok) return await call.headerAt(result.version);
+    if (result.ok) return await call.headerAfter(result.version);
   }
 }
