@@ -58,7 +58,7 @@ export class Operator {
     return {
       regions: regions!.map(({ name, policy, keys, survives }) => ({ name, policy, keys, survives })),
       storedIn: regions!.filter(({ policy }) => policy?.survive === "node").map(({ storedIn }) => storedIn),
-      global: [global?.keys, global?.survives, global?.localIn.toSorted()],
+      global: [global?.keys, global?.survives, global?.localIn?.toSorted()],
     };
   }
 }
