@@ -7,7 +7,8 @@ import { newHttpClient, usesWrappedFetch } from "./client/http_client.ts";
 import { detectingTlsPorts } from "./client/tls_failure.ts";
 import type { LocalCarillon, NodeOptions } from "./node/options.ts";
 import type { Runtime } from "./runtime.ts";
-import { checkConnectOptions, checked } from "./warnings/calls.ts";
+import { checkConnectOptions } from "./client/option_warnings.ts";
+import { checked } from "./warnings/calls.ts";
 import { runtime } from "#runtime";
 
 export type { ConnectOptions } from "./client.ts";

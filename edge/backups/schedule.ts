@@ -15,7 +15,8 @@ import type { RegionalTopology } from "../cluster/regions/policy.ts";
 import type { Happening } from "../health/event.ts";
 import type { BackupStatus } from "../health/health.ts";
 import type { Runtime } from "../runtime.ts";
-import type { BackupFile, Service } from "../security/access/service.ts";
+import type { BackupOptions } from "../../services/backup/backup.ts";
+import type { BackupFile } from "../storage/backup/content.ts";
 import type { Destination } from "./destination.ts";
 import { type Hold, Ledger } from "./ledger.ts";
 import { describeLocation } from "./location.ts";
@@ -41,7 +42,7 @@ export interface ScheduleOptions {
   /** The node's data directory. */
   readonly data: string | undefined;
   /** Its files can be read repeatedly, until they are closed. */
-  readonly take: Service["backup"];
+  readonly take: (options?: BackupOptions) => Promise<BackupFile>;
   /** The time of timestamps. It names the position of a snapshot, and never goes back, so the last name is the newest. */
   readonly nowMs: () => number;
   /** How far that is ahead of the cluster's time, which once was wrong (docs/clocks.md). */

@@ -3,7 +3,7 @@
  * find the part verified, or take over.
  */
 import type { NodeId } from "../../core/ids.ts";
-import type { BackupFile } from "../security/access/service.ts";
+import type { BackupFile } from "../storage/backup/content.ts";
 import type { Destination } from "./destination.ts";
 import { supersedes } from "./losses.ts";
 import { type Manifest, manifestFile, type NewPart, readManifest, readText, storePart } from "./stored.ts";

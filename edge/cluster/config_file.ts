@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { checkedText, readCheckedText } from "../storage/journal/checked_text.ts";
-import type { Crc32 } from "../storage/journal/frame.ts";
+import type { Crc32 } from "../../services/integrity/crc.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { Disk } from "../runtime.ts";
 import { type ClusterDocument, readDocument } from "./document.ts";

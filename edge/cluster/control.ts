@@ -8,7 +8,7 @@ import type { CallOptions } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
 import { Partitions } from "../../services/call/partitions.ts";
-import { etcdKeys } from "../protocols/facades/etcd/prefix.ts";
+import { etcdKeys } from "../../services/machines/kv/etcd_layout.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
 import type { ClusterCheck } from "./check/check.ts";

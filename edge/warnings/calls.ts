@@ -23,7 +23,6 @@ import {
 import { call, type Known, type Names } from "../../services/operations/options.ts";
 import { type StepSignature, stepSignatures as steps } from "../../services/operations/steps.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
-import type { ConnectOptions } from "../client.ts";
 import { copyOfOperand, copyOfOptions } from "../copies.ts";
 import { literalWarnings } from "../security/credentials/subjects.ts";
 import { transactRefusesKey } from "../transact.ts";
@@ -313,19 +312,4 @@ function refuseAllIgnored(signature: Signature, args: readonly unknown[]): void 
     const names = namesAt(signature, at);
     if (names !== null) refuseIgnored(signature.label, args[at], names ?? {});
   }
-}
-
-const connect: Known<ConnectOptions> = {
-  token: true,
-  ca: true,
-  quietMs: true,
-  send: true,
-  onClose: true,
-  batch: true,
-  nearest: true,
-  backOff: true,
-};
-
-export function checkConnectOptions(options: unknown): void {
-  checkOptions("open(url)", options, connect);
 }

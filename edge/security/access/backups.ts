@@ -6,10 +6,10 @@ import type { Services } from "../../../services/services.ts";
 import { readTimeoutMs } from "../../admin/api.ts";
 import type { ClusterControl } from "../../cluster/control.ts";
 import { backupAheadMsMax } from "../../protocols/formats/backup_frame.ts";
-import { writeBackup } from "../../storage/backup/content.ts";
+import { type BackupFile, writeBackup } from "../../storage/backup/content.ts";
 import { savedLayout, type Settings } from "../../storage/backup/layout.ts";
 import type { CredentialStore } from "../credentials/store.ts";
-import type { BackupFile, Service } from "./service.ts";
+import type { Service } from "./service.ts";
 
 /** Each backup keeps old data files on disk, and up to 16 MiB of each group in memory. */
 const backupsMax = 4;

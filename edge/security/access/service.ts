@@ -1,9 +1,10 @@
 /** The one interface that protocol adapters call. Every method is authorized and admitted before it runs. */
-import type { Carillon, Kv, Log, Version } from "../../../services/api.ts";
+import type { Carillon, Kv, Log } from "../../../services/api.ts";
 import type { BackupOptions } from "../../../services/backup/backup.ts";
 import type { Services } from "../../../services/services.ts";
 import type { UpdatingTxn } from "../../../services/txn/steps.ts";
 import type { AdminService } from "../../admin/api.ts";
+import type { BackupFile } from "../../storage/backup/content.ts";
 import type { Telemetry } from "./telemetry.ts";
 
 /** Streams start when they are created: iterate them to the end, or call `return()`. */
@@ -26,16 +27,6 @@ export interface ServiceCalls
   backup(options?: BackupOptions): Promise<BackupFile>;
   /** This node's figures, for metrics. */
   telemetry(): Promise<Telemetry>;
-}
-
-export interface BackupFile {
-  readonly position: Version;
-  /** True if groups without a quorum were omitted. */
-  readonly isPartial: boolean;
-  /** The bytes of the file. May be called once. */
-  chunks(): AsyncIterable<Uint8Array>;
-  /** Releases the snapshot. Needed only if `chunks` is not iterated. */
-  close(): void;
 }
 
 /** What runs a call once it has passed the boundary. */

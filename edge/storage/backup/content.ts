@@ -1,7 +1,7 @@
 /** The contents of a backup's blocks, in file order. */
 import { CarillonError } from "../../../core/errors.ts";
 import { parsePosition } from "../../../core/position.ts";
-import type { Delay, Retention } from "../../../services/api.ts";
+import type { Delay, Retention, Version } from "../../../services/api.ts";
 import type { Backup, Part } from "../../../services/backup/backup.ts";
 import type { LogCopy } from "../../../services/backup/logs.ts";
 import type { Missing } from "../../../services/backup/missing.ts";
@@ -9,6 +9,17 @@ import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import type { BackedUpConsumer } from "../../../services/queue/backup.ts";
 import { BlockWriter, readBlocks, tooShort } from "./blocks.ts";
 import type { Settings } from "./layout.ts";
+
+/** A snapshot that is ready to be written. */
+export interface BackupFile {
+  readonly position: Version;
+  /** True if groups without a quorum were omitted. */
+  readonly isPartial: boolean;
+  /** The bytes of the file. May be called once. */
+  chunks(): AsyncIterable<Uint8Array>;
+  /** Releases the snapshot. Needed only if `chunks` is not iterated. */
+  close(): void;
+}
 
 /** The first block, which summarizes the rest. */
 export interface Head extends Settings {

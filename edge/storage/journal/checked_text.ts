@@ -1,5 +1,5 @@
 /** The format of small human-readable files: one line of JSON, then a line with its checksum. */
-import type { Crc32 } from "./frame.ts";
+import type { Crc32 } from "../../../services/integrity/crc.ts";
 
 export function checkedText(facts: unknown, crc32: Crc32): Uint8Array {
   const text = JSON.stringify(facts);

@@ -12,7 +12,7 @@ import type { Session } from "../../../security/access/session.ts";
 import { sha256 } from "../../../security/credentials/secret.ts";
 import { countIn } from "./layout.ts";
 import type { Header } from "./messages.ts";
-import { etcdKeys } from "./prefix.ts";
+import { etcdKeys } from "../../../../services/machines/kv/etcd_layout.ts";
 import { Revisions } from "./revisions.ts";
 import type { Timers } from "../../../timer.ts";
 

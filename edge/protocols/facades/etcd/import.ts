@@ -25,7 +25,7 @@ import {
 } from "./layout.ts";
 import { ttlMin } from "./leases.ts";
 import * as m from "./messages.ts";
-import { etcdKeys } from "./prefix.ts";
+import { etcdKeys } from "../../../../services/machines/kv/etcd_layout.ts";
 import { compareValues } from "./range.ts";
 import type { EtcdSource } from "./source.ts";
 
