@@ -18,7 +18,8 @@
  */
 import type { CarillonWithAdmin } from "./edge/admin/api.ts";
 import { type ClientOptions, connect } from "./edge/client.ts";
-import { checkConnectOptions, checked } from "./edge/warnings/calls.ts";
+import { checkConnectOptions } from "./edge/client/option_warnings.ts";
+import { checked } from "./edge/library/warnings.ts";
 
 export type {
   Admin,

@@ -1,6 +1,6 @@
 /** `npm run bench`: selects a case by name and runs it. */
 import process from "node:process";
-import { didYouMean } from "../edge/suggest.ts";
+import { didYouMean } from "../edge/util/suggest.ts";
 import { cases, defaultCase } from "./command/cases.ts";
 import { columns, usageError } from "./command/flags.ts";
 

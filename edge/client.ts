@@ -19,7 +19,6 @@ import { checkDuration } from "../services/call/duration.ts";
 import { tracked } from "../services/call/effects.ts";
 import { carillonOperations } from "../services/operations/carillon.ts";
 import type { Admin, CarillonWithAdmin } from "./admin/api.ts";
-import { validated } from "./admin/validate.ts";
 import { remoteAdmin } from "./client/admin.ts";
 import { follow } from "./client/follow.ts";
 import {
@@ -36,14 +35,15 @@ import {
 import { clientKv } from "./client/kv.ts";
 import { laneOfAll } from "./client/lanes.ts";
 import { appendToSeveral, ClientLog, listLogs } from "./client/log.ts";
-import { globalPlatform, isFetchWrapped } from "./client/platform.ts";
 import { callOf, send } from "./client/request.ts";
-import { type Pass, passByFetch, type Send, sendBy } from "./client/send.ts";
 import { parseToken, type TokenFunction } from "./client/token.ts";
 import { Transport } from "./client/transport.ts";
 import { RemoteTransaction } from "./client/txn.ts";
-import { type Calls, TrackedSession } from "./sessions.ts";
-import type { Platform } from "./timer.ts";
+import { type Calls, TrackedSession } from "./library/sessions.ts";
+import { validated } from "./library/validated_admin.ts";
+import { globalPlatform, isFetchWrapped } from "./requests/platform.ts";
+import { type Pass, passByFetch, type Send, sendBy } from "./requests/send.ts";
+import type { Platform } from "./util/timer.ts";
 
 export interface ConnectOptions<Token extends string | TokenFunction = string> {
   /**

@@ -40,8 +40,8 @@ import { parseToml } from "./config/toml.ts";
 import { unusedSettings } from "./config/unused.ts";
 import { unknownVariables, Values } from "./config/values.ts";
 import type { TokenCredential } from "./security/credentials/record.ts";
-import { didYouMean } from "./suggest.ts";
 import { literalWarnings } from "./security/credentials/subjects.ts";
+import { didYouMean } from "./util/suggest.ts";
 
 export type { ConfigSources, Origin };
 

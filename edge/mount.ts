@@ -2,13 +2,13 @@
 import { CarillonError } from "../core/errors.ts";
 import type { Carillon } from "../services/api.ts";
 import type { Known } from "../services/operations/options.ts";
-import { asCarillonError } from "./protocols/formats/problems.ts";
+import { asCarillonError } from "./formats/problems.ts";
 import { hostOf, isAddress, nameOf } from "./protocols/http/guard.ts";
 import { mountable } from "./protocols/http/mountable.ts";
 import { problemReply } from "./protocols/http/reply.ts";
 import { answerWith } from "./runtime/fetch_adapter.ts";
 import { afterHost, malformed, smugglesPath, withSentPath } from "./runtime/sent_path.ts";
-import { checkOptions, warnOnce } from "./warnings/check.ts";
+import { checkOptions, warnOnce } from "./util/warnings.ts";
 
 export interface MountOptions {
   /** The prefix before `/v1` in request paths, such as "/carillon". Default: none. */

@@ -1,14 +1,14 @@
 /** `open` starts an embedded node or connects over HTTP. Both have the same interface. */
-import { type Outgoing, withHeaders } from "./client/send.ts";
 import type { CarillonWithAdmin } from "./admin/api.ts";
 import { type ClientOptions, connect } from "./client.ts";
-import { neverSent } from "./client/failure.ts";
-import { newHttpClient, usesWrappedFetch } from "./client/http_client.ts";
-import { detectingTlsPorts } from "./client/tls_failure.ts";
-import type { LocalCarillon, NodeOptions } from "./node/options.ts";
-import type { Runtime } from "./runtime.ts";
 import { checkConnectOptions } from "./client/option_warnings.ts";
-import { checked } from "./warnings/calls.ts";
+import { checked } from "./library/warnings.ts";
+import type { LocalCarillon, NodeOptions } from "./node/options.ts";
+import { neverSent } from "./requests/failure.ts";
+import { newHttpClient, usesWrappedFetch } from "./requests/http_client.ts";
+import { type Outgoing, withHeaders } from "./requests/send.ts";
+import { detectingTlsPorts } from "./requests/tls_failure.ts";
+import type { Runtime } from "./runtime.ts";
 import { runtime } from "#runtime";
 
 export type { ConnectOptions } from "./client.ts";

@@ -5,7 +5,7 @@
 import { type Micros, type Millis, type Now, wallBeginsAtMs } from "../core/ids.ts";
 import type { MemoryLimit } from "./runtime/memory_limit.ts";
 import type { Exchange, RpcAddress, RpcServer } from "./runtime/serve_rpc.ts";
-import type { Timers } from "./timer.ts";
+import type { Timers } from "./util/timer.ts";
 
 export interface Clock {
   now(): Now;

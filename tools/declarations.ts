@@ -3,7 +3,7 @@
  * unreadable and needs valibot. The package has interfaces instead, with the schemas' descriptions as comments.
  */
 import { dirname, relative } from "node:path";
-import { isSchema, keywordsOf, type Schema } from "../edge/schema.ts";
+import { isSchema, keywordsOf, type Schema } from "../edge/util/schema.ts";
 
 /** The parts that valibot's kinds of schemas have. */
 interface Parts {

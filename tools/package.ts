@@ -23,7 +23,7 @@ const library = ["mod", "client", "server"] as const;
 const program = "edge/main.ts";
 const runtimes = ["bun", "deno", "node"] as const;
 /** It is built alone, because it is CommonJS: its `require` would be in every file, also in those for browsers. */
-const undici = "edge/client/undici.ts";
+const undici = "edge/requests/undici.ts";
 
 /**
  * Imports that are not bundled, but resolved at run time. package.json maps `#built-runtime` to a file for each

@@ -1,8 +1,8 @@
 /** The CPU time that timing the phases and sampling the keys adds to a put. */
 import { runtime } from "#runtime";
+import { KeySamples } from "../../edge/access/key_samples.ts";
+import { defaultSlowRequestMs, Latency } from "../../edge/access/latency.ts";
 import { serverTiming } from "../../edge/protocols/http/server_timing.ts";
-import { KeySamples } from "../../edge/security/access/key_samples.ts";
-import { defaultSlowRequestMs, Latency } from "../../edge/security/access/latency.ts";
 import * as own from "../../mod.ts";
 import { kvOperations } from "../../services/operations/kv.ts";
 import { PhaseTimer, timerOf, withTimer } from "../../services/phases.ts";

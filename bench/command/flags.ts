@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { resolve } from "node:path";
 import process from "node:process";
 import { parseArgs } from "node:util";
-import { didYouMean } from "../../edge/suggest.ts";
+import { didYouMean } from "../../edge/util/suggest.ts";
 import { saveOnExit } from "../report/results.ts";
 import { enterNamespace } from "../systems/namespace.ts";
 import { type CaseName, cases } from "./cases.ts";

@@ -2,7 +2,7 @@
 import { type ClientHttp2Session, type ClientHttp2Stream, connect } from "node:http2";
 import { Deframer, frame } from "../../edge/protocols/facades/etcd/grpc.ts";
 import * as m from "../../edge/protocols/facades/etcd/messages.ts";
-import { joined } from "../../edge/text.ts";
+import { joined } from "../../edge/util/text.ts";
 import type { Endpoint } from "./client.ts";
 
 const utf8 = new TextEncoder();

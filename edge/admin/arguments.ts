@@ -21,7 +21,7 @@ import {
   text,
   textOrNull,
   unchecked,
-} from "../schema.ts";
+} from "../util/schema.ts";
 
 export const nodeNames = rule("a list of one or more node names", commaList);
 const positive = integer(1, Number.MAX_SAFE_INTEGER, "a positive integer");

@@ -21,7 +21,7 @@ import {
   rule,
   type Schema,
   wellFormed,
-} from "../schema.ts";
+} from "../util/schema.ts";
 import type { Admin } from "./api.ts";
 import * as args from "./arguments.ts";
 

@@ -5,7 +5,7 @@ import { readPublicKeys } from "../security/credentials/key_files.ts";
 import { parseCredential, parseName } from "../security/credentials/parse.ts";
 import { asymmetricAlgorithms } from "../security/credentials/public_key.ts";
 import type { CredentialTerms, IssuerCredential } from "../security/credentials/record.ts";
-import { parse } from "../schema.ts";
+import { parse } from "../util/schema.ts";
 import type { CredentialChanges } from "./api.ts";
 import { type IssuerOptions, IssuerTerms, type TokenTerms } from "./arguments.ts";
 

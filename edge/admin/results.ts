@@ -1,8 +1,8 @@
 /** What administration calls return, besides the configuration. */
 import { ClusterConfig, Emptied, QuorumLoss } from "../cluster/config_view.ts";
+import type { NodeEvent } from "../health/event.ts";
 import { AuditRecord } from "../security/credentials/audit_record.ts";
 import { type Credential, Identity, type TokenCredential } from "../security/credentials/record.ts";
-import type { NodeEvent } from "../health/event.ts";
 import {
   about,
   count,
@@ -20,7 +20,7 @@ import {
   type Static,
   text,
   texts,
-} from "../schema.ts";
+} from "../util/schema.ts";
 
 export type InviteResult = Static<typeof InviteResult>;
 export const InviteResult = object({

@@ -3,7 +3,7 @@
  * suggestion.
  */
 import { parseArgs } from "@std/cli/parse-args";
-import { suggest } from "../suggest.ts";
+import { suggest } from "../util/suggest.ts";
 import { type Command, type Flag, UsageError } from "./command.ts";
 
 /** Flags that every command has. */

@@ -4,7 +4,7 @@
  */
 import { type DurationRange, readDuration } from "../../services/call/duration.ts";
 import type { Runtime } from "../runtime.ts";
-import type { Timers } from "../timer.ts";
+import type { Timers } from "../util/timer.ts";
 import type { Output } from "./io/output.ts";
 import type { System } from "./system.ts";
 

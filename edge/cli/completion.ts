@@ -2,16 +2,16 @@
  * carillon completion: prints a shell completion script. The script calls this command again for each word to
  * complete, so it never gets out of date.
  */
+import { printable } from "../util/escape.ts";
+import { Call, exits } from "./command.ts";
+import { commands } from "./commands.ts";
 import { bash } from "./completion/bash.ts";
 import { fish } from "./completion/fish.ts";
 import { namesOf } from "./completion/names.ts";
 import { fileExit, type Shell } from "./completion/shell.ts";
 import { type Candidate, type Typed, typedOf, type Wanted, wantedAfter } from "./completion/wanted.ts";
 import { zsh } from "./completion/zsh.ts";
-import { Call, exits } from "./command.ts";
-import { commands } from "./commands.ts";
 import { withNode } from "./connect.ts";
-import { printable } from "../escape.ts";
 
 const shells: ReadonlyMap<string, Shell> = new Map([["bash", bash], ["zsh", zsh], ["fish", fish]]);
 

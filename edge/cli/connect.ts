@@ -2,9 +2,9 @@
 import { CarillonError, restated } from "../../core/errors.ts";
 import type { Value } from "../../services/api.ts";
 import type { CarillonWithAdmin } from "../admin/api.ts";
-import { type Outgoing, restoreHeader } from "../client/send.ts";
 import { isLoopback } from "../config/read.ts";
 import { connectFromHere } from "../open.ts";
+import { type Outgoing, restoreHeader } from "../requests/send.ts";
 import { type Call, UsageError } from "./command.ts";
 import { bytesOf } from "./io/input.ts";
 import { authoritiesOf, prefersTls } from "./trust.ts";

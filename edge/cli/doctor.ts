@@ -2,16 +2,16 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig, WriteReport } from "../admin/api.ts";
 import { quoted } from "../cluster/refusals.ts";
+import { sleep } from "../util/timer.ts";
 import { type Call, exits } from "./command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "./connect.ts";
+import { backupFindings, backupsIn, storageFindings } from "./doctor/backups.ts";
 import { authorityFindings, caExpiriesIn, certificateFindings } from "./doctor/certificates.ts";
 import { checkFindings } from "./doctor/check.ts";
 import { configurationFindings } from "./doctor/configuration.ts";
 import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
-import { restoringFindings } from "./doctor/restoring.ts";
 import { historyFindings } from "./doctor/history.ts";
-import { backupFindings, backupsIn, storageFindings } from "./doctor/backups.ts";
 import { issuerFindings, issuersIn } from "./doctor/issuers.ts";
 import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
 import { memoryFindings } from "./doctor/memory.ts";
@@ -24,13 +24,13 @@ import {
   withOutageAdvice,
 } from "./doctor/outages.ts";
 import { regionFindings } from "./doctor/regions.ts";
+import { restoringFindings } from "./doctor/restoring.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
 import { statesIn } from "./doctor/states.ts";
+import { timeFindings } from "./doctor/time.ts";
 import { writerFindings } from "./doctor/writers.ts";
 import { nextForTls } from "./failure.ts";
-import { timeFindings } from "./doctor/time.ts";
 import { authoritiesOf } from "./trust.ts";
-import { sleep } from "../timer.ts";
 
 /** Timeout for all requests to one node, so that an unresponsive node does not delay the others. */
 const nodeMs = 5_000;

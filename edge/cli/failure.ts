@@ -1,7 +1,7 @@
 /** Turns an error into what a failed command reports: a message, the next command to try, and an exit code. */
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
+import { shellWord as word } from "../util/escape.ts";
 import { exits, UsageError } from "./command.ts";
-import { shellWord as word } from "../escape.ts";
 
 /** All other codes map to `exits.failed`. */
 const exitOf: Readonly<Partial<Record<ErrorCode, number>>> = {

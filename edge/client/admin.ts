@@ -19,8 +19,10 @@ import {
 } from "../admin/api.ts";
 import { adminCalls, type AdminMethod, fieldsOf, optionsAt, valueIn } from "../admin/calls.ts";
 import { createIssuer } from "../admin/issuers.ts";
+import { failureOf } from "../requests/failure.ts";
+import { type Pass, sendBy } from "../requests/send.ts";
+import type { Platform } from "../util/timer.ts";
 import { backupChunks } from "./backup.ts";
-import { failureOf } from "./failure.ts";
 import { follow } from "./follow.ts";
 import {
   type Document,
@@ -32,9 +34,7 @@ import {
   textOf,
   textsOf,
 } from "./items.ts";
-import { type Pass, sendBy } from "./send.ts";
 import { type Call, type FullAnswer, Transport } from "./transport.ts";
-import type { Platform } from "../timer.ts";
 
 /** Long enough for a node to restart while its events are followed. */
 const eventsRetryForMs = 60_000;

@@ -5,8 +5,8 @@
 import type { CarillonError } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import { isOverQuota } from "../../services/call/rate_pacer.ts";
-import { randomFraction } from "../timer.ts";
-import { isRefusedStream, neverSent, NoResponse } from "./failure.ts";
+import { isRefusedStream, neverSent, NoResponse } from "../requests/failure.ts";
+import { randomFraction } from "../util/timer.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { Throttle } from "./throttle.ts";
 

@@ -11,8 +11,8 @@ import {
   headBytes,
   lineFeed,
   sumBytes,
-} from "../protocols/formats/backup_frame.ts";
-import { failureOf, problemOf, reasonOf } from "./failure.ts";
+} from "../formats/backup_frame.ts";
+import { failureOf, problemOf, reasonOf } from "../requests/failure.ts";
 import type { Transport } from "./transport.ts";
 
 /** Nodes send a heartbeat every 15 seconds. */

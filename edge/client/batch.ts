@@ -2,16 +2,16 @@
 import { CarillonError } from "../../core/errors.ts";
 import { CborReader } from "../codec/cbor_reader.ts";
 import { encodeResponse } from "../codec/cbor_response.ts";
-import { joined } from "../text.ts";
+import { failureOf, foreign, neverSent, unreachable } from "../requests/failure.ts";
+import type { Answer, Send } from "../requests/send.ts";
+import { joined } from "../util/text.ts";
+import type { Timers } from "../util/timer.ts";
 import type { Source } from "./attempts.ts";
 import type { Operation } from "./call.ts";
 import type { Closing } from "./closing.ts";
 import { Deadline } from "./deadline.ts";
-import { failureOf, foreign, neverSent, unreachable } from "./failure.ts";
 import { asDocument, type Document, numberOf } from "./items.ts";
 import type { Node, Nodes } from "./nodes.ts";
-import type { Answer, Send } from "./send.ts";
-import type { Timers } from "../timer.ts";
 
 const resultsType = "application/cbor-seq";
 

@@ -1,8 +1,8 @@
 /** Builds the item of a batch from the record of its operation. */
+import type { Content } from "../../services/memory/content.ts";
 import type { Operation } from "../../services/operations/operation.ts";
 import { idempotent } from "../../services/operations/options.ts";
-import type { Content } from "../../services/memory/content.ts";
-import { type Field, verbs } from "../protocols/formats/batch_verbs.ts";
+import { type Field, verbs } from "../formats/batch_verbs.ts";
 import type { Operation as Call } from "./call.ts";
 
 export type Batched = Pick<Call<unknown>, "verb" | "item" | "bytes">;

@@ -1,5 +1,5 @@
 /** The timeout of a call, and each node's share of it. */
-import type { Timers } from "../timer.ts";
+import type { Timers } from "../util/timer.ts";
 import type { Closing } from "./closing.ts";
 
 /**

@@ -3,10 +3,10 @@
  * only on a permanent error, or if no node responds for a long time.
  */
 import { CarillonError } from "../../core/errors.ts";
-import { problemOf } from "./failure.ts";
+import { problemOf } from "../requests/failure.ts";
+import type { Answer } from "../requests/send.ts";
 import { malformed } from "./items.ts";
 import { eventsOf, type ServerEvent } from "./sse.ts";
-import type { Answer } from "./send.ts";
 import type { Transport } from "./transport.ts";
 
 /** The initial back-off. It doubles with each attempt, up to `pauseMsMax`. */

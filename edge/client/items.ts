@@ -1,14 +1,14 @@
 /** Turns entries, records and messages that come over HTTP into the objects of the embedded API. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Change, Delivered, Entry, Incremented, LogRecord, Value } from "../../services/api.ts";
-import { widestServiceLimits } from "../../services/limits.ts";
 import { parseValue, Reading } from "../../services/call/values.ts";
+import { widestServiceLimits } from "../../services/limits.ts";
+import { binaryBytes } from "../../services/memory/bytes.ts";
 import type { Content } from "../../services/memory/content.ts";
+import { fromBase64, textBinary, toBase64, utf8OrNull } from "../../services/memory/text.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { CborReader } from "../codec/cbor_reader.ts";
-import { mediaType } from "../protocols/formats/content_type.ts";
-import { binaryBytes } from "../../services/memory/bytes.ts";
-import { fromBase64, textBinary, toBase64, utf8OrNull } from "../../services/memory/text.ts";
+import { mediaType } from "../formats/content_type.ts";
 import type { FullAnswer } from "./call.ts";
 
 /** A JSON object from a node. Its fields have to be checked before they are used. */

@@ -1,4 +1,5 @@
 /** The key-value store over HTTP. Calls on one key can share a batch; most others are one request. */
+import { formatPosition } from "../../core/position.ts";
 import type {
   Added,
   CallOptions,
@@ -27,38 +28,26 @@ import type {
   WriteOptions,
   WriteResult,
 } from "../../services/api.ts";
-import { formatPosition } from "../../core/position.ts";
-import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
+import { refuseIdempotencyKey, whyNotDeleteNothing } from "../../services/call/idempotency.ts";
 import { momentText } from "../../services/call/moment.ts";
 import { parseAfter } from "../../services/call/parse.ts";
 import { requiredVersion } from "../../services/kv/condition.ts";
-import { parseBound, parseErased, parseKey, parseRange } from "../../services/machines/keys.ts";
-import { OverwrittenEntry } from "../../services/kv/overwritten.ts";
 import { getMany } from "../../services/kv/get_many.ts";
-import type { Content } from "../../services/memory/content.ts";
+import { list } from "../../services/kv/list.ts";
 import { takeLock } from "../../services/kv/lock.ts";
+import { OverwrittenEntry } from "../../services/kv/overwritten.ts";
+import { defaultServiceLimits } from "../../services/limits.ts";
+import { parseBound, parseErased, parseKey, parseRange } from "../../services/machines/keys.ts";
+import { parseOperand } from "../../services/machines/txn/numbers.ts";
+import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
+import type { Content } from "../../services/memory/content.ts";
 import { binaryText, toBase64Url } from "../../services/memory/text.ts";
-import { refuseIdempotencyKey, whyNotDeleteNothing } from "../../services/call/idempotency.ts";
 import { InvokedKv, kvOperations } from "../../services/operations/kv.ts";
 import { Runner } from "../../services/operations/operation.ts";
-import { defaultServiceLimits } from "../../services/limits.ts";
 import { cborPageItems } from "../codec/cbor_response.ts";
-import { randomId } from "../timer.ts";
-import { parseOperand } from "../../services/machines/txn/numbers.ts";
+import { inWorkerd } from "../requests/platform.ts";
+import { randomId } from "../util/timer.ts";
 import { batchItem } from "./batch_item.ts";
-import {
-  type Body,
-  callOf,
-  headersOf,
-  type Recorded,
-  send,
-  stalenessText,
-  ttlText,
-  withQuery,
-  writeOf,
-} from "./request.ts";
-import { remoteRevert } from "./revert.ts";
-import { remoteWatch } from "./watch.ts";
 import {
   asDocument,
   contentOf,
@@ -82,9 +71,20 @@ import {
   withContent,
 } from "./items.ts";
 import { laneOf } from "./lanes.ts";
-import { inWorkerd } from "./platform.ts";
+import {
+  type Body,
+  callOf,
+  headersOf,
+  type Recorded,
+  send,
+  stalenessText,
+  ttlText,
+  withQuery,
+  writeOf,
+} from "./request.ts";
+import { remoteRevert } from "./revert.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
-import { list } from "../../services/kv/list.ts";
+import { remoteWatch } from "./watch.ts";
 
 const { keyBytesMax } = defaultServiceLimits;
 /** A failed condition then reports the value that it has found. */

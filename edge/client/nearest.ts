@@ -2,11 +2,11 @@
  * Moves a client to the nearest healthy node. Calls trigger the measurements, which run in the background, so an idle
  * client sends nothing and has no timer.
  */
+import type { Send } from "../requests/send.ts";
+import type { Timers } from "../util/timer.ts";
 import type { Closing } from "./closing.ts";
 import { Deadline } from "./deadline.ts";
 import type { Node, Nodes } from "./nodes.ts";
-import type { Send } from "./send.ts";
-import type { Timers } from "../timer.ts";
 
 const intervalMs = 30_000;
 /** The fastest counts: the first includes the connection, and any may have waited. */

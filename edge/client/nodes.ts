@@ -1,5 +1,5 @@
 /** The nodes of a client: which one gets the next call, and in which order the others are tried. */
-import type { Platform } from "../timer.ts";
+import type { Platform } from "../util/timer.ts";
 
 /** A node that has failed is tried last for this long, unless it responds. */
 const avoidMs = 10_000;

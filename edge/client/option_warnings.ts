@@ -1,7 +1,7 @@
 /** Warns about the options of `open(url)` that a client would ignore. */
 import type { Known } from "../../services/operations/options.ts";
 import type { ConnectOptions } from "../client.ts";
-import { checkOptions } from "../warnings/check.ts";
+import { checkOptions } from "../util/warnings.ts";
 
 const connect: Known<ConnectOptions> = {
   token: true,

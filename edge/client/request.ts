@@ -12,11 +12,11 @@ import { parseBound } from "../../services/machines/keys.ts";
 import { binaryBytes } from "../../services/memory/bytes.ts";
 import { toBase64Url } from "../../services/memory/text.ts";
 import type { Operation } from "../../services/operations/operation.ts";
-import { randomId } from "../timer.ts";
+import { globalPlatform, inBrowser } from "../requests/platform.ts";
+import { randomId } from "../util/timer.ts";
 import type { Batched } from "./batch_item.ts";
 import type { Call, CallSettings } from "./call.ts";
 import { type Document, resultIn } from "./items.ts";
-import { globalPlatform, inBrowser } from "./platform.ts";
 import type { Transport } from "./transport.ts";
 
 export interface DataRequest<T> extends Pick<Call, "method" | "path" | "expected" | "waitMs"> {

@@ -6,18 +6,18 @@
 import { CarillonError } from "../../core/errors.ts";
 import { effectsOf, withOutcome } from "../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
-import type { Timers } from "../timer.ts";
+import { cancelled, closed, errorOfProblem, NoResponse } from "../requests/failure.ts";
+import type { Send } from "../requests/send.ts";
+import type { Timers } from "../util/timer.ts";
 import { Attempts, type Source } from "./attempts.ts";
 import { type BatchFailure, checkBatches, failureBy, ResultSizes, sendBatch, stopBatches } from "./batch.ts";
 import { type Call, type CallSettings, type FullAnswer, type Operation, timeoutOf } from "./call.ts";
 import type { Closing } from "./closing.ts";
 import { currentContext, type InContext } from "./context.ts";
 import { graceFor } from "./deadline.ts";
-import { cancelled, closed, errorOfProblem, NoResponse } from "./failure.ts";
 import { asDocument, type Document, malformed, resultIn } from "./items.ts";
 import { type Lane, Lanes } from "./lanes.ts";
 import type { Node, Nodes } from "./nodes.ts";
-import type { Send } from "./send.ts";
 
 /** Smaller than a node allows, so that the client and the node work on different batches at the same time. */
 const callsPerBatch = 64;

@@ -1,11 +1,11 @@
 /** The access token of a call: a fixed text, or what the program's function returns for this call. */
 import { CarillonError } from "../../core/errors.ts";
 import { effectsOf } from "../../services/call/effects.ts";
+import { cancelled, closed } from "../requests/failure.ts";
+import type { Timers } from "../util/timer.ts";
 import { type Call, type CallSettings, remainderOf, timeoutOf } from "./call.ts";
 import type { Closing } from "./closing.ts";
 import { Deadline } from "./deadline.ts";
-import { cancelled, closed } from "./failure.ts";
-import type { Timers } from "../timer.ts";
 
 /** Without a result, the call is sent without a token. */
 export type TokenFunction = () => string | null | undefined | Promise<string | null | undefined>;

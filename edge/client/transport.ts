@@ -1,11 +1,24 @@
 /** Sends requests to one of several nodes, and fails over to the next when `attempts.ts` allows a retry. */
 import { CarillonError } from "../../core/errors.ts";
 import { type Activities, sleep } from "../../services/call/activities.ts";
-import { effectsOf } from "../../services/call/effects.ts";
 import { checkDuration } from "../../services/call/duration.ts";
-import { isAmbiguous, pathOf } from "../protocols/formats/path.ts";
-import type { Platform, Timers } from "../timer.ts";
-import { warnOnce } from "../warnings/check.ts";
+import { effectsOf } from "../../services/call/effects.ts";
+import { isAmbiguous, pathOf } from "../formats/path.ts";
+import {
+  cancelled,
+  closed,
+  failureOf,
+  foreign,
+  neverSent,
+  NoResponse,
+  reasonOf,
+  unreachable,
+} from "../requests/failure.ts";
+import { forNode } from "../requests/next_hop.ts";
+import { inWorkerd } from "../requests/platform.ts";
+import type { Answer, Pass, Send } from "../requests/send.ts";
+import type { Platform, Timers } from "../util/timer.ts";
+import { warnOnce } from "../util/warnings.ts";
 import { Attempts, type Source } from "./attempts.ts";
 import {
   type Call,
@@ -19,23 +32,10 @@ import {
 import { Closing } from "./closing.ts";
 import { CallersActivities, keepingContext } from "./context.ts";
 import { Deadline, Share } from "./deadline.ts";
-import {
-  cancelled,
-  closed,
-  failureOf,
-  foreign,
-  neverSent,
-  NoResponse,
-  reasonOf,
-  unreachable,
-} from "./failure.ts";
 import { Nearest } from "./nearest.ts";
-import { forNode } from "./next_hop.ts";
 import { type Node, Nodes } from "./nodes.ts";
 import { passUntil } from "./passing.ts";
-import { inWorkerd } from "./platform.ts";
 import { Scheduler } from "./scheduler.ts";
-import type { Answer, Pass, Send } from "./send.ts";
 import { Throttle } from "./throttle.ts";
 import { askForToken, type TokenFunction, withRenewal } from "./token.ts";
 import { UnresolvedWrites } from "./unresolved.ts";

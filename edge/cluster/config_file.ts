@@ -3,9 +3,9 @@
  * group holds the original.
  */
 import { CarillonError } from "../../core/errors.ts";
-import { checkedText, readCheckedText } from "../storage/journal/checked_text.ts";
-import type { Crc32 } from "../../services/integrity/crc.ts";
 import type { NodeId } from "../../core/ids.ts";
+import type { Crc32 } from "../../services/integrity/crc.ts";
+import { checkedText, readCheckedText } from "../formats/checked_text.ts";
 import type { Disk } from "../runtime.ts";
 import { type ClusterDocument, readDocument } from "./document.ts";
 

@@ -6,11 +6,11 @@ import { CarillonError, restated } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
-import { sleep } from "../../services/call/activities.ts";
 import type { Kv } from "../../services/api.ts";
+import { sleep } from "../../services/call/activities.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
-import { failureLog } from "../failure_log.ts";
+import { failureLog } from "../util/failure_log.ts";
 import type { Change } from "./changes.ts";
 import {
   type ClusterDocument,
@@ -21,8 +21,8 @@ import {
 } from "./document.ts";
 import { checkRoom } from "./document_size.ts";
 import { assertChange } from "./invariants.ts";
-import { withAcceptorsRestored } from "./recovery.ts";
 import { silentIn } from "./placement.ts";
+import { withAcceptorsRestored } from "./recovery.ts";
 
 const retryMs = 500;
 /** Bounds the compare-and-set retries under concurrent changes. */

@@ -14,7 +14,7 @@ import {
   type Static,
   text,
   texts,
-} from "../schema.ts";
+} from "../util/schema.ts";
 
 export const keyRange = object({ from: text, to: orNull(text) });
 const keys = list(keyRange, "Key ranges: `from` is inclusive, `to` is exclusive (null: unbounded).");

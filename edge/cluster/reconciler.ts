@@ -10,17 +10,17 @@ import { closedSuccessor } from "../../services/call/restoring.ts";
 import { announceLoss } from "../../services/losses/announce.ts";
 import type { Replica } from "../../services/replica/replica.ts";
 import type { Services } from "../../services/services.ts";
-import { failureLog } from "../failure_log.ts";
+import { failureLog } from "../util/failure_log.ts";
 import { announce, dismiss, type NodeInfo, setMetaVoters } from "./changes.ts";
 import type { ClusterDocument } from "./document.ts";
 import { markFenced, settleLoss } from "./give_up.ts";
 import { markReady } from "./learners.ts";
 import { givenUp, successorOf } from "./losses.ts";
 import { chosenAmong, MoveDriver, type MoveDriverOptions } from "./move_driver.ts";
-import { forcedGroups } from "./recovery.ts";
-import { closeGroup, endRemoval, unacknowledgedBy } from "./removal.ts";
 import { betterVoters, silentIn } from "./placement.ts";
+import { forcedGroups } from "./recovery.ts";
 import { type KeeperOptions, RegionKeeper, sampleMs } from "./regions/keeper.ts";
+import { closeGroup, endRemoval, unacknowledgedBy } from "./removal.ts";
 import { hasSettled } from "./voters.ts";
 
 /** The poll interval while there is work. */

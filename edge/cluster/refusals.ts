@@ -2,9 +2,9 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { GroupSpec } from "../../core/topology.ts";
+import { shellWord as quoted } from "../util/escape.ts";
 import type { ClusterDocument, ClusterNode } from "./document.ts";
 import { isGlobal, policyOf } from "./regions/policy.ts";
-import { shellWord as quoted } from "../escape.ts";
 
 /** `command`: the command line without the leading `carillon`. */
 export function refuse(reason: string, command: string): never {

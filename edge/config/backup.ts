@@ -1,6 +1,6 @@
 /** The settings of scheduled backups. */
 import { readDuration } from "../../services/call/duration.ts";
-import { refined, reject } from "../schema.ts";
+import { refined, reject } from "../util/schema.ts";
 import { between, name } from "./read.ts";
 
 export interface BackupCredentials {

@@ -1,7 +1,7 @@
 /** Turns `[backup]` of a configuration into the option of a node, and that into a checked plan. */
 import { readDuration } from "../../services/call/duration.ts";
-import { isS3, parseLocation, regionMark } from "../backups/location.ts";
-import type { BackupPlan } from "../backups/plan.ts";
+import { isS3, parseLocation, regionMark } from "../backups/destinations/location.ts";
+import type { BackupPlan } from "../backups/schedule/plan.ts";
 import {
   type BackupCredentials,
   backupEvery,

@@ -14,8 +14,8 @@ import {
   rule,
   type Schema,
   wellFormed,
-} from "../schema.ts";
-import { didYouMean } from "../suggest.ts";
+} from "../util/schema.ts";
+import { didYouMean } from "../util/suggest.ts";
 
 export interface Address {
   readonly host: string;

@@ -4,7 +4,8 @@
  * have (`tables.ts`).
  */
 import { parseDuration, readDuration } from "../../services/call/duration.ts";
-import { integer, number, prepared, refined, reject, rule, type Schema, unchecked } from "../schema.ts";
+import { integer, number, prepared, refined, reject, rule, type Schema, unchecked } from "../util/schema.ts";
+import { backupEvery, backupKeep, defaultBackup } from "./backup.ts";
 import {
   address,
   anyNumber,
@@ -16,7 +17,6 @@ import {
   names,
   orDigits,
 } from "./read.ts";
-import { backupEvery, backupKeep, defaultBackup } from "./backup.ts";
 import { history, historyMb, valueKb } from "./store.ts";
 
 interface Kind<T> {

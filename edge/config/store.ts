@@ -1,7 +1,7 @@
 /** The settings of the store: the largest value, and the length of the history. */
-import { defaultServiceLimits, type ServiceLimits, valueBytesCeiling } from "../../services/limits.ts";
 import { readDuration } from "../../services/call/duration.ts";
-import { refined, reject } from "../schema.ts";
+import { defaultServiceLimits, type ServiceLimits, valueBytesCeiling } from "../../services/limits.ts";
+import { refined, reject } from "../util/schema.ts";
 import { between, name, read } from "./read.ts";
 
 export interface StoreSettings {

@@ -14,7 +14,7 @@ import {
   text,
   unchecked,
   wellFormed,
-} from "../schema.ts";
+} from "../util/schema.ts";
 import {
   address,
   anyNumber,

@@ -1,5 +1,5 @@
 /** Writes sections of a TOML file. */
-import { stringLiteral } from "../escape.ts";
+import { stringLiteral } from "../util/escape.ts";
 
 /** Returns no lines for an empty section. */
 export function section(title: string, values: Readonly<Record<string, unknown>>): string[] {

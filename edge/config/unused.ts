@@ -1,5 +1,5 @@
 /** Finds settings that are valid, but have no effect in their combination (decision 0098). */
-import { isS3 } from "../backups/location.ts";
+import { isS3 } from "../backups/destinations/location.ts";
 import { isPattern } from "./origins.ts";
 import type { SettingKey } from "./settings.ts";
 import type { NodeInput } from "./tables.ts";

@@ -1,7 +1,8 @@
 /** The single-valued settings of one configuration, each looked up as flag, variable, file entry, default. */
+import { durationWarnings } from "../../services/call/duration.ts";
 import { describeSystemError } from "../runtime/system_errors.ts";
-import { didYouMean, suggest } from "../suggest.ts";
 import { isPemText } from "../security/tls/pem.ts";
+import { didYouMean, suggest } from "../util/suggest.ts";
 import { fromHome, read, refuse, type Table } from "./read.ts";
 import {
   clientVariables,
@@ -13,7 +14,6 @@ import {
   variableOf,
 } from "./settings.ts";
 import type { ConfigSources, Origin } from "./sources.ts";
-import { durationWarnings } from "../../services/call/duration.ts";
 
 /** Maximum secrets per list. A rotation needs two, so a longer list means that old ones were not removed. */
 const secretsMax = 8;

@@ -1,7 +1,7 @@
 /** A bounded in-memory buffer of a node's recent events, which clients can read and follow. */
 import { CarillonError } from "../../core/errors.ts";
+import type { Timers } from "../util/timer.ts";
 import type { Happening, NodeEvent } from "./event.ts";
-import type { Timers } from "../timer.ts";
 
 export const eventsMax = 1_000;
 /** So that a slow node does not evict the events that explain why it is slow. */

@@ -1,13 +1,13 @@
 /** A node's scheduled backups. Their code and libraries are loaded only if they are configured. */
 import type { Topology } from "../../core/topology.ts";
 import type { BackupState, ClusterStatus } from "../../services/api.ts";
-import { lossesIn } from "../backups/losses.ts";
-import type { Schedule, ScheduleOptions } from "../backups/schedule.ts";
+import type { AccessOptions } from "../access/access.ts";
+import { backupFile } from "../access/backups.ts";
+import type { Schedule, ScheduleOptions } from "../backups/schedule/schedule.ts";
+import { lossesIn } from "../backups/stored/losses.ts";
 import type { BackupSettings } from "../config/backup.ts";
 import { backupPlanOf } from "../config/backup_values.ts";
 import { type BackupStatus, clusterMs, shiftMs } from "../health/health.ts";
-import type { AccessOptions } from "../security/access/access.ts";
-import { backupFile } from "../security/access/backups.ts";
 
 export interface NodeBackups {
   start(
@@ -31,8 +31,8 @@ export function backupState(backups: NodeBackups | null, topology: Topology): Pi
 export async function prepareBackups(settings: BackupSettings): Promise<NodeBackups> {
   const plan = backupPlanOf(settings);
   const [{ Schedule }, { checkRecipients }, { loadAuthorities }] = await Promise.all([
-    import("../backups/schedule.ts"),
-    import("../backups/encryption.ts"),
+    import("../backups/schedule/schedule.ts"),
+    import("../backups/stored/encryption.ts"),
     import("../security/tls/load.ts"),
   ]);
   checkRecipients(plan.recipients, "backup.recipients");

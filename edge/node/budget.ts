@@ -4,22 +4,22 @@
  */
 import { defaultLimits as core, type Limits } from "../../core/limits.ts";
 import { defaultServiceLimits as services, type ServiceLimits } from "../../services/limits.ts";
-import { type AdmissionLimits, defaultAdmissionLimits as admission } from "../security/access/admission.ts";
-import {
-  type CheckpointLimits,
-  defaultCheckpointLimits as checkpoints,
-} from "../storage/checkpoints/limits.ts";
+import { type AdmissionLimits, defaultAdmissionLimits as admission } from "../access/admission.ts";
 import { read } from "../config/read.ts";
 import * as setting from "../config/settings.ts";
 import type { StoreSettings } from "../config/store.ts";
 import { growthBytesMax } from "../network/forwarding/caller.ts";
 import type { ForwardingLimits } from "../network/forwarding/peer_requests.ts";
 import { heldBytesMax } from "../network/forwarding/responder.ts";
+import { payloadBytesMax } from "../network/link/queue.ts";
 import { responseBytesMax } from "../protocols/http/large_responses.ts";
 import { queuedBytesMax } from "../protocols/http/streams/readers.ts";
 import { delayedBytesMax } from "../protocols/http/token_refusals.ts";
-import { payloadBytesMax } from "../network/link/queue.ts";
 import type { Resources } from "../runtime.ts";
+import {
+  type CheckpointLimits,
+  defaultCheckpointLimits as checkpoints,
+} from "../storage/checkpoints/limits.ts";
 
 export interface Budget {
   readonly bytes: number;

@@ -9,7 +9,7 @@ import type { GroupView } from "../../core/view.ts";
 import type { Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
 import type { ConfigStore } from "../cluster/config_store.ts";
-import { failureLog } from "../failure_log.ts";
+import { failureLog } from "../util/failure_log.ts";
 import type { RunningNode } from "./start_node.ts";
 
 const pollMsMin: Millis = 5;

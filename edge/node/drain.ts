@@ -1,6 +1,6 @@
 /** Lets the requests in progress complete before a node closes. */
 import type { Services } from "../../services/services.ts";
-import { sleep, type Timers } from "../timer.ts";
+import { sleep, type Timers } from "../util/timer.ts";
 
 const writesWithinMs = 4_000;
 const readsWithinMs = 250;

@@ -1,10 +1,10 @@
 /** Opens a node's etcd port. The code that serves it is loaded only then. */
-import type { Access } from "../security/access/access.ts";
+import type { Access } from "../access/access.ts";
 import type { EtcdServer } from "../protocols/facades/etcd/server.ts";
 import type { Runtime } from "../runtime.ts";
-import type { ServedCertificate } from "../security/tls/served.ts";
 import type { NodeOptions } from "./options.ts";
 import type { ResolvedOptions } from "./resolve.ts";
+import type { ServedCertificate } from "./served_certificate.ts";
 
 export type { EtcdServer };
 

@@ -2,7 +2,7 @@
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import type { Expiry } from "../../services/kv/expiry.ts";
 import type { Clock } from "../runtime.ts";
-import { failureLog } from "../failure_log.ts";
+import { failureLog } from "../util/failure_log.ts";
 import type { RunningNode } from "./start_node.ts";
 
 /** Polling interval while keys have expired but another node has to delete them. */

@@ -7,11 +7,11 @@ import { LargeResponses } from "../protocols/http/large_responses.ts";
 import { Readers } from "../protocols/http/streams/readers.ts";
 import { TimeSlices } from "../protocols/http/streams/time_slices.ts";
 import type { HttpServer, Runtime } from "../runtime.ts";
-import type { ServedCertificate } from "../security/tls/served.ts";
+import type { Timers } from "../util/timer.ts";
 import type { Budget } from "./budget.ts";
 import type { NodeOptions } from "./options.ts";
 import type { ResolvedOptions } from "./resolve.ts";
-import type { Timers } from "../timer.ts";
+import type { ServedCertificate } from "./served_certificate.ts";
 
 /** Null if the port is off. Throws `config`. */
 export async function openHttpPort(

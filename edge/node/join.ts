@@ -1,11 +1,11 @@
 /** Joins an invited machine to the cluster. */
 import { CarillonError } from "../../core/errors.ts";
+import type { Saved } from "../cluster/config_file.ts";
 import type { ClusterDocument } from "../cluster/document.ts";
 import type { Invitation } from "../cluster/invitation.ts";
-import type { Saved } from "../cluster/config_file.ts";
 import type { NodeEvent } from "../health/event.ts";
 import type { Runtime } from "../runtime.ts";
-import { sleep } from "../timer.ts";
+import { sleep } from "../util/timer.ts";
 import type { LocalNode } from "./node.ts";
 import { type Internals, openNode } from "./open.ts";
 import type { NodeOptions } from "./options.ts";

@@ -1,6 +1,6 @@
 /** Enforces a node's memory budget while it runs, and reports its use. */
 import type { MemoryStatus } from "../../services/api/status.ts";
-import type { Admission } from "../security/access/admission.ts";
+import type { Admission } from "../access/admission.ts";
 import type { Runtime } from "../runtime.ts";
 import type { Budget } from "./budget.ts";
 import { FullIndexes } from "./full_indexes.ts";

@@ -2,13 +2,13 @@
 import type { Millis } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { Services } from "../../services/services.ts";
+import type { JournalMetrics, LinkStats, MetricsSources } from "../access/telemetry.ts";
 import { keyText } from "../network/link/keys/key.ts";
 import type { PeerStats, UdpPath } from "../network/link/link.ts";
 import type { Clock, Resources } from "../runtime.ts";
-import type { ServedCertificate } from "../security/tls/served.ts";
-import type { RunningNode } from "./start_node.ts";
 import type { OwnIdentity } from "./identity.ts";
-import type { JournalMetrics, LinkStats, MetricsSources } from "../security/access/telemetry.ts";
+import type { ServedCertificate } from "./served_certificate.ts";
+import type { RunningNode } from "./start_node.ts";
 
 export interface Measured {
   readonly node: RunningNode;

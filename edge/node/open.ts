@@ -2,30 +2,30 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
-import { copyWith } from "../../services/memory/copy.ts";
 import { checkDuration } from "../../services/call/duration.ts";
-import { publicKeysOf } from "../cluster/document.ts";
+import type { ServiceLimits } from "../../services/limits.ts";
+import { copyWith } from "../../services/memory/copy.ts";
+import type { Services } from "../../services/services.ts";
+import type { AccessOptions } from "../access/access.ts";
+import type { NodeInfo } from "../cluster/changes.ts";
 import { readSaved, type Saved } from "../cluster/config_file.ts";
+import { publicKeysOf } from "../cluster/document.ts";
 import type { Address } from "../config/read.ts";
 import { checkedTokens, checkRootToken } from "../config/tokens.ts";
-import { loadEtcdPort } from "./etcd_port.ts";
-import { type RunningNode, startNode, type StartNodeOptions } from "./start_node.ts";
+import { nameOf } from "../health/status.ts";
+import type { Identity } from "../network/link/keys/identity.ts";
+import type { Runtime } from "../runtime.ts";
+import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import { prepareBackups } from "./backups.ts";
+import type { ClusterAgent } from "./cluster_agent.ts";
+import { loadEtcdPort } from "./etcd_port.ts";
 import { checkMayFound } from "./founding.ts";
 import { OwnIdentity } from "./identity.ts";
 import { LocalNode } from "./node.ts";
 import type { NodeOptions } from "./options.ts";
 import { distances, linkAddress, resolveOptions } from "./resolve.ts";
-import { nameOf } from "../health/status.ts";
-import type { AccessOptions } from "../security/access/access.ts";
-import type { ServedCertificate } from "../security/tls/served.ts";
-import type { ServiceLimits } from "../../services/limits.ts";
-import type { Services } from "../../services/services.ts";
-import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
-import type { ClusterAgent } from "./cluster_agent.ts";
-import type { NodeInfo } from "../cluster/changes.ts";
-import type { Identity } from "../network/link/keys/identity.ts";
-import type { Runtime } from "../runtime.ts";
+import type { ServedCertificate } from "./served_certificate.ts";
+import { type RunningNode, startNode, type StartNodeOptions } from "./start_node.ts";
 import { Traces } from "./traces.ts";
 
 const aloneReadyWithinMs = 15_000;
@@ -166,7 +166,7 @@ export async function openNode(
 async function tlsOf({ tls }: NodeOptions): Promise<{ certificate: ServedCertificate | null; ca?: string }> {
   if (!tls) return { certificate: null };
   const [{ ServedCertificate }, { loadAuthorities }] = await Promise.all([
-    import("../security/tls/served.ts"),
+    import("./served_certificate.ts"),
     import("../security/tls/load.ts"),
   ]);
   const certificate = await ServedCertificate.load(tls);

@@ -1,15 +1,15 @@
 /** Checks the arguments with which `open` starts an embedded node: refuses invalid values, and warns about likely mistakes. */
 import type { TopologyInput } from "../../core/topology.ts";
-import { defaultCheckpointLimits } from "../storage/checkpoints/limits.ts";
+import { durationWarnings } from "../../services/call/duration.ts";
+import { defined, type Known } from "../../services/operations/options.ts";
 import type { ClusterInput, GlobalInput, RegionInput } from "../cluster/regions/input.ts";
 import { type Address, read, refuse } from "../config/read.ts";
 import { mtuBytes, settingsByKey } from "../config/settings.ts";
 import { rootTokens } from "../config/tokens.ts";
 import { unusedHosts, unusedOrigins } from "../config/unused.ts";
+import { defaultCheckpointLimits } from "../storage/checkpoints/limits.ts";
+import { checkOptions, nested, warnOnce } from "../util/warnings.ts";
 import type { NodeOptions } from "./options.ts";
-import { defined, type Known } from "../../services/operations/options.ts";
-import { checkOptions, nested, warnOnce } from "../warnings/check.ts";
-import { durationWarnings } from "../../services/call/duration.ts";
 
 const inMemory = "starts a private in-memory node, whose data is lost when the process ends";
 

@@ -2,13 +2,13 @@
 import type { KeySpace } from "../../services/call/key_space.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
-import { type Admission, admitPeer } from "../security/access/admission.ts";
-import { checkPassedToken, type Tokens } from "../security/access/tokens.ts";
+import { type Admission, admitPeer } from "../access/admission.ts";
+import { checkPassedToken, type Tokens } from "../access/tokens.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import type { Runtime } from "../runtime.ts";
-import { warnOnce } from "../warnings/check.ts";
+import { failureLog } from "../util/failure_log.ts";
+import { warnOnce } from "../util/warnings.ts";
 import { coordinatorsAt, startExpiryTimer } from "./expiry.ts";
-import { failureLog } from "../failure_log.ts";
 import type { RunningNode } from "./start_node.ts";
 
 /** Interval at which retention policies are applied. */

@@ -6,7 +6,7 @@ import type { NodeId } from "../../core/ids.ts";
 import { qlogHead, qlogRecord, type TraceEvent } from "../network/link/udp/trace.ts";
 import { appendText, joinPath, makeDirectory } from "../runtime/system.ts";
 import { describeSystemError } from "../runtime/system_errors.ts";
-import type { Timers } from "../timer.ts";
+import type { Timers } from "../util/timer.ts";
 
 const writeMs = 200;
 const fileBytesMax: number = 64 << 20;

@@ -5,7 +5,7 @@
 import { setImmediate } from "node:timers";
 import type { Millis, Now } from "../../core/ids.ts";
 import { type Clock, wallMicros } from "../runtime.ts";
-import { later, type Timers } from "../timer.ts";
+import { later, type Timers } from "../util/timer.ts";
 
 /** A longer `setTimeout` overflows and fires immediately. */
 const timeoutMsMax = 2 ** 31 - 1;

@@ -1,7 +1,7 @@
 /** A client's HTTP/2 connection on node:http2, for Bun and Node. */
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from "node:http2";
 import type { ClientRequest, ClientResponse, Http2Connection } from "../runtime.ts";
-import { joined } from "../text.ts";
+import { joined } from "../util/text.ts";
 
 const windowBytes = 4 << 20;
 /** Each frame is an event, and the default is 16 KiB. */

@@ -5,7 +5,7 @@
  */
 import { fstatSync, read, readFileSync, readSync, type Stats, statSync, write } from "node:fs";
 import process from "node:process";
-import { joined } from "../text.ts";
+import { joined } from "../util/text.ts";
 
 const pieceBytes = 64 << 10;
 /** The pause before the next try on a descriptor that its owner has made non-blocking. */

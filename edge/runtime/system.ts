@@ -23,7 +23,7 @@ import { hostname, tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import process from "node:process";
 import { isatty } from "node:tty";
-import { decodeText } from "../text.ts";
+import { decodeText } from "../util/text.ts";
 import { syncDirectory } from "./directories.ts";
 import { isReadOnce, othersMayUse, pipedBytes } from "./pipes.ts";
 import { syncFile } from "./sync.ts";

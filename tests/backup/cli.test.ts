@@ -4,14 +4,14 @@ import { lstat, mkdtemp, readdir, rm, symlink, truncate, writeFile } from "node:
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
+import { BlockWriter } from "../../edge/backups/file/blocks.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import { ResponseCheck } from "../edge/protocols/http/described.ts";
 import { Cluster } from "../harness/cluster.ts";
+import { isExhaustive, sample } from "../harness/exhaustive.ts";
 import { type Ended, fromSource, runProgram } from "../harness/program.ts";
 import { until } from "../harness/until.ts";
 import { inRealTime, onVirtualTimeUnlessBinary } from "../harness/virtual_time.ts";
-import { BlockWriter } from "../../edge/storage/backup/blocks.ts";
-import { isExhaustive, sample } from "../harness/exhaustive.ts";
 
 onVirtualTimeUnlessBinary();
 

@@ -1,8 +1,8 @@
 /** A restore that reports success has restored everything, whatever retention does meanwhile. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { BlockWriter, readBlocks } from "../../edge/storage/backup/blocks.ts";
-import { joined } from "../../edge/text.ts";
+import { BlockWriter, readBlocks } from "../../edge/backups/file/blocks.ts";
+import { joined } from "../../edge/util/text.ts";
 import type { Services } from "../../services/services.ts";
 import { serve, type Served } from "./served.ts";
 

@@ -1,9 +1,9 @@
 /** A backup is a consistent snapshot, even while others write to several groups. */
 import { expect, test } from "bun:test";
-import { readBackup, writeBackup } from "../../edge/storage/backup/content.ts";
+import { readBackup, writeBackup } from "../../edge/backups/file/content.ts";
 import { startNodes, type TestNode } from "../edge/protocols/http/nodes.ts";
-import { laggingServices } from "./lagging.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
+import { laggingServices } from "./lagging.ts";
 
 onVirtualTime({ stepMs: 2 });
 

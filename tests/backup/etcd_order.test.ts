@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { EtcdOrder } from "../../edge/storage/backup/etcd_order.ts";
+import { EtcdOrder } from "../../edge/backups/restore/etcd_order.ts";
 import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
 import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import type { Cluster } from "../harness/cluster.ts";

@@ -1,7 +1,7 @@
 /** Entries with a TTL keep their expiry time across a backup and restore. */
 import { expect, test } from "bun:test";
-import { readBackup, type SavedEntry, writeBackup } from "../../edge/storage/backup/content.ts";
-import { writeEntries } from "../../edge/storage/backup/write_entries.ts";
+import { readBackup, type SavedEntry, writeBackup } from "../../edge/backups/file/content.ts";
+import { writeEntries } from "../../edge/backups/restore/write_entries.ts";
 import { open } from "../../mod.ts";
 import { servicesCluster } from "../harness/services_cluster.ts";
 

@@ -1,7 +1,7 @@
 /** Backups as files: any truncation or corruption is detected. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { type BackupSection, readBackup, writeBackup } from "../../edge/storage/backup/content.ts";
+import { type BackupSection, readBackup, writeBackup } from "../../edge/backups/file/content.ts";
 import type { Backup } from "../../services/backup/backup.ts";
 import { startNodes } from "../edge/protocols/http/nodes.ts";
 import { servicesCluster, twoGroups } from "../harness/services_cluster.ts";

@@ -1,7 +1,7 @@
 /** Commands that are parked at a backup's position belong to it, and those parked behind them later do not. */
 import { afterEach, expect, test } from "bun:test";
-import { readBackup, writeBackup } from "../../edge/storage/backup/content.ts";
-import { describeMissing } from "../../edge/storage/backup/missing.ts";
+import { readBackup, writeBackup } from "../../edge/backups/file/content.ts";
+import { describeMissing } from "../../edge/backups/file/missing.ts";
 import type { Backup } from "../../services/backup/backup.ts";
 import { failure } from "../harness/failure.ts";
 import { settled } from "../harness/sequencer.ts";

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { TopologyInput } from "../../core/topology.ts";
-import { readBackup } from "../../edge/storage/backup/content.ts";
+import { readBackup } from "../../edge/backups/file/content.ts";
 import { catalogMoved } from "../harness/catalog.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 import { serve, type Served } from "./served.ts";

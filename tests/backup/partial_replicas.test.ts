@@ -1,9 +1,9 @@
 /** Clusters in which not every node replicates every group. */
 import { expect, test } from "bun:test";
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
+import { readBackup } from "../../edge/backups/file/content.ts";
+import { writeEntries } from "../../edge/backups/restore/write_entries.ts";
 import { connect } from "../../edge/client.ts";
-import { readBackup } from "../../edge/storage/backup/content.ts";
-import { writeEntries } from "../../edge/storage/backup/write_entries.ts";
 import { Cluster } from "../harness/cluster.ts";
 
 interface Served extends AsyncDisposable {

@@ -1,12 +1,12 @@
 /** Parts with one time form one backup, also while data moves between them. */
 import { expect, test } from "bun:test";
 import { parsePosition } from "../../core/position.ts";
-import { type BackupSection, writeBackup } from "../../edge/storage/backup/content.ts";
-import { type BackupSource, joinParts } from "../../edge/storage/backup/parts.ts";
+import { type BackupSection, writeBackup } from "../../edge/backups/file/content.ts";
+import { type BackupSource, joinParts } from "../../edge/backups/restore/parts.ts";
 import { timeOfMajor } from "../../services/machines/log/time.ts";
+import { Transfers } from "../gathering/transfers.ts";
 import { failure } from "../harness/failure.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
-import { Transfers } from "../gathering/transfers.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 import { atEachStep, eu, Moving, us } from "../services/log/moving.ts";
 

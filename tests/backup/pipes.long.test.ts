@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { readBackup } from "../../edge/storage/backup/content.ts";
+import { readBackup } from "../../edge/backups/file/content.ts";
 import { freePorts } from "../harness/ports.ts";
 import { fromSource, Running } from "../harness/program.ts";
 import { serve } from "./served.ts";

@@ -1,9 +1,9 @@
 /** What a restore changes in a cluster whose operator has laid it out in another way. */
 import { expect, test } from "bun:test";
+import { savedLayout } from "../../edge/backups/file/layout.ts";
+import { planLayout, type Scope } from "../../edge/backups/restore/plan.ts";
 import { configOf } from "../../edge/cluster/config_of.ts";
 import { prefixRange } from "../../edge/cluster/prefixes.ts";
-import { savedLayout } from "../../edge/storage/backup/layout.ts";
-import { planLayout, type Scope } from "../../edge/storage/backup/plan.ts";
 import { founded } from "../edge/cluster/regional.ts";
 
 type Founding = Parameters<typeof founded>;

@@ -2,10 +2,10 @@
 import { expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { BlockWriter } from "../../edge/backups/file/blocks.ts";
+import { type BackupSource, joinParts } from "../../edge/backups/restore/parts.ts";
 import { ClusterCheck } from "../../edge/cluster/check/check.ts";
 import { dataGrants } from "../../edge/security/credentials/record.ts";
-import { BlockWriter } from "../../edge/storage/backup/blocks.ts";
-import { type BackupSource, joinParts } from "../../edge/storage/backup/parts.ts";
 import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";

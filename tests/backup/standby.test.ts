@@ -1,6 +1,6 @@
 /** A backup continues at a second replica when the one that it reads from dies, and is still one snapshot. */
 import { afterEach, expect, test } from "bun:test";
-import { type BackupSection, readBackup, writeBackup } from "../../edge/storage/backup/content.ts";
+import { type BackupSection, readBackup, writeBackup } from "../../edge/backups/file/content.ts";
 import { KeyHashes } from "../../services/backup/key_hashes.ts";
 import { failure } from "../harness/failure.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";

@@ -1,9 +1,9 @@
 /** Callers that share one batching client while nodes are killed and paused: linearizable, and exactly once. */
 import { expect, test } from "bun:test";
 import { connect } from "../../edge/client.ts";
-import { newHttpClient } from "../../edge/client/http_client.ts";
-import type { Send } from "../../edge/client/send.ts";
 import { CborReader } from "../../edge/codec/cbor_reader.ts";
+import { newHttpClient } from "../../edge/requests/http_client.ts";
+import type { Send } from "../../edge/requests/send.ts";
 import { type Carillon, CarillonError, type Entry } from "../../mod.ts";
 import { RealCluster } from "../harness/real_cluster.ts";
 import {

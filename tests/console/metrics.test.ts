@@ -1,8 +1,8 @@
 /** The rates and latencies that the page computes from the metrics of several nodes. */
 import { expect, test } from "bun:test";
 import { commandRate, type Pair, sampleIn, writeLatencyMs } from "../../edge/console/health/metrics.ts";
-import { Histogram } from "../../edge/histogram.ts";
 import { Page } from "../../edge/protocols/http/metrics/page.ts";
+import { Histogram } from "../../edge/util/histogram.ts";
 
 interface Counted {
   readonly commands?: Readonly<Record<string, number>>;

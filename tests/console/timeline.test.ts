@@ -1,9 +1,9 @@
 /** The tape of the order that the first page shows. */
 import { expect, test } from "bun:test";
-import { placeOf } from "../../edge/places.ts";
-import { rowsOf } from "../../edge/console/world/rows.ts";
 import type { Command } from "../../edge/console/api/order.ts";
+import { rowsOf } from "../../edge/console/world/rows.ts";
 import { Timeline } from "../../edge/console/world/timeline.ts";
+import { placeOf } from "../../edge/util/places.ts";
 
 const epoch = Date.UTC(2024, 0, 1);
 const noon = Date.UTC(2026, 6, 1, 12) - epoch;

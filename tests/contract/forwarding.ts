@@ -1,5 +1,5 @@
 /** Requests between nodes over the link, on this runtime's own server, client and sockets. */
-import { neverSent } from "../../edge/client/failure.ts";
+import { neverSent } from "../../edge/requests/failure.ts";
 import type { Fetch, Runtime } from "../../edge/runtime.ts";
 import { open } from "../../mod.ts";
 import { testKey } from "../harness/identity.ts";

@@ -1,8 +1,8 @@
 /** The HTTP client moves requests to HTTP/2 where the server speaks it, and reports broken responses. */
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
-import { isRefusedStream } from "../../edge/client/failure.ts";
-import { newHttpClient } from "../../edge/client/http_client.ts";
-import { type Answer, passByFetch, sendBy } from "../../edge/client/send.ts";
+import { isRefusedStream } from "../../edge/requests/failure.ts";
+import { newHttpClient } from "../../edge/requests/http_client.ts";
+import { type Answer, passByFetch, sendBy } from "../../edge/requests/send.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { until } from "../harness/until.ts";
 import { equal, test } from "./check.ts";

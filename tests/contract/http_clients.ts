@@ -1,7 +1,7 @@
 /** The HTTP client that sends requests to nodes: open streams do not block other requests. */
-import { newHttpClient } from "../../edge/client/http_client.ts";
-import { isFetchWrapped } from "../../edge/client/platform.ts";
-import type { HttpClient, Outgoing } from "../../edge/client/send.ts";
+import { newHttpClient } from "../../edge/requests/http_client.ts";
+import { isFetchWrapped } from "../../edge/requests/platform.ts";
+import type { HttpClient, Outgoing } from "../../edge/requests/send.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { until } from "../harness/until.ts";
 import { equal, test } from "./check.ts";

@@ -1,15 +1,15 @@
 /** Every response that is not a stream has a Content-Length, however large it is, even when it is forwarded. */
 import { connect } from "node:net";
 import { runtime, wholeBodies } from "#runtime";
-import { type Outgoing, passByFetch } from "../../edge/client/send.ts";
+import { Access, type AccessOptions } from "../../edge/access/access.ts";
 import { createApp } from "../../edge/protocols/http/app.ts";
+import { LargeResponses } from "../../edge/protocols/http/large_responses.ts";
+import { type Outgoing, passByFetch } from "../../edge/requests/send.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { open } from "../../mod.ts";
 import { until } from "../harness/until.ts";
 import { equal, ok, test } from "./check.ts";
 import { Connection } from "./connection.ts";
-import { Access, type AccessOptions } from "../../edge/security/access/access.ts";
-import { LargeResponses } from "../../edge/protocols/http/large_responses.ts";
 
 const http = { host: "127.0.0.1", port: 0 } as const;
 

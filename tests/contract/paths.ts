@@ -1,7 +1,7 @@
 /** Every runtime's HTTP server reports a path as it was sent, without the normalization of a URL parser. */
 import { connect } from "node:net";
 import { Prng } from "../../core/prng.ts";
-import { isAmbiguous, pathOf } from "../../edge/protocols/formats/path.ts";
+import { isAmbiguous, pathOf } from "../../edge/formats/path.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { equal, ok, test } from "./check.ts";
 

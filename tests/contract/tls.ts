@@ -3,9 +3,9 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { connect as connectHttp2 } from "node:http2";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { newHttpClient } from "../../edge/client/http_client.ts";
 import type { NodeEvent } from "../../edge/health/event.ts";
 import { open } from "../../edge/open.ts";
+import { newHttpClient } from "../../edge/requests/http_client.ts";
 import type { HttpServer, Runtime } from "../../edge/runtime.ts";
 import {
   connectTls,

@@ -7,7 +7,7 @@ import { Deframer, frame, timeoutMsOf } from "../../edge/protocols/facades/etcd/
 import * as m from "../../edge/protocols/facades/etcd/messages.ts";
 import { methods } from "../../edge/protocols/facades/etcd/methods.ts";
 import { decode } from "../../edge/protocols/facades/protobuf.ts";
-import { joined } from "../../edge/text.ts";
+import { joined } from "../../edge/util/text.ts";
 import { bytes, Client, openWithEtcd, span } from "../edge/protocols/facades/etcd/kit.ts";
 import { mutate } from "./mutate.ts";
 import { Random } from "./random.ts";

@@ -1,8 +1,8 @@
 /** Backups and restores through whole nodes, none of which has all groups. */
 import { expect, test } from "bun:test";
-import { type BackupSection, readBackup } from "../../edge/storage/backup/content.ts";
-import { Restore } from "../../edge/storage/backup/restore.ts";
-import { writeEntries } from "../../edge/storage/backup/write_entries.ts";
+import { type BackupSection, readBackup } from "../../edge/backups/file/content.ts";
+import { Restore } from "../../edge/backups/restore/restore.ts";
+import { writeEntries } from "../../edge/backups/restore/write_entries.ts";
 import type { Carillon, CarillonWithAdmin } from "../../mod.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
 import { elapse } from "../harness/until.ts";

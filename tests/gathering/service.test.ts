@@ -1,9 +1,9 @@
 /** Every method of `Service`, through a node that lacks the data, in a cluster in which no node has all groups. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import type { Service } from "../../edge/security/access/service.ts";
-import type { Session } from "../../edge/security/access/session.ts";
-import { Tokens } from "../../edge/security/access/tokens.ts";
-import { readBackup } from "../../edge/storage/backup/content.ts";
+import type { Service } from "../../edge/access/service.ts";
+import type { Session } from "../../edge/access/session.ts";
+import { Tokens } from "../../edge/access/tokens.ts";
+import { readBackup } from "../../edge/backups/file/content.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { kvOperations } from "../../services/operations/kv.ts";
 import { consumerOperations, logOperations } from "../../services/operations/log.ts";

@@ -1,6 +1,6 @@
 /** Parses the arguments of a test command on every runtime. A usage error prints one line and exits with 2. */
 import { parseArgs } from "node:util";
-import { didYouMean } from "../../edge/suggest.ts";
+import { didYouMean } from "../../edge/util/suggest.ts";
 
 declare const Deno: { readonly args: string[]; exit(code: number): never } | undefined;
 

@@ -14,7 +14,7 @@ import { type Internals, openNode } from "../../edge/node/open.ts";
 import { isRemoval } from "../../edge/node/resolve.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import type { Runtime } from "../../edge/runtime.ts";
-import { sleep } from "../../edge/timer.ts";
+import { sleep } from "../../edge/util/timer.ts";
 import { type CarillonWithAdmin, type NodeOptions, open } from "../../mod.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
 import type { Services } from "../../services/services.ts";

@@ -1,10 +1,10 @@
 /** Two ends of a real link that forward requests to each other, without the rest of a node. */
 import { parseTopology } from "../../core/topology.ts";
-import type { Outgoing } from "../../edge/client/send.ts";
 import { PeerRequests } from "../../edge/network/forwarding/peer_requests.ts";
 import type { Identity } from "../../edge/network/link/keys/identity.ts";
 import type { Link } from "../../edge/network/link/link.ts";
 import { type LinkDriver, openLink } from "../../edge/network/link/open.ts";
+import type { Outgoing } from "../../edge/requests/send.ts";
 import type { Fetch, Runtime } from "../../edge/runtime.ts";
 import { testIdentity, testKey } from "./identity.ts";
 import { until } from "./until.ts";

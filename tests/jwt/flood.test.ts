@@ -1,12 +1,12 @@
 /** Invalid JWTs, at ten times the rate that a node verifies, do not starve valid callers. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
+import { signaturesPerSecond, suspectSignaturesPerSecond } from "../../edge/access/jwt/budget.ts";
 import {
   delayedBytesMax,
   promptRefusalsPerSecond,
   TokenRefusals,
 } from "../../edge/protocols/http/token_refusals.ts";
-import { signaturesPerSecond, suspectSignaturesPerSecond } from "../../edge/security/jwt/budget.ts";
 import { forged, newSigner, serveKeys } from "../harness/provider.ts";
 import { tally, verifierOf } from "./verifier.ts";
 

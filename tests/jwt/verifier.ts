@@ -1,12 +1,12 @@
 /** A verifier with one issuer, and clocks that only the test advances. */
 import { runtime } from "#runtime";
 import type { CarillonError } from "../../core/errors.ts";
-import type { Caller } from "../../edge/security/access/caller.ts";
+import type { Caller } from "../../edge/access/caller.ts";
+import { SavedKeys } from "../../edge/access/jwt/saved_keys.ts";
+import { JwtVerifier } from "../../edge/access/jwt/verifier.ts";
 import type { IssuerTerms } from "../../edge/admin/api.ts";
 import { createIssuer } from "../../edge/admin/issuers.ts";
 import type { IssuerCredential } from "../../edge/security/credentials/record.ts";
-import { SavedKeys } from "../../edge/security/jwt/saved_keys.ts";
-import { JwtVerifier } from "../../edge/security/jwt/verifier.ts";
 import { ManualClock } from "../harness/manual_clock.ts";
 import { ownKeys } from "../harness/provider.ts";
 

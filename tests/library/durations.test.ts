@@ -1,7 +1,7 @@
 /** Durations have one form and a checked range, wherever they are given. */
 import { afterAll, beforeAll, expect, jest, test } from "bun:test";
 import { millis, read } from "../../edge/config/read.ts";
-import { later } from "../../edge/timer.ts";
+import { later } from "../../edge/util/timer.ts";
 import { type Carillon, type LocalCarillon, open } from "../../mod.ts";
 import { checkDuration, formatDuration, parseDuration, readDuration } from "../../services/call/duration.ts";
 import { failure } from "../harness/failure.ts";

@@ -1,15 +1,15 @@
 /** Tries the planted bugs. If nothing detects one, its rule is unnecessary or untested. */
 import { basename, join, relative } from "node:path";
 import process from "node:process";
-import { didYouMean } from "../../edge/suggest.ts";
+import { didYouMean } from "../../edge/util/suggest.ts";
 import { anySeed, CommandLine, exit } from "../harness/arguments.ts";
 import { compiled } from "../harness/compile.ts";
 import { commandOf, simulators } from "../search/target.ts";
 import { tasksOf, workerScript } from "../search/workers.ts";
 import { Prng } from "../sim/prng.ts";
 import { allRules, type Bug, type BySeeds, readBug, type Verdict, writeSeedsMax } from "./bugs.ts";
-import { seedsNeeded, type Tally, targetOf, trySeeds } from "./seeds.ts";
 import { TestTrials } from "./scenarios.ts";
+import { seedsNeeded, type Tally, targetOf, trySeeds } from "./seeds.ts";
 import { root, updateTree } from "./tree.ts";
 
 const usage = `npm run planted -- [RULE…] [OPTIONS]

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { defaultLimits as core } from "../../core/limits.ts";
-import { defaultAdmissionLimits as admission } from "../../edge/security/access/admission.ts";
+import { defaultAdmissionLimits as admission } from "../../edge/access/admission.ts";
 import { defaultServiceLimits as services, valueBytesCeiling } from "../../services/limits.ts";
 import { readTree } from "../tidy/sources.ts";
 
@@ -59,8 +59,8 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Long poll": () => [field("edge/", "defaultHttpLimits", "waitMsMax")],
   "HTTP body": () => [constant("edge/", "batchBodyBytesMax")],
   "Nesting": () => [
-    constant("edge/protocols/formats/json", "depthMax"),
-    constant("edge/protocols/formats/cbor", "depthMax"),
+    constant("edge/formats/json", "depthMax"),
+    constant("edge/formats/cbor", "depthMax"),
   ],
   "Decoded CBOR": () => [constant("edge/", "cborDepthMax"), constant("edge/", "cborItemsMax")],
   "Append": () => [services.batchRecordsMax, services.batchBytesMax],
@@ -130,7 +130,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
     ),
   "Renewals beyond": () => [
     admission.renewalsMax,
-    ...["renewalsBytesMax", "renewalBytesMax"].map((name) => constant("edge/security", name)),
+    ...["renewalsBytesMax", "renewalBytesMax"].map((name) => constant("edge/access", name)),
   ],
   "Renewals while": () => [
     field("edge/node", "backloggedRenewals", "perSecond"),
@@ -155,7 +155,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Groups in latency metrics": () => [constant("edge/", "latencyGroupsMax")],
   "Reads, and writes, that a node samples": () =>
     ["sampledCallsMax", "samplePeriodMs", "sampleWindowMs", "sampledKeyBytesMax"].map((name) =>
-      constant("edge/security/access", name)
+      constant("edge/access", name)
     ),
   "Access tokens": () => [constant("edge/config", "secretsMax")],
   "Certificate, key or CA file": () => [constant("edge/runtime", "pemBytesMax")],
@@ -187,7 +187,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Requests waiting for a JWKS": () => [constant("edge/", "waitingJwtsMax")],
   "Signature checks": () =>
     ["signatures", "suspectSignatures", "renewals"].map((name) =>
-      constant("edge/security/jwt", `${name}PerSecond`)
+      constant("edge/access/jwt", `${name}PerSecond`)
     ),
   "Cached JWTs": () => [constant("edge/", "verifiedJwtsMax")],
   "Refused tokens":

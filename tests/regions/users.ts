@@ -1,6 +1,6 @@
 /** Simulated clients. They share few keys, logs and groups, so that most calls conflict. */
 import { CarillonError } from "../../core/errors.ts";
-import { TrackedSession } from "../../edge/sessions.ts";
+import { TrackedSession } from "../../edge/library/sessions.ts";
 import type { CallOptions, KvReadOptions, Txn, TxnOutcome } from "../../services/api.ts";
 import type { Services } from "../../services/services.ts";
 import { demand } from "../sim/oracle/violation.ts";

@@ -1,7 +1,7 @@
 /** The invariants of ARCHITECTURE.md about the source, as functions from the tree to violations. */
 import { marks } from "./marks.ts";
 import { eachSource, lineAt, resolve, type Source, type Tree, type Violation } from "./sources.ts";
-import { importCycles, mutualFolders } from "./structure.ts";
+import { edgeOrder, importCycles, mutualFolders } from "./structure.ts";
 import { ports, sleeps, suites } from "./testing.ts";
 
 /**
@@ -25,25 +25,25 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
     "core/",
   ]],
   ["services/", ["services/", "core/"]],
-  ["edge/runtime/", ["edge/runtime/", "edge/runtime.ts", "edge/text.ts", "edge/timer.ts", "core/"]],
+  ["edge/runtime/", ["edge/runtime/", "edge/runtime.ts", "edge/util/text.ts", "edge/util/timer.ts", "core/"]],
   // It runs in a browser, and knows of a node what every client may know.
   ["edge/console/", [
     "edge/console/",
     "edge/client",
-    "edge/security/access/needs.ts",
-    "edge/security/access/rights.ts",
+    "edge/access/needs.ts",
+    "edge/access/rights.ts",
     "edge/admin/cluster_usage.ts",
     "edge/admin/results.ts",
-    "edge/cli/io/units.ts",
+    "edge/util/units.ts",
     "edge/cluster/config_view.ts",
     "edge/cluster/prefixes.ts",
     "edge/cluster/regions/text.ts",
     "edge/security/credentials/record.ts",
     "edge/health/blocked_text.ts",
     "edge/health/event.ts",
-    "edge/places.ts",
-    "edge/text.ts",
-    "edge/timer.ts",
+    "edge/util/places.ts",
+    "edge/util/text.ts",
+    "edge/util/timer.ts",
     "services/",
     "core/",
   ]],
@@ -60,15 +60,15 @@ const homes: readonly (readonly [name: string, homes: readonly string[]])[] = [
   ["hono", ["edge/protocols/http/", "examples/"]],
   ["@carillon/carillon", ["examples/"]],
   ["cbor-x", ["edge/codec/"]],
-  ["undici", ["edge/client"]],
+  ["undici", ["edge/requests/"]],
   ["@std/cli", ["edge/cli/"]],
   ["smol-toml", ["edge/config"]],
-  ["jose", ["edge/security/jwt/", "edge/security/credentials/key_files.ts"]],
-  ["aws4fetch", ["edge/backups/s3_client.ts"]],
-  ["age-encryption", ["edge/backups/encryption.ts"]],
+  ["jose", ["edge/access/jwt/", "edge/security/credentials/key_files.ts"]],
+  ["aws4fetch", ["edge/backups/destinations/s3_client.ts"]],
+  ["age-encryption", ["edge/backups/stored/encryption.ts"]],
   ["@babel/parser", ["tools/package.ts"]],
-  ["valibot", ["edge/schema.ts"]],
-  ["@valibot/to-json-schema", ["edge/schema.ts"]],
+  ["valibot", ["edge/util/schema.ts"]],
+  ["@valibot/to-json-schema", ["edge/util/schema.ts"]],
   ["preact", ["edge/console/"]],
   ["uplot", ["edge/console/"]],
   ["d3-geo", ["edge/console/"]],
@@ -200,16 +200,17 @@ const ambient =
 /** The files and folders of edge/ that use them, and why. */
 const ambientAllowed: Readonly<Record<string, string>> = {
   "edge/runtime/": "implements the runtime",
-  "edge/timer.ts": "has the global timer",
+  "edge/util/timer.ts": "has the global timer",
   "edge/open.ts": "is an entry point",
   "edge/node_keys.ts": "is an entry point",
   "edge/cli/": "is an entry point, and runs child programs in real time",
   "edge/console/": "runs in a browser",
-  "edge/client/platform.ts": "is the default of a client",
-  "edge/client/http_client.ts": "chooses among the platform's HTTP clients, which `Runtime.request` replaces",
-  "edge/client/http2.ts": "pools the connections of those clients",
+  "edge/requests/platform.ts": "is the default of a client",
+  "edge/requests/http_client.ts":
+    "chooses among the platform's HTTP clients, which `Runtime.request` replaces",
+  "edge/requests/http2.ts": "pools the connections of those clients",
   "edge/security/tls/": "issues and checks certificates for real TLS libraries, which use the system's clock",
-  "edge/storage/backup/blocks.ts": "takes only a checksum function from the runtime",
+  "edge/backups/file/blocks.ts": "takes only a checksum function from the runtime",
 };
 
 /** A node and a client run on virtual time, and a seed determines all that they do. */
@@ -233,13 +234,13 @@ export function asking({ sources }: Tree): Violation[] {
   return eachSource(sources, (source, complain) => {
     if (
       !source.path.startsWith("edge/") || source.path.startsWith("edge/runtime/") ||
-      source.path.startsWith("edge/console/") || source.path === "edge/client/send.ts"
+      source.path.startsWith("edge/console/") || source.path === "edge/requests/send.ts"
     ) return;
     if (/\bdirectly\(\)/.test(source.code)) return;
     for (const match of source.code.matchAll(/(?<![\w$.]|async )fetch\(/g)) {
       complain(
         lineAt(source.text, match.index),
-        "Cannot call fetch here: ask through edge/client/http_client.ts, or give it directly()",
+        "Cannot call fetch here: ask through edge/requests/http_client.ts, or give it directly()",
       );
     }
   });
@@ -290,13 +291,13 @@ export function reachable({ sources }: Tree): Violation[] {
 /** Every code a user can be given has its status and sentence. */
 export function problems({ sources }: Tree): Violation[] {
   const errors = sources.find(({ path }) => path === "core/errors.ts");
-  const table = sources.find(({ path }) => path === "edge/protocols/formats/problems.ts");
+  const table = sources.find(({ path }) => path === "edge/formats/problems.ts");
   if (errors === undefined) {
     return [{ path: "core/errors.ts", line: 1, sentence: "Cannot check error codes: the file is gone" }];
   }
   if (table === undefined) {
     return [{
-      path: "edge/protocols/formats/problems.ts",
+      path: "edge/formats/problems.ts",
       line: 1,
       sentence: "Cannot check error codes: there is no table",
     }];
@@ -343,6 +344,7 @@ export function links({ pages, paths }: Tree): Violation[] {
 
 export const rules: Readonly<Record<string, (tree: Tree) => Violation[]>> = {
   "every import goes the way the layers go": imports,
+  "every import in edge goes down its layers": edgeOrder,
   "only edge/runtime names a runtime": runtimeNames,
   "core and services are pure": purity,
   "nodes and clients are given their time and randomness": givenTime,

@@ -4,6 +4,31 @@ import type { Source, Tree, Violation } from "./sources.ts";
 
 const isProduct = ({ path }: Source): boolean => /^(core|services|edge)\//.test(path);
 
+/** The folders of edge/, from the bottom up. A file directly in edge/ belongs to the layer of its name. */
+export const edgeLayers: readonly string[] = [
+  ...["version", "util", "runtime", "codec", "formats", "requests", "network", "cluster", "security"],
+  ...["health", "storage", "admin", "backups", "config", "library", "access", "client", "console"],
+  ...["protocols", "mount", "node_keys", "node", "open", "cli", "main"],
+];
+
+export const edgeLayerOf = (path: string): string | undefined => /^edge\/(\w+)/.exec(path)?.[1];
+
+/** No layer imports one above it, not even a type or with `import()`. */
+export function edgeOrder({ sources }: Tree): Violation[] {
+  return sources.flatMap(({ path, imports }) => {
+    const own = edgeLayers.indexOf(edgeLayerOf(path) ?? "");
+    return imports.flatMap(({ target, line }) => {
+      const other = edgeLayers.indexOf(edgeLayerOf(target) ?? "");
+      if (own === -1 || other <= own) return [];
+      return {
+        path,
+        line,
+        sentence: `Cannot import edge/${edgeLayers[other]}: it is above edge/${edgeLayers[own]}`,
+      };
+    });
+  });
+}
+
 /** In a cycle, the order in which modules are initialized depends on the entry point. Types and `import()` do not count. */
 export function importCycles({ sources }: Tree): Violation[] {
   const byPath = new Map(sources.filter(isProduct).map((source) => [source.path, source]));

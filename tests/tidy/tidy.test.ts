@@ -3,6 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { rules } from "./rules.ts";
 import { parseSource, readTree, type Tree, type Violation } from "./sources.ts";
+import { edgeLayerOf, edgeLayers } from "./structure.ts";
 import { neverRun } from "./testing.ts";
 
 const root = new URL("../..", import.meta.url).pathname.replace(/\/$/, "");
@@ -30,6 +31,17 @@ describe("tidy", () => {
     );
     expect(Object.keys((await read("deno.json"))["tasks"]!).sort()).toEqual(scripts.sort());
     expect(scripts).toEqual(expect.arrayContaining(["start", "demo", "test", "check", "build", "bench"]));
+  });
+
+  test("all of edge has a layer, and the architecture lists them from the top", () => {
+    const present = new Set(tree.sources.flatMap(({ path }) => edgeLayerOf(path) ?? []));
+    expect([...present].sort()).toEqual(edgeLayers.toSorted());
+    const section =
+      readFileSync(`${root}/ARCHITECTURE.md`, "utf8").split("### The layers of edge")[1].split("\n#")[0];
+    const listed = [...section.matchAll(/^\| (.*?) \|/gm)].flatMap((
+      [, cell],
+    ) => [...cell.matchAll(/\[(\w+)/g)]);
+    expect(listed.map(([, name]) => name)).toEqual(edgeLayers.toReversed());
   });
 
   test("there is something to check in every layer", () => {
@@ -83,7 +95,7 @@ describe("tidy finds", () => {
         "edge/a.ts": '/** A. */\nexport const a = fetch("http://node");\nexport const b = a.fetch(1);\n',
       }),
     ).toEqual([
-      "edge/a.ts:2: Cannot call fetch here: ask through edge/client/http_client.ts, or give it directly()",
+      "edge/a.ts:2: Cannot call fetch here: ask through edge/requests/http_client.ts, or give it directly()",
     ]);
   });
 
@@ -231,6 +243,12 @@ describe("tidy finds", () => {
     expect(cycle('import type {\n  A,\n} from "./a.ts";\nawait import("./a.ts");')).toEqual([]);
   });
 
+  test("a layer of edge that imports a higher one", () => {
+    expect(found({
+      "edge/storage/a.ts": '/** A. */\nimport "../codec/c.ts";\nimport type { B } from "../backups/b.ts";\n',
+    })).toEqual(["edge/storage/a.ts:3: Cannot import edge/backups: it is above edge/storage"]);
+  });
+
   test("two folders that import each other, unless one contains the other", () => {
     expect(found({
       "edge/x/a.ts": '/** A. */\nimport "../y/b.ts";\nimport "../y/c.ts";\nimport "../d.ts";\n',
@@ -277,11 +295,11 @@ describe("tidy finds", () => {
     const tree = plant({
       "core/errors.ts":
         '/** A. */\nexport const errorCodes = [\n  "closed",\n  "not-found",\n  "past-tail",\n];\n',
-      "edge/protocols/formats/problems.ts":
+      "edge/formats/problems.ts":
         '/** A. */\nconst table = {\n  closed: [503],\n  "not-found": [404], // past-tail\n};\n',
     });
     expect(sentences(rules["every error code has a status"]!(tree))).toEqual([
-      'edge/protocols/formats/problems.ts:5: Cannot turn error code "past-tail" of core/errors.ts into a status: it has no row',
+      'edge/formats/problems.ts:5: Cannot turn error code "past-tail" of core/errors.ts into a status: it has no row',
     ]);
   });
 

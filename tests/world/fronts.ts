@@ -1,7 +1,7 @@
 /** What stands between clients and nodes: the nodes' ports and tokens, the clients' network, and the real client. */
 import type { Millis, NodeId } from "../../core/ids.ts";
 import { connect } from "../../edge/client.ts";
-import type { Pass } from "../../edge/client/send.ts";
+import type { Pass } from "../../edge/requests/send.ts";
 import { dataGrants, type TokenCredential } from "../../edge/security/credentials/record.ts";
 import { hashOf } from "../../edge/security/credentials/secret.ts";
 // Nodes load the adapters on first use, and a module that is not loaded yet takes real time.

@@ -1,6 +1,6 @@
 /** Simulated HTTP fails like real sockets, so that the client draws the same conclusions from its errors. */
 import { expect, test } from "bun:test";
-import { neverSent } from "../../edge/client/failure.ts";
+import { neverSent } from "../../edge/requests/failure.ts";
 import type { Fetch } from "../../edge/runtime.ts";
 import { NodeClock } from "../sim/clocks.ts";
 import { Prng } from "../sim/prng.ts";

@@ -3,8 +3,8 @@
  * client decides by them whether a write may have been applied. Each call has its own pipes, so calls overtake each other.
  */
 import type { NodeId } from "../../core/ids.ts";
-import { notSent } from "../../edge/client/failure.ts";
-import type { Outgoing } from "../../edge/client/send.ts";
+import { notSent } from "../../edge/requests/failure.ts";
+import type { Outgoing } from "../../edge/requests/send.ts";
 import type { Machine } from "./machine.ts";
 import type { Network, Socket } from "./network.ts";
 import { Pipe } from "./pipe.ts";

@@ -4,7 +4,7 @@
  * machine that loses power does not.
  */
 import type { Millis, NodeId } from "../../core/ids.ts";
-import type { Pass } from "../../edge/client/send.ts";
+import type { Pass } from "../../edge/requests/send.ts";
 import type { OutgoingStream, OutgoingStreamEvents } from "../../edge/runtime.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Buggify } from "./buggify.ts";

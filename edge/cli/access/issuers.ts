@@ -4,11 +4,11 @@ import { grantsText } from "../../security/credentials/grants.ts";
 import { discoveryUrl, jwtLifetimeMsMax } from "../../security/credentials/issuer.ts";
 import { readPublicKeys } from "../../security/credentials/key_files.ts";
 import type { PublicKey } from "../../security/credentials/public_key.ts";
-import { decodeText } from "../../text.ts";
+import { decodeText } from "../../util/text.ts";
+import { count, span } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { bytesOf, nameOf } from "../io/input.ts";
-import { count, span } from "../io/units.ts";
 import { expiryText, termsOf } from "./terms.ts";
 
 const keyFileBytesMax = 256 << 10;

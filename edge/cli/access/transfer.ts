@@ -2,11 +2,11 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Credential } from "../../admin/api.ts";
 import { credentialsBodyBytesMax, parseCredentials } from "../../security/credentials/parse.ts";
-import { decodeText } from "../../text.ts";
+import { decodeText } from "../../util/text.ts";
+import { count } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { bytesOf, nameOf } from "../io/input.ts";
-import { count } from "../io/units.ts";
 
 export function exportCredentials(call: Call): Promise<number> {
   return withNode(call, async ({ admin }) => {

@@ -2,10 +2,10 @@
 import { importEtcd } from "../../protocols/facades/etcd/import.ts";
 import { EtcdSource, type SourceOptions } from "../../protocols/facades/etcd/source.ts";
 import { loadAuthorities, loadCertificate } from "../../security/tls/load.ts";
+import { count } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { Progress } from "../io/progress.ts";
-import { count } from "../io/units.ts";
 
 const defaultTimeoutMs = 30_000;
 

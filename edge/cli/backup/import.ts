@@ -4,11 +4,10 @@ import type { Log, LogInfo } from "../../../services/api.ts";
 import { widestServiceLimits } from "../../../services/limits.ts";
 import { keysPrefix, metadataOf } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
-import { hasPrefix } from "../../protocols/formats/etcd_entries.ts";
-import { SortBuffer } from "../../storage/backup/etcd_order.ts";
-import { withRetries } from "../../storage/backup/retry.ts";
-import { isOverfull, writeEntries } from "../../storage/backup/write_entries.ts";
-import { LogWriter, noRecords } from "../../storage/backup/write_log.ts";
+import { SortBuffer } from "../../backups/restore/etcd_order.ts";
+import { withRetries } from "../../backups/restore/retry.ts";
+import { isOverfull, writeEntries } from "../../backups/restore/write_entries.ts";
+import { LogWriter, noRecords } from "../../backups/restore/write_log.ts";
 import {
   causedBy,
   checkItem,
@@ -16,13 +15,14 @@ import {
   type NewEntry,
   type NumberedRecord,
   recordOfLine,
-} from "../../protocols/formats/entries.ts";
+} from "../../formats/entries.ts";
+import { hasPrefix } from "../../formats/etcd_entries.ts";
+import { count } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
-import { interruptible } from "../io/interruptible.ts";
 import { chunksOf, linesOf, nameOf } from "../io/input.ts";
+import { interruptible } from "../io/interruptible.ts";
 import { Progress } from "../io/progress.ts";
-import { count } from "../io/units.ts";
 
 export async function importKeys(call: Call): Promise<number> {
   const path = fileOf(call, 0);

@@ -1,23 +1,23 @@
 /** What the operands of the backup commands name: files, or the directories and buckets of scheduled backups. */
 import { CarillonError, restated } from "../../../core/errors.ts";
-import { listBackups, stateOf } from "../../backups/catalog.ts";
-import type { Choice, Wanted } from "../../backups/choice.ts";
-import type { Destination } from "../../backups/destination.ts";
-import { identitiesIn } from "../../backups/encryption.ts";
-import { type Location, parseLocation, regionMark, withFormer } from "../../backups/location.ts";
-import { openDestination } from "../../backups/open.ts";
-import { findBackup, plain, whereToLook } from "../../backups/reading.ts";
-import { parseName } from "../../backups/stored.ts";
+import type { Destination } from "../../backups/destinations/destination.ts";
+import { type Location, parseLocation, regionMark, withFormer } from "../../backups/destinations/location.ts";
+import { openDestination } from "../../backups/destinations/open.ts";
+import { type BackupSource, type Joined, joinParts, type OnProgress } from "../../backups/restore/parts.ts";
+import { listBackups, stateOf } from "../../backups/stored/catalog.ts";
+import type { Choice, Wanted } from "../../backups/stored/choice.ts";
+import { identitiesIn } from "../../backups/stored/encryption.ts";
+import { parseName } from "../../backups/stored/layout.ts";
+import { findBackup, plain, whereToLook } from "../../backups/stored/reading.ts";
 import { isReadOnce } from "../../runtime/pipes.ts";
 import { isDirectory } from "../../runtime/system.ts";
 import { loadAuthorities } from "../../security/tls/load.ts";
-import { type BackupSource, type Joined, joinParts, type OnProgress } from "../../storage/backup/parts.ts";
-import { decodeText } from "../../text.ts";
+import { decodeText } from "../../util/text.ts";
+import { count } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
 import { word } from "../failure.ts";
 import { size } from "../io/content.ts";
 import { bytesOf, chunksOf, nameOf } from "../io/input.ts";
-import { count } from "../io/units.ts";
 
 /** The backup that the operands name. */
 export interface Input {

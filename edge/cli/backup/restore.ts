@@ -5,19 +5,26 @@ import { overlap } from "../../../services/machines/keys.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryBytes } from "../../../services/memory/bytes.ts";
 import type { CarillonWithAdmin, Credential } from "../../admin/api.ts";
-import { otherCluster } from "../../backups/choice.ts";
-import { parseName } from "../../backups/stored.ts";
+import type { Head } from "../../backups/file/content.ts";
+import { refusePartial } from "../../backups/file/missing.ts";
+import { advancingCounter } from "../../backups/restore/etcd_counter.ts";
+import type { Joined } from "../../backups/restore/parts.ts";
+import { some } from "../../backups/restore/plan.ts";
+import { Restore, type RestoreOptions } from "../../backups/restore/restore.ts";
+import { retriesOn } from "../../backups/restore/retry.ts";
+import { writeEntries, type Written } from "../../backups/restore/write_entries.ts";
+import { otherCluster } from "../../backups/stored/choice.ts";
+import { parseName } from "../../backups/stored/layout.ts";
 import { rangeText } from "../../cluster/keys.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
-import type { NewEntry } from "../../protocols/formats/entries.ts";
-import type { Head } from "../../storage/backup/content.ts";
-import { advancingCounter } from "../../storage/backup/etcd_counter.ts";
-import { refusePartial } from "../../storage/backup/missing.ts";
-import type { Joined } from "../../storage/backup/parts.ts";
-import { some } from "../../storage/backup/plan.ts";
-import { Restore, type RestoreOptions } from "../../storage/backup/restore.ts";
-import { retriesOn } from "../../storage/backup/retry.ts";
-import { writeEntries, type Written } from "../../storage/backup/write_entries.ts";
+import type { NewEntry } from "../../formats/entries.ts";
+import { count } from "../../util/units.ts";
+import { type Call, exits } from "../command.ts";
+import { timeoutOf, withRestoringNode } from "../connect.ts";
+import { interruptible } from "../io/interruptible.ts";
+import { Progress } from "../io/progress.ts";
+import { undatedNote } from "./import.ts";
+import { type Input, withInput } from "./locations.ts";
 import { announceRestore, checkCluster } from "./restore_check.ts";
 import { type CredentialsMode, hasRevoked, neverHad, restoreCredentials } from "./restore_credentials.ts";
 import {
@@ -30,13 +37,6 @@ import {
 import { neededOf, refuseNothing, selection, selectsData } from "./restore_selection.ts";
 import { finishRestore, predates, type Target, targetOf, wantedBy } from "./restore_target.ts";
 import { noteMissing } from "./save.ts";
-import { type Call, exits } from "../command.ts";
-import { timeoutOf, withRestoringNode } from "../connect.ts";
-import { undatedNote } from "./import.ts";
-import { type Input, withInput } from "./locations.ts";
-import { interruptible } from "../io/interruptible.ts";
-import { Progress } from "../io/progress.ts";
-import { count } from "../io/units.ts";
 
 export function restore(call: Call): Promise<number> {
   return withInput(

@@ -5,7 +5,7 @@ import { nearMicros } from "../../../core/timekeeper.ts";
 import type { Kv } from "../../../services/api.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
 import type { Admin, CarillonWithAdmin } from "../../admin/api.ts";
-import type { Head } from "../../storage/backup/content.ts";
+import type { Head } from "../../backups/file/content.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 

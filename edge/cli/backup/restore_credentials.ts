@@ -1,12 +1,12 @@
 /** Restores the tokens and issuers of a backup, and names each that it does not. */
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Admin, Credential } from "../../admin/api.ts";
+import type { Settings } from "../../backups/file/layout.ts";
+import { retriesOn } from "../../backups/restore/retry.ts";
 import { auditPageMax } from "../../security/credentials/audit_record.ts";
-import type { Settings } from "../../storage/backup/layout.ts";
-import { retriesOn } from "../../storage/backup/retry.ts";
+import { count } from "../../util/units.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
-import { count } from "../io/units.ts";
 
 export type CredentialsMode = "add" | "replace" | "skip";
 

@@ -1,12 +1,12 @@
 /** Recreates the layout of a backup before its data is written, and reports how the cluster still differs. */
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
+import type { Head } from "../../backups/file/content.ts";
+import type { Layout } from "../../backups/file/layout.ts";
+import { displacement, type Plan, planLayout, type Scope, type Step } from "../../backups/restore/plan.ts";
+import { retriesOn } from "../../backups/restore/retry.ts";
 import { overlap } from "../../cluster/ranges.ts";
-import type { Head } from "../../storage/backup/content.ts";
-import type { Layout } from "../../storage/backup/layout.ts";
-import { displacement, type Plan, planLayout, type Scope, type Step } from "../../storage/backup/plan.ts";
-import { retriesOn } from "../../storage/backup/retry.ts";
-import { sleep } from "../../timer.ts";
+import { sleep } from "../../util/timer.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 

@@ -5,15 +5,15 @@ import type { Missing, MissingKeys } from "../../../services/backup/missing.ts";
 import { contains } from "../../../services/machines/keys.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
 import type { CarillonWithAdmin } from "../../admin/api.ts";
+import type { Joined } from "../../backups/restore/parts.ts";
+import { some } from "../../backups/restore/plan.ts";
+import type { Selection } from "../../backups/restore/restore.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { binaryRange, overlap } from "../../cluster/ranges.ts";
 import { quoted } from "../../cluster/refusals.ts";
-import type { Joined } from "../../storage/backup/parts.ts";
-import { some } from "../../storage/backup/plan.ts";
-import type { Selection } from "../../storage/backup/restore.ts";
+import { count } from "../../util/units.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
-import { count } from "../io/units.ts";
 
 export interface Selected extends Selection {
   readonly ranges: readonly KeyRange[];

@@ -4,11 +4,11 @@ import { formatPosition, parsePosition, start } from "../../../core/position.ts"
 import type { ClusterStatus } from "../../../services/api.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
 import type { CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
-import type { Wanted } from "../../backups/choice.ts";
-import { parseName } from "../../backups/stored.ts";
+import type { Head } from "../../backups/file/content.ts";
+import { retriesOn } from "../../backups/restore/retry.ts";
+import type { Wanted } from "../../backups/stored/choice.ts";
+import { parseName } from "../../backups/stored/layout.ts";
 import { quoted } from "../../cluster/refusals.ts";
-import type { Head } from "../../storage/backup/content.ts";
-import { retriesOn } from "../../storage/backup/retry.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 

@@ -1,19 +1,19 @@
 /** carillon backup save and inspect. */
 import { CarillonError } from "../../../core/errors.ts";
-import { checkRecipients } from "../../backups/encryption.ts";
-import { isS3, regionMark } from "../../backups/location.ts";
-import { formatName, manualSeries, storePart, wholePart } from "../../backups/stored.ts";
+import { isS3, regionMark } from "../../backups/destinations/location.ts";
 import {
   type BackupSection,
   type Head,
   readBackup,
   type SavedLog,
   type Totals,
-} from "../../storage/backup/content.ts";
-import { describeMissing } from "../../storage/backup/missing.ts";
-import { randomId } from "../../timer.ts";
+} from "../../backups/file/content.ts";
+import { describeMissing } from "../../backups/file/missing.ts";
+import { checkRecipients } from "../../backups/stored/encryption.ts";
+import { formatName, manualSeries, storePart, wholePart } from "../../backups/stored/layout.ts";
 import { isStandardOutput, newFile } from "../../runtime/large_files.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
+import { randomId } from "../../util/timer.ts";
 import { type Call, exits, UsageError } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { size } from "../io/content.ts";

@@ -2,6 +2,11 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, ChangeOptions, ClusterConfig, GroupUpdate } from "../../admin/api.ts";
 import { isPending } from "../../cluster/move_status.ts";
+import { sleep } from "../../util/timer.ts";
+import { type Call, exits } from "../command.ts";
+import { timeoutOf, withNode } from "../connect.ts";
+import { unmetPolicies } from "../doctor/regions.ts";
+import { interruptible } from "../io/interruptible.ts";
 import {
   type GroupField,
   groupRemoved,
@@ -13,11 +18,6 @@ import {
   nodeUndrained,
   type Outcome,
 } from "./cluster_outcomes.ts";
-import { type Call, exits } from "../command.ts";
-import { timeoutOf, withNode } from "../connect.ts";
-import { unmetPolicies } from "../doctor/regions.ts";
-import { interruptible } from "../io/interruptible.ts";
-import { sleep } from "../../timer.ts";
 
 /** The poll interval and the timeout while waiting for a change to complete. */
 export const askMs = 300;

@@ -1,9 +1,9 @@
 /** carillon events: prints a node's events, one per line; with --follow, also new ones. */
 import type { Admin, DescribedEvent } from "../../admin/api.ts";
 import { isTroubleKind } from "../../health/event.ts";
+import { printable } from "../../util/escape.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
-import { printable } from "../../escape.ts";
 
 export function events(call: Call): Promise<number> {
   return withNode(call, ({ admin }) => call.on("follow") ? follow(call, admin) : page(call, admin));

@@ -2,9 +2,9 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { UsageReport } from "../../admin/api.ts";
 import { hottestPrefixes, prefixText, rangeTotals } from "../../admin/cluster_usage.ts";
+import { bytesText } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
-import { bytesText } from "../io/units.ts";
 
 /** So that an unresponsive node does not delay the report for long. */
 const nodeMs = 5_000;

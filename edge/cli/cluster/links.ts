@@ -1,8 +1,8 @@
 /** carillon links: shows a node's links to its peers. */
 import type { LinkStatus } from "../../admin/api.ts";
+import { bytesText, span } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
-import { bytesText, span } from "../io/units.ts";
 
 export function links(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {

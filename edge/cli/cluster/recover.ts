@@ -1,5 +1,6 @@
 /** carillon recover: restores a quorum after most acceptors of a group are permanently lost. */
 import { CarillonError, restated } from "../../../core/errors.ts";
+import { unconfirmedReason } from "../../../core/founding.ts";
 import type { Carillon, ClusterStatus } from "../../../services/api.ts";
 import type { Admin, CheckReport, ClusterConfig, RecoveryResult, RecoveryStatus } from "../../admin/api.ts";
 import { repairCommand } from "../../cluster/check/report.ts";
@@ -16,12 +17,11 @@ import {
 } from "../../cluster/recovery.ts";
 import { quote, quoted } from "../../cluster/refusals.ts";
 import { checkCanClose } from "../../cluster/restoring.ts";
-import { unconfirmedReason } from "../../../core/founding.ts";
+import { sleep } from "../../util/timer.ts";
 import { type Call, exits, UsageError } from "../command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { warnOfPolicies } from "./cluster.ts";
-import { sleep } from "../../timer.ts";
 
 const pollMs = 300;
 const withinMs = 60_000;

@@ -1,16 +1,16 @@
 /** carillon regions …: show and change where each region's data lives, and what it survives. */
 import type { CarillonWithAdmin, ClusterConfig, GlobalConfig, RegionConfig } from "../../admin/api.ts";
-import { contains } from "../../cluster/ranges.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
+import { contains } from "../../cluster/ranges.ts";
 import { defaultPrefix } from "../../cluster/regions/policy.ts";
 import { keysText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
+import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { policyIn } from "../policy.ts";
 import { askMs, change, pendingWithMoves, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
-import { sleep } from "../../timer.ts";
 
 /** How long `regions add` waits for the invited nodes of its region. */
 const joinMs = 60_000;

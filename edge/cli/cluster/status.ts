@@ -2,9 +2,9 @@
 import type { ClusterStatus, GroupStatus } from "../../../services/api.ts";
 import { describeHold } from "../../../services/call/upgraded.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
+import { count, span } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
 import { peerUrl, timeoutOf, withNode } from "../connect.ts";
-import { count, span } from "../io/units.ts";
 
 /** Timeout for each of the other nodes, so that an unresponsive one does not delay the output. */
 const othersMs = 1_000;

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Entry, Refused, WriteResult } from "../../../services/api.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
-import { entryData, keyData } from "../../protocols/formats/documents.ts";
+import { entryData, keyData } from "../../formats/documents.ts";
 import type { Command, Flag } from "../command.ts";
 import { type Connected, onNode } from "../data/on_node.ts";
 import { preview } from "../io/content.ts";

@@ -1,15 +1,15 @@
 /** carillon log append, read and tail. Unless the output is a terminal, records are printed unchanged, one per line. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Appended, Carillon, LogRecord, Value } from "../../../services/api.ts";
-import { recordData } from "../../protocols/formats/documents.ts";
-import { causedBy } from "../../protocols/formats/entries.ts";
+import { recordData } from "../../formats/documents.ts";
+import { causedBy } from "../../formats/entries.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, valueOf, withNode } from "../connect.ts";
 import { preview, timeText } from "../io/content.ts";
 import { linesOf } from "../io/input.ts";
+import { oneLine } from "../io/output.ts";
 import { optionsOf } from "./options.ts";
 import { printStream } from "./stream.ts";
-import { oneLine } from "../io/output.ts";
 
 export async function append(call: Call): Promise<number> {
   const [name, ...operands] = call.operands as [string, ...string[]];

@@ -1,11 +1,11 @@
 /** carillon multicast listen: prints deliveries in merged order. */
 import type { DeliveryEvent } from "../../../services/api.ts";
-import { eventData } from "../../protocols/formats/documents.ts";
+import { eventData } from "../../formats/documents.ts";
 import type { Call } from "../command.ts";
 import { preview } from "../io/content.ts";
+import { oneLine } from "../io/output.ts";
 import { groupsOf } from "./operands.ts";
 import { noteStall, printStream } from "./stream.ts";
-import { oneLine } from "../io/output.ts";
 
 export function listen(call: Call): Promise<number> {
   const after = call.text("after");

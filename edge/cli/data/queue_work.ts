@@ -3,8 +3,8 @@
  * is released if the command cannot be started, or is stopped together with the worker.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { sleep } from "../../../services/call/activities.ts";
 import type { Carillon, LeasedJob, Log } from "../../../services/api.ts";
+import { sleep } from "../../../services/call/activities.ts";
 import { awaitsDeadLetterLog, isTransient } from "../../../services/queue/retry.ts";
 import { leaseMsDefault, msMax, triesDefault } from "../../../services/queue/times.ts";
 import {
@@ -16,7 +16,7 @@ import {
   statusOf,
   type StopSignal,
 } from "../../runtime/program.ts";
-import { later } from "../../timer.ts";
+import { later } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { word } from "../failure.ts";

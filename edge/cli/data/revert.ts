@@ -2,13 +2,13 @@
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Key, Kv, Reverted, RevertedKey } from "../../../services/api.ts";
 import { interrupted, joined, stepKeysMax } from "../../../services/revert/steps.ts";
-import { shellWord } from "../../escape.ts";
+import { revertedData, revertedKeyData } from "../../formats/documents.ts";
 import { storedRange } from "../../protocols/facades/deno/keys.ts";
-import { revertedData, revertedKeyData } from "../../protocols/formats/documents.ts";
+import { shellWord } from "../../util/escape.ts";
+import { count } from "../../util/units.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 import { preview } from "../io/content.ts";
-import { count } from "../io/units.ts";
 import type { Connected } from "./on_node.ts";
 
 /** A terminal gets this many keys of each action, so that a few deletions show among thousands of other changes. */

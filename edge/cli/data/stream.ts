@@ -1,8 +1,8 @@
 /** Prints a node's stream until the command is interrupted or `--count` is reached. */
 import type { Carillon, Stall } from "../../../services/api.ts";
+import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { warnOfTimeout, withNode } from "../connect.ts";
-import { sleep } from "../../timer.ts";
 
 export interface Stream<T> {
   open(carillon: Carillon, signal: AbortSignal): AsyncIterable<T>;

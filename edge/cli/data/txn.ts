@@ -2,15 +2,15 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Txn, TxnOutcome, TxnResult } from "../../../services/api.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
-import { txnOfJson, type TxnSteps, valueCheckAdvice } from "../../protocols/formats/txn_body.ts";
-import { linesOf } from "../../protocols/formats/records.ts";
-import { joined, utf8Chunks } from "../../text.ts";
-import { chunksOf, nameOf } from "../io/input.ts";
+import { outcomeData } from "../../formats/documents.ts";
+import { linesOf } from "../../formats/records.ts";
+import { txnOfJson, type TxnSteps, valueCheckAdvice } from "../../formats/txn_body.ts";
+import { joined, utf8Chunks } from "../../util/text.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
 import { preview } from "../io/content.ts";
+import { chunksOf, nameOf } from "../io/input.ts";
 import { optionsOf } from "./options.ts";
-import { outcomeData } from "../../protocols/formats/documents.ts";
 
 export async function commit(call: Call): Promise<number> {
   const [path] = call.operands;

@@ -1,6 +1,6 @@
 /** carillon kv watch: prints entries and their changes until interrupted, one per line for use in shell scripts. */
 import type { Change, Stall, WatchRange } from "../../../services/api.ts";
-import { changeData } from "../../protocols/formats/documents.ts";
+import { changeData } from "../../formats/documents.ts";
 import type { Call } from "../command.ts";
 import { preview } from "../io/content.ts";
 import { optionsOf } from "./options.ts";

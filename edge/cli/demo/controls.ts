@@ -3,8 +3,8 @@
  * terminal keys and the page's routes both use them. Changes are serialized.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { didYouMean } from "../../suggest.ts";
 import { type DemoState, type FailOver, nodesToFailOver, type Transfer } from "../../console/api/demo.ts";
+import { didYouMean } from "../../util/suggest.ts";
 import type { Fleet } from "./fleet.ts";
 import type { DemoLayout, DemoNode } from "./layout.ts";
 import { urlOfNode } from "./measure.ts";

@@ -1,9 +1,9 @@
 /** The lifecycle of a demo: starting the nodes, output, keyboard controls and cleanup. */
 import { CarillonError } from "../../../core/errors.ts";
-import { newHttpClient } from "../../client/http_client.ts";
-import { isTerminal, onKey, removeTree, sinceStartMs } from "../../runtime/system.ts";
+import { newHttpClient } from "../../requests/http_client.ts";
 import type { Fetch } from "../../runtime.ts";
-import { later } from "../../timer.ts";
+import { isTerminal, onKey, removeTree, sinceStartMs } from "../../runtime/system.ts";
+import { later } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import type { Output } from "../io/output.ts";
 import { Controls } from "./controls.ts";

@@ -2,8 +2,8 @@
 import { transferText } from "../../console/api/demo.ts";
 import { write } from "../../runtime/print.ts";
 import { columns } from "../../runtime/system.ts";
+import { count } from "../../util/units.ts";
 import { align, type Output } from "../io/output.ts";
-import { count } from "../io/units.ts";
 import type { Action } from "./controls.ts";
 import { type DemoLayout, hasGlobal } from "./layout.ts";
 import { type RegionTimes, urlOf } from "./measure.ts";

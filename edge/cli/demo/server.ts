@@ -4,24 +4,24 @@
  */
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
-import { consoleResponse } from "../../protocols/http/routes/console.ts";
-import { sendOnce } from "../../protocols/http/named_node.ts";
+import type { ShownNode } from "../../console/api/demo.ts";
+import { pathOf } from "../../formats/path.ts";
+import { badRequest } from "../../formats/problems.ts";
 import { checkHostAndOrigin, hostNames } from "../../protocols/http/guard.ts";
+import { defaultHttpLimits } from "../../protocols/http/limits.ts";
+import { sendOnce } from "../../protocols/http/named_node.ts";
 import { accepted, envelope, streamItem } from "../../protocols/http/negotiate.ts";
 import { type Query, queryOf } from "../../protocols/http/params.ts";
-import { pathOf } from "../../protocols/formats/path.ts";
-import { badRequest } from "../../protocols/formats/problems.ts";
 import { problemReply, type Reply } from "../../protocols/http/reply.ts";
+import { consoleResponse } from "../../protocols/http/routes/console.ts";
+import { Readers } from "../../protocols/http/streams/readers.ts";
 import { streamReply } from "../../protocols/http/streams/streams.ts";
-import { neverSent } from "../../client/failure.ts";
-import type { Pass } from "../../client/send.ts";
+import { TimeSlices } from "../../protocols/http/streams/time_slices.ts";
+import { neverSent } from "../../requests/failure.ts";
+import type { Pass } from "../../requests/send.ts";
 import type { Fetch } from "../../runtime.ts";
-import type { ShownNode } from "../../console/api/demo.ts";
 import type { Controls } from "./controls.ts";
 import type { Users } from "./users.ts";
-import { defaultHttpLimits } from "../../protocols/http/limits.ts";
-import { Readers } from "../../protocols/http/streams/readers.ts";
-import { TimeSlices } from "../../protocols/http/streams/time_slices.ts";
 
 interface Route {
   readonly method: "GET" | "POST";

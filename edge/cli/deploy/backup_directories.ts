@@ -1,5 +1,5 @@
 /** Refuses a directory for backups that the nodes' unit or container would hide or discard. */
-import { isS3 } from "../../backups/location.ts";
+import { isS3 } from "../../backups/destinations/location.ts";
 import type { Config } from "../../config.ts";
 import { refuse } from "../../config/read.ts";
 import { namesIn } from "../../runtime/subprocess.ts";

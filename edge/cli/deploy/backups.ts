@@ -1,6 +1,6 @@
 /** The flags of `deploy` that schedule backups. */
-import { identitiesIn, newIdentityFile, recipientsOf } from "../../backups/encryption.ts";
-import { isS3 } from "../../backups/location.ts";
+import { isS3 } from "../../backups/destinations/location.ts";
+import { identitiesIn, newIdentityFile, recipientsOf } from "../../backups/stored/encryption.ts";
 import { section } from "../../config/toml_text.ts";
 import { joinPath, readTextIfThere } from "../../runtime/system.ts";
 import type { Call } from "../command.ts";

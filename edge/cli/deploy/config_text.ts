@@ -3,10 +3,10 @@ import type { RegionInput } from "../../cluster/regions/input.ts";
 import { formatAddress, isLoopback } from "../../config/read.ts";
 import { settings as all } from "../../config/settings.ts";
 import { tokenEntry } from "../../config/tokens.ts";
+import { keyLine, lines, section } from "../../config/toml_text.ts";
+import { printable, stringLiteral } from "../../util/escape.ts";
 import type { Cluster } from "./cluster.ts";
 import { hostOf, isBehindProxy, portOf } from "./platform.ts";
-import { keyLine, lines, section } from "../../config/toml_text.ts";
-import { printable, stringLiteral } from "../../escape.ts";
 
 const otherSections = [...new Set(all.map(({ key }) => key.split(".")[0]!))]
   .filter((title) => !["cluster", "listen", "tls"].includes(title));

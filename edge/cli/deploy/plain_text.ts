@@ -1,6 +1,6 @@
 /** Refuses text that would become syntax in the scripts, Dockerfiles and manifests that embed it. */
-import { printable, stringLiteral } from "../../escape.ts";
 import { refuse } from "../../config/read.ts";
+import { printable, stringLiteral } from "../../util/escape.ts";
 import type { Plan } from "./platform.ts";
 
 const address = /^[\p{L}\p{N}_.:/@%~+=[\]-]*$/u;

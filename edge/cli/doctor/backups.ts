@@ -1,12 +1,12 @@
 /** Findings about scheduled backups. */
 import type { ClusterStatus } from "../../../services/api.ts";
 import { formatDuration } from "../../../services/call/duration.ts";
-import { describeLoss, isAfter } from "../../backups/losses.ts";
+import { describeLoss, isAfter } from "../../backups/stored/losses.ts";
 import { quoted } from "../../cluster/refusals.ts";
 import type { BackupStatus } from "../../health/health.ts";
+import { span } from "../../util/units.ts";
 import { checkDestinations, problemsOf } from "../backup/check.ts";
 import type { Call } from "../command.ts";
-import { span } from "../io/units.ts";
 import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";
 
 /** The next backup is due after one interval, and may take another to store. */

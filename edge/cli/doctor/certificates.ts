@@ -1,6 +1,6 @@
 /** Findings about the expiry of the nodes' TLS certificates, each of which ends with the first of its chain, and of CAs. */
 import { factsIn, issuerExpiry } from "../../security/tls/validity.ts";
-import { count } from "../io/units.ts";
+import { count } from "../../util/units.ts";
 import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";
 
 const dayMs = 86_400_000;

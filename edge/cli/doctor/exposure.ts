@@ -1,5 +1,5 @@
 /** Findings about HTTP ports that other machines can reach. They are warnings, since a proxy or firewall may cover them. */
-import type { Listener } from "../../security/access/telemetry.ts";
+import type { Listener } from "../../access/telemetry.ts";
 import { type Finding, type Report, warning } from "./findings.ts";
 
 /** Null if the node is too old to report it. */

@@ -1,16 +1,16 @@
 /** Turns the nodes' reports into findings: problems and their remedies. */
-import type { IssuerStatus, Listener } from "../../security/access/telemetry.ts";
+import type { Blocked, ClusterStatus } from "../../../services/api.ts";
+import type { HistoryStatus, MemoryStatus } from "../../../services/api/status.ts";
+import type { IssuerStatus, Listener } from "../../access/telemetry.ts";
 import type { WriteReport } from "../../admin/api.ts";
 import type { LinkReport, LinkStatus } from "../../admin/api.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import type { BackupStatus } from "../../health/health.ts";
 import { exactBytes } from "../../network/link/udp/mtu.ts";
-import { span } from "../io/units.ts";
+import { shellWord } from "../../util/escape.ts";
+import { span } from "../../util/units.ts";
 import type { Quantiles } from "./samples.ts";
 import { ofStates, type States } from "./states.ts";
-import type { Blocked, ClusterStatus } from "../../../services/api.ts";
-import type { HistoryStatus, MemoryStatus } from "../../../services/api/status.ts";
-import { shellWord } from "../../escape.ts";
 
 export interface Report {
   readonly name: string;

@@ -2,7 +2,7 @@
 import type { HistoryStatus } from "../../../services/api/status.ts";
 import { formatDuration } from "../../../services/call/duration.ts";
 import { cutShortText } from "../../health/event.ts";
-import { span } from "../io/units.ts";
+import { span } from "../../util/units.ts";
 import { type Finding, fine, type Report, warning } from "./findings.ts";
 
 export function historyFindings(reports: readonly Pick<Report, "name" | "history">[]): Finding[] {

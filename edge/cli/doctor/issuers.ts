@@ -1,5 +1,5 @@
 /** Findings about the issuers of JWTs. Each node fetches their keys itself, so each is asked. */
-import type { IssuerStatus } from "../../security/access/telemetry.ts";
+import type { IssuerStatus } from "../../access/telemetry.ts";
 import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";
 
 export function issuersIn(metrics: string): IssuerStatus[] {

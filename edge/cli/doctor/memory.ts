@@ -1,6 +1,6 @@
 /** Findings about the nodes' memory budgets. */
 import type { MemoryStatus } from "../../../services/api/status.ts";
-import { bytesText } from "../io/units.ts";
+import { bytesText } from "../../util/units.ts";
 import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";
 
 /** A key index above this fraction of its limit needs attention. */

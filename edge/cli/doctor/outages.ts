@@ -3,7 +3,7 @@ import { CarillonError, restated } from "../../../core/errors.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { ClusterConfig, GroupConfig, RecoveryStatus } from "../../admin/api.ts";
 import { type Uncopied, uncopiedGroups } from "../../cluster/recovery.ts";
-import { shellWord } from "../../escape.ts";
+import { shellWord } from "../../util/escape.ts";
 import { type Finding, wrong } from "./findings.ts";
 
 export interface Evidence {

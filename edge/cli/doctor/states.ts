@@ -1,6 +1,6 @@
 /** Findings about diverged replicas, based on the nodes' `/metrics`. */
+import { shellWord } from "../../util/escape.ts";
 import type { Finding } from "./findings.ts";
-import { shellWord } from "../../escape.ts";
 
 /** The groups whose replicas a node reports as diverged, and those that it has repaired since it started. */
 export interface States {

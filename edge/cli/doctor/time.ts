@@ -1,5 +1,5 @@
 /** Findings about the time that the nodes use, from their metrics. */
-import { span } from "../io/units.ts";
+import { span } from "../../util/units.ts";
 import { type Finding, type Report, warning, wrong } from "./findings.ts";
 
 export function timeFindings(reports: readonly Pick<Report, "name" | "time">[]): Finding[] {

@@ -1,9 +1,9 @@
 /** Reads the files and pipes that commands take as input, in the encodings and line endings that editors produce. */
 import { CarillonError } from "../../../core/errors.ts";
-import { joined, utf8Chunks } from "../../text.ts";
 import { fileChunks } from "../../runtime/large_files.ts";
 import { descriptorOf } from "../../runtime/pipes.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
+import { joined, utf8Chunks } from "../../util/text.ts";
 import { type Call, UsageError } from "../command.ts";
 
 /** More than the largest key and value need, even if JSON escapes every byte. */

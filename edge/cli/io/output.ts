@@ -3,7 +3,7 @@
  * without headings; `--json` and `--ndjson` select JSON. Results go to standard output, everything else to standard
  * error. Control characters are escaped, except in results that go to a file or pipe.
  */
-import { printable, printableLines } from "../../escape.ts";
+import { printable, printableLines } from "../../util/escape.ts";
 import type { System } from "../system.ts";
 
 export type Tone = "bold" | "dim" | "red" | "green" | "yellow" | "cyan";

@@ -1,7 +1,7 @@
 /** A progress line on the terminal. It is not a result, so it goes to standard error. */
+import { printable } from "../../util/escape.ts";
 import type { Call } from "../command.ts";
 import { size } from "./content.ts";
-import { printable } from "../../escape.ts";
 
 const everyMs = 200;
 

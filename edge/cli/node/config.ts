@@ -1,23 +1,23 @@
 /** carillon config …: shows and validates the configuration that a node would start with. */
-import { binaryText } from "../../../services/memory/text.ts";
 import { Partitions } from "../../../services/call/partitions.ts";
-import { withMeta } from "../../cluster/document.ts";
+import { binaryText } from "../../../services/memory/text.ts";
 import { readSaved } from "../../cluster/config_file.ts";
+import { withMeta } from "../../cluster/document.ts";
 import { parseCluster } from "../../cluster/regions/input.ts";
 import { checkSafety, type Config, riskWarnings } from "../../config.ts";
-import { formatAddress } from "../../config/read.ts";
 import { joinOf } from "../../config/keys.ts";
+import { formatAddress } from "../../config/read.ts";
 import type { GroupInput } from "../../config/tables.ts";
 import { nameOf } from "../../health/status.ts";
-import { checkMembers } from "../../storage/journal/members.ts";
 import { isExpired } from "../../network/link/join/token.ts";
 import { checkToken, readTokenFile } from "../../network/link/join/token_file.ts";
 import { checkListed, readKeyFile } from "../../network/link/keys/key_file.ts";
+import { ServedCertificate } from "../../node/served_certificate.ts";
 import { isDirectory, isForbidden, isThere } from "../../runtime/system.ts";
 import { loadAuthorities } from "../../security/tls/load.ts";
 import { isPemText } from "../../security/tls/pem.ts";
-import { ServedCertificate } from "../../security/tls/served.ts";
 import { authoritiesProblem, chainProblem, factsIn } from "../../security/tls/validity.ts";
+import { checkMembers } from "../../storage/journal/members.ts";
 import { type Call, exits } from "../command.ts";
 import { configOf, ownIn } from "./settings.ts";
 import { runtime } from "#runtime";

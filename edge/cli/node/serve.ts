@@ -5,9 +5,9 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { describe, isTroubleKind, type NodeEvent } from "../../health/event.ts";
 import type { LocalCarillon, NodeOptions } from "../../open.ts";
+import { printable } from "../../util/escape.ts";
 import { type Call, exits } from "../command.ts";
 import type { Output } from "../io/output.ts";
-import { printable } from "../../escape.ts";
 
 /**
  * Prints a line for each notice and event: text on a terminal, JSON elsewhere. If the node fails, the process exits

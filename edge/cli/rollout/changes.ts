@@ -1,7 +1,7 @@
 /** Describes how two sets of files differ, without the value of any secret. */
 import { type Setting, settings } from "../../config/settings.ts";
 import { parseToml } from "../../config/toml.ts";
-import { printable } from "../../escape.ts";
+import { printable } from "../../util/escape.ts";
 import { addedFile, configFile } from "../deploy/files.ts";
 import { differing, textOf, type Versions } from "./versions.ts";
 

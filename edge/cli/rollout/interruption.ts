@@ -1,6 +1,6 @@
 /** Stops a rollout between two calls of its driver, so that it can release its lock and change nothing afterwards. */
 import { CarillonError } from "../../../core/errors.ts";
-import { sleep, type Timers } from "../../timer.ts";
+import { sleep, type Timers } from "../../util/timer.ts";
 import type { Driver } from "./driver.ts";
 
 /** How long calls in flight may still take. Supervisors commonly kill ten seconds after SIGTERM. */

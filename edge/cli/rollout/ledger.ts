@@ -1,11 +1,11 @@
 /** Compares a deployment directory with the nodes' files, so that an outdated copy does not undo a colleague's rollout. */
 import { CarillonError } from "../../../core/errors.ts";
-import { printable } from "../../escape.ts";
 import { copyTree, replaceFile } from "../../runtime/copies.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
 import { hostName, joinPath, readBytes, removeTree, temporaryDirectory } from "../../runtime/system.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { factsOf } from "../../runtime/x509.ts";
+import { printable } from "../../util/escape.ts";
 import { addedFile, configFile, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { unitFile } from "../deploy/systemd.ts";

@@ -1,6 +1,6 @@
 /** The parts of `rollout fetch` for a directory that has lost files: the first contact, generated files, and what no node has. */
 import { CarillonError } from "../../../core/errors.ts";
-import { identitiesIn, recipientsOf } from "../../backups/encryption.ts";
+import { identitiesIn, recipientsOf } from "../../backups/stored/encryption.ts";
 import { replaceFile } from "../../runtime/copies.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
 import {

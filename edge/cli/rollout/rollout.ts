@@ -1,8 +1,8 @@
 /** One run of a rollout: what it is given, and the checks, waits and commands that its steps share. It does no I/O itself. */
 import { CarillonError } from "../../../core/errors.ts";
-import { sleep, type Timers } from "../../timer.ts";
+import { sleep, type Timers } from "../../util/timer.ts";
+import { span } from "../../util/units.ts";
 import type { DeployNode, Plan } from "../deploy/platform.ts";
-import { span } from "../io/units.ts";
 import type { Driver } from "./driver.ts";
 import { Interruption } from "./interruption.ts";
 import { Lock, type Owner } from "./lock.ts";

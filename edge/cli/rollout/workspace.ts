@@ -1,10 +1,10 @@
 /** What drivers work with: the files of a deployment directory, and tools that run in it. */
 import { CarillonError } from "../../../core/errors.ts";
-import { printable } from "../../escape.ts";
 import { type Connection, withConnection } from "../../runtime/ssh.ts";
 import { fileDigest, namesIn, type Ran, type RunOptions, runTool } from "../../runtime/subprocess.ts";
 import { isThere, joinPath, readTextIfThere } from "../../runtime/system.ts";
 import { hashOf } from "../../security/credentials/secret.ts";
+import { printable } from "../../util/escape.ts";
 import { settingsIn } from "../deploy/carried.ts";
 import { configFile, nodeFilesDirectory, secretPaths } from "../deploy/files.ts";
 import type { Plan } from "../deploy/platform.ts";

@@ -1,5 +1,5 @@
 /** The result of the check of the whole cluster. */
-import { about, list, maybe, object, type Static, text, texts } from "../../schema.ts";
+import { about, list, maybe, object, type Static, text, texts } from "../../util/schema.ts";
 import { ClusterConfig } from "../config_view.ts";
 
 export const repairCommand = "carillon recover --repair";

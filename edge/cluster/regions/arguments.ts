@@ -1,5 +1,15 @@
 /** The arguments of the calls that change a region or global data. */
-import { commaList, either, flag, nonEmpty, object, one, optional, rule, type Static } from "../../schema.ts";
+import {
+  commaList,
+  either,
+  flag,
+  nonEmpty,
+  object,
+  one,
+  optional,
+  rule,
+  type Static,
+} from "../../util/schema.ts";
 
 export type RegionUpdate = Static<typeof RegionUpdate>;
 export const RegionUpdate = object({

@@ -1,5 +1,5 @@
 /** Round trips between regions: measured where they are known, otherwise estimated from the regions' places. */
-import { placeOf } from "../../places.ts";
+import { placeOf } from "../../util/places.ts";
 import type { RegionPolicy, RoundTrip } from "./policy.ts";
 
 const earthRadiusKm = 6_371;

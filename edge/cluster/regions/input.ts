@@ -7,9 +7,9 @@ import { type KeyRange, parseTopology, type TopologyInput } from "../../../core/
 import { RangeSet } from "../../../services/machines/sorted_ranges.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import { textBinary } from "../../../services/memory/text.ts";
-import { didYouMean } from "../../suggest.ts";
-import { binaryRange, contains } from "../ranges.ts";
+import { didYouMean } from "../../util/suggest.ts";
 import { prefixRange } from "../prefixes.ts";
+import { binaryRange, contains } from "../ranges.ts";
 import { planRoles } from "./plan.ts";
 import {
   defaultPolicy,

@@ -1,8 +1,8 @@
 /** Follows several streams with few connections. */
 import { sleep } from "../../../services/call/activities.ts";
-import { later } from "../../timer.ts";
-import { asProblem, type Problem } from "./request.ts";
+import { later } from "../../util/timer.ts";
 import { type Reading, readLines } from "./lines.ts";
+import { asProblem, type Problem } from "./request.ts";
 
 export interface Source<Line> {
   /** By default, the node that served the page. */

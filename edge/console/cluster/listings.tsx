@@ -6,7 +6,7 @@ import { textBinary } from "../../../services/memory/text.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
 import { prefixOf } from "../../cluster/prefixes.ts";
 import { readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
-import { placeOf } from "../../places.ts";
+import { placeOf } from "../../util/places.ts";
 import { isAlive } from "../api/cluster.ts";
 import { holds, ownedText } from "../api/placement.ts";
 import type { TableRow } from "../parts/table.tsx";

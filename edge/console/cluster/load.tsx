@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { hottestPrefixes, prefixText, rangeTotals } from "../../admin/cluster_usage.ts";
 import type { RangeUsage, UsageReport } from "../../admin/results.ts";
-import { bytesText } from "../../cli/io/units.ts";
+import { bytesText } from "../../util/units.ts";
 import type { Cluster } from "../api/cluster.ts";
 import { holds } from "../api/placement.ts";
 import { useRounds } from "../health/rounds.ts";

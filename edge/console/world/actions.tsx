@@ -1,11 +1,11 @@
 /** The demo's buttons, and the write latency of each region. */
 import type { JSX } from "preact";
-import type { Region } from "../api/scope.ts";
+import { placeOf } from "../../util/places.ts";
 import { nodesToFailOver } from "../api/demo.ts";
+import type { Region } from "../api/scope.ts";
 import { Chart } from "../parts/chart.tsx";
 import { useShortcuts } from "../parts/shortcuts.tsx";
 import { type Demo, isBroken, type Times } from "./demo.ts";
-import { placeOf } from "../../places.ts";
 
 /** Cluster-wide actions, with the same shortcuts as `carillon demo` has in the terminal. */
 export function Actions({ demo, regions }: { readonly demo: Demo; readonly regions: string[] }): JSX.Element {

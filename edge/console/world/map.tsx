@@ -4,9 +4,9 @@ import { useMemo } from "preact/hooks";
 import { geoEqualEarth, geoPath, type GeoPermissibleObjects, type GeoProjection } from "d3-geo";
 import { feature } from "topojson-client";
 import land from "world-atlas/land-110m.json";
+import { placeOf } from "../../util/places.ts";
 import { type Region, regionsShownMax } from "../api/scope.ts";
 import { useWidth } from "../parts/width.ts";
-import { placeOf } from "../../places.ts";
 import { Pulses } from "./pulses.tsx";
 import type { Timeline } from "./timeline.ts";
 

@@ -1,7 +1,7 @@
 /** The calling half of a channel: sends requests, and turns frames into responses. */
-import { notSent } from "../../client/failure.ts";
-import type { Outgoing } from "../../client/send.ts";
 import { DecodeError } from "../../codec/bytes.ts";
+import { notSent } from "../../requests/failure.ts";
+import type { Outgoing } from "../../requests/send.ts";
 import {
   callFrame,
   creditFrame,

@@ -3,9 +3,9 @@
  * written, which proves that the peer never saw it.
  */
 import type { Stamp } from "../../../core/ids.ts";
-import type { Channel } from "../link/channel.ts";
 import type { Clock } from "../../runtime.ts";
-import { joined } from "../../text.ts";
+import { joined } from "../../util/text.ts";
+import type { Channel } from "../link/channel.ts";
 import { stampFrame } from "./frames.ts";
 
 const writeBytesMax = 64 << 10;

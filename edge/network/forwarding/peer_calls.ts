@@ -3,7 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import type { PeerTransport } from "../../../services/call/peers/transport.ts";
 import { readU32, writeU32 } from "../../../services/memory/bytes.ts";
-import { neverSent } from "../../client/failure.ts";
+import { neverSent } from "../../requests/failure.ts";
 import { frameHeaderBytes, FrameReader } from "../link/frames.ts";
 import { bodyWindowBytes, streamWindowBytes } from "./frames.ts";
 import type { IncomingBody } from "./incoming_body.ts";

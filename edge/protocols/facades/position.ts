@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { KvReadOptions, Version } from "../../../services/api.ts";
 import { binaryBytes } from "../../../services/memory/bytes.ts";
-import type { Service } from "../../security/access/service.ts";
+import type { Service } from "../../access/service.ts";
 
 export type Store = Pick<Service, "kv" | "linearizablePosition">;
 

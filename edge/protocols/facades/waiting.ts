@@ -1,7 +1,7 @@
 /** An accepted stream waits out an outage, an election or an overloaded node. Clients take its errors for final. */
 import { sleep } from "../../../services/call/activities.ts";
 import { isTransient } from "../../../services/call/peers/peers.ts";
-import type { Timers } from "../../timer.ts";
+import type { Timers } from "../../util/timer.ts";
 
 const pauseMsMin = 50;
 const pauseMsMax = 1_000;

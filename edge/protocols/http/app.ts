@@ -5,17 +5,17 @@
 import type { Context, Hono, MiddlewareHandler } from "hono";
 import { matchedRoutes } from "hono/route";
 import { CarillonError } from "../../../core/errors.ts";
-import type { Access } from "../../security/access/access.ts";
-import { isAmbiguous, pathOf } from "../formats/path.ts";
-import { quote } from "../formats/problems.ts";
+import type { Access } from "../../access/access.ts";
+import { isAmbiguous, pathOf } from "../../formats/path.ts";
+import { quote } from "../../formats/problems.ts";
 import { type AppEnv, honoPath, type HttpOptions, type Route, ServerContext } from "./context.ts";
 import { Exchange } from "./exchange.ts";
 import { cors, withCorsHeaders } from "./origins.ts";
 import { problemReply, type Reply } from "./reply.ts";
+import { operations } from "./routes.ts";
 import { addConsoleRoutes } from "./routes/console.ts";
 import { addDenoRoutes, withDenoStatus } from "./routes/deno.ts";
 import { addEmptyKeyRoutes } from "./routes/kv.ts";
-import { operations } from "./routes.ts";
 import { loadShedder } from "./shedding.ts";
 
 export interface App {

@@ -1,11 +1,11 @@
 /** Reads request bodies up to a limit, and their content types. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Admitted } from "../../security/access/admission.ts";
-import { checkedType, mediaType } from "../formats/content_type.ts";
-import { type JsonObject, objectOf } from "../formats/json_object.ts";
-import { quote } from "../formats/problems.ts";
-import { batchParsers, type NewRecord } from "../formats/records.ts";
-import { joined } from "../../text.ts";
+import type { Admitted } from "../../access/admission.ts";
+import { checkedType, mediaType } from "../../formats/content_type.ts";
+import { type JsonObject, objectOf } from "../../formats/json_object.ts";
+import { quote } from "../../formats/problems.ts";
+import { batchParsers, type NewRecord } from "../../formats/records.ts";
+import { joined } from "../../util/text.ts";
 import type { HttpLimits } from "./limits.ts";
 import { admittedOf, sessionOf } from "./sessions.ts";
 

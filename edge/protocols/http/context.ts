@@ -1,14 +1,14 @@
 /** The server context: what the routes of one app share, and how they are registered with Hono. */
 import { Hono } from "hono";
 import type { Operation } from "../../../services/operations/operation.ts";
-import type { Access } from "../../security/access/access.ts";
-import type { Session } from "../../security/access/session.ts";
-import { isAmbiguous, pathOf } from "../formats/path.ts";
+import type { Access } from "../../access/access.ts";
+import type { Session } from "../../access/session.ts";
+import { isAmbiguous, pathOf } from "../../formats/path.ts";
+import { Histogram } from "../../util/histogram.ts";
 import { type Check, checkOf, ignoresBody } from "./api/check.ts";
 import type { Exchange } from "./exchange.ts";
 import { LargeResponses } from "./large_responses.ts";
 import { defaultHttpLimits, type HttpLimits } from "./limits.ts";
-import { Histogram } from "../../histogram.ts";
 import type { Query } from "./params.ts";
 import { isGuarded } from "./public_paths.ts";
 import type { Reply } from "./reply.ts";

@@ -6,10 +6,10 @@
 import { clientAddress } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import type { NodeSpec } from "../../../core/topology.ts";
-import type { Session } from "../../security/access/session.ts";
-import type { HttpOptions, ServerContext } from "./context.ts";
-import { restoreHeader } from "../../client/send.ts";
+import type { Session } from "../../access/session.ts";
 import { allowsOrigin } from "../../config/origins.ts";
+import { restoreHeader } from "../../requests/send.ts";
+import type { HttpOptions, ServerContext } from "./context.ts";
 
 /** Names the node that has forwarded a request: one with `?node=`, or any for whose data 3731bca9 has no replica. */
 export const hopHeader = "carillon-hop";

@@ -3,7 +3,7 @@
  * all of them together. When it is reached, the client that has read nothing for the longest time is cut off.
  */
 import { wholeBodies } from "#runtime";
-import type { Timers } from "../../timer.ts";
+import type { Timers } from "../../util/timer.ts";
 
 /** Shorter responses fit into the buffers of the operating system, whether their client reads or not. */
 export const largeBytes: number = 1 << 20;

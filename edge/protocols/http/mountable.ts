@@ -1,8 +1,8 @@
 /** Wraps a handler of the HTTP API in a Hono app that another one can mount with `route()`. */
 import { Hono } from "hono";
-import { pathOf } from "../formats/path.ts";
-import { operations } from "./routes.ts";
+import { pathOf } from "../../formats/path.ts";
 import { publicPaths } from "./public_paths.ts";
+import { operations } from "./routes.ts";
 
 /** `prefix`: the part of the request's path that belongs to the other app, as it was sent. */
 type Handler = (request: Request, prefix: string) => Promise<Response>;

@@ -3,12 +3,12 @@
  * over the link, and never to another node. At the named node it is an ordinary request, whose token is checked again.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { neverSent, reasonOf } from "../../client/failure.ts";
-import { forNextHop } from "../../client/next_hop.ts";
-import type { Outgoing } from "../../client/send.ts";
-import { badRequest, quote } from "../formats/problems.ts";
-import { didYouMean } from "../../suggest.ts";
-import type { Timers } from "../../timer.ts";
+import { badRequest, quote } from "../../formats/problems.ts";
+import { neverSent, reasonOf } from "../../requests/failure.ts";
+import { forNextHop } from "../../requests/next_hop.ts";
+import type { Outgoing } from "../../requests/send.ts";
+import { didYouMean } from "../../util/suggest.ts";
+import type { Timers } from "../../util/timer.ts";
 import { readBody } from "./body.ts";
 import type { ServerContext } from "./context.ts";
 import { leftMs } from "./deadline.ts";

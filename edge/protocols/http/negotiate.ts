@@ -1,6 +1,6 @@
 /** Content negotiation, and the encoding of objects and stream items in the chosen format. */
 import { encodeResponse, encodeSequence } from "../../codec/cbor_response.ts";
-import type { Format } from "../formats/documents.ts";
+import type { Format } from "../../formats/documents.ts";
 import type { Reply } from "./reply.ts";
 
 export type { Format };

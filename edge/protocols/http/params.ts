@@ -16,12 +16,12 @@ import { durationMsMax, readDuration } from "../../../services/call/duration.ts"
 import { carrying } from "../../../services/call/effects.ts";
 import { parseMoment } from "../../../services/call/moment.ts";
 import { whyNoPosition } from "../../../services/call/parse.ts";
-import { pathOf } from "../formats/path.ts";
-import { badRequest, quote } from "../formats/problems.ts";
-import { didYouMean } from "../../suggest.ts";
+import { pathOf } from "../../formats/path.ts";
+import { badRequest, quote } from "../../formats/problems.ts";
+import { didYouMean } from "../../util/suggest.ts";
+import { warnOfMonths } from "../../util/warnings.ts";
 import type { HttpLimits } from "./limits.ts";
 import { admittedOf, timed, traced } from "./sessions.ts";
-import { warnOfMonths } from "../../warnings/check.ts";
 
 export type Query = ReadonlyMap<string, string>;
 export type Mutable<T> = { -readonly [K in keyof T]: T[K] };

@@ -1,7 +1,7 @@
 /** What a route handler returns. `Exchange` turns it into a `Response`. */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { PhaseTimer } from "../../../services/phases.ts";
-import { problemDocument, type Variation } from "../formats/problems.ts";
+import { problemDocument, type Variation } from "../../formats/problems.ts";
 export interface Reply {
   readonly status: number;
   /** Names in lower case. The object is modified: more headers are added to it. */

@@ -5,11 +5,11 @@
  */
 import type { CallOptions, Consumer, IdempotentOptions, Log, ReadOptions } from "../../../services/api.ts";
 import type { Operation as Recorded } from "../../../services/operations/operation.ts";
-import { needsOf } from "../../security/access/intents.ts";
-import type { Service } from "../../security/access/service.ts";
-import type { Session } from "../../security/access/session.ts";
-import { badRequest } from "../formats/problems.ts";
-import type { Typed } from "../formats/records.ts";
+import { needsOf } from "../../access/intents.ts";
+import type { Service } from "../../access/service.ts";
+import type { Session } from "../../access/session.ts";
+import { badRequest } from "../../formats/problems.ts";
+import type { Typed } from "../../formats/records.ts";
 import { failuresOf } from "./api/failures.ts";
 import type { Answer, Failure, Operation, Parameter, Parameters, Parsed } from "./api/operation.ts";
 import * as parameter from "./api/parameters.ts";

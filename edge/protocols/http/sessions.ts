@@ -1,9 +1,9 @@
 /** Finds the session of a request, so that it does not have to be passed through every parser. */
 import { withTrail } from "../../../services/call/peers/trail.ts";
 import { withTimer } from "../../../services/phases.ts";
-import type { Admitted } from "../../security/access/admission.ts";
-import type { Need } from "../../security/access/needs.ts";
-import type { Session } from "../../security/access/session.ts";
+import type { Admitted } from "../../access/admission.ts";
+import type { Need } from "../../access/needs.ts";
+import type { Session } from "../../access/session.ts";
 
 /** A property is cheaper than a WeakMap, for every access and for the garbage collector. */
 const key: unique symbol = Symbol("session");

@@ -1,7 +1,7 @@
 /** Responses to invalid tokens. Anyone can cause them at any rate, so they must not use up the node (decision 0065). */
 import type { CarillonError } from "../../../core/errors.ts";
 import { Bucket } from "../../network/link/bucket.ts";
-import type { Timers } from "../../timer.ts";
+import type { Timers } from "../../util/timer.ts";
 
 /** Further refusals wait in a queue, which is drained at the same rate. */
 export const promptRefusalsPerSecond = 1_000;

@@ -1,7 +1,7 @@
 /** `?access_token=`, for a browser's EventSource, which cannot send a header (RFC 6750, 2.3). */
 import { CarillonError } from "../../../core/errors.ts";
-import { badRequest } from "../formats/problems.ts";
-import { looksLikeJwt } from "../../security/jwt/claims.ts";
+import { looksLikeJwt } from "../../access/jwt/claims.ts";
+import { badRequest } from "../../formats/problems.ts";
 import { without } from "./params.ts";
 
 const parameter = "access_token";

@@ -5,7 +5,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Kv } from "../../../services/api.ts";
-import type { Platform } from "../../timer.ts";
+import type { Platform } from "../../util/timer.ts";
 import type { AuditRecord } from "./audit_record.ts";
 import { explain } from "./store.ts";
 

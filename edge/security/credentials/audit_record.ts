@@ -1,5 +1,5 @@
 /** A record of the audit trail, as it is stored and sent over HTTP. It never contains a token, hash or invitation. */
-import { about, maybe, object, one, type Static, text } from "../../schema.ts";
+import { about, maybe, object, one, type Static, text } from "../../util/schema.ts";
 
 export const auditPageMax = 1_000;
 export const auditIdPattern = /^[0-9a-f]{12}-[0-9a-f]{8}$/;

@@ -1,7 +1,7 @@
 /** The parts of schemas for JSON that users write. Errors name the place, such as `credential "shop", rate`. */
 import { CarillonError } from "../../../core/errors.ts";
-import { closed, list, prepared, refined, reject, type Schema, text } from "../../schema.ts";
-import { didYouMean } from "../../suggest.ts";
+import { closed, list, prepared, refined, reject, type Schema, text } from "../../util/schema.ts";
+import { didYouMean } from "../../util/suggest.ts";
 
 export type Fields = Readonly<Record<string, unknown>>;
 

@@ -1,6 +1,6 @@
 /** Grants, and their notation in flags and configuration files: `shop/*=write`. */
-import { one, optional, parse, prepared, refined, reject, type Schema, texts } from "../../schema.ts";
-import { didYouMean } from "../../suggest.ts";
+import { one, optional, parse, prepared, refined, reject, type Schema, texts } from "../../util/schema.ts";
+import { didYouMean } from "../../util/suggest.ts";
 import { fields, invalid, listUpTo, shown, textUpTo } from "./fields.ts";
 
 /** The rights of each kind of grant. `write` and `consume` include `read`; `admin` includes every other right. */

@@ -1,5 +1,14 @@
 /** The settings of an issuer: whose JWTs a credential accepts. */
-import { about, integer, maybe, prepared, refined, reject, type Schema, type Static } from "../../schema.ts";
+import {
+  about,
+  integer,
+  maybe,
+  prepared,
+  refined,
+  reject,
+  type Schema,
+  type Static,
+} from "../../util/schema.ts";
 import { fields, listUpTo, shown, textUpTo } from "./fields.ts";
 import { algorithmsOf, asymmetricAlgorithms, PublicKey } from "./public_key.ts";
 

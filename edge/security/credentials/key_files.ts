@@ -1,6 +1,6 @@
 /** Reads public keys in the forms that people have them: PEM keys and certificates, a JWK, or a JWKS. */
 import { importSPKI, importX509 } from "jose/key/import";
-import { parse } from "../../schema.ts";
+import { parse } from "../../util/schema.ts";
 import { type Fields, invalid } from "./fields.ts";
 import { PublicKey, supportedKeys } from "./public_key.ts";
 

@@ -1,5 +1,5 @@
 /** Validates credentials from requests, exports and configuration files. Throws `bad-request` or `too-large`. */
-import { parse, unchecked } from "../../schema.ts";
+import { parse, unchecked } from "../../util/schema.ts";
 import { type Fields, invalid, listUpTo, shown } from "./fields.ts";
 import { Credential, credentialName } from "./record.ts";
 

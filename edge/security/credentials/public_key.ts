@@ -1,6 +1,6 @@
 /** The public keys of issuers, as JWKs (RFC 7517). Secret keys are refused, so the cluster can never sign a JWT. */
 import { fromBase64 } from "../../../services/memory/text.ts";
-import { maybe, object, prepared, reject, type Static, text } from "../../schema.ts";
+import { maybe, object, prepared, reject, type Static, text } from "../../util/schema.ts";
 import { type Fields, textUpTo } from "./fields.ts";
 
 export type PublicKey = Static<typeof PublicKey>;

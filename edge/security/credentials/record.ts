@@ -10,7 +10,7 @@ import {
   type Schema,
   type Static,
   text,
-} from "../../schema.ts";
+} from "../../util/schema.ts";
 import { fields, listUpTo, textUpTo } from "./fields.ts";
 import { type Grant, grantList } from "./grants.ts";
 import { Issuer } from "./issuer.ts";

@@ -1,5 +1,5 @@
 /** `{sub}` in the grants of an issuer. A separator that no subject contains keeps `ada` out of `adam/` and `ada/x/`. */
-import { reject } from "../../schema.ts";
+import { reject } from "../../util/schema.ts";
 import { shown } from "./fields.ts";
 import type { Grant } from "./grants.ts";
 

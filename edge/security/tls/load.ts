@@ -2,7 +2,7 @@
 import type { PemPair } from "../../runtime.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { type CertificateFacts, checkServable, factsOf, isKeyOf, readPemFile } from "../../runtime/x509.ts";
-import { decodeText } from "../../text.ts";
+import { decodeText } from "../../util/text.ts";
 import { certificatesIn, isPemText, pemOf, privateKeyIn, unusable } from "./pem.ts";
 import { chainExpiry } from "./validity.ts";
 

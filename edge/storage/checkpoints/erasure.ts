@@ -7,12 +7,12 @@
 import type { Millis } from "../../../core/ids.ts";
 import type { Topology } from "../../../core/topology.ts";
 import type { DataFile } from "../../../services/machines/store/data_file.ts";
+import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
 import type { Happening } from "../../health/event.ts";
 import type { ErasureHealth } from "../../health/health.ts";
 import type { Clock } from "../../runtime.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import type { DataStore } from "../data/store.ts";
-import { checkedText, readCheckedText } from "../journal/checked_text.ts";
 import type { Crc32 } from "../journal/frame.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import { Leftovers, type MovingMachines } from "./leftovers.ts";

@@ -2,9 +2,9 @@
 import type { GroupId, Instance, NodeId } from "../../../core/ids.ts";
 import type { Pull, Seek } from "../../../core/message.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
-import type { DataStore } from "../data/store.ts";
-import { failureLog } from "../../failure_log.ts";
 import type { Clock } from "../../runtime.ts";
+import { failureLog } from "../../util/failure_log.ts";
+import type { DataStore } from "../data/store.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import type { CheckpointStore, Stored } from "./store.ts";
 

@@ -5,10 +5,10 @@
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { formatPosition, parsePosition, type Position } from "../../../core/position.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
-import { checkedText, readCheckedText } from "../journal/checked_text.ts";
-import type { Crc32 } from "../journal/frame.ts";
+import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
 import type { Disk } from "../../runtime.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
+import type { Crc32 } from "../journal/frame.ts";
 
 export interface Divergence {
   /** The position at which the states were compared. */

@@ -1,9 +1,9 @@
 /** Reads the `identity` file, which format 1 directories have instead of a superblock, in order to migrate it. */
-import type { NodeId } from "../../../core/ids.ts";
 import { CarillonError } from "../../../core/errors.ts";
-import { newestFormat } from "./superblock_codec.ts";
-import { readCheckedText } from "./checked_text.ts";
+import type { NodeId } from "../../../core/ids.ts";
+import { readCheckedText } from "../../formats/checked_text.ts";
 import type { Crc32 } from "./frame.ts";
+import { newestFormat } from "./superblock_codec.ts";
 
 export interface Identity {
   readonly cluster: string;

@@ -14,9 +14,9 @@ import { CarillonError } from "../../../core/errors.ts";
 import { ballotNode, type GroupId, type NodeId, originNode } from "../../../core/ids.ts";
 import type { Order } from "../../../core/position.ts";
 import type { Topology } from "../../../core/topology.ts";
+import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
 import type { Disk } from "../../runtime.ts";
 import { isDiskFull } from "../../runtime/system_errors.ts";
-import { checkedText, readCheckedText } from "./checked_text.ts";
 import type { Crc32 } from "./frame.ts";
 
 export const membersFile = "members";

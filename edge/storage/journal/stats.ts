@@ -1,5 +1,5 @@
 /** Journal metrics. Counters are monotonic. */
-import { Histogram, type HistogramView } from "../../histogram.ts";
+import { Histogram, type HistogramView } from "../../util/histogram.ts";
 
 export interface JournalStats {
   /** Since the process started. */

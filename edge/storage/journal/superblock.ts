@@ -7,6 +7,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import type { Disk, DiskFile } from "../../runtime.ts";
+import { shellWord } from "../../util/escape.ts";
 import { type Crc32, sectorBytes } from "./frame.ts";
 import { identityFile, readIdentity } from "./identity.ts";
 import {
@@ -19,7 +20,6 @@ import {
   newestFormat,
   type SuperblockState,
 } from "./superblock_codec.ts";
-import { shellWord } from "../../escape.ts";
 
 export const superblockFile = "superblock";
 const copies = [0, 1, 2, 3] as const;

@@ -1,10 +1,10 @@
 /** `carillon.admin` behaves the same for an embedded node and over HTTP. */
 import { describe, expect, test } from "bun:test";
-import { type Admin, CarillonError, type LocalCarillon, open } from "../../../mod.ts";
 import type { AdminChanges } from "../../../edge/admin/api.ts";
-import { readBackup } from "../../../edge/storage/backup/content.ts";
-import { until } from "../../harness/until.ts";
+import { readBackup } from "../../../edge/backups/file/content.ts";
+import { type Admin, CarillonError, type LocalCarillon, open } from "../../../mod.ts";
 import { startServer } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();

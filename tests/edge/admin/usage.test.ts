@@ -1,10 +1,10 @@
 /** Size and load by key range and prefix: the sample, each node's report, and their sum in the CLI. */
 import { expect, test } from "bun:test";
+import { KeySamples } from "../../../edge/access/key_samples.ts";
 import { hottestPrefixes, prefixText } from "../../../edge/admin/cluster_usage.ts";
 import { byPrefix, usageOf } from "../../../edge/admin/usage.ts";
+import { writeEntries } from "../../../edge/backups/restore/write_entries.ts";
 import { ownedText } from "../../../edge/console/api/placement.ts";
-import { KeySamples } from "../../../edge/security/access/key_samples.ts";
-import { writeEntries } from "../../../edge/storage/backup/write_entries.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 

@@ -1,9 +1,9 @@
 /** Which of the backups in a location a restore takes. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
-import type { StoredBackup, StoredPart } from "../../../edge/backups/catalog.ts";
-import { choose, type Wanted } from "../../../edge/backups/choice.ts";
-import { Directory } from "../../../edge/backups/directory.ts";
+import { Directory } from "../../../edge/backups/destinations/directory.ts";
+import type { StoredBackup, StoredPart } from "../../../edge/backups/stored/catalog.ts";
+import { choose, type Wanted } from "../../../edge/backups/stored/choice.ts";
 
 const destination = new Directory("sin");
 const elsewhere = { destination: new Directory("staging") };

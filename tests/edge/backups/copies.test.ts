@@ -2,9 +2,9 @@
 import { afterAll, expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { listBackups } from "../../../edge/backups/catalog.ts";
-import { Directory } from "../../../edge/backups/directory.ts";
-import { storePart } from "../../../edge/backups/stored.ts";
+import { Directory } from "../../../edge/backups/destinations/directory.ts";
+import { listBackups } from "../../../edge/backups/stored/catalog.ts";
+import { storePart } from "../../../edge/backups/stored/layout.ts";
 import { open } from "../../../mod.ts";
 import { newFolder } from "../cli/deploy/kit.ts";
 

@@ -4,8 +4,8 @@ import { execFileSync } from "node:child_process";
 import { closeSync, openSync, rmSync, writeFileSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { Directory } from "../../../edge/backups/directory.ts";
-import { readText } from "../../../edge/backups/stored.ts";
+import { Directory } from "../../../edge/backups/destinations/directory.ts";
+import { readText } from "../../../edge/backups/stored/layout.ts";
 import { newFolder } from "../cli/deploy/kit.ts";
 
 test.skipIf(process.platform === "win32")(

@@ -1,11 +1,11 @@
 /** What 0.3.0 stores about losses and restores keeps its meaning. The fixture is of a restored cluster that gave up `us`. */
 import { runtime } from "#runtime";
 import { expect, test } from "bun:test";
-import { listBackups } from "../../../edge/backups/catalog.ts";
-import { choose } from "../../../edge/backups/choice.ts";
-import { Ledger } from "../../../edge/backups/ledger.ts";
-import { openDestination } from "../../../edge/backups/open.ts";
-import { expire } from "../../../edge/backups/retention.ts";
+import { listBackups } from "../../../edge/backups/stored/catalog.ts";
+import { choose } from "../../../edge/backups/stored/choice.ts";
+import { Ledger } from "../../../edge/backups/schedule/ledger.ts";
+import { openDestination } from "../../../edge/backups/destinations/open.ts";
+import { expire } from "../../../edge/backups/schedule/retention.ts";
 import { configOf } from "../../../edge/cluster/config_of.ts";
 import { readDocument } from "../../../edge/cluster/document.ts";
 import { awaitsFirstRestore } from "../../../edge/cluster/restoring.ts";

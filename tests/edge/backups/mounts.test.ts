@@ -1,6 +1,6 @@
 /** A node recognizes a directory that its unit or container discards. */
 import { expect, test } from "bun:test";
-import { whyDiscarded } from "../../../edge/backups/directory.ts";
+import { whyDiscarded } from "../../../edge/backups/destinations/directory.ts";
 import { mountIn } from "../../../edge/runtime/mounts.ts";
 
 const mounts = String.raw`

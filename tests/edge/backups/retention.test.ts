@@ -2,10 +2,10 @@
 import { runtime } from "#runtime";
 import { expect, test } from "bun:test";
 import { metaId } from "../../../core/topology.ts";
-import { Ledger } from "../../../edge/backups/ledger.ts";
-import { openDestination } from "../../../edge/backups/open.ts";
-import { expire } from "../../../edge/backups/retention.ts";
-import { formatName, type Manifest, parseName } from "../../../edge/backups/stored.ts";
+import { openDestination } from "../../../edge/backups/destinations/open.ts";
+import { Ledger } from "../../../edge/backups/schedule/ledger.ts";
+import { expire } from "../../../edge/backups/schedule/retention.ts";
+import { formatName, type Manifest, parseName } from "../../../edge/backups/stored/layout.ts";
 import type { DataLoss } from "../../../services/api.ts";
 import { reaching } from "../../harness/marks.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";

@@ -1,6 +1,6 @@
 /** An upload to a stand-in for S3 that needs no network, with a clock whose timers the test inspects. */
 import { expect, test } from "bun:test";
-import { Bucket } from "../../../edge/backups/s3.ts";
+import { Bucket } from "../../../edge/backups/destinations/s3.ts";
 import type { Runtime } from "../../../edge/runtime.ts";
 import { credentials } from "./bucket.ts";
 

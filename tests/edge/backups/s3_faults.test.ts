@@ -2,9 +2,9 @@
 import { expect, test } from "bun:test";
 import { createHash } from "node:crypto";
 import { runtime } from "#runtime";
-import type { S3Credentials } from "../../../edge/backups/destination.ts";
-import { Bucket } from "../../../edge/backups/s3.ts";
-import { readText } from "../../../edge/backups/stored.ts";
+import type { S3Credentials } from "../../../edge/backups/destinations/destination.ts";
+import { Bucket } from "../../../edge/backups/destinations/s3.ts";
+import { readText } from "../../../edge/backups/stored/layout.ts";
 import { brokenConnection } from "../../harness/server.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { credentials, type FakeBucket, s3Error, startBucket } from "./bucket.ts";

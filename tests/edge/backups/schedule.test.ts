@@ -3,7 +3,7 @@ import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { identitiesIn, newIdentityFile, recipientsOf } from "../../../edge/backups/encryption.ts";
+import { identitiesIn, newIdentityFile, recipientsOf } from "../../../edge/backups/stored/encryption.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { NodeEvent } from "../../../edge/health/event.ts";

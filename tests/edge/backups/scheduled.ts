@@ -1,6 +1,6 @@
 /** A cluster that makes backups on a schedule, and what its operator sees. */
 import { expect } from "bun:test";
-import "../../../edge/backups/schedule.ts";
+import "../../../edge/backups/schedule/schedule.ts";
 import type { NodeEvent } from "../../../edge/health/event.ts";
 import type { NodeOptions } from "../../../mod.ts";
 import type { Cluster } from "../../harness/cluster.ts";

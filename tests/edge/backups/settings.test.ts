@@ -2,10 +2,10 @@
 import { afterAll, expect, test } from "bun:test";
 import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { identitiesIn, recipientsOf } from "../../../edge/backups/encryption.ts";
+import { identitiesIn, recipientsOf } from "../../../edge/backups/stored/encryption.ts";
 import { loadAsNode } from "../../../edge/cli/deploy/cluster.ts";
-import { backupPlanOf } from "../../../edge/config/backup_values.ts";
 import type { Config } from "../../../edge/config.ts";
+import { backupPlanOf } from "../../../edge/config/backup_values.ts";
 import { open } from "../../../mod.ts";
 import { type Ended, runProgram } from "../../harness/program.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";

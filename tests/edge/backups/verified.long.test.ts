@@ -1,9 +1,9 @@
 /** A part counts only if a restore could read it, and one that fails is tried again. */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
-import { Directory } from "../../../edge/backups/directory.ts";
-import { readManifest } from "../../../edge/backups/stored.ts";
-import { verifyFile } from "../../../edge/backups/verify.ts";
+import { Directory } from "../../../edge/backups/destinations/directory.ts";
+import { readManifest } from "../../../edge/backups/stored/layout.ts";
+import { verifyFile } from "../../../edge/backups/stored/verify.ts";
 import { tryBackups } from "../../../edge/cli/rollout/backup_check.ts";
 import type { Rollout } from "../../../edge/cli/rollout/rollout.ts";
 import { reaching } from "../../harness/marks.ts";

@@ -11,7 +11,7 @@ import {
 import { UsageError } from "../../../edge/cli/command.ts";
 import { commands } from "../../../edge/cli/commands.ts";
 import { align } from "../../../edge/cli/io/output.ts";
-import { suggest } from "../../../edge/suggest.ts";
+import { suggest } from "../../../edge/util/suggest.ts";
 
 describe("parseArgs does what @std/cli documents", () => {
   const cases: [string, string[], Parameters<typeof parseArgs>[1], Record<string, unknown>][] = [

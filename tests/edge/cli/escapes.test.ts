@@ -4,8 +4,8 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { tokenEntry } from "../../../edge/config/tokens.ts";
-import { printable, shellWord } from "../../../edge/escape.ts";
 import { valueHeaders } from "../../../edge/protocols/http/routes/value_headers.ts";
+import { printable, shellWord } from "../../../edge/util/escape.ts";
 import { open } from "../../../mod.ts";
 
 const main = join(import.meta.dirname, "../../../edge/main.ts");

@@ -7,9 +7,9 @@ import { Backlog } from "../../../edge/client/backlog.ts";
 import { Closing } from "../../../edge/client/closing.ts";
 import { Nearest } from "../../../edge/client/nearest.ts";
 import { Nodes } from "../../../edge/client/nodes.ts";
-import { sendBy } from "../../../edge/client/send.ts";
 import { Throttle } from "../../../edge/client/throttle.ts";
 import { problemReply } from "../../../edge/protocols/http/reply.ts";
+import { sendBy } from "../../../edge/requests/send.ts";
 import { elapse, until } from "../../harness/until.ts";
 
 const position = "0".repeat(20);

@@ -1,9 +1,9 @@
 /** Concurrent calls share requests, and behave as they do alone. */
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { connect, type ConnectOptions } from "../../../edge/client.ts";
-import { type Outgoing, type Pass, sendBy } from "../../../edge/client/send.ts";
 import { CborReader } from "../../../edge/codec/cbor_reader.ts";
 import { encodeResponse } from "../../../edge/codec/cbor_response.ts";
+import { type Outgoing, type Pass, sendBy } from "../../../edge/requests/send.ts";
 import { type Carillon, type CarillonError, type Entry, open } from "../../../mod.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { connect } from "../../../edge/client.ts";
-import { type Pass, sendBy } from "../../../edge/client/send.ts";
+import { type Pass, sendBy } from "../../../edge/requests/send.ts";
 import { type Carillon, type LocalCarillon, open } from "../../../mod.ts";
 import { until } from "../../harness/until.ts";
 

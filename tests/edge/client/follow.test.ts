@@ -1,11 +1,11 @@
 /** A client's stream resumes where the last connection ended, even if only the start position had arrived. */
 import { expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
-import { passByFetch, type Send, sendBy } from "../../../edge/client/send.ts";
 import { follow } from "../../../edge/client/follow.ts";
 import type { Transport } from "../../../edge/client/transport.ts";
-import { freePorts } from "../../harness/ports.ts";
+import { passByFetch, type Send, sendBy } from "../../../edge/requests/send.ts";
 import { type Carillon, CarillonError, open } from "../../../mod.ts";
+import { freePorts } from "../../harness/ports.ts";
 import { type Server, startServer } from "../../harness/server.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 

@@ -26,7 +26,7 @@ test("a direct stream uses no proxy, regardless of the environment", async () =>
   using node = serve("node");
   const program = `
     import { newHttpClient } from ${
-    JSON.stringify(import.meta.resolve("../../../edge/client/http_client.ts"))
+    JSON.stringify(import.meta.resolve("../../../edge/requests/http_client.ts"))
   };
     const { pass } = await newHttpClient(() => false);
     const answer = await pass("${node.url}v1/watch", { method: "GET", headers: {}, signal: new AbortController().signal });

@@ -1,8 +1,8 @@
 /** This client against nodes of the earlier releases, which have no batch route, or fewer calls in it. */
 import { expect } from "bun:test";
 import { connect } from "../../../edge/client.ts";
-import { newHttpClient } from "../../../edge/client/http_client.ts";
-import type { Send } from "../../../edge/client/send.ts";
+import { newHttpClient } from "../../../edge/requests/http_client.ts";
+import type { Send } from "../../../edge/requests/send.ts";
 import { needsRelease, OlderRelease } from "../../harness/older_release.ts";
 import { RealCluster } from "../../harness/real_cluster.ts";
 

@@ -1,8 +1,8 @@
 /** A write whose response is lost is not applied again under another credential. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
-import { sendBy } from "../../../edge/client/send.ts";
 import { UnresolvedWrites } from "../../../edge/client/unresolved.ts";
+import { sendBy } from "../../../edge/requests/send.ts";
 import { type Carillon, open } from "../../../mod.ts";
 import { failure } from "../../harness/failure.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";

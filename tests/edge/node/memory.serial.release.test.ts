@@ -3,7 +3,7 @@ import { expect } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { platform } from "node:process";
-import { withRetries } from "../../../edge/storage/backup/retry.ts";
+import { withRetries } from "../../../edge/backups/restore/retry.ts";
 import { open } from "../../../mod.ts";
 import { limitedCgroup } from "../../harness/cgroup.ts";
 import { needs } from "../../harness/prerequisite.ts";

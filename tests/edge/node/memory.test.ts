@@ -2,14 +2,14 @@
 import { expect, test } from "bun:test";
 import type { Seek } from "../../../core/message.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { Admission } from "../../../edge/security/access/admission.ts";
-import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
+import { Admission } from "../../../edge/access/admission.ts";
 import { memoryFindings } from "../../../edge/cli/doctor/memory.ts";
 import { budgetOf } from "../../../edge/node/budget.ts";
 import { FullIndexes } from "../../../edge/node/full_indexes.ts";
 import { MemoryGuard } from "../../../edge/node/memory_guard.ts";
 import { resolveOptions } from "../../../edge/node/resolve.ts";
 import { memoryLimit } from "../../../edge/runtime/memory_limit.ts";
+import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { open } from "../../../mod.ts";
 import { ReadGate } from "../../../services/call/read_gate.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";

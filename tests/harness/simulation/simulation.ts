@@ -26,8 +26,8 @@ import "../../../edge/protocols/facades/deno/connect.ts";
 import "../../../edge/protocols/facades/etcd/server.ts";
 import "../../../edge/node/open.ts";
 import "../../../edge/node/option_warnings.ts";
-import "../../../edge/backups/encryption.ts";
-import "../../../edge/backups/schedule.ts";
+import "../../../edge/backups/stored/encryption.ts";
+import "../../../edge/backups/schedule/schedule.ts";
 import "../../../edge/security/tls/load.ts";
 
 export interface SimulationOptions {

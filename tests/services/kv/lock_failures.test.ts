@@ -1,7 +1,7 @@
 /** Locks with long TTLs, and what their holders learn when requests fail. */
 import { afterEach, expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
-import { failureLog } from "../../../edge/failure_log.ts";
+import { failureLog } from "../../../edge/util/failure_log.ts";
 import type { Kv } from "../../../services/api.ts";
 import { takeLock } from "../../../services/kv/lock.ts";
 import { failure } from "../../harness/failure.ts";

@@ -2,10 +2,10 @@
  * Clients of the etcd and Deno KV adapters, which get, put and compare-and-set one key. Its history must be linearizable.
  * They trust what the protocol's errors say: a write that was refused must never be seen.
  */
-import { neverSent } from "../../../edge/client/failure.ts";
-import type { Pass } from "../../../edge/client/send.ts";
 import * as deno from "../../../edge/protocols/facades/deno/messages.ts";
 import * as pb from "../../../edge/protocols/facades/protobuf.ts";
+import { neverSent } from "../../../edge/requests/failure.ts";
+import type { Pass } from "../../../edge/requests/send.ts";
 import {
   findRegisterViolation,
   type RegisterOperation,

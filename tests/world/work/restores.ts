@@ -3,10 +3,10 @@
  * while retention runs. In the end every node must have the content of the backup.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { type BackupSection, readBackup } from "../../../edge/storage/backup/content.ts";
-import { type Retry, withRetries } from "../../../edge/storage/backup/retry.ts";
-import { Restore } from "../../../edge/storage/backup/restore.ts";
-import { writeSingly } from "../../../edge/storage/backup/write_entries.ts";
+import { type BackupSection, readBackup } from "../../../edge/backups/file/content.ts";
+import { Restore } from "../../../edge/backups/restore/restore.ts";
+import { type Retry, withRetries } from "../../../edge/backups/restore/retry.ts";
+import { writeSingly } from "../../../edge/backups/restore/write_entries.ts";
 import { unixMillis } from "../../../edge/runtime.ts";
 import type { Services } from "../../../services/services.ts";
 import { demand } from "../../sim/oracle/violation.ts";

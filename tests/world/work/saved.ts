@@ -1,6 +1,6 @@
 /** Backups in the simulator: the bytes of a file, and their parsed content. */
 import { parsePosition } from "../../../core/position.ts";
-import { BlockWriter } from "../../../edge/storage/backup/blocks.ts";
+import { BlockWriter } from "../../../edge/backups/file/blocks.ts";
 import {
   type Head,
   readBackup,
@@ -9,8 +9,8 @@ import {
   type SavedLog,
   type SavedRecord,
   writeBackup,
-} from "../../../edge/storage/backup/content.ts";
-import { joinParts } from "../../../edge/storage/backup/parts.ts";
+} from "../../../edge/backups/file/content.ts";
+import { joinParts } from "../../../edge/backups/restore/parts.ts";
 import type { BackupOptions } from "../../../services/backup/backup.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import type { Services } from "../../../services/services.ts";

@@ -3,19 +3,19 @@
  * command beside a node, because a platform's network may be closed to that machine. No disk stores it on the way.
  */
 import { CarillonError, restated } from "../../../../core/errors.ts";
-import { neededParts } from "../../../backups/choice.ts";
-import { identitiesIn } from "../../../backups/encryption.ts";
-import { findBackup, plain, type Search, whereToLook } from "../../../backups/reading.ts";
+import { type Joined, joinedFile, joinParts } from "../../../backups/restore/parts.ts";
+import type { Selection } from "../../../backups/restore/restore.ts";
+import { neededParts } from "../../../backups/stored/choice.ts";
+import { identitiesIn } from "../../../backups/stored/encryption.ts";
+import { findBackup, plain, type Search, whereToLook } from "../../../backups/stored/reading.ts";
 import type { Ran } from "../../../runtime/subprocess.ts";
 import { isDirectory, isThere, joinPath, readTextIfThere } from "../../../runtime/system.ts";
-import { type Joined, joinedFile, joinParts } from "../../../storage/backup/parts.ts";
-import type { Selection } from "../../../storage/backup/restore.ts";
+import { bytesText, count, span } from "../../../util/units.ts";
 import { type Needed, selectionOf } from "../../backup/restore_selection.ts";
 import type { Call } from "../../command.ts";
 import { keyPath } from "../../deploy/backups.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
 import { chunksOf } from "../../io/input.ts";
-import { bytesText, count, span } from "../../io/units.ts";
 import type { Directory } from "../directory.ts";
 import type { Rollout } from "../rollout.ts";
 import { documentIn } from "../survey.ts";

@@ -1,7 +1,7 @@
 /** Restores a lost cluster: a new one starts closed to applications, and gets the backup's layout, data and credentials. */
 import { CarillonError, restated } from "../../../../core/errors.ts";
 import type { ClusterStatus } from "../../../../services/api.ts";
-import { parseName } from "../../../backups/stored.ts";
+import { parseName } from "../../../backups/stored/layout.ts";
 import type { ClusterConfig } from "../../../cluster/config_view.ts";
 import { addedFile } from "../../deploy/files.ts";
 import type { DeployNode } from "../../deploy/platform.ts";

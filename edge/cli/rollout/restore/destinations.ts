@@ -1,9 +1,14 @@
 /** Opens the destinations of a deployment's backups on the operator's machine, with the directory's settings and secrets. */
 import { CarillonError } from "../../../../core/errors.ts";
-import { listBackups } from "../../../backups/catalog.ts";
-import type { Destination, S3Credentials } from "../../../backups/destination.ts";
-import { type Location, parseLocation, regionMark, withFormer } from "../../../backups/location.ts";
-import { openDestination } from "../../../backups/open.ts";
+import type { Destination, S3Credentials } from "../../../backups/destinations/destination.ts";
+import {
+  type Location,
+  parseLocation,
+  regionMark,
+  withFormer,
+} from "../../../backups/destinations/location.ts";
+import { openDestination } from "../../../backups/destinations/open.ts";
+import { listBackups } from "../../../backups/stored/catalog.ts";
 import type { BackupSettings } from "../../../config/backup.ts";
 import { backupPlanOf } from "../../../config/backup_values.ts";
 import { isDirectory, joinPath, readTextIfThere, readTextNow } from "../../../runtime/system.ts";

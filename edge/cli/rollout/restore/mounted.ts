@@ -1,7 +1,7 @@
 /** Reads a directory of backups on a node's machine, because the operator's machine seldom mounts it. */
 import { CarillonError } from "../../../../core/errors.ts";
 import { fromBase64 } from "../../../../services/memory/text.ts";
-import type { Destination } from "../../../backups/destination.ts";
+import type { Destination } from "../../../backups/destinations/destination.ts";
 import { type DeployNode, machineOf } from "../../deploy/platform.ts";
 import type { Driver } from "../driver.ts";
 import { outputOf, quote } from "../workspace.ts";

@@ -3,7 +3,7 @@
  * New nodes join under the old names. The data follows only when its group is back on them.
  */
 import { CarillonError } from "../../../../core/errors.ts";
-import { parseName } from "../../../backups/stored.ts";
+import { parseName } from "../../../backups/stored/layout.ts";
 import type { ClusterConfig, GroupConfig } from "../../../cluster/config_view.ts";
 import { recoverCommand } from "../../../cluster/recovery.ts";
 import { joinPath, readTextIfThere } from "../../../runtime/system.ts";

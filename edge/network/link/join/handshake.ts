@@ -10,9 +10,9 @@
  * state for it.
  */
 import type { NodeId } from "../../../../core/ids.ts";
-import type { Cryptography } from "../../../runtime.ts";
 import { fromBase64Url, toBase64Url } from "../../../../services/memory/text.ts";
-import { joined } from "../../../text.ts";
+import type { Cryptography } from "../../../runtime.ts";
+import { joined } from "../../../util/text.ts";
 import type { KeyPair } from "../keys/key.ts";
 import { Handshake } from "../noise/handshake.ts";
 

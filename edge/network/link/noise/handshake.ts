@@ -5,7 +5,7 @@
  */
 import { assert } from "../../../../core/assert.ts";
 import type { Cryptography } from "../../../runtime.ts";
-import { joined } from "../../../text.ts";
+import { joined } from "../../../util/text.ts";
 import type { KeyPair } from "../keys/key.ts";
 import { tagBytes } from "./cipher.ts";
 import { Symmetric } from "./symmetric.ts";

@@ -1,7 +1,7 @@
 /** Noise's SymmetricState: the hash of the transcript, and a key derived from all shared secrets so far. */
 import { assert } from "../../../../core/assert.ts";
 import type { Cryptography } from "../../../runtime.ts";
-import { joined } from "../../../text.ts";
+import { joined } from "../../../util/text.ts";
 import { Cipher } from "./cipher.ts";
 
 const hashBytes = 32;

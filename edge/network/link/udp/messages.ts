@@ -5,7 +5,7 @@
  */
 import type { NodeId } from "../../../../core/ids.ts";
 import type { Cryptography } from "../../../runtime.ts";
-import { joined } from "../../../text.ts";
+import { joined } from "../../../util/text.ts";
 import { connectionIdBytes } from "./keys.ts";
 import { handshakeFlag } from "./packet.ts";
 

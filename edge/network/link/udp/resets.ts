@@ -4,7 +4,7 @@
  * knows, so third parties cannot close a connection.
  */
 import type { Cryptography } from "../../../runtime.ts";
-import { joined } from "../../../text.ts";
+import { joined } from "../../../util/text.ts";
 import { resetTokenBytes } from "./handshake.ts";
 import { connectionIdBytes } from "./keys.ts";
 

@@ -5,7 +5,7 @@
  */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Entry, Txn, TxnResult } from "../../../../services/api.ts";
-import { badRequest } from "../../formats/problems.ts";
+import { badRequest } from "../../../formats/problems.ts";
 import { commitOnce, pause, type Write, type Writer } from "./commit.ts";
 import { addStep, contentIn, type KeyChange, readsEntry, resultOf } from "./mutations.ts";
 import { u64Of } from "./values.ts";

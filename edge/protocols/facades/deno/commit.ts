@@ -5,8 +5,8 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Txn, TxnResult, Version } from "../../../../services/api.ts";
 import { withOutcome } from "../../../../services/call/effects.ts";
-import type { Service } from "../../../security/access/service.ts";
-import { type Platform, randomFraction, randomId, sleep } from "../../../timer.ts";
+import type { Service } from "../../../access/service.ts";
+import { type Platform, randomFraction, randomId, sleep } from "../../../util/timer.ts";
 import type { KeyChange } from "./mutations.ts";
 
 const pauseMsMax = 200;

@@ -1,14 +1,14 @@
 /** Deno KV Connect: the calls of the protocol, its metadata, and its errors. docs/deno-kv.md describes it for users. */
 import type { CarillonError } from "../../../../core/errors.ts";
 import { toHex } from "../../../../services/memory/text.ts";
-import type { Service } from "../../../security/access/service.ts";
+import type { Service } from "../../../access/service.ts";
+import { badRequest, problems, quote } from "../../../formats/problems.ts";
 import { sha256 } from "../../../security/credentials/secret.ts";
-import { badRequest, problems, quote } from "../../formats/problems.ts";
+import type { Platform } from "../../../util/timer.ts";
 import { databasePrefix } from "./keys.ts";
 import { snapshotRead } from "./read.ts";
 import { watch } from "./watch.ts";
 import { atomicWrite } from "./write.ts";
-import type { Platform } from "../../../timer.ts";
 
 /** Version 1 has no relative endpoints, and a node behind a proxy does not know its URL. */
 const versions: readonly number[] = [3, 2];

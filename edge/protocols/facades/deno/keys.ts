@@ -1,7 +1,7 @@
 /** Where a database keeps its keys: under `deno/NAME/`, followed by the client's own encoding, which sorts correctly. */
 import { CarillonError } from "../../../../core/errors.ts";
-import { badRequest, quote } from "../../formats/problems.ts";
-import { joined } from "../../../text.ts";
+import { badRequest, quote } from "../../../formats/problems.ts";
+import { joined } from "../../../util/text.ts";
 
 /** Deno's limit. A bound of a range may have one byte more. */
 const denoKeyBytesMax = 2_048;

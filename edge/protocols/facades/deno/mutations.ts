@@ -2,11 +2,11 @@
 import type { Entry, Txn } from "../../../../services/api.ts";
 import { durationMsMax } from "../../../../services/call/duration.ts";
 import { combineU64, u64Content, u64Operand, type U64Step } from "../../../../services/machines/txn/u64.ts";
-import type { UpdatingTxn } from "../../../../services/txn/steps.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
 import type { Content } from "../../../../services/memory/content.ts";
-import { badRequest } from "../../formats/problems.ts";
-import { joined } from "../../../text.ts";
+import type { UpdatingTxn } from "../../../../services/txn/steps.ts";
+import { badRequest } from "../../../formats/problems.ts";
+import { joined } from "../../../util/text.ts";
 import type * as pb from "../protobuf.ts";
 import { storedKey, stringTag } from "./keys.ts";
 import { type Mutation, mutationTypes } from "./messages.ts";

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Entry, Kv, KvReadOptions, Page, Version } from "../../../../services/api.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
-import { badRequest } from "../../formats/problems.ts";
+import { badRequest } from "../../../formats/problems.ts";
 import { type Keys, positionFor, type Store } from "../position.ts";
 import * as pb from "../protobuf.ts";
 import { checkCount, storedKey } from "./keys.ts";

@@ -5,8 +5,8 @@ import { u64Content, u64In } from "../../../../services/machines/txn/u64.ts";
 import { headOf } from "../../../../services/machines/txn/updates.ts";
 import type { Content } from "../../../../services/memory/content.ts";
 import { toHex } from "../../../../services/memory/text.ts";
-import { badRequest } from "../../formats/problems.ts";
-import { joined } from "../../../text.ts";
+import { badRequest } from "../../../formats/problems.ts";
+import { joined } from "../../../util/text.ts";
 import type * as pb from "../protobuf.ts";
 import { encodings, type KvEntry, type KvValue } from "./messages.ts";
 

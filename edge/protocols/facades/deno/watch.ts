@@ -1,5 +1,6 @@
 /** `watch`: a stream of snapshots of up to ten keys. Like Deno's own, it may skip states that last only briefly. */
 import { isTransient } from "../../../../services/call/peers/peers.ts";
+import { sleep, type Timers } from "../../../util/timer.ts";
 import type { Store } from "../position.ts";
 import * as pb from "../protobuf.ts";
 import { whenAvailable } from "../waiting.ts";
@@ -7,7 +8,6 @@ import { checkCount, storedKey } from "./keys.ts";
 import { success, Watch, WatchOutput } from "./messages.ts";
 import { type Found, isCompacted, readKey, snapshot } from "./read.ts";
 import { entryMessage } from "./values.ts";
-import { sleep, type Timers } from "../../../timer.ts";
 
 const denoWatchedMax = 10;
 const restartMs = 50;

@@ -1,7 +1,8 @@
 /** `atomic_write`: one transaction. */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Txn, TxnResult } from "../../../../services/api.ts";
-import { badRequest } from "../../formats/problems.ts";
+import { badRequest } from "../../../formats/problems.ts";
+import type { Platform } from "../../../util/timer.ts";
 import * as pb from "../protobuf.ts";
 import { applyChecked } from "./checked_write.ts";
 import { commitOnce, type Write, type Writer } from "./commit.ts";
@@ -9,7 +10,6 @@ import { checkCount, storedKey } from "./keys.ts";
 import { AtomicWrite, AtomicWriteOutput, checkFailure, success } from "./messages.ts";
 import { addUpdate, changesOf, counts, fitsUpdate, isArithmetic, noU64, resultOf } from "./mutations.ts";
 import { stampOf, versionOf } from "./values.ts";
-import type { Platform } from "../../../timer.ts";
 
 /** Deno's limits. */
 const denoChecksMax = 100;

@@ -4,17 +4,17 @@ import type { GroupId, NodeId } from "../../../../core/ids.ts";
 import { groupById, type Topology } from "../../../../core/topology.ts";
 import type { CallOptions, Entry, IdempotentOptions, Kv, Version } from "../../../../services/api.ts";
 import { Partitions } from "../../../../services/call/partitions.ts";
+import { etcdKeys } from "../../../../services/machines/kv/etcd_layout.ts";
 import type { UpdatingTxn } from "../../../../services/txn/steps.ts";
-import type { Access } from "../../../security/access/access.ts";
-import type { Need } from "../../../security/access/needs.ts";
-import type { Service } from "../../../security/access/service.ts";
-import type { Session } from "../../../security/access/session.ts";
+import type { Access } from "../../../access/access.ts";
+import type { Need } from "../../../access/needs.ts";
+import type { Service } from "../../../access/service.ts";
+import type { Session } from "../../../access/session.ts";
 import { sha256 } from "../../../security/credentials/secret.ts";
+import type { Timers } from "../../../util/timer.ts";
 import { countIn } from "./layout.ts";
 import type { Header } from "./messages.ts";
-import { etcdKeys } from "../../../../services/machines/kv/etcd_layout.ts";
 import { Revisions } from "./revisions.ts";
-import type { Timers } from "../../../timer.ts";
 
 export interface FacadeOptions {
   readonly access: Access;

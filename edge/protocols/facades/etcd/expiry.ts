@@ -7,7 +7,7 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Change, Version } from "../../../../services/api.ts";
 import { sleep } from "../../../../services/call/activities.ts";
-import { failureLog } from "../../../failure_log.ts";
+import { failureLog } from "../../../util/failure_log.ts";
 import { Call, type Facade } from "./call.ts";
 import {
   extendedKey,

@@ -5,7 +5,7 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import { fromBase64, toBase64 } from "../../../../services/memory/text.ts";
 import type { Exchange } from "../../../runtime/serve_rpc.ts";
-import { decodeText, joined } from "../../../text.ts";
+import { decodeText, joined } from "../../../util/text.ts";
 import { depthMax, emptyMessage, type Encodable, type Field, isOmitted, type Type } from "../protobuf.ts";
 import { codes, etcdError, RpcError } from "./errors.ts";
 import { itemsMax, type Wire, writeMost } from "./grpc.ts";

@@ -1,6 +1,6 @@
 /** gRPC over HTTP/2: each message has a flag byte and a big-endian length, and the status is in the trailers. */
 import type { Exchange } from "../../../runtime/serve_rpc.ts";
-import { joined } from "../../../text.ts";
+import { joined } from "../../../util/text.ts";
 import { decode, type Encodable, encode, type Type } from "../protobuf.ts";
 import { codes, RpcError } from "./errors.ts";
 import { lastField, Outbox, sharedIn, withoutLast } from "./outbox.ts";

@@ -5,12 +5,13 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Carillon } from "../../../../services/api.ts";
 import { counterKey, encodeCounter } from "../../../../services/machines/kv/etcd_layout.ts";
+import { etcdKeys } from "../../../../services/machines/kv/etcd_layout.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
 import { binaryText } from "../../../../services/memory/text.ts";
-import { SortBuffer } from "../../../storage/backup/etcd_order.ts";
-import { withRetries } from "../../../storage/backup/retry.ts";
-import { isOverfull, writeEntries } from "../../../storage/backup/write_entries.ts";
-import type { NewEntry } from "../../formats/entries.ts";
+import { SortBuffer } from "../../../backups/restore/etcd_order.ts";
+import { withRetries } from "../../../backups/restore/retry.ts";
+import { isOverfull, writeEntries } from "../../../backups/restore/write_entries.ts";
+import type { NewEntry } from "../../../formats/entries.ts";
 import {
   attachedKey,
   compactedKey,
@@ -25,7 +26,6 @@ import {
 } from "./layout.ts";
 import { ttlMin } from "./leases.ts";
 import * as m from "./messages.ts";
-import { etcdKeys } from "../../../../services/machines/kv/etcd_layout.ts";
 import { compareValues } from "./range.ts";
 import type { EtcdSource } from "./source.ts";
 

@@ -1,6 +1,6 @@
 /** What a stream sends: messages that share encoded parts with other streams, and are written together. */
 import type { Exchange } from "../../../runtime/serve_rpc.ts";
-import { joined } from "../../../text.ts";
+import { joined } from "../../../util/text.ts";
 import type { Field, Type } from "../protobuf.ts";
 
 /** An item that many messages have in their last field, which is a list. Each kind of wire encodes it once. */

@@ -14,8 +14,8 @@ import {
   jumpFrom,
   storedKeys,
 } from "../../../../services/machines/kv/etcd_layout.ts";
-import type { Session } from "../../../security/access/session.ts";
-import { sleep, type Timers } from "../../../timer.ts";
+import type { Session } from "../../../access/session.ts";
+import { sleep, type Timers } from "../../../util/timer.ts";
 import { hasCode } from "./errors.ts";
 import { keyValueOf, timestampOf } from "./layout.ts";
 import type { KeyValue } from "./messages.ts";

@@ -1,12 +1,12 @@
 /** The etcd port: finds the method of a request, authenticates and admits it, and runs it. */
 import { CarillonError } from "../../../../core/errors.ts";
 import { PhaseTimer } from "../../../../services/phases.ts";
-import type { Admitted } from "../../../security/access/admission.ts";
-import type { Session } from "../../../security/access/session.ts";
+import type { Admitted } from "../../../access/admission.ts";
+import type { Session } from "../../../access/session.ts";
 import { formatAddress } from "../../../config/read.ts";
 import type { PemPair, Runtime } from "../../../runtime.ts";
 import { ClientGone, type Exchange, type RpcAddress, type RpcServer } from "../../../runtime/serve_rpc.ts";
-import { sleep } from "../../../timer.ts";
+import { sleep } from "../../../util/timer.ts";
 import { whenAvailable } from "../waiting.ts";
 import { Call, Facade, type FacadeOptions } from "./call.ts";
 import { codes, etcdError, hasCode, RpcError, toRpcError } from "./errors.ts";
@@ -15,8 +15,8 @@ import { GatewayWire, respondJson } from "./gateway.ts";
 import { GrpcWire, timeoutMsOf, type Wire } from "./grpc.ts";
 import { keepAlive } from "./keep_alive.ts";
 import { grpcPathOf, isPublic, type Method, methods, type Peer, unsupported } from "./methods.ts";
-import { WaitingRoom } from "./waiting_room.ts";
 import { Probes } from "./probes.ts";
+import { WaitingRoom } from "./waiting_room.ts";
 
 /** As in etcd: requests of 1.5 MiB, and room for their encoding. */
 export const messageBytesMax: number = 2 << 20;

@@ -1,6 +1,6 @@
 /** Validates a transaction before anything is read, and finds what either of its branches may touch. */
 import { contains } from "../../../../services/machines/keys.ts";
-import type { Need } from "../../../security/access/needs.ts";
+import type { Need } from "../../../access/needs.ts";
 import { codes, etcdError, RpcError } from "./errors.ts";
 import { type Span, type StoredRange, storedRange } from "./layout.ts";
 import type { Compare, RequestOp, TxnRequest } from "./messages.ts";

@@ -2,8 +2,8 @@
  * Unary calls wait here while the node has no room for them. etcd takes thousands of calls at once, and its clients do not
  * repeat a write that was refused. They get at most three quarters of the room, so that the HTTP port keeps some.
  */
-import type { Access } from "../../../security/access/access.ts";
-import type { Timers } from "../../../timer.ts";
+import type { Access } from "../../../access/access.ts";
+import type { Timers } from "../../../util/timer.ts";
 
 /** etcd refuses writes once 5 000 are pending. */
 export const waitingMax = 8_192;

@@ -1,8 +1,8 @@
 /** One Watch stream, which carries many watches: its requests, its caller's rights, and reports of progress. */
 import { sleep } from "../../../../services/call/activities.ts";
 import { parseRange } from "../../../../services/machines/keys.ts";
-import type { Need } from "../../../security/access/needs.ts";
-import type { Session } from "../../../security/access/session.ts";
+import type { Need } from "../../../access/needs.ts";
+import type { Session } from "../../../access/session.ts";
 import { type Call, type Facade, latch } from "./call.ts";
 import { etcdError, hasCode, toRpcError } from "./errors.ts";
 import { boundsOf, type StoredRange, storedRange } from "./layout.ts";

@@ -2,7 +2,7 @@
  * The one reader of a node that follows all of etcd's keys, while there are watchers (decision 0129). It hands each event to
  * the watchers that are in step, and never waits for a client.
  */
-import { sleep } from "../../../timer.ts";
+import { sleep } from "../../../util/timer.ts";
 import { whenAvailable } from "../waiting.ts";
 import { Call, type Facade } from "./call.ts";
 import { hasCode } from "./errors.ts";

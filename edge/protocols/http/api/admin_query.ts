@@ -1,7 +1,7 @@
 /** The query parameters of the administration routes, from the records of their calls. */
 import { fieldsOf, methodOf } from "../../../admin/calls.ts";
-import { checkValue } from "../../../admin/validate.ts";
-import { isOptional, jsonSchemas, problemOf, type Schema } from "../../../schema.ts";
+import { checkValue } from "../../../library/validated_admin.ts";
+import { isOptional, jsonSchemas, problemOf, type Schema } from "../../../util/schema.ts";
 import type { Parameter, Parameters, Parse } from "./operation.ts";
 import { flag, number } from "./parameters.ts";
 

@@ -1,5 +1,5 @@
 /** The route of batches. */
-import { type Verb, verbs } from "../../formats/batch_verbs.ts";
+import { type Verb, verbs } from "../../../formats/batch_verbs.ts";
 import { guarded } from "./failures.ts";
 import type { Operation, Schema } from "./operation.ts";
 import * as parameter from "./parameters.ts";

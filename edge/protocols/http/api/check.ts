@@ -1,7 +1,7 @@
 /** Checks requests against the description of their route. */
 import type { CarillonError } from "../../../../core/errors.ts";
 import { missingLimit, unclearArgument } from "../../../../services/machines/destructive.ts";
-import { badRequest } from "../../formats/problems.ts";
+import { badRequest } from "../../../formats/problems.ts";
 import { readBody } from "../body.ts";
 import { type Query, queryOf, refuseUnsupportedHeaders } from "../params.ts";
 import { isGuarded } from "../public_paths.ts";

@@ -28,7 +28,7 @@ import {
   position,
   text,
   texts,
-} from "../../../schema.ts";
+} from "../../../util/schema.ts";
 
 const Group = object({
   id: count,

@@ -3,7 +3,7 @@ import { TokenTerms } from "../../../admin/arguments.ts";
 import { AuditPage, CreatedToken, ImportResult } from "../../../admin/results.ts";
 import { Grant } from "../../../security/credentials/grants.ts";
 import { Credential, Identity } from "../../../security/credentials/record.ts";
-import { flag, list, maybe, object, text } from "../../../schema.ts";
+import { flag, list, maybe, object, text } from "../../../util/schema.ts";
 
 export const credentialSchemas = {
   Grant,

@@ -1,6 +1,6 @@
 /** Builds the OpenAPI document, for client generators and the page /docs. */
+import { problems } from "../../../formats/problems.ts";
 import { mediaTypeOf, streamItem } from "../negotiate.ts";
-import { problems } from "../../formats/problems.ts";
 import { isGuarded } from "../public_paths.ts";
 import type { Family } from "../route.ts";
 import { examples } from "./examples.ts";

@@ -1,4 +1,4 @@
-/** Errors that many routes share. The codes are explained in `edge/protocols/formats/problems.ts`. */
+/** Errors that many routes share. The codes are explained in `edge/formats/problems.ts`. */
 import type { Operation as Recorded } from "../../../../services/operations/operation.ts";
 import type { Failure } from "./operation.ts";
 

@@ -4,12 +4,12 @@ import type { From, Key } from "../../../../services/api.ts";
 import { parseDuration } from "../../../../services/call/duration.ts";
 import { fromBase64 } from "../../../../services/memory/text.ts";
 import { msMax } from "../../../../services/queue/times.ts";
-import { positionPattern } from "../../../schema.ts";
-import { badRequest, quote } from "../../formats/problems.ts";
+import { badRequest, quote } from "../../../formats/problems.ts";
+import { positionPattern } from "../../../util/schema.ts";
+import { warnOfMonths } from "../../../util/warnings.ts";
 import { defaultHttpLimits as limits, type HttpLimits } from "../limits.ts";
 import { checkedMoment, checkedNames, duration as durationOf, fromOf, isOn, wholeNumber } from "../params.ts";
 import type { Parameter, Parameters, Parse, Parsed, Schema } from "./operation.ts";
-import { warnOfMonths } from "../../../warnings/check.ts";
 
 /** A parameter that is only described here. */
 export function plain(description: string, example: string, schema: Schema = {}): Parameter {

@@ -1,6 +1,6 @@
 /** The response headers. All of them are exposed to allowed CORS origins. */
-import { positionPattern } from "../../../schema.ts";
 import type { ErrorCode } from "../../../../core/errors.ts";
+import { positionPattern } from "../../../util/schema.ts";
 import { replayedHeaders } from "../reply.ts";
 import type { Schema } from "./operation.ts";
 

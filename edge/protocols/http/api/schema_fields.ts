@@ -1,5 +1,5 @@
-/** Builds the JSON Schemas of the data routes, which only describe. Schemas that validate are in edge/schema.ts. */
-import { positionPattern } from "../../../schema.ts";
+/** Builds the JSON Schemas of the data routes, which only describe. Schemas that validate are in edge/util/schema.ts. */
+import { positionPattern } from "../../../util/schema.ts";
 import type { Schema } from "./operation.ts";
 
 /** An object with these fields. A name that ends in "?" marks an optional field. */

@@ -1,6 +1,6 @@
 /** JSON Schemas of the response bodies. Clients should ignore unknown fields. */
-import { problems } from "../../formats/problems.ts";
-import { jsonSchemas } from "../../../schema.ts";
+import { problems } from "../../../formats/problems.ts";
+import { jsonSchemas } from "../../../util/schema.ts";
 import { clusterSchemas } from "./cluster_schemas.ts";
 import { credentialSchemas } from "./credential_schemas.ts";
 import { dataSchemas } from "./data_schemas.ts";

@@ -1,5 +1,5 @@
 /** The route of transactions. */
-import { positionPattern } from "../../../schema.ts";
+import { positionPattern } from "../../../util/schema.ts";
 import type { Operation, Schema } from "./operation.ts";
 import * as parameter from "./parameters.ts";
 import { newValue, object } from "./schema_fields.ts";

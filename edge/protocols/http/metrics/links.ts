@@ -1,6 +1,6 @@
 /** The links to peers in `/metrics`: what heartbeats measure, and what the links' drivers count. */
+import type { Telemetry } from "../../../access/telemetry.ts";
 import { type Page, seconds } from "./page.ts";
-import type { Telemetry } from "../../../security/access/telemetry.ts";
 
 export function writeLinks(page: Page, { view, names, metrics, invited }: Telemetry): void {
   const links = metrics?.links?.() ?? [];

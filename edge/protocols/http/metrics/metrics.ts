@@ -4,13 +4,13 @@
  */
 import { ballotNode } from "../../../../core/ids.ts";
 import { phases } from "../../../../services/phases.ts";
+import type { Telemetry } from "../../../access/telemetry.ts";
+import { timeAt } from "../../../health/health.ts";
+import { unixMillis } from "../../../runtime.ts";
+import type { RequestSeries } from "../context.ts";
 import { type Availability, writeAvailability } from "./availability.ts";
 import { writeLinks } from "./links.ts";
 import { Page, seconds } from "./page.ts";
-import { timeAt } from "../../../health/health.ts";
-import { unixMillis } from "../../../runtime.ts";
-import type { Telemetry } from "../../../security/access/telemetry.ts";
-import type { RequestSeries } from "../context.ts";
 
 export function metricsText(
   telemetry: Telemetry,

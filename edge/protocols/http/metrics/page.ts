@@ -1,5 +1,5 @@
 /** Writes the Prometheus text format: for each metric its help, then all its samples. */
-import type { HistogramView } from "../../../histogram.ts";
+import type { HistogramView } from "../../../util/histogram.ts";
 
 export type Labels = Readonly<Record<string, string | number>>;
 

@@ -1,10 +1,10 @@
 /** The routes of the cluster's configuration, its credentials and its audit trail. Every node serves them itself. */
 import { carrying } from "../../../../services/call/effects.ts";
 import { adminCalls, type AdminMethod, fieldsOf, methodOf, optionsAt } from "../../../admin/calls.ts";
+import { pathOf } from "../../../formats/path.ts";
+import { badRequest, quote } from "../../../formats/problems.ts";
 import { credentialsBodyBytesMax } from "../../../security/credentials/parse.ts";
-import { pathOf } from "../../formats/path.ts";
-import { badRequest, quote } from "../../formats/problems.ts";
-import { entriesOf, parse } from "../../../schema.ts";
+import { entriesOf, parse } from "../../../util/schema.ts";
 import { queryOf } from "../api/admin_query.ts";
 import { credentialSchemas } from "../api/credential_schemas.ts";
 import type { Operation } from "../api/operation.ts";

@@ -1,7 +1,7 @@
 /** /v1/backup: all keys and logs as they are at one position. */
 import type { BackupOptions } from "../../../../services/backup/backup.ts";
-import { toBackUp } from "../../../security/access/intents.ts";
-import { backupType } from "../../../storage/backup/blocks.ts";
+import { toBackUp } from "../../../access/intents.ts";
+import { backupType } from "../../../backups/file/blocks.ts";
 import { guarded } from "../api/failures.ts";
 import * as parameter from "../api/parameters.ts";
 import { callOptions } from "../params.ts";

@@ -2,8 +2,8 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type * as api from "../../../../services/api.ts";
 import { OverwrittenEntry } from "../../../../services/kv/overwritten.ts";
-import type { BatchCall } from "../../formats/batch_body.ts";
-import { entryData, type Format, keyData, outcomeData, recordData } from "../../formats/documents.ts";
+import type { BatchCall } from "../../../formats/batch_body.ts";
+import { entryData, type Format, keyData, outcomeData, recordData } from "../../../formats/documents.ts";
 
 /** A response stays small enough for the operating system's buffers, whether its client reads or not. */
 const batchValueBytesMax = 1 << 20;

@@ -1,5 +1,5 @@
 /** /v1/cluster, /v1/nodes, /v1/groups and /v1/links: what this node knows about the cluster. */
-import type { Service } from "../../../security/access/service.ts";
+import type { Service } from "../../../access/service.ts";
 import { guarded } from "../api/failures.ts";
 import type { SchemaName } from "../api/schemas.ts";
 import { route, type Routes } from "../route.ts";

@@ -7,7 +7,7 @@
  */
 import { CarillonError } from "../../../../core/errors.ts";
 import { formatPosition, parsePosition, start } from "../../../../core/position.ts";
-import { badRequest, quote } from "../../formats/problems.ts";
+import { badRequest, quote } from "../../../formats/problems.ts";
 
 /**
  * - `always`: no condition.

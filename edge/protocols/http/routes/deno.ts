@@ -1,8 +1,8 @@
 /** /v1/deno/{database}: carries Deno KV Connect. The adapter is loaded with the first request. */
-import { AbandonedBody } from "../../../security/access/admission.ts";
-import type { Service } from "../../../security/access/service.ts";
-import { pathOf } from "../../formats/path.ts";
-import { asCarillonError } from "../../formats/problems.ts";
+import { AbandonedBody } from "../../../access/admission.ts";
+import type { Service } from "../../../access/service.ts";
+import { pathOf } from "../../../formats/path.ts";
+import { asCarillonError } from "../../../formats/problems.ts";
 import { unixMillis } from "../../../runtime.ts";
 import { readBody } from "../body.ts";
 import type { ServerContext } from "../context.ts";

@@ -1,7 +1,7 @@
 /** /v1/events: this node's events, as a page or a stream. */
 import { EventsOptions } from "../../../admin/arguments.ts";
-import { badRequest, quote } from "../../formats/problems.ts";
-import { problemOf } from "../../../schema.ts";
+import { badRequest, quote } from "../../../formats/problems.ts";
+import { problemOf } from "../../../util/schema.ts";
 import { queryOf } from "../api/admin_query.ts";
 import { guarded } from "../api/failures.ts";
 import type { Parsed } from "../api/operation.ts";

@@ -1,8 +1,8 @@
 /** /livez, /readyz, /version, /metrics, and the page behind a problem's `type`. */
 import { CarillonError, type ErrorCode } from "../../../../core/errors.ts";
-import { type Check, readyChecks } from "../../../security/access/probes.ts";
-import { badRequest, problems, quote } from "../../formats/problems.ts";
-import { didYouMean } from "../../../suggest.ts";
+import { type Check, readyChecks } from "../../../access/probes.ts";
+import { badRequest, problems, quote } from "../../../formats/problems.ts";
+import { didYouMean } from "../../../util/suggest.ts";
 import { guarded, unguarded } from "../api/failures.ts";
 import * as parameter from "../api/parameters.ts";
 import { bearerToken } from "../guard.ts";

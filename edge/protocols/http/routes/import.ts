@@ -5,7 +5,7 @@ import type { Kv, WriteResult } from "../../../../services/api.ts";
 import { counterKey, keysPrefix } from "../../../../services/machines/kv/etcd_layout.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
 import { kvOperations } from "../../../../services/operations/kv.ts";
-import { cborItems } from "../../formats/cbor_items.ts";
+import { cborItems } from "../../../formats/cbor_items.ts";
 import {
   causedBy,
   checkItem,
@@ -13,11 +13,11 @@ import {
   entryOfLine,
   type NewEntry,
   remainingTtl,
-} from "../../formats/entries.ts";
-import { hasPrefix, sourceMetadata, withCreation } from "../../formats/etcd_entries.ts";
-import { jsonOf } from "../../formats/json_object.ts";
-import { asCarillonError, badRequest } from "../../formats/problems.ts";
-import { linesOf } from "../../formats/records.ts";
+} from "../../../formats/entries.ts";
+import { hasPrefix, sourceMetadata, withCreation } from "../../../formats/etcd_entries.ts";
+import { jsonOf } from "../../../formats/json_object.ts";
+import { asCarillonError, badRequest } from "../../../formats/problems.ts";
+import { linesOf } from "../../../formats/records.ts";
 import { unixMillis } from "../../../runtime.ts";
 import * as parameter from "../api/parameters.ts";
 import { bodyType, readBody } from "../body.ts";

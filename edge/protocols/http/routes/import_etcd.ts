@@ -14,9 +14,9 @@ import {
   typeOf,
 } from "../../../../services/machines/kv/etcd_layout.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
-import type { Service } from "../../../security/access/service.ts";
-import type { NewEntry } from "../../formats/entries.ts";
-import { sourceMetadata } from "../../formats/etcd_entries.ts";
+import type { Service } from "../../../access/service.ts";
+import type { NewEntry } from "../../../formats/entries.ts";
+import { sourceMetadata } from "../../../formats/etcd_entries.ts";
 
 const grants = { prefix: "etcd/leases/granted/", limit: 1, keysOnly: true } as const;
 /** The keys beside an imported one that are searched for a holder. If there are more, it is assumed to have one. */

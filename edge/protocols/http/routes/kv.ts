@@ -4,8 +4,8 @@ import type { Entry, Key, Kv, LastingOptions, Refused, WriteResult } from "../..
 import { OverwrittenEntry } from "../../../../services/kv/overwritten.ts";
 import { parseOperandText } from "../../../../services/machines/txn/numbers.ts";
 import { kvOperations } from "../../../../services/operations/kv.ts";
-import { entryData, keyData } from "../../formats/documents.ts";
-import { badRequest } from "../../formats/problems.ts";
+import { entryData, keyData } from "../../../formats/documents.ts";
+import { badRequest } from "../../../formats/problems.ts";
 import * as parameter from "../api/parameters.ts";
 import { rawBody } from "../api/raw_body.ts";
 import { contentType, readBody } from "../body.ts";

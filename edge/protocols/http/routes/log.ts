@@ -11,10 +11,12 @@ import { type LimitName, limits } from "../../../../services/log/amounts.ts";
 import { parseConsumers } from "../../../../services/log/names.ts";
 import { carillonOperations } from "../../../../services/operations/carillon.ts";
 import { logOperations } from "../../../../services/operations/log.ts";
-import { mediaType } from "../../formats/content_type.ts";
-import { objectOf } from "../../formats/json_object.ts";
-import { badRequest, quote } from "../../formats/problems.ts";
-import { recordsField, recordsType, type Typed } from "../../formats/records.ts";
+import { cborPageItems } from "../../../codec/cbor_response.ts";
+import { mediaType } from "../../../formats/content_type.ts";
+import { objectOf } from "../../../formats/json_object.ts";
+import { badRequest, quote } from "../../../formats/problems.ts";
+import { recordsField, recordsType, type Typed } from "../../../formats/records.ts";
+import { warnOfMonths } from "../../../util/warnings.ts";
 import type { Operation, Parameter, Parsed } from "../api/operation.ts";
 import * as parameter from "../api/parameters.ts";
 import { rawBody } from "../api/raw_body.ts";
@@ -26,8 +28,6 @@ import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { writeCondition } from "./conditions.ts";
 import { readLog, readRecord } from "./log_reads.ts";
-import { cborPageItems } from "../../../codec/cbor_response.ts";
-import { warnOfMonths } from "../../../warnings/check.ts";
 
 const noVersions = "records have no versions";
 

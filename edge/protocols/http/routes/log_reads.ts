@@ -1,9 +1,9 @@
 /** Reads of a log: one record, a page, a stream up to the tail, or a stream that follows the tail. */
 import type { GenerationOptions, LogPage, LogReadOptions, LogRecord } from "../../../../services/api.ts";
 import { pastTail } from "../../../../services/log/offsets.ts";
-import { recordData } from "../../formats/documents.ts";
-import { badRequest } from "../../formats/problems.ts";
-import { joined } from "../../../text.ts";
+import { recordData } from "../../../formats/documents.ts";
+import { badRequest } from "../../../formats/problems.ts";
+import { joined } from "../../../util/text.ts";
 import { lastEventId, streamItem } from "../negotiate.ts";
 import { type Mutable, partOf, wholeNumber } from "../params.ts";
 import type { Reply } from "../reply.ts";

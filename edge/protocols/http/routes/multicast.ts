@@ -2,8 +2,8 @@
 import type { DeliveryEvent } from "../../../../services/api.ts";
 import { carillonOperations } from "../../../../services/operations/carillon.ts";
 import type { CommandEvent } from "../../../../services/stream/commands.ts";
-import { toReadCommands } from "../../../security/access/intents.ts";
-import { eventData } from "../../formats/documents.ts";
+import { toReadCommands } from "../../../access/intents.ts";
+import { eventData } from "../../../formats/documents.ts";
 import { streaming } from "../api/failures.ts";
 import * as parameter from "../api/parameters.ts";
 import { rawBody } from "../api/raw_body.ts";

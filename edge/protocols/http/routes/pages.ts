@@ -2,7 +2,7 @@
  * Pages of entries and records. Large ones are encoded in pieces, so that other work can be done in between.
  */
 import { cborPageItems, encodeResponse } from "../../../codec/cbor_response.ts";
-import { joined } from "../../../text.ts";
+import { joined } from "../../../util/text.ts";
 import { envelope, type Format } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";
 import type { RouteCall } from "../route.ts";

@@ -1,11 +1,11 @@
 /** /v1/logs/{log}/consumers: logs as work queues. */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Delay, Job, Settlement, TakeOptions } from "../../../../services/api.ts";
-import { whyLost } from "../../../../services/queue/times.ts";
 import { consumerOperations, logOperations } from "../../../../services/operations/log.ts";
-import { recordData } from "../../formats/documents.ts";
-import { isArray, spansOf } from "../../formats/json.ts";
-import { JsonObject, refuseField } from "../../formats/json_object.ts";
+import { whyLost } from "../../../../services/queue/times.ts";
+import { recordData } from "../../../formats/documents.ts";
+import { isArray, spansOf } from "../../../formats/json.ts";
+import { JsonObject, refuseField } from "../../../formats/json_object.ts";
 import * as parameter from "../api/parameters.ts";
 import { count, nameList, object, text } from "../api/schema_fields.ts";
 import { readObject } from "../body.ts";

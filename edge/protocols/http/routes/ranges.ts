@@ -1,7 +1,7 @@
 /** The handlers for a range of keys: scans, deletions and reverts. */
 import type { Entry, KeyBounds, RevertOptions, ScanOptions, WatchRange } from "../../../../services/api.ts";
-import { entryData, revertedData } from "../../formats/documents.ts";
-import { badRequest } from "../../formats/problems.ts";
+import { entryData, revertedData } from "../../../formats/documents.ts";
+import { badRequest } from "../../../formats/problems.ts";
 import { mediaTypeOf, streamItems } from "../negotiate.ts";
 import type { Mutable } from "../params.ts";
 import type { Reply } from "../reply.ts";

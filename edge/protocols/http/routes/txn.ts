@@ -2,8 +2,8 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { TxnResult } from "../../../../services/api.ts";
 import { carillonOperations } from "../../../../services/operations/carillon.ts";
-import { outcomeData } from "../../formats/documents.ts";
-import { type ParsedTxn, txnOfCbor, txnOfJson, valueCheckAdvice } from "../../formats/txn_body.ts";
+import { outcomeData } from "../../../formats/documents.ts";
+import { type ParsedTxn, txnOfCbor, txnOfJson, valueCheckAdvice } from "../../../formats/txn_body.ts";
 import { txnDescription } from "../api/txn.ts";
 import { isCborBody, readBody } from "../body.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";

@@ -5,17 +5,17 @@ import { binaryString } from "../../../../services/memory/bytes.ts";
 import { kvOperations } from "../../../../services/operations/kv.ts";
 import { Feed } from "../../../../services/stream/feed.ts";
 import { type Stalled, StallRelay } from "../../../../services/stream/stalls.ts";
-import { changeData, keyData } from "../../formats/documents.ts";
-import { joined } from "../../../text.ts";
-import { every, type Timers } from "../../../timer.ts";
+import { changeData, keyData } from "../../../formats/documents.ts";
+import { joined } from "../../../util/text.ts";
+import { every, type Timers } from "../../../util/timer.ts";
 import * as parameter from "../api/parameters.ts";
 import { lastEventId, streamItem } from "../negotiate.ts";
 import { checkedMoment } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { traced } from "../sessions.ts";
-import { resumedAfter, streamFor, streamReply } from "../streams/streams.ts";
 import { isEventSource } from "../streams/event_source.ts";
+import { resumedAfter, streamFor, streamReply } from "../streams/streams.ts";
 
 /** Each report of progress needs a quorum. */
 const progressMsMin = 100;

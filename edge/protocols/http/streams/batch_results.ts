@@ -2,9 +2,9 @@
  * The response to a batch. Results that are ready in the same tick of the event loop are sent together. If that is all of
  * them, the response is a plain body, which costs less than a stream.
  */
+import type { Timers } from "../../../util/timer.ts";
 import { type Format, mediaTypeOf, streamItems } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";
-import type { Timers } from "../../../timer.ts";
 
 export class BatchResults {
   /** Resolves with the first results. */

@@ -3,7 +3,7 @@
  * retryable error is sent as the only event of a stream: when that ends, the browser reconnects automatically.
  */
 import type { CarillonError } from "../../../../core/errors.ts";
-import { problemDocument, problems } from "../../formats/problems.ts";
+import { problemDocument, problems } from "../../../formats/problems.ts";
 import type { Reply } from "../reply.ts";
 
 /** Statuses after which a retry may succeed: overloaded, unreachable, unavailable, timed out. */

@@ -3,7 +3,7 @@
  * queued for all clients together are limited too, since thousands of streams may never be read. Above that limit,
  * stalled clients are cut off, the longest stalled first. A client that reads is never cut off: streams wait for room instead.
  */
-import { every, type Timers } from "../../../timer.ts";
+import { every, type Timers } from "../../../util/timer.ts";
 
 /** The client of one stream. */
 export interface Reader {

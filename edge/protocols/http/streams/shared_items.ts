@@ -1,5 +1,5 @@
 /** The items that a node's streams have just encoded. A change that many clients watch is then encoded once. */
-import type { Timers } from "../../../timer.ts";
+import type { Timers } from "../../../util/timer.ts";
 import { chunkBytes } from "./readers.ts";
 
 /** The streams that keep up get an item within this time. */

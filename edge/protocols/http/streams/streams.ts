@@ -4,10 +4,10 @@
  */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Trail } from "../../../../services/call/peers/trail.ts";
-import type { Admitted } from "../../../security/access/admission.ts";
-import { pathOf } from "../../formats/path.ts";
-import { asCarillonError, badRequest, problemDocument } from "../../formats/problems.ts";
-import { every, sleep, type Timers } from "../../../timer.ts";
+import type { Admitted } from "../../../access/admission.ts";
+import { pathOf } from "../../../formats/path.ts";
+import { asCarillonError, badRequest, problemDocument } from "../../../formats/problems.ts";
+import { every, sleep, type Timers } from "../../../util/timer.ts";
 import type { ServerContext } from "../context.ts";
 import { type Format, heartbeatOf, lastEventId, mediaTypeOf, streamItem } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";

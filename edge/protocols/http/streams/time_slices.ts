@@ -3,7 +3,7 @@
  * fast runs from promise to promise, and meanwhile no timer fires and no request is read. Without slices, 200 such
  * streams stall a node for half a minute.
  */
-import type { Timers } from "../../../timer.ts";
+import type { Timers } from "../../../util/timer.ts";
 
 /** Time for all streams together in one tick of the event loop. */
 const sliceMs = 4;

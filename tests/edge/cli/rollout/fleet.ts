@@ -5,7 +5,7 @@ import type { Driver, NodeState } from "../../../../edge/cli/rollout/driver.ts";
 import type { NodeFiles } from "../../../../edge/cli/rollout/node_files.ts";
 import { type Ledger, type Records, Rollout } from "../../../../edge/cli/rollout/rollout.ts";
 import type { Ran } from "../../../../edge/runtime/subprocess.ts";
-import { later, sleep } from "../../../../edge/timer.ts";
+import { later, sleep } from "../../../../edge/util/timer.ts";
 
 const clock = { mono: (): number => performance.now(), after: later };
 

@@ -1,14 +1,14 @@
 /** Forwarding over the link, part by part: starting and stopping, and malformed frames. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { neverSent } from "../../../../edge/client/failure.ts";
-import type { Outgoing } from "../../../../edge/client/send.ts";
 import { DecodeError } from "../../../../edge/codec/bytes.ts";
 import { frame, headFrame, kinds } from "../../../../edge/network/forwarding/frames.ts";
 import { PeerRequests } from "../../../../edge/network/forwarding/peer_requests.ts";
 import type { Link } from "../../../../edge/network/link/link.ts";
+import { neverSent } from "../../../../edge/requests/failure.ts";
+import type { Outgoing } from "../../../../edge/requests/send.ts";
 import type { Clock } from "../../../../edge/runtime.ts";
-import { joined } from "../../../../edge/text.ts";
+import { joined } from "../../../../edge/util/text.ts";
 import { linkedPair } from "../../../harness/linked_pair.ts";
 import { until } from "../../../harness/until.ts";
 

@@ -3,10 +3,10 @@ import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import type { LinkStats } from "../../../../edge/access/telemetry.ts";
 import { type LocalCarillon, type NodeOptions, open } from "../../../../mod.ts";
 import { newKeyRing } from "../../../harness/node_keys.ts";
 import { freePorts } from "../../../harness/real_cluster.ts";
-import type { LinkStats } from "../../../../edge/security/access/telemetry.ts";
 import { until } from "../../../harness/until.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "carillon-links-"));

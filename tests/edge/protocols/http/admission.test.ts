@@ -1,6 +1,6 @@
 /** Admission control: which requests are admitted, how the others are refused, and which routes are exempt. */
 import { describe, expect, test } from "bun:test";
-import { Admission, type AdmissionLimits } from "../../../../edge/security/access/admission.ts";
+import { Admission, type AdmissionLimits } from "../../../../edge/access/admission.ts";
 import { runtime } from "#runtime";
 import { startNodes, type TestCluster, type TestNode } from "./nodes.ts";
 import type { ClusterOptions } from "../../../harness/cluster.ts";

@@ -5,16 +5,16 @@
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError, type ErrorCode } from "../../../../core/errors.ts";
-import { Upgraded } from "../../../../services/call/upgraded.ts";
+import type { TopologyInput } from "../../../../core/topology.ts";
+import { Admission } from "../../../../edge/access/admission.ts";
+import { Tokens } from "../../../../edge/access/tokens.ts";
 import type { ClusterControl } from "../../../../edge/cluster/control.ts";
 import { Events } from "../../../../edge/health/events.ts";
-import { Admission } from "../../../../edge/security/access/admission.ts";
-import { Tokens } from "../../../../edge/security/access/tokens.ts";
-import type { TopologyInput } from "../../../../core/topology.ts";
+import { Upgraded } from "../../../../services/call/upgraded.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { answerOf, answersOf } from "./described.ts";
 import { type AppContext, startNodes, type TestCluster, type TestNode } from "./nodes.ts";
 import { type Additions, called, type Described, described, requestFor, writes } from "./requests.ts";
-import { onVirtualTime } from "../../../harness/virtual_time.ts";
 
 onVirtualTime();
 

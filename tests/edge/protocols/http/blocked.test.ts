@@ -1,6 +1,6 @@
 /** /readyz needs no token, so it names blocked keys and logs only to those who have one. */
 import { expect, spyOn, test } from "bun:test";
-import { Tokens } from "../../../../edge/security/access/tokens.ts";
+import { Tokens } from "../../../../edge/access/tokens.ts";
 import { startNodes } from "./nodes.ts";
 
 test("/readyz?verbose hides the names of blocked data from requests without the token", async () => {

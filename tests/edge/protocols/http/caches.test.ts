@@ -1,6 +1,6 @@
 /** What caches between a node and its users may keep. */
 import { expect, test } from "bun:test";
-import { Tokens } from "../../../../edge/security/access/tokens.ts";
+import { Tokens } from "../../../../edge/access/tokens.ts";
 import { type AppContext, startNodes } from "./nodes.ts";
 
 async function cachingUnder(context: Partial<AppContext>): Promise<string | null> {

@@ -3,14 +3,14 @@
  * described: its status, its error code, its headers and its format.
  */
 import type { ErrorCode } from "../../../../core/errors.ts";
-import { commonHeaders, failureHeaders } from "../../../../edge/protocols/http/api/response_headers.ts";
+import { isAmbiguous, pathOf } from "../../../../edge/formats/path.ts";
+import { problems } from "../../../../edge/formats/problems.ts";
 import { contentTypeOf } from "../../../../edge/protocols/http/api/document.ts";
 import type { BodyFormat, Operation } from "../../../../edge/protocols/http/api/operation.ts";
+import { commonHeaders, failureHeaders } from "../../../../edge/protocols/http/api/response_headers.ts";
+import { mediaTypeOf } from "../../../../edge/protocols/http/negotiate.ts";
 import { operations } from "../../../../edge/protocols/http/routes.ts";
 import { isEventSource } from "../../../../edge/protocols/http/streams/event_source.ts";
-import { mediaTypeOf } from "../../../../edge/protocols/http/negotiate.ts";
-import { isAmbiguous, pathOf } from "../../../../edge/protocols/formats/path.ts";
-import { problems } from "../../../../edge/protocols/formats/problems.ts";
 import type { Fetch } from "../../../../edge/runtime.ts";
 
 /** Headers that HTTP has for every response, and that no client of this API needs to know. */

@@ -3,11 +3,11 @@
  * its tables against the code.
  */
 import { expect, test } from "bun:test";
+import { problems } from "../../../../edge/formats/problems.ts";
 import { operations } from "../../../../edge/protocols/http/routes.ts";
-import { problems } from "../../../../edge/protocols/formats/problems.ts";
+import { needs } from "../../../harness/prerequisite.ts";
 import { examplesOf, Reader, runInShell } from "../../../readme/console.ts";
 import { startNodes } from "./nodes.ts";
-import { needs } from "../../../harness/prerequisite.ts";
 
 const page = await Bun.file(new URL("../../../../docs/http.md", import.meta.url)).text();
 

@@ -1,8 +1,8 @@
 /** What happens around the handler of every route. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { Access, type AccessOptions } from "../../../../edge/security/access/access.ts";
-import { Admission } from "../../../../edge/security/access/admission.ts";
+import { Access, type AccessOptions } from "../../../../edge/access/access.ts";
+import { Admission } from "../../../../edge/access/admission.ts";
 import { ServerContext } from "../../../../edge/protocols/http/context.ts";
 import { Exchange } from "../../../../edge/protocols/http/exchange.ts";
 

@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../core/errors.ts";
-import { Admission } from "../../../../edge/security/access/admission.ts";
+import { Admission } from "../../../../edge/access/admission.ts";
 import { startNodes } from "./nodes.ts";
 
 const curl = { accept: "text/event-stream" };

@@ -2,12 +2,12 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../core/errors.ts";
-import { Admission } from "../../../../edge/security/access/admission.ts";
+import { Admission } from "../../../../edge/access/admission.ts";
 import { PeerNetwork } from "../../../harness/peer_network.ts";
-import { elapse, until } from "../../../harness/until.ts";
-import { startNodes, type TestCluster } from "./nodes.ts";
 import { type Server, startServer } from "../../../harness/server.ts";
+import { elapse, until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { startNodes, type TestCluster } from "./nodes.ts";
 
 onVirtualTime();
 

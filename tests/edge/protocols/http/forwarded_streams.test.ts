@@ -1,10 +1,10 @@
 /** Streams that a node passes on from another one: they count here too, and their clients have to read. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { Admission } from "../../../../edge/security/access/admission.ts";
-import { type AppContext, startNodes, type TestCluster } from "./nodes.ts";
+import { Admission } from "../../../../edge/access/admission.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { type AppContext, startNodes, type TestCluster } from "./nodes.ts";
 
 onVirtualTime();
 

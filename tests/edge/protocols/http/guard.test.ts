@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import type { CarillonError } from "../../../../core/errors.ts";
+import { Access } from "../../../../edge/access/access.ts";
+import { Tokens } from "../../../../edge/access/tokens.ts";
 import { authenticate, hostNames } from "../../../../edge/protocols/http/guard.ts";
-import { Tokens } from "../../../../edge/security/access/tokens.ts";
 import { type LocalCarillon, open } from "../../../../mod.ts";
 import type { AppContext } from "./nodes.ts";
-import { Access } from "../../../../edge/security/access/access.ts";
 
 /** "fine", or `code: message`. */
 function asked(context: Partial<AppContext>, host: string, headers: Record<string, string> = {}): string {

@@ -1,10 +1,10 @@
 /** Status, health, metrics, and authentication. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { Histogram } from "../../../../edge/histogram.ts";
-import { problems } from "../../../../edge/protocols/formats/problems.ts";
-import { Tokens } from "../../../../edge/security/access/tokens.ts";
-import { startNodes, type TestCluster, type TestNode, udpLink } from "./nodes.ts";
+import { Tokens } from "../../../../edge/access/tokens.ts";
+import { problems } from "../../../../edge/formats/problems.ts";
+import { Histogram } from "../../../../edge/util/histogram.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { startNodes, type TestCluster, type TestNode, udpLink } from "./nodes.ts";
 
 onVirtualTime();
 

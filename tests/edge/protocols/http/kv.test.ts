@@ -281,7 +281,7 @@ describe("scans", () => {
       keys.slice(0, 4),
     );
     const { decodeCbor } = await import("../../../../edge/codec/cbor.ts");
-    const { cborItems } = await import("../../../../edge/protocols/formats/cbor_items.ts");
+    const { cborItems } = await import("../../../../edge/formats/cbor_items.ts");
     const sequence = await request("/v1/kv?prefix=s/", { headers: { accept: "application/cbor-seq" } });
     const entries = [...cborItems(new Uint8Array(await sequence.arrayBuffer()))].map(decodeCbor) as {
       key: string;

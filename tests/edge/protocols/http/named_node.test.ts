@@ -1,15 +1,15 @@
 /** `?node=NAME`: through one node, a client can reach every other one. Over real sockets. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { notSent } from "../../../../edge/client/failure.ts";
-import { passByFetch } from "../../../../edge/client/send.ts";
-import type { SendToNode } from "../../../../edge/security/access/access.ts";
-import type { Session } from "../../../../edge/security/access/session.ts";
-import { Tokens } from "../../../../edge/security/access/tokens.ts";
-import { startNodes, type TestCluster, type TestNode } from "./nodes.ts";
+import type { SendToNode } from "../../../../edge/access/access.ts";
+import type { Session } from "../../../../edge/access/session.ts";
+import { Tokens } from "../../../../edge/access/tokens.ts";
+import { notSent } from "../../../../edge/requests/failure.ts";
+import { passByFetch } from "../../../../edge/requests/send.ts";
 import { PeerNetwork } from "../../../harness/peer_network.ts";
-import { elapse } from "../../../harness/until.ts";
 import { type Server, silence, startServer } from "../../../harness/server.ts";
+import { elapse } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { startNodes, type TestCluster, type TestNode } from "./nodes.ts";
 
 onVirtualTime();
 

@@ -3,13 +3,13 @@
  * or metrics, and each response is checked against the API's description.
  */
 import { parseTopology, type Topology, type TopologyInput } from "../../../../core/topology.ts";
+import { Access, type AccessOptions } from "../../../../edge/access/access.ts";
+import type { Admission } from "../../../../edge/access/admission.ts";
+import type { LinkStats } from "../../../../edge/access/telemetry.ts";
 import { withMeta } from "../../../../edge/cluster/document.ts";
 import type { HostOrderer } from "../../../../edge/node/orderer.ts";
 import { type App, createApp } from "../../../../edge/protocols/http/app.ts";
 import type { HttpOptions } from "../../../../edge/protocols/http/context.ts";
-import { Access, type AccessOptions } from "../../../../edge/security/access/access.ts";
-import type { Admission } from "../../../../edge/security/access/admission.ts";
-import type { LinkStats } from "../../../../edge/security/access/telemetry.ts";
 import { AuditTrail } from "../../../../edge/security/credentials/audit.ts";
 import type { Services } from "../../../../services/services.ts";
 import { Cluster, type ClusterOptions } from "../../../harness/cluster.ts";

@@ -1,10 +1,10 @@
 /** Pages of other origins: listed ones may use a node, and read its responses; all others may not. */
 import { expect, test } from "bun:test";
 import type { CarillonError } from "../../../../core/errors.ts";
+import { Tokens } from "../../../../edge/access/tokens.ts";
 import { type ConfigSources, loadConfig } from "../../../../edge/config.ts";
 import { asOrigin } from "../../../../edge/config/origins.ts";
 import { operations } from "../../../../edge/protocols/http/routes.ts";
-import { Tokens } from "../../../../edge/security/access/tokens.ts";
 import { open } from "../../../../mod.ts";
 import { startNodes } from "./nodes.ts";
 

@@ -5,18 +5,18 @@
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../core/errors.ts";
-import { Host } from "../../../../edge/node/host.ts";
 import { connect } from "../../../../edge/client.ts";
-import { sendBy } from "../../../../edge/client/send.ts";
+import { Host } from "../../../../edge/node/host.ts";
+import { LargeResponses } from "../../../../edge/protocols/http/large_responses.ts";
+import { problemReply } from "../../../../edge/protocols/http/reply.ts";
+import { sendBy } from "../../../../edge/requests/send.ts";
 import type { Carillon } from "../../../../services/api.ts";
 import { Requests } from "../../../../services/replica/requests.ts";
 import type { Services } from "../../../../services/services.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { unbatched } from "./batches.ts";
 import { type AppContext, startNodes, type TestCluster, type TestNode } from "./nodes.ts";
 import { type Additions, requestFor, writes } from "./requests.ts";
-import { problemReply } from "../../../../edge/protocols/http/reply.ts";
-import { LargeResponses } from "../../../../edge/protocols/http/large_responses.ts";
-import { onVirtualTime } from "../../../harness/virtual_time.ts";
 
 onVirtualTime();
 

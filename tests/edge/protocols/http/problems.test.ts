@@ -1,7 +1,7 @@
 /** What a problem document tells a client to do next. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../../core/errors.ts";
-import { problemDocument, problems } from "../../../../edge/protocols/formats/problems.ts";
+import { problemDocument, problems } from "../../../../edge/formats/problems.ts";
 
 test("a node that is closing sends its clients to the next one", () => {
   const closed = new CarillonError("closed", "Cannot put: the node is closing");

@@ -1,8 +1,8 @@
 /** The shortcut for gets, puts, appends and batches responds exactly as the Hono app does. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { Admission } from "../../../../edge/security/access/admission.ts";
-import { Tokens } from "../../../../edge/security/access/tokens.ts";
+import { Admission } from "../../../../edge/access/admission.ts";
+import { Tokens } from "../../../../edge/access/tokens.ts";
 import { startNodes } from "./nodes.ts";
 
 const keys = ["a", "a//b/", "a?node=n1", "a?node=n9", "a?typo", "%ff", ""].map((key) => `kv/${key}`);

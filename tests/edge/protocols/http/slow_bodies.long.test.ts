@@ -3,10 +3,10 @@
  */
 import { expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
-import { Admission, type AdmissionLimits } from "../../../../edge/security/access/admission.ts";
+import { Admission, type AdmissionLimits } from "../../../../edge/access/admission.ts";
 import { Connection } from "../../../contract/connection.ts";
-import { startNodes } from "./nodes.ts";
 import { elapse, until } from "../../../harness/until.ts";
+import { startNodes } from "./nodes.ts";
 
 async function withServer(
   limits: Partial<AdmissionLimits>,

@@ -1,10 +1,10 @@
 /** Every route, for a token with each single right, with rights on neighbouring names, and with all other rights. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { Tokens } from "../../../../edge/security/access/tokens.ts";
-import { CredentialStore } from "../../../../edge/security/credentials/store.ts";
-import { newToken } from "../../../../edge/security/credentials/secret.ts";
+import { Tokens } from "../../../../edge/access/tokens.ts";
 import { isGuarded } from "../../../../edge/protocols/http/public_paths.ts";
+import { newToken } from "../../../../edge/security/credentials/secret.ts";
+import { CredentialStore } from "../../../../edge/security/credentials/store.ts";
 import { unbatched } from "../../protocols/http/batches.ts";
 import { startNodes, type TestCluster, type TestNode } from "../../protocols/http/nodes.ts";
 import { type Described, described, requestFor } from "../../protocols/http/requests.ts";

@@ -11,9 +11,10 @@ import {
 } from "../../../../edge/cli/doctor/certificates.ts";
 import { certificateExpiryIn } from "../../../../edge/cli/doctor/samples.ts";
 import { connect } from "../../../../edge/client.ts";
-import { detectingTlsPorts, tlsFailureOf } from "../../../../edge/client/tls_failure.ts";
 import { loadConfig } from "../../../../edge/config.ts";
+import { type CertificateEvent, ServedCertificate } from "../../../../edge/node/served_certificate.ts";
 import { open } from "../../../../edge/open.ts";
+import { detectingTlsPorts, tlsFailureOf } from "../../../../edge/requests/tls_failure.ts";
 import { factsOf } from "../../../../edge/runtime/x509.ts";
 import {
   issueCertificate,
@@ -23,7 +24,6 @@ import {
 } from "../../../../edge/security/tls/issue.ts";
 import { loadCertificate } from "../../../../edge/security/tls/load.ts";
 import { certificatesIn, privateKeyIn } from "../../../../edge/security/tls/pem.ts";
-import { type CertificateEvent, ServedCertificate } from "../../../../edge/security/tls/served.ts";
 import { serialOf, testAuthority } from "../../../harness/certificates.ts";
 
 const dayMs = 86_400_000;

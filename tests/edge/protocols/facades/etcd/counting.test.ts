@@ -1,9 +1,9 @@
 /** etcd's writes and revisions in a cluster: parked commands, and more calls than a node has room for. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../../../core/topology.ts";
-import { globalPlatform } from "../../../../../edge/client/platform.ts";
+import { Admission, defaultAdmissionLimits } from "../../../../../edge/access/admission.ts";
 import { waitingMax, WaitingRoom } from "../../../../../edge/protocols/facades/etcd/waiting_room.ts";
-import { Admission, defaultAdmissionLimits } from "../../../../../edge/security/access/admission.ts";
+import { globalPlatform } from "../../../../../edge/requests/platform.ts";
 import { decodeCounter } from "../../../../../services/machines/kv/etcd_layout.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
 import { elapse, until } from "../../../../harness/until.ts";

@@ -1,0 +1,408 @@
+/**
+ * Admission control. An excess request is refused immediately, before its body is read. An admitted one is served in
+ * time, because no more requests wait than the node can process in about a second.
+ */
+import { CarillonError } from "../../core/errors.ts";
+import { Effects } from "../../services/call/effects.ts";
+import type { Load } from "../../services/call/peers/transport.ts";
+import type { Connection } from "../runtime.ts";
+import type { Timers } from "../util/timer.ts";
+import { OpenStreams, type StreamKind, type StreamLimits } from "./open_streams.ts";
+
+export interface AdmissionLimits extends StreamLimits {
+  /** Maximum requests in flight while the node keeps up. */
+  readonly requestsMax: number;
+  /** The lowest value to which `adapt` reduces that maximum. */
+  readonly requestsMin: number;
+  /** Total bytes of the bodies in flight. A body of unknown length is counted as it arrives. */
+  readonly requestBytesMax: number;
+  /** Further requests in flight, which only renewals may use. */
+  readonly renewalsMax: number;
+}
+
+export const defaultAdmissionLimits: AdmissionLimits = {
+  requestsMax: 2_048,
+  // Enough to keep every part of a node busy.
+  requestsMin: 128,
+  requestBytesMax: 64 << 20,
+  renewalsMax: 1_024,
+  streamsMax: 4_096,
+  watchesMax: 1_000_000,
+  watchStreamsMax: 100_000,
+  connectionsMax: Infinity,
+};
+
+/** The connections of streams get at most half of the files that a process may open. */
+export function limitsWithin(openFiles: number, limits?: AdmissionLimits): Partial<AdmissionLimits> {
+  return { ...limits, connectionsMax: Math.ceil(openFiles / 2) };
+}
+
+/** The current load. */
+export interface AdmissionStats {
+  readonly requests: number;
+  /** The current limit of requests in flight. */
+  readonly room: number;
+  readonly bytes: number;
+  readonly streams: number;
+  readonly watches: number;
+  /** Requests refused since the process started. */
+  readonly refused: number;
+}
+
+/** An event loop delay above this indicates overload: each request waits for the loop several times. */
+const lateMs = 50;
+/** Multiplicative decrease and additive increase of the limit, at each call of `adapt`. */
+const shrink = 0.75;
+const growth = 64;
+
+/** The limits while memory is short. The largest body still fits. */
+const restrictedRequests = 32;
+const restrictedBytes = 4 << 20;
+
+/** A larger request is admitted like any other, so that it cannot take the bytes of the renewals. */
+const renewalBytesMax = 64 << 10;
+const renewalsBytesMax = 4 << 20;
+
+/** About the time that the node needs for the requests in flight. */
+const retryAfterMs = 1_000;
+
+/** A request whose body has been arriving for longer than this may be ended to make room for another. */
+const slowBodyMs = 500;
+/** How often arriving bodies are checked against their timeout. */
+const pollMs = 250;
+
+export class Admission {
+  readonly clock: Timers;
+  readonly #usual: AdmissionLimits;
+  #limits: AdmissionLimits;
+  #room: number;
+  #requests = 0;
+  #bytes = 0;
+  readonly #open: OpenStreams;
+  #refused = 0;
+  /** Requests whose body is arriving, oldest first. */
+  readonly #receiving = new Set<Admitted>();
+  /** Whether the timer that checks them is running. */
+  #isPolling = false;
+
+  constructor(clock: Timers, limits: Partial<AdmissionLimits> = {}) {
+    this.clock = clock;
+    this.#usual = this.#limits = { ...defaultAdmissionLimits, ...limits };
+    this.#room = this.#limits.requestsMax;
+    this.#open = new OpenStreams(this.#usual);
+  }
+
+  /**
+   * To be called regularly with the event loop's delay. When the loop is late, lower concurrency gives the same
+   * throughput at lower latency. Request latency is no measure of load, since it may come from the distance to other
+   * nodes.
+   */
+  adapt(lateBy: number): void {
+    const { requestsMin, requestsMax } = this.#limits;
+    if (lateBy > lateMs) {
+      this.#room = Math.max(Math.min(requestsMin, requestsMax), Math.floor(this.#room * shrink));
+    } else this.#room = Math.min(requestsMax, this.#room + growth);
+  }
+
+  /** While memory is short, only a few requests are admitted at a time. Open streams stay. */
+  restrict(isOn: boolean): void {
+    const { requestsMax, requestBytesMax } = this.#usual;
+    this.#limits = !isOn ? this.#usual : {
+      ...this.#usual,
+      requestsMax: Math.min(requestsMax, restrictedRequests),
+      requestBytesMax: Math.min(requestBytesMax, restrictedBytes),
+    };
+    this.#room = Math.min(this.#room, this.#limits.requestsMax);
+  }
+
+  /** True while no further request can be admitted. */
+  get full(): boolean {
+    return this.#requests >= this.#room && this.#slowest() === null;
+  }
+
+  /** The current limit of requests in flight. */
+  get room(): number {
+    return this.#room;
+  }
+
+  /** The calls of one batch that run at a time. A batch may have more calls than even an idle node admits. */
+  get callsPerBatch(): number {
+    return Math.ceil(this.#room / 2);
+  }
+
+  /** The error for a refused request. The caller may send it to many clients, calling `count` for each. */
+  refusal(): CarillonError {
+    return overloaded("this node has reached its limit of concurrent requests");
+  }
+
+  /** Counts a request that an adapter refuses for a limit of its own, and returns the error. */
+  refuse(reason: string): CarillonError {
+    return this.#counted(overloaded(reason));
+  }
+
+  /**
+   * Admits a request. `bytes`: the announced length of its body, 0 if unknown. Throws `overloaded` if there is no room:
+   * the newest request is refused, because the others are partly done. Only a request whose body arrives slowly is
+   * evicted. A lock or lease is lost if its renewals are refused, so they have room beyond all that others can hold.
+   */
+  enter(bytes: number, timeoutMs: number = Infinity, isRenewal = false): Admitted {
+    isRenewal &&= bytes <= renewalBytesMax;
+    const room = isRenewal ? this.#usual.requestsMax + this.#usual.renewalsMax : this.#room;
+    while (this.#requests >= room) {
+      if (!this.#makeRoom()) throw this.#counted(this.refusal());
+    }
+    this.hold(bytes, isRenewal);
+    this.#requests++;
+    return new Admitted(this, bytes, timeoutMs, isRenewal);
+  }
+
+  /** Counts a watch until the returned function is called, once. Throws `overloaded`. */
+  watch(): () => void {
+    const refusal = this.#open.watchRefusal();
+    if (refusal !== null) throw this.refuse(refusal);
+    this.#open.watches++;
+    return () => void this.#open.watches--;
+  }
+
+  /** Whether the connection has as many streams as leave it room for requests. */
+  isFull(connection: Connection): boolean {
+    return this.#open.isFull(connection);
+  }
+
+  stats(): AdmissionStats {
+    return {
+      requests: this.#requests,
+      room: this.#room,
+      bytes: this.#bytes,
+      streams: this.#open.streams,
+      watches: this.#open.watches,
+      refused: this.#refused,
+    };
+  }
+
+  // ── Called by `Admitted` ─────────────────────────────────────────────────────────────────────────────────
+
+  /** Counts bytes of a body. Throws `overloaded` if there is no room for them. */
+  hold(bytes: number, isRenewal = false): void {
+    const bytesMax = isRenewal
+      ? this.#usual.requestBytesMax + renewalsBytesMax
+      : this.#limits.requestBytesMax;
+    while (this.#bytes + bytes > bytesMax) {
+      if (!this.#makeRoom()) {
+        throw this.#counted(overloaded(`this node holds ${this.#bytes} bytes of other requests`));
+      }
+    }
+    this.#bytes += bytes;
+  }
+
+  /** One timer serves all bodies, so a quick one needs no timer of its own. */
+  receive(admitted: Admitted): void {
+    this.#receiving.add(admitted);
+    if (this.#isPolling) return;
+    this.#isPolling = true;
+    this.clock.after(pollMs, () => this.#poll());
+  }
+
+  received(admitted: Admitted): void {
+    this.#receiving.delete(admitted);
+  }
+
+  /** Counts a request as a stream instead, until the returned function is called. Throws `overloaded`. */
+  linger(kind: StreamKind, connection: Connection | null): () => void {
+    const refusal = this.#open.refusal(kind, connection);
+    if (refusal !== null) throw this.refuse(refusal);
+    this.#open.count(kind, connection, 1);
+    this.#requests--;
+    return () => this.#open.count(kind, connection, -1);
+  }
+
+  leave(bytes: number, lingering: boolean): void {
+    this.#bytes -= bytes;
+    if (!lingering) this.#requests--;
+  }
+
+  /** Counts a request that was refused with `refusal`. */
+  count(): void {
+    this.#refused++;
+  }
+
+  #poll(): void {
+    this.#isPolling = false;
+    const now = this.clock.mono();
+    for (const admitted of this.#receiving) {
+      if (now >= admitted.since + admitted.timeoutMs) admitted.abandon(late(admitted.timeoutMs));
+    }
+    if (this.#receiving.size === 0) return;
+    this.#isPolling = true;
+    this.clock.after(pollMs, () => this.#poll());
+  }
+
+  #slowest(): Admitted | null {
+    for (const admitted of this.#receiving) {
+      return admitted.ageMs() > slowBodyMs ? admitted : null;
+    }
+    return null;
+  }
+
+  /** Evicts the request with the slowest body; false if none is slow enough. */
+  #makeRoom(): boolean {
+    const slowest = this.#slowest();
+    slowest?.abandon(this.#counted(displaced()));
+    return slowest !== null;
+  }
+
+  #counted(error: CarillonError): CarillonError {
+    this.#refused++;
+    return error;
+  }
+}
+
+/** See `PeerTransport.admit`. The clients of other nodes share the limits of this node's own. */
+export function admitPeer(admission: Admission, load: Load, bytes: number): () => void {
+  if (load === "exempt") return () => {};
+  const admitted = admission.enter(bytes);
+  try {
+    if (load !== "working") admitted.linger(load === "streaming" ? "watches" : "stream");
+  } catch (error) {
+    admitted.leave();
+    throw error;
+  }
+  return () => admitted.leave();
+}
+
+function overloaded(state: string): CarillonError {
+  return new CarillonError("overloaded", `Cannot accept this request now: ${state}`, {
+    retryable: true,
+    retryAfterMs,
+  });
+}
+
+/** The rest of the request's body is not read, so the connection has to be closed after the response. */
+export class AbandonedBody extends CarillonError {}
+
+function displaced(): AbandonedBody {
+  return new AbandonedBody(
+    "overloaded",
+    "Cannot wait for the rest of the body: it arrives slowly, and the node needs the room for other requests",
+    { retryable: true, retryAfterMs },
+  );
+}
+
+function late(timeoutMs: number): AbandonedBody {
+  return new AbandonedBody(
+    "timeout",
+    `Cannot wait for the rest of the body: the request's timeout of ${timeoutMs} ms has expired`,
+    { retryable: true },
+  );
+}
+
+function ended(): CarillonError {
+  return new CarillonError("cancelled", "Cannot accept more of this body: its request has ended");
+}
+
+/** Where a request has arrived. It is asked only if the request becomes a stream. */
+export interface Arrival {
+  readonly streamKind: StreamKind;
+  /** Null if it is not one of this node's. */
+  connection(): Connection | null;
+}
+
+/** A request that has been admitted. The caller that admitted it has to call `leave` when it ends. */
+export class Admitted {
+  /** The time of arrival, from which the timeout is measured. */
+  readonly since: number;
+  /** For the whole request. The default, until the request's own timeout has been parsed. */
+  timeoutMs: number;
+  /** Called before the request becomes a stream. Throws to refuse that. */
+  beforeLinger: (() => void) | null = null;
+  arrival: Arrival | null = null;
+  readonly #admission: Admission;
+  readonly #isRenewal: boolean;
+  #onLeave: (() => void)[] | null = null;
+  #bytes: number;
+  #effects: Effects | undefined;
+  #lingering = false;
+  #left = false;
+  #refuseBody: ((reason: AbandonedBody) => void) | null = null;
+
+  constructor(admission: Admission, bytes: number, timeoutMs: number, isRenewal: boolean) {
+    this.#isRenewal = isRenewal;
+    this.since = admission.clock.mono();
+    this.#admission = admission;
+    this.#bytes = bytes;
+    this.timeoutMs = timeoutMs;
+  }
+
+  ageMs(): number {
+    return this.#admission.clock.mono() - this.since;
+  }
+
+  /** Whether it is a stream or a long poll, which takes long on purpose. */
+  get isLingering(): boolean {
+    return this.#lingering;
+  }
+
+  /** What the request has written. */
+  get effects(): Effects {
+    return this.#effects ??= new Effects();
+  }
+
+  /** The result of `read`, which reads the body. Throws AbandonedBody if that takes too long, and `broken` of its own error. */
+  body<T>(read: Promise<T>, broken: (cause: unknown) => unknown = (cause) => cause): Promise<T> {
+    this.#admission.receive(this);
+    return new Promise((resolve, reject) => {
+      this.#refuseBody = reject;
+      read.then((body) => {
+        this.#admission.received(this);
+        resolve(body);
+      }, (error) => {
+        this.#admission.received(this);
+        reject(broken(error));
+      });
+    });
+  }
+
+  /** Ends the request while its body is arriving, and frees its slot immediately. */
+  abandon(reason: AbandonedBody): void {
+    this.#admission.received(this);
+    this.leave();
+    this.#refuseBody?.(reason);
+  }
+
+  /**
+   * Counts bytes of a body whose length was not announced. Throws `overloaded`, or `cancelled` if the request has
+   * ended.
+   */
+  hold(bytes: number): void {
+    if (this.#left) throw ended();
+    this.#admission.hold(bytes, this.#isRenewal && this.#bytes + bytes <= renewalBytesMax);
+    // Making room may have ended this very request.
+    if (this.#left) {
+      this.#admission.hold(-bytes, true);
+      throw ended();
+    }
+    this.#bytes += bytes;
+  }
+
+  /** From now on the request counts as a stream or long poll. Throws `overloaded`. */
+  linger(kind: StreamKind = this.arrival?.streamKind ?? "stream"): void {
+    if (this.#left || this.#lingering) return;
+    this.beforeLinger?.();
+    this.onLeave(this.#admission.linger(kind, this.arrival?.connection() ?? null));
+    this.#lingering = true;
+  }
+
+  /** The request has ended. May be called more than once. */
+  leave(): void {
+    if (this.#left) return;
+    this.#left = true;
+    this.#admission.leave(this.#bytes, this.#lingering);
+    if (this.#onLeave !== null) { for (const release of this.#onLeave) release(); }
+  }
+
+  /** Calls `release` when the request ends, or now if it has. */
+  onLeave(release: () => void): void {
+    if (this.#left) release();
+    else (this.#onLeave ??= []).push(release);
+  }
+}

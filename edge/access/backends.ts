@@ -1,0 +1,73 @@
+/** This node's services as one caller gets them: administration is audited under its name, and results are filtered. */
+import type { AdminService, DescribedEvent } from "../admin/api.ts";
+import { audited, auditedRequest } from "../admin/audited.ts";
+import { type AdminSources, localAdmin } from "../admin/local.ts";
+import { type Caller, identityOf } from "./caller.ts";
+import { type Allows, visibleBlocked, visibleEvent, visibleLogs } from "./filters.ts";
+import type { Policy } from "./policy.ts";
+import type { Backend } from "./service.ts";
+
+/** Returns a function that caches the backend of each caller. */
+export function callerBackends(
+  data: Omit<Backend, "admin">,
+  sources: AdminSources,
+  policy: Policy,
+): (caller: Caller) => Backend {
+  const backends = new WeakMap<Caller, Backend>();
+  const backendOf = (caller: Caller): Backend => {
+    const identity = identityOf(caller);
+    const allows: Allows = (need) => policy.allows(caller, need);
+    const isAdmin = allows({ resource: "cluster", right: "admin" });
+    let admin: AdminService | undefined;
+    return {
+      ...data,
+      backup: (options) =>
+        sources.audit.record(
+          auditedRequest(identity, "backup", "", {
+            ...options?.partial && { partial: true },
+            ...options?.groups && { groups: options.groups },
+          }),
+          () => data.backup(options),
+        ),
+      // Most callers never use it.
+      get admin(): AdminService {
+        admin ??= audited(localAdmin(sources, identity), sources.audit, identity);
+        return isAdmin ? admin : withVisibleEvents(admin, allows);
+      },
+      ...!isAdmin && {
+        logs: (options) => visibleLogs(allows, data.logs, options),
+        async status() {
+          const status = await data.status();
+          return {
+            ...status,
+            ...status.blocked && { blocked: status.blocked.map((one) => visibleBlocked(allows, one)) },
+          };
+        },
+      },
+    };
+  };
+  return (caller) => {
+    let backend = backends.get(caller);
+    if (backend === undefined) backends.set(caller, backend = backendOf(caller));
+    return backend;
+  };
+}
+
+function withVisibleEvents(admin: AdminService, allows: Allows): AdminService {
+  async function* visible(events: AsyncIterable<DescribedEvent>): AsyncGenerator<DescribedEvent> {
+    for await (const event of events) {
+      const shown = visibleEvent(allows, event);
+      if (shown !== null) yield shown;
+    }
+  }
+  return {
+    ...admin,
+    async events({ limit, ...options } = {}) {
+      const page = await admin.events(options);
+      const all = page.events.flatMap((event) => visibleEvent(allows, event) ?? []);
+      const events = all.slice(0, limit);
+      return { events, next: events.length < all.length ? events.at(-1)!.id : page.next };
+    },
+    followEvents: (options) => visible(admin.followEvents(options)),
+  };
+}

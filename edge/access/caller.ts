@@ -1,0 +1,77 @@
+/** An authenticated caller. Making one compiles its grants, so it is cached for as long as its token is valid. */
+import { toBase64Url } from "../../services/memory/text.ts";
+import {
+  anonymousName,
+  type Credential,
+  type Grant,
+  type Identity,
+  rootName,
+} from "../security/credentials/record.ts";
+import { sha256 } from "../security/credentials/secret.ts";
+import { adminGrants, Rights } from "./rights.ts";
+
+export interface Caller {
+  /** The access token that was accepted; null if the node has no tokens. */
+  readonly token: string | null;
+  /** The name of its credential, or `root` or `anonymous`. */
+  readonly name: string;
+  /** As it was when the token was accepted. Null for root and anonymous callers. */
+  readonly credential: Credential | null;
+  /** Null unless the token is a JWT. */
+  readonly claims: Claims | null;
+  readonly rights: Rights;
+  /** Identifies name and subject in idempotency keys and limits. Empty if there is no credential. */
+  readonly scope: string;
+}
+
+/** What a verified JWT says. */
+export interface Claims {
+  readonly subject: string;
+  readonly issuedAtMs: number;
+  readonly expiresAtMs: number;
+  /** The issuer's grants for this subject (`grantsOfSubject`), possibly narrowed by the JWT. */
+  readonly grants: readonly Grant[];
+  /** Whether the issuer still has the key that signed it. */
+  readonly isKeyListed: () => boolean;
+}
+
+const everything = new Rights(adminGrants);
+
+export function rootCaller(token: string | null): Caller {
+  const name = token === null ? anonymousName : rootName;
+  return { token, name, credential: null, claims: null, rights: everything, scope: "" };
+}
+
+export function callerOf(token: string, credential: Credential, claims: Claims | null = null): Caller {
+  const { name } = credential;
+  const scope = toBase64Url(sha256(JSON.stringify([name, claims?.subject ?? null])).subarray(0, 12));
+  return { token, name, credential, claims, rights: new Rights((claims ?? credential).grants), scope };
+}
+
+const adapterCallers = new WeakMap<Caller, Caller>();
+
+/** The caller with its grants on internal entries. */
+export function atAdapter(caller: Caller): Caller {
+  if (!caller.rights.needsAdapter) return caller;
+  if (!adapterCallers.has(caller)) {
+    adapterCallers.set(caller, { ...caller, rights: new Rights(caller.rights.grants, true) });
+  }
+  return adapterCallers.get(caller)!;
+}
+
+/** Infinity if it never expires. */
+export function expiryOf(credential: Credential | null | undefined, claims: Claims | null): number {
+  return Math.min(credential?.expiresAtMs ?? Infinity, claims?.expiresAtMs ?? Infinity);
+}
+
+export function identityOf({ name, credential, claims, rights }: Caller): Identity {
+  const expiresAtMs = expiryOf(credential, claims);
+  return {
+    name,
+    ...claims !== null && { subject: claims.subject },
+    grants: rights.grants,
+    ...expiresAtMs !== Infinity && { expiresAtMs },
+    ...credential?.rate !== undefined && { rate: credential.rate },
+    ...credential?.streams !== undefined && { streams: credential.streams },
+  };
+}

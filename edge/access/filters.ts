@@ -1,0 +1,55 @@
+/** Removes from lists and diagnostics the names of keys and logs that a caller must not learn. */
+import type { Blocked, LogInfo, LogsOptions } from "../../services/api.ts";
+import { parseCount } from "../../services/call/parse.ts";
+import { describe, type NodeEvent } from "../health/event.ts";
+import type { Need } from "./needs.ts";
+
+export type Allows = (need: Need) => boolean;
+
+const pageLogs = 1_000;
+const allKeys: Need = { resource: "keys", right: "read", from: "", to: null };
+
+function seesLog(allows: Allows, name: string): boolean {
+  return allows({ resource: "log", right: "read", name }) ||
+    allows({ resource: "log", right: "manage", name });
+}
+
+/** `limit` counts visible logs, so neither a short page nor a cursor reveals the others. */
+export async function visibleLogs(
+  allows: Allows,
+  list: (options: LogsOptions) => Promise<readonly LogInfo[]>,
+  options: LogsOptions = {},
+): Promise<readonly LogInfo[]> {
+  const limit = parseCount(options.limit, Infinity, Infinity, "limit");
+  const visible: LogInfo[] = [];
+  for (let next = options;;) {
+    const page = await list({ ...next, limit: pageLogs });
+    visible.push(...page.filter(({ name }) => seesLog(allows, name)));
+    if (page.length < pageLogs || visible.length >= limit) return visible.slice(0, limit);
+    next = { ...options, cursor: page.at(-1)!.name };
+  }
+}
+
+/** The reported keys are not exact, so they are shown only to a caller that may read all keys. */
+export function visibleBlocked<T extends Blocked>(allows: Allows, blocked: T): T {
+  const logs = blocked.logs.filter((name) => seesLog(allows, name));
+  return { ...blocked, keys: allows(allKeys) ? blocked.keys : [], logs };
+}
+
+/** Null for an event that only administrators may see. */
+export function visibleEvent(
+  allows: Allows,
+  event: NodeEvent,
+): (NodeEvent & { readonly text: string }) | null {
+  if (event.kind === "audit") return null;
+  const visible = event.kind === "blocked" ? visibleBlocked(allows, event) : event.kind === "slow-reader"
+    ? {
+      ...event,
+      path: event.path.replace(/^\/v1\/logs\/[^/]+/, "/v1/logs/{log}").replace(
+        /^\/v1\/kv\/.+/s,
+        "/v1/kv/{key}",
+      ),
+    }
+    : event;
+  return { ...visible, text: describe(visible) };
+}

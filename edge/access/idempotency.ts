@@ -1,0 +1,35 @@
+/**
+ * Scopes idempotency keys to their caller. A group has one table for all callers, so one could otherwise block another's
+ * write by using its key first. The keys of root callers stay as they are, so that retries work across an upgrade.
+ */
+import { CarillonError, restated } from "../../core/errors.ts";
+import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
+import { toBase64Url } from "../../services/memory/text.ts";
+import { sha256 } from "../security/credentials/secret.ts";
+
+/** Longer keys are hashed, to leave room for the scope and for the groups that `route.ts` appends. */
+const plainLengthMax = 80;
+
+interface Keyed {
+  readonly idempotencyKey?: string;
+}
+
+/** Calls `run` with the arguments, the last of which may be options with a key. Errors show the caller's own key. */
+export function withScopedKey<T>(
+  scope: string,
+  args: readonly unknown[],
+  run: (args: readonly unknown[]) => T,
+): T {
+  const options = args.at(-1) as Keyed | null | undefined;
+  if (options?.idempotencyKey === undefined) return run(args);
+  const key = parseIdempotencyKey(options.idempotencyKey);
+  const scoped = key.length > plainLengthMax ? `~${scope}#${toBase64Url(sha256(key))}` : `~${scope} ${key}`;
+  const result = run(args.with(-1, { ...options, idempotencyKey: scoped }));
+  if (!(result instanceof Promise)) return result;
+  return result.catch((error: unknown) => {
+    if (!(error instanceof CarillonError) || typeof error.facts["idempotencyKey"] !== "string") throw error;
+    const { facts } = error;
+    const message = error.message.replace(JSON.stringify(facts["idempotencyKey"]), () => JSON.stringify(key));
+    throw restated(error, message, { facts: { idempotencyKey: key }, cause: undefined });
+  }) as T;
+}

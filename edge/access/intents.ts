@@ -1,0 +1,133 @@
+/** An intent describes a call before it runs. Authorization and admission see nothing else of it. */
+import type { Key } from "../../services/api.ts";
+import { type KeyRange, parseBound, parseRange } from "../../services/machines/keys.ts";
+import { kvOperations } from "../../services/operations/kv.ts";
+import { type Operation, optionsIn } from "../../services/operations/operation.ts";
+import { rangeOf, type Step, stores } from "../../services/txn/steps.ts";
+import type { LogRight, Need } from "./needs.ts";
+
+export interface Intent {
+  readonly needs: readonly Need[];
+  readonly kind: CallKind;
+  /** The call may wait for a long time without doing work, so it counts towards the limit of streams. */
+  readonly waits?: boolean;
+  readonly isWatch?: boolean;
+  /** See `Operation.isRenewal`. */
+  readonly isRenewal?: boolean;
+}
+
+/**
+ * - `monitor`: exempt from admission control, so that operators can inspect an overloaded node.
+ * - `write`: refused while the node is draining.
+ * - `cleanup`: a write that stores nothing, which the sample of keys counts as a deletion.
+ */
+export type CallKind = "monitor" | "read" | "write" | "cleanup";
+
+/** The services enforce the length of keys. */
+const anyLength = { keyBytesMax: Infinity };
+
+export function isWrite(kind: CallKind): boolean {
+  return kind === "write" || kind === "cleanup";
+}
+
+/** The intent of a data operation. `log`: the log whose method is called, if any. */
+export function intentOf(operation: Operation, args: readonly unknown[], log: string): Intent {
+  const { effect, deletes, options } = operation;
+  const storesNothing = operation.scope === "steps" ? !stores(args[0] as Step[]) : deletes;
+  return {
+    needs: needsOf(operation, args, log),
+    kind: effect === "read" ? "read" : storesNothing ? "cleanup" : "write",
+    waits: "waitMs" in options &&
+      (effect === "ongoing" || Boolean(optionsIn<{ waitMs?: number }>(operation, args)?.waitMs)),
+    isWatch: operation === kvOperations.watch,
+    isRenewal: operation.isRenewal === true,
+  };
+}
+
+/** `args` may lack the values, which a route has not read yet. */
+export function needsOf(operation: Operation, args: readonly unknown[], log = ""): readonly Need[] {
+  const { scope, right } = operation;
+  const [first] = args;
+  switch (scope) {
+    case "key": {
+      const from = parseBound(first as Key, Infinity);
+      return [{ resource: "keys", right: right as "read" | "write", from, to: `${from}\0` }];
+    }
+    case "prefix":
+      return [keysNeed(parseRange({ prefix: first as Key }, anyLength), right === "write")];
+    case "log": {
+      // A dead-letter log that the caller names. The default one is covered by `consume`.
+      const failures = "failures" in operation.options
+        ? optionsIn<{ readonly failures?: string }>(operation, args)?.failures
+        : undefined;
+      const own = logNeed(log, right as LogRight);
+      return failures === undefined ? [own] : [own, logNeed(failures, "append")];
+    }
+    case "logs":
+      return (first as string[]).map((name) => logNeed(name, right as LogRight));
+    case "catalog":
+      return [{ resource: "catalog", right: "read" }];
+    case "groups":
+      return (first as string[]).map((name) => ({
+        resource: "group",
+        right: right as "send" | "listen",
+        name,
+      }));
+    case "steps":
+      return (first as Step[]).map(stepNeed);
+    default:
+      return [keysNeed(parseRange(scope(...args), anyLength), right === "write")];
+  }
+}
+
+export const toObserve: Intent = { needs: [{ resource: "cluster", right: "observe" }], kind: "monitor" };
+
+export const toAdminister: Intent = { needs: [{ resource: "cluster", right: "admin" }], kind: "write" };
+
+/** Any authenticated caller may learn what it is. */
+export const toIdentify: Intent = { needs: [], kind: "monitor" };
+
+export const toInspectAccess: Intent = { ...toAdminister, kind: "read" };
+
+/** A caller that overloads the node must not be able to delay its own revocation. */
+export const toRevoke: Intent = { ...toAdminister, kind: "monitor" };
+
+export const toBackUp: Intent = { ...toAdminister, kind: "read" };
+
+/** Commands show the keys and logs of all callers. */
+export const toReadCommands: Intent = { ...toAdminister, kind: "read" };
+
+export function toReadRanges(ranges: readonly KeyRange[]): Intent {
+  return { needs: ranges.map((range) => keysNeed(range, false)), kind: "read" };
+}
+
+function stepNeed(step: Step): Need {
+  const { kind, key } = step;
+  switch (kind) {
+    case "check":
+    case "value":
+    case "get":
+    case "list":
+    case "unchanged":
+      return keysNeed(rangeOf(step), false);
+    case "etcd":
+      return keysNeed(rangeOf(step), step.action.name !== "compare");
+    case "put":
+    case "delete":
+    case "number":
+    case "update":
+    case "add":
+    case "erase":
+      return keysNeed(rangeOf(step), true);
+    case "append":
+      return logNeed(key, "append");
+  }
+}
+
+function keysNeed({ from, to }: KeyRange, writes: boolean): Need {
+  return { resource: "keys", right: writes ? "write" : "read", from, to };
+}
+
+function logNeed(name: string, right: LogRight): Need {
+  return { resource: "log", right, name };
+}

@@ -1,0 +1,126 @@
+/** Writes entries to a cluster in bulk. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { Carillon } from "../../../services/api.ts";
+import { encodeResponse } from "../../codec/cbor_response.ts";
+import { type NewEntry, remainingTtl } from "../../formats/entries.ts";
+import { failureOf } from "../../requests/failure.ts";
+import { globalPlatform } from "../../requests/platform.ts";
+import { joined } from "../../util/text.ts";
+import type { Timers } from "../../util/timer.ts";
+import { retriesOn } from "./retry.ts";
+
+export interface Written {
+  readonly written: number;
+  /** Skipped because their keys existed. */
+  readonly existing: number;
+  /** Skipped because they had expired. Absent if there were none. */
+  readonly ended?: number;
+}
+
+export interface EntryOptions {
+  /** Keep existing keys unchanged. */
+  readonly keep: boolean;
+  readonly timeoutMs?: number;
+  /** Default: the global one, as for a client. */
+  readonly clock?: Timers;
+}
+
+const defaultTimeoutMs = 10_000;
+/** Limit per request. Larger batches are not faster, and a node accepts at most 2 MiB. */
+const batchBytes = 512 << 10;
+const batchEntries = 1_000;
+/** Number of concurrent single writes. */
+const singles = 32;
+
+/** Whether this many bytes and entries are too much for one request. */
+export function isOverfull(bytes: number, entries: number): boolean {
+  return bytes > batchBytes || entries > batchEntries;
+}
+
+/**
+ * Retries transient errors. If it throws, some entries may have been written; it is safe to write all of them again.
+ */
+export async function writeEntries(
+  carillon: Carillon,
+  entries: readonly NewEntry[],
+  options: EntryOptions,
+): Promise<Written> {
+  const body = joined(
+    entries.map(({ key, type, bytes, expiresAtMs }) =>
+      encodeResponse({ key, type, bytes, ...(expiresAtMs === undefined ? {} : { expiresAtMs }) })
+    ),
+  );
+  const { clock = globalPlatform.clock } = options;
+  return await retriesOn(clock)(async () => {
+    const together = await writeTogether(carillon, body, options, clock);
+    return together ?? await writeSingly(carillon, entries, options, clock.unixMs);
+  });
+}
+
+/** Returns null if no node supports this: each may replicate only some groups, or run an older version. */
+async function writeTogether(
+  carillon: Carillon,
+  body: Uint8Array,
+  { keep, timeoutMs = defaultTimeoutMs }: EntryOptions,
+  clock: Timers,
+): Promise<Written | null> {
+  const stop = new AbortController();
+  const { signal } = stop;
+  const request = new Request("http://node/v1/kv", {
+    method: "POST",
+    headers: {
+      "content-type": "application/cbor-seq",
+      "carillon-timeout": `${timeoutMs}ms`,
+      ...(keep ? { "if-none-match": "*" } : {}),
+    },
+    body: body as Uint8Array<ArrayBuffer>,
+    signal,
+  });
+  const cancelTimer = clock.after(2 * timeoutMs, () => stop.abort());
+  try {
+    const response = await carillon.fetch(request);
+    const bytes = new Uint8Array(await response.arrayBuffer());
+    if (response.status === 200) return JSON.parse(new TextDecoder().decode(bytes)) as Written;
+    if (response.status === 405 || response.status === 502) return null;
+    throw failureOf({ status: response.status, header: (name) => response.headers.get(name) }, bytes, true);
+  } catch (error) {
+    if (!signal.aborted) throw error;
+    throw new CarillonError("timeout", `Cannot wait longer than ${2 * timeoutMs} ms for a response`, {
+      outcome: "unknown",
+      retryable: true,
+      cause: error,
+    });
+  } finally {
+    cancelTimer();
+  }
+}
+
+/** Sends each entry to a node that replicates its group. Does not retry. */
+export async function writeSingly(
+  { kv }: Pick<Carillon, "kv">,
+  entries: readonly NewEntry[],
+  { keep, timeoutMs = defaultTimeoutMs }: EntryOptions,
+  nowMs: () => number,
+): Promise<Written> {
+  let written = 0;
+  let ended = 0;
+  let next = 0;
+  const write = async (): Promise<void> => {
+    while (next < entries.length) {
+      const entry = entries[next++]!;
+      const expiry = remainingTtl(entry, nowMs());
+      if (expiry === null) {
+        ended++;
+        continue;
+      }
+      const options = { timeoutMs, ...expiry };
+      const result = keep
+        ? await kv.insert(entry.key, entry, options)
+        : await kv.put(entry.key, entry, options);
+      if (result.ok) written++;
+    }
+  };
+  await Promise.all(Array.from({ length: singles }, write));
+  const left = ended === 0 ? {} : { ended };
+  return { written, existing: entries.length - written - ended, ...left };
+}

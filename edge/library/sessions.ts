@@ -1,0 +1,207 @@
+/**
+ * Sessions, for an embedded node and for the client (decision 0136). A session is the latest position in the results of its
+ * calls. Its reads pass that on in the option `session`, which services/call/freshness.ts serves.
+ */
+import { formatPosition, start } from "../../core/position.ts";
+import type * as api from "../../services/api.ts";
+import { parseAfter } from "../../services/call/parse.ts";
+import type { Pausing } from "../../services/call/rate_pacer.ts";
+import { getMany } from "../../services/kv/get_many.ts";
+import { list } from "../../services/kv/list.ts";
+import { carillonOperations } from "../../services/operations/carillon.ts";
+import { InvokedKv } from "../../services/operations/kv.ts";
+import { InvokedConsumer, InvokedLog } from "../../services/operations/log.ts";
+import { callOn, type Invoker, type Operation, optionsIn } from "../../services/operations/operation.ts";
+import type { Platform } from "../util/timer.ts";
+import { transact } from "./transact.ts";
+
+/** What a session passes its calls to. */
+export interface Calls extends Omit<api.Session, "transact" | "sessionToken"> {
+  readonly callers?: Callers & Pausing;
+}
+
+/** How the client keeps the parts of a call with their caller (decision 0101). */
+interface Callers {
+  together<T>(start: () => T): T;
+  owned<S extends AsyncIterator<unknown>>(stream: S): S;
+}
+
+const oneCaller: Callers = { together: (start) => start(), owned: (stream) => stream };
+
+/**
+ * `node` and `client`: the session of a handle that `open` returns, which only its `session` reads use. A node's own replicas
+ * never go back, so it does not pay for the position of an absent key. `user`: all reads use it by default.
+ */
+type Kind = "node" | "client" | "user";
+
+const empty: string = formatPosition(start);
+
+export class TrackedSession implements api.Session {
+  readonly kv: api.Kv;
+  readonly #calls: Calls;
+  readonly #platform: Platform;
+  readonly #state: State;
+  readonly #invoker: Invoker;
+
+  constructor(calls: Calls, platform: Platform, kind: Kind, token: string = empty) {
+    this.#calls = calls;
+    this.#platform = platform;
+    this.#state = new State(kind, token);
+    this.#invoker = new Tracker(calls, this.#state);
+    this.kv = new TrackedKv(calls.kv, this.#state, calls.callers);
+  }
+
+  /** Throws `bad-position`. */
+  session(token?: string | null): api.Session {
+    if (token) parseAfter(token);
+    return new TrackedSession(this.#calls, this.#platform, "user", token || empty);
+  }
+
+  sessionToken(): string {
+    return this.#state.token;
+  }
+
+  log(name: string): api.Log {
+    return new TrackedLog(this.#calls.log(name), this.#state);
+  }
+
+  txn(): api.NewTxn {
+    const txn: api.Txn = this.#calls.txn();
+    const { commit } = txn;
+    txn.commit = (options) => commit.call(txn, options).then(this.#state.observe);
+    return txn;
+  }
+
+  transact<T>(body: (tx: api.Transaction) => T | Promise<T>, options?: api.CallOptions): Promise<T> {
+    return transact(this, this.#platform, body, options);
+  }
+
+  logs(...args: Parameters<Calls["logs"]>): ReturnType<Calls["logs"]> {
+    return this.#invoker.invoke(carillonOperations.logs, args);
+  }
+
+  append(...args: Parameters<Calls["append"]>): ReturnType<Calls["append"]> {
+    return this.#invoker.invoke(carillonOperations.append, args);
+  }
+
+  multicast(...args: Parameters<Calls["multicast"]>): ReturnType<Calls["multicast"]> {
+    return this.#invoker.invoke(carillonOperations.multicast, args);
+  }
+}
+
+/** The fields of a result that hold a position. */
+interface Positioned {
+  readonly position?: api.Version;
+  readonly version?: api.Version;
+}
+
+class State {
+  readonly kind: Kind;
+  token: string;
+
+  constructor(kind: Kind, token: string) {
+    this.kind = kind;
+    this.token = token;
+  }
+
+  readonly observe = <T>(result: T): T => {
+    if (Array.isArray(result)) result.forEach(this.observe);
+    else {
+      const position = (result as Positioned | null)?.position ?? (result as Positioned | null)?.version;
+      if (position !== undefined && position > this.token) this.token = position;
+    }
+    return result;
+  };
+
+  /** Whether a read with these options has to reflect the session, and need not reflect more. */
+  covers(options: api.KvReadOptions | undefined): boolean {
+    if (options?.at !== undefined || options?.session !== undefined) return false;
+    if (options?.consistency === "session") return options.after === undefined;
+    return this.kind === "user" && options?.consistency === undefined;
+  }
+
+  /** Whether the session also needs the position at which a read with these options has found keys absent. */
+  followsAbsence(options: api.KvReadOptions | undefined): boolean {
+    return !isOutside(options) && (this.kind !== "node" || this.covers(options));
+  }
+
+  /** The consistency is left out, so that a node that ignores the token reads linearizably. */
+  optionsFor(options: api.ReadOptions | undefined): api.ReadOptions {
+    const { consistency: _, ...rest } = options ?? {};
+    // A node ignores `after` without a consistency.
+    const session = rest.after !== undefined && rest.after > this.token ? rest.after : this.token;
+    if (session !== empty) return { ...rest, session };
+    return rest.maxStalenessMs === undefined ? { ...rest, consistency: "session" } : rest;
+  }
+}
+
+/** A read of the past may be ahead of the present, and a `local` one should cost nothing more. */
+function isOutside(options: api.KvReadOptions | undefined): boolean {
+  return options?.consistency === "local" || options?.at !== undefined;
+}
+
+class Tracker implements Invoker {
+  readonly #target: object;
+  readonly #state: State;
+
+  constructor(target: object, state: State) {
+    this.#target = target;
+    this.#state = state;
+  }
+
+  invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    const { effect, isStream, parameters } = operation;
+    if (isStream || effect === "ongoing") return callOn(this.#target, operation, args);
+    if (effect === "read") {
+      const options = optionsIn<api.KvReadOptions>(operation, args);
+      if (isOutside(options)) return callOn(this.#target, operation, args);
+      if (this.#state.covers(options)) args[parameters.length] = this.#state.optionsFor(options);
+    }
+    return callOn<Promise<unknown>>(this.#target, operation, args).then(this.#state.observe) as Result;
+  }
+}
+
+/** These results lack the position of the read, so they are made of calls that have it. */
+class TrackedKv extends InvokedKv {
+  readonly #state: State;
+  readonly #callers: Callers;
+  readonly #pausing: Pausing | undefined;
+
+  constructor(kv: api.Kv, state: State, callers: Calls["callers"]) {
+    super(new Tracker(kv, state));
+    this.#state = state;
+    this.#callers = callers ?? oneCaller;
+    this.#pausing = callers;
+  }
+
+  override get(key: api.Key, options?: api.KvReadOptions): Promise<api.Entry | null> {
+    if (!this.#state.followsAbsence(options)) return super.get(key, options);
+    return this.read(key, options).then(({ entry }) => entry);
+  }
+
+  override getMany(keys: readonly api.Key[], options?: api.KvReadOptions): Promise<(api.Entry | null)[]> {
+    if (!this.#state.followsAbsence(options)) return super.getMany(keys, options);
+    return this.#callers.together(() => getMany(this, keys, options, this.#pausing));
+  }
+
+  override list(options?: api.ScanOptions): AsyncIterable<api.Entry> {
+    if (!this.#state.followsAbsence(options)) return super.list(options);
+    return this.#callers.owned(list(this, options, this.#pausing));
+  }
+}
+
+class TrackedLog extends InvokedLog {
+  readonly #log: api.Log;
+  readonly #state: State;
+
+  constructor(log: api.Log, state: State) {
+    super(log.name, new Tracker(log, state));
+    this.#log = log;
+    this.#state = state;
+  }
+
+  consumer(name: string): api.Consumer {
+    const consumer = this.#log.consumer(name);
+    return new InvokedConsumer(consumer.name, new Tracker(consumer, this.#state));
+  }
+}

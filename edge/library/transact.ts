@@ -1,0 +1,464 @@
+/** `Carillon.transact`, for an embedded node and for the client: optimistic concurrency control (decision 0137). */
+import { CarillonError, restated } from "../../core/errors.ts";
+import type * as api from "../../services/api.ts";
+import { checkDuration } from "../../services/call/duration.ts";
+import { withOutcome } from "../../services/call/effects.ts";
+import { refuseIdempotencyKey } from "../../services/call/idempotency.ts";
+import { parseCount } from "../../services/call/parse.ts";
+import { RatePacer } from "../../services/call/rate_pacer.ts";
+import { getMany } from "../../services/kv/get_many.ts";
+import { defaultServiceLimits as limits } from "../../services/limits.ts";
+import {
+  type KeyRange,
+  overlap,
+  parseBound,
+  parseBounds,
+  parseErased,
+  parseKey,
+} from "../../services/machines/keys.ts";
+import { addedRange } from "../../services/machines/txn/ranges.ts";
+import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
+import { binaryText } from "../../services/memory/text.ts";
+import { type Platform, randomFraction, randomId, type Timers } from "../util/timer.ts";
+import { warnOnce } from "../util/warnings.ts";
+import { continuations, Nesting, Read } from "./transact_misuse.ts";
+
+type Store = Pick<api.Session, "kv" | "txn">;
+
+interface Check {
+  readonly name: string;
+  /** The position of the read, once the function has looked at an expiry time in its result. */
+  unrenewedSince?: api.Version;
+  addTo(txn: api.Txn, options: api.CheckOptions): void;
+}
+
+/** Three times that of one call, which leaves time to learn the outcome of a commit that has timed out. */
+const defaultTimeoutMs = 30_000;
+const pauseMsMax = 2_000;
+const resendMs = 100;
+
+/** As `Operation.refusesKey`. */
+export const transactRefusesKey = [
+  "run a transaction function",
+  "each of its commits gets a key of its own",
+] as const;
+
+export async function transact<T>(
+  store: Store,
+  platform: Platform,
+  body: (tx: api.Transaction) => T | Promise<T>,
+  options: api.CallOptions | undefined,
+): Promise<T> {
+  if (typeof body !== "function") {
+    throw new CarillonError(
+      "bad-request",
+      "Cannot run a transaction: pass a function, or build one with txn()",
+    );
+  }
+  refuseIdempotencyKey(options, ...transactRefusesKey);
+  const deadline = new Deadline(platform.clock, options ?? {});
+  const nesting = new Nesting();
+  try {
+    return await retrying(
+      () => new Run(store, deadline, nesting),
+      platform,
+      deadline,
+      (tx) => nesting.run(() => body(tx)),
+    );
+  } catch (error) {
+    throw nesting.correct(error);
+  }
+}
+
+async function retrying<T>(
+  newRun: () => Run,
+  platform: Platform,
+  deadline: Deadline,
+  body: (tx: api.Transaction) => Promise<T>,
+): Promise<T> {
+  const { clock } = platform;
+  deadline.checkSignal();
+  for (let tries = 1;; tries++) {
+    const beganAt = clock.mono();
+    const run = newRun();
+    let result: { readonly value: T } | { readonly thrown: unknown };
+    try {
+      result = { value: await body(run) };
+    } catch (thrown) {
+      result = { thrown };
+    }
+    // The function may have thrown because it saw parts of two states.
+    const conflict = "value" in result
+      ? await run.commit(randomId(platform))
+      : await run.abort(result.thrown);
+    if (conflict === null) {
+      if ("value" in result) return result.value;
+      throw result.thrown;
+    }
+    // Rivals collide for about as long as a run takes, which is 1 ms in one region and 300 ms between several.
+    const windowMs = Math.min(pauseMsMax, Math.max(1, clock.mono() - beganAt) * 2 ** (tries - 1));
+    if (!await deadline.pause(windowMs * randomFraction(platform))) throw deadline.gaveUp(tries, conflict);
+  }
+}
+
+/** One run of the function. Its methods that end it resolve to what has changed since it was read, or null. */
+class Run implements api.Transaction {
+  readonly #store: Store;
+  readonly #deadline: Deadline;
+  readonly #entries = new Map<string, Promise<api.Entry | null>>();
+  readonly #nesting: Nesting;
+  readonly #checks: Check[] = [];
+  /** The reads in progress, each with a promise of its end. */
+  readonly #pending = new Map<Read<unknown>, Promise<unknown>>();
+  readonly #writes: ((txn: api.Txn) => void)[] = [];
+  readonly #written: KeyRange[] = [];
+  /** Never committed. It makes an invalid write throw where the function makes it. */
+  readonly #trial: api.Txn;
+  readonly #failedReads = new Set<unknown>();
+  /** A range whose snapshot was lost between two pages. */
+  #lost: string | null = null;
+  /** `returned`: the function has, but the commit has not begun. `unfinished`: it has left work behind, so there is none. */
+  #state: "running" | "returned" | "unfinished" | "over" = "running";
+  #checksRenewals = true;
+
+  constructor(store: Store, deadline: Deadline, nesting: Nesting) {
+    this.#nesting = nesting;
+    this.#store = store;
+    this.#deadline = deadline;
+    this.#trial = store.txn();
+  }
+
+  get(key: api.Key): Promise<api.Entry | null> {
+    return this.#track(this.#get(key));
+  }
+
+  async #get(key: api.Key): Promise<api.Entry | null> {
+    const range = rangeOfKey(key);
+    this.#checkReadable(range);
+    const { from: binary } = range;
+    if (!this.#entries.has(binary)) this.#entries.set(binary, this.#load(binary));
+    return await this.#entries.get(binary)!;
+  }
+
+  async #load(binary: string): Promise<api.Entry | null> {
+    const key = binaryBytes(binary);
+    const { entry, position } = await this.#read((options) =>
+      this.#store.kv.read(key, { ...options, ...current })
+    );
+    const check: Check = { name: quoted(binary), addTo: (txn, options) => txn.check(key, entry, options) };
+    this.#addCheck(check, entry === null ? [] : [entry], position);
+    return entry;
+  }
+
+  getMany(keys: readonly api.Key[]): Promise<(api.Entry | null)[]> {
+    return this.#track(getMany({ get: (key) => this.#get(key), read: this.#store.kv.read }, keys, undefined));
+  }
+
+  scan(wanted: api.TransactionScan = {}): Promise<api.Entry[]> {
+    return this.#track(this.#scan(wanted));
+  }
+
+  async #scan(wanted: api.TransactionScan): Promise<api.Entry[]> {
+    let range = parseBounds(wanted, limits);
+    this.#checkReadable(range);
+    const { reverse = false, keysOnly = false } = wanted;
+    const limit = parseCount(wanted.limit, Infinity, Infinity, "limit");
+    const name = `the range from ${quoted(range.from)}`;
+    const entries: api.Entry[] = [];
+    const next = async (state: api.ScanOptions): Promise<api.Page> => {
+      const scan = { ...boundsOf(range), reverse, keysOnly, ...state };
+      const some = Math.min(limit - entries.length, limits.pageItemsMax);
+      const page = await this.#read((options) => this.#store.kv.scan({ ...options, ...scan, limit: some }));
+      entries.push(...page.entries);
+      return page;
+    };
+    let { cursor, position } = await next(current);
+    try {
+      while (cursor !== null && entries.length < limit) ({ cursor } = await next({ cursor, at: position }));
+    } catch (error) {
+      if (error instanceof CarillonError && error.code === "compacted") this.#lost = name;
+      throw error;
+    }
+    // The keys beyond the limit have no effect on the result.
+    if (entries.length === limit) {
+      const last = binaryString(entries.at(-1)!.keyBytes);
+      if (reverse) range = { from: last, to: range.to };
+      else if (last.length < limits.keyBytesMax) range = { from: range.from, to: `${last}\0` };
+    }
+    const check: Check = {
+      name,
+      addTo: (txn, options) => txn.checkRange(boundsOf(range), position, options),
+    };
+    this.#addCheck(check, entries, position);
+    return entries;
+  }
+
+  put(...args: Parameters<api.Transaction["put"]>): void {
+    this.#write(rangeOfKey(args[0]), (txn) => txn.put(...args));
+  }
+
+  delete(key: api.Key): void {
+    this.#write(rangeOfKey(key), (txn) => txn.delete(key));
+  }
+
+  deleteRange(range: api.DeletedRange): void {
+    this.#write(parseErased(range, limits), (txn) => txn.deleteRange(range));
+  }
+
+  add(...args: Parameters<api.Transaction["add"]>): void {
+    this.#write(addedRange(parseBound(args[0], limits.keyBytesMax)), (txn) => txn.add(...args));
+  }
+
+  increment(...args: Parameters<api.Transaction["increment"]>): void {
+    this.#write(rangeOfKey(args[0]), (txn) => txn.increment(...args));
+  }
+
+  append(log: string, value: api.Value): void {
+    this.#write(null, (txn) => txn.append(log, value));
+  }
+
+  async commit(idempotencyKey: string): Promise<string | null> {
+    await this.#finish();
+    if (this.#writes.length === 0 || this.#lost !== null) return await this.#validate();
+    for (let isDoubtful = false;;) {
+      try {
+        const conflict = await this.#send(this.#writes, { idempotencyKey });
+        if (conflict === null) this.#nesting.noteCommit();
+        return conflict;
+      } catch (error) {
+        if (!(error instanceof CarillonError)) throw error;
+        isDoubtful ||= error.outcome === "unknown";
+        // Running the function again could apply it twice. The same request gets the first one's result.
+        const resends = isDoubtful
+          ? error.retryable || error.code === "unreachable" || error.code === "timeout"
+          : error.code === "overloaded";
+        if (resends && await this.#deadline.pause(error.retryAfterMs ?? resendMs)) continue;
+        if (isDoubtful || error.outcome === "applied") this.#nesting.noteCommit();
+        if (!isDoubtful) throw error;
+        throw withOutcome(restated(error, error.message.replace(`; ${notApplied}`, "")), "unknown");
+      }
+    }
+  }
+
+  async abort(thrown: unknown): Promise<string | null> {
+    this.#state = "over";
+    return this.#failedReads.has(thrown) ? this.#lost : await this.#validate();
+  }
+
+  /** Throws `bad-request` if part of the function is still running, since the commit would lack that part's writes. */
+  async #finish(): Promise<void> {
+    this.#state = "returned";
+    const pending = [...this.#pending];
+    await continuations();
+    // A read that was started in advance, and then not needed, is no mistake.
+    const awaited = pending.filter(([read]) => read.isAwaited).map(([, end]) => end);
+    // Without writes there is no half to commit, so the loser of a race may end. Its code must not use `tx` again.
+    const isReadOnly = this.#writes.length === 0;
+    if (isReadOnly && awaited.length > 0) {
+      warnOnce(
+        "a function of transact has returned while its code waits for a read; that code can no longer use tx",
+      );
+      await Promise.all(awaited).then(continuations);
+    }
+    const isFinished = this.#state === "returned" && (isReadOnly || awaited.length === 0);
+    this.#state = isFinished ? "over" : "unfinished";
+    if (isFinished) return this.#deadline.checkSignal();
+    throw new CarillonError(
+      "bad-request",
+      "Cannot commit a transaction: its function returned before its reads and writes had ended; nothing was written, " +
+        "so await them all, as with for…of or Promise.all in place of forEach(async …)",
+    );
+  }
+
+  async #send(
+    writes: readonly ((txn: api.Txn) => void)[],
+    options: api.IdempotentOptions,
+  ): Promise<string | null> {
+    const txn = this.#store.txn();
+    const checksRenewals = this.#checksRenewals && this.#checks.some((check) => "unrenewedSince" in check);
+    for (const check of this.#checks) check.addTo(txn, checksRenewals ? check : {});
+    for (const addTo of writes) addTo(txn);
+    try {
+      const result = await txn.commit({ ...this.#deadline.forCommit(), ...options });
+      return result.ok ? null : this.#checks[result.failed[0]!.check]!.name;
+    } catch (error) {
+      if (!checksRenewals || !isFromEarlierRelease(error)) throw error;
+      warnOnce("transact cannot detect a concurrent renewal of a TTL until all nodes run 0.3.0 or later");
+      this.#checksRenewals = false;
+      return await this.#send(writes, options);
+    }
+  }
+
+  async #validate(): Promise<string | null> {
+    // One linearizable read is a transaction already.
+    if (this.#checks.length < 2 || this.#lost !== null) return this.#lost;
+    return await this.#deadline.paced(() => this.#send([], {})).catch((error: unknown) => {
+      if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
+      const message =
+        "Cannot check what a transaction has read: its groups did not respond; nothing was written";
+      throw new CarillonError(error.code, message, { retryable: error.retryable, cause: error });
+    });
+  }
+
+  /** Only a function that depends on an expiry time conflicts with renewals. Others may read a key with a fast heartbeat. */
+  #addCheck(check: Check, entries: readonly api.Entry[], position: api.Version): void {
+    // An unused read may end after the commit was sent, and a resend must be the same request.
+    if (this.#state === "over") return;
+    this.#checks.push(check);
+    for (const entry of entries) {
+      const { expiresAtMs } = entry;
+      if (expiresAtMs === undefined) continue;
+      Object.defineProperty(entry, "expiresAtMs", {
+        get(): number {
+          check.unrenewedSince = position;
+          return expiresAtMs;
+        },
+      });
+    }
+  }
+
+  #track<T>(reading: Promise<T>): Promise<T> {
+    const read = new Read<T>((resolve, reject) => void reading.then(resolve, reject));
+    const end = (): boolean => this.#pending.delete(read);
+    this.#pending.set(read, reading.then(end, end));
+    return read;
+  }
+
+  async #read<T>(read: (options: api.CallOptions) => Promise<T>): Promise<T> {
+    try {
+      return await this.#deadline.paced(() => read(this.#deadline.forRead()));
+    } catch (error) {
+      this.#failedReads.add(error);
+      throw error;
+    }
+  }
+
+  #write(range: KeyRange | null, addTo: (txn: api.Txn) => void): void {
+    this.#checkOpen();
+    addTo(this.#trial);
+    this.#writes.push(addTo);
+    if (range !== null) this.#written.push(range);
+  }
+
+  #checkReadable(range: KeyRange): void {
+    this.#checkOpen();
+    const written = this.#written.find((one) => overlap(one, range));
+    if (written === undefined) return;
+    throw new CarillonError(
+      "bad-request",
+      `Cannot read ${
+        quoted(written.from)
+      } after writing it: a transaction writes only when its function has ` +
+        "returned, so read first",
+    );
+  }
+
+  #checkOpen(): void {
+    // The call reports this. An exception here would be an unhandled rejection, which ends the process.
+    if (this.#state === "returned") this.#state = "unfinished";
+    if (this.#state !== "over") return;
+    throw new CarillonError(
+      "bad-request",
+      "Cannot use a transaction after its function has returned: this call has no effect, although earlier writes may " +
+        "have been committed; await all of its work in the function",
+    );
+  }
+}
+
+/** The time and the signal of the whole call. */
+class Deadline {
+  readonly #clock: Timers;
+  readonly #options: api.CallOptions;
+  readonly #timeoutMs: number;
+  readonly #endsAt: number;
+  readonly #pacer: RatePacer;
+
+  constructor(clock: Timers, options: api.CallOptions) {
+    this.#clock = clock;
+    this.#options = options;
+    this.#timeoutMs = checkDuration(options.timeoutMs ?? defaultTimeoutMs, "timeoutMs", { minMs: 1 });
+    this.#endsAt = clock.mono() + this.#timeoutMs;
+    this.#pacer = new RatePacer({ clock, pause: async (ms) => void await this.pause(ms) });
+  }
+
+  /** Repeats a request that exceeds the credential's rate. */
+  paced<T>(request: () => Promise<T>): Promise<T> {
+    return this.#pacer.run({ timeoutMs: this.#timeoutMs }, request);
+  }
+
+  forRead(): api.CallOptions {
+    const { signal } = this.#options;
+    const leftMs = Math.ceil(this.#endsAt - this.#clock.mono());
+    if (leftMs > 0) return { timeoutMs: Math.min(leftMs, limits.timeoutMs), ...signal && { signal } };
+    throw new CarillonError(
+      "timeout",
+      `Cannot finish a transaction within ${this.#timeoutMs} ms; ${notApplied}`,
+      {
+        retryable: true,
+      },
+    );
+  }
+
+  forCommit(): api.CallOptions {
+    return { ...this.forRead(), ...this.#options.strict && { strict: true } };
+  }
+
+  /** Resolves to whether the call may continue. It does not wait if no time would be left. */
+  async pause(ms: number): Promise<boolean> {
+    const { signal } = this.#options;
+    if (this.#clock.mono() + ms >= this.#endsAt || signal?.aborted) return false;
+    await new Promise<void>((resolve) => {
+      const end = (): void => {
+        cancel();
+        signal?.removeEventListener("abort", end);
+        resolve();
+      };
+      const cancel = this.#clock.after(ms, end);
+      signal?.addEventListener("abort", end);
+    });
+    return this.#clock.mono() < this.#endsAt && !signal?.aborted;
+  }
+
+  checkSignal(): void {
+    if (this.#options.signal?.aborted) throw cancelled();
+  }
+
+  gaveUp(tries: number, conflict: string): CarillonError {
+    if (this.#options.signal?.aborted) return cancelled();
+    return new CarillonError(
+      "timeout",
+      `Cannot commit a transaction within ${this.#timeoutMs} ms: each of its ${tries} runs met a conflict, the last ` +
+        `on ${conflict}; ${notApplied}. Try again, or use increment, which does not conflict`,
+      { retryable: true, facts: { tries } },
+    );
+  }
+}
+
+/** True even if the function has written through another handle, which cannot always be detected. */
+const notApplied = "its own writes were not applied, but any that its function made without tx remain";
+
+function cancelled(): CarillonError {
+  return new CarillonError("cancelled", `Cannot finish a transaction: it was cancelled; ${notApplied}`);
+}
+
+/** Whether a check for renewals was refused by such a node, or because the cluster still has one. */
+function isFromEarlierRelease(error: unknown): boolean {
+  return error instanceof CarillonError && error.outcome === "none" &&
+    (error.facts["field"] === "unrenewedSince" || error.code === "joining" && "nodes" in error.facts);
+}
+
+/** Also in a session, where reads are weaker by default. */
+const current = { consistency: "linearizable" } as const;
+
+function rangeOfKey(key: api.Key): KeyRange {
+  const from = parseKey(key, limits.keyBytesMax);
+  return { from, to: `${from}\0` };
+}
+
+function boundsOf({ from, to }: KeyRange): api.KeyBounds {
+  return { ...from !== "" && { start: binaryBytes(from) }, ...to !== null && { end: binaryBytes(to) } };
+}
+
+function quoted(binary: string): string {
+  return JSON.stringify(binaryText(binary));
+}

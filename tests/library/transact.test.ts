@@ -1,0 +1,356 @@
+/** `transact`, on an embedded node and through HTTP. The keys before "m" and the others are in different groups. */
+import { describe, expect, spyOn, test } from "bun:test";
+import { CarillonError } from "../../core/errors.ts";
+import { parseTopology } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document.ts";
+import { transact } from "../../edge/library/transact.ts";
+import { checked } from "../../edge/library/warnings.ts";
+import { globalPlatform } from "../../edge/requests/platform.ts";
+import * as warnings from "../../edge/util/warnings.ts";
+import type { Carillon, Entry, Transaction, Txn } from "../../mod.ts";
+import { root } from "../edge/security/credentials/callers.ts";
+import { Cluster } from "../harness/cluster.ts";
+import { failure } from "../harness/failure.ts";
+import { started } from "../services/revert/kit.ts";
+
+async function start(): Promise<Cluster> {
+  const topology = withMeta(parseTopology({
+    nodes: [{ name: "n1" }, { name: "n2" }],
+    groups: [
+      { name: "eu", keys: [{ to: "m" }], acceptors: ["n1"] },
+      { name: "us", keys: [{ from: "m" }], acceptors: ["n2"] },
+    ],
+  }));
+  const cluster = await Cluster.start(topology, { delayMs: () => 5 });
+  await cluster.settled();
+  await cluster.node(1).txn().put("a", { json: 50 }).put("z", { json: 50 }).commit();
+  return cluster;
+}
+
+const numberOf = (entry: Entry | null): number => entry?.json<number>() ?? 0;
+const keysOf = (entries: readonly Entry[]): string => entries.map(({ key }) => key).join(" ");
+
+async function transfer(tx: Transaction): Promise<number> {
+  const [a, z] = (await tx.getMany(["a", "z"])).map(numberOf) as [number, number];
+  tx.put("a", { json: a - 1 });
+  tx.put("z", { json: z + 1 });
+  return a;
+}
+
+describe.each(["embedded", "HTTP"])("%s", (kind) => {
+  const handleOf = async (cluster: Cluster, node = 1): Promise<Carillon> =>
+    kind === "HTTP" ? await cluster.client(node) : checked(cluster.node(node));
+
+  /** Runs `body`, with `interfere` after its first run. Returns the results of all runs. */
+  async function runsOf<T>(
+    carillon: Carillon,
+    body: (tx: Transaction) => Promise<T>,
+    interfere: () => Promise<unknown>,
+  ): Promise<T[]> {
+    const runs: T[] = [];
+    await carillon.transact(async (tx) => {
+      if (runs.push(await body(tx)) === 1) await interfere();
+      tx.increment("commits");
+    });
+    return runs;
+  }
+
+  test("concurrent transactions all commit, each once", async () => {
+    await using cluster = await start();
+    const handles = [await handleOf(cluster, 1), await handleOf(cluster, 2)];
+    const seen = await Promise.all(
+      Array.from({ length: 12 }, (_, at) => handles[at % 2]!.transact(transfer)),
+    );
+    expect(seen.sort()).toEqual(Array.from({ length: 12 }, (_, at) => 39 + at));
+    expect((await handles[0]!.kv.getMany(["a", "z"])).map(numberOf)).toEqual([38, 62]);
+  });
+
+  test("an absent key, and a range up to its limit, are checked", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const put = (key: string) => () => carillon.kv.put(key, "1");
+    const scan = (range: object) => async (tx: Transaction) => keysOf(await tx.scan(range));
+    expect(await runsOf(carillon, async (tx) => await tx.get("p") === null, put("p"))).toEqual([true, false]);
+    expect(await runsOf(carillon, scan({ start: "d" }), put("e"))).toEqual(["p z", "e p z"]);
+    expect(await runsOf(carillon, scan({ start: "d", limit: 2 }), put("q"))).toEqual(["e p"]);
+    expect(await runsOf(carillon, scan({ start: "d", limit: 2 }), put("p"))).toEqual(["e p", "e p"]);
+    expect(await runsOf(carillon, scan({ reverse: true, limit: 2 }), put("o"))).toEqual(["z q"]);
+    expect(await runsOf(carillon, scan({ reverse: true, limit: 2 }), put("r"))).toEqual(["z q", "z r"]);
+    expect(numberOf(await carillon.kv.get("commits"))).toBe(6);
+  });
+
+  test("a scan of several pages returns and checks them all", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    for (const prefix of ["k/a", "k/b"]) {
+      const txn: Txn = carillon.txn();
+      for (let at = 0; at < 600; at++) txn.put(prefix + at, "");
+      await txn.commit();
+    }
+    const count = async (tx: Transaction): Promise<number> => (await tx.scan({ prefix: "k/" })).length;
+    expect(await runsOf(carillon, count, () => carillon.kv.delete("k/b99"))).toEqual([1_200, 1_199]);
+  });
+
+  test("a function that only reads, or throws, runs again if it saw parts of two states", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const sums: number[] = [];
+    const sum = async (tx: Transaction): Promise<number> => {
+      const a = numberOf(await tx.get("a"));
+      if (sums.length % 2 === 0) await carillon.transact(transfer);
+      sums.push(a + numberOf(await tx.get("z")));
+      return sums.at(-1)!;
+    };
+    expect(await carillon.transact(sum)).toBe(100);
+    const thrown = await carillon.transact(async (tx) => {
+      const total = await sum(tx);
+      tx.put("b", "1");
+      throw new Error(`the sum is ${total}`);
+    }).catch((error: Error) => error.message);
+    expect([thrown, sums, await carillon.kv.get("b")]).toEqual([
+      "the sum is 100",
+      [101, 100, 101, 100],
+      null,
+    ]);
+  });
+
+  test("endless conflicts end at the timeout or the signal, with nothing written", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const stop = new AbortController();
+    let runs = 0;
+    const loses = async (tx: Transaction): Promise<void> => {
+      await tx.get("a");
+      await carillon.kv.increment("a");
+      tx.put("b", "1");
+      runs++;
+    };
+    expect(await failure(carillon.transact(loses, { timeoutMs: 3_000 }))).toMatchObject({
+      code: "timeout",
+      outcome: "none",
+      message: expect.stringContaining('the last on "a"'),
+    });
+    expect(runs, "it backs off").toBeLessThan(25);
+    void cluster.sleep(500).then(() => stop.abort());
+    expect(await failure(carillon.transact(loses, { signal: stop.signal })))
+      .toMatchObject({ code: "cancelled", outcome: "none" });
+    expect(await carillon.kv.get("b")).toBeNull();
+  });
+
+  test("a function that returns before its work has ended commits nothing", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const debit = async (tx: Transaction, key: string, pauseMs = 0): Promise<void> => {
+      const entry = await tx.get(key);
+      if (pauseMs > 0) await cluster.sleep(pauseMs);
+      tx.put(key, { json: numberOf(entry) - 1 });
+    };
+    const bodies: ((tx: Transaction) => unknown)[] = [
+      (tx) => ["a", "z"].forEach((key) => debit(tx, key)),
+      (tx) => void debit(tx, "z", 100),
+      (tx) => tx.get("a").then(() => void debit(tx, "a")),
+      (tx) => void tx.scan({ prefix: "z" }).then(() => tx.delete("z")),
+      (tx) => void tx.getMany(["z"]).then(() => tx.delete("z")),
+    ];
+    for (const body of bodies) {
+      expect(await failure(carillon.transact((tx) => (tx.put("order", "paid"), body(tx)))))
+        .toMatchObject({ code: "bad-request", outcome: "none", message: expect.stringContaining("forEach") });
+    }
+    await cluster.sleep(200);
+    expect((await carillon.kv.getMany(["order", "a", "z"])).map(numberOf)).toEqual([0, 50, 50]);
+    await carillon.transact((tx) => (tx.get("z"), tx.increment("order")));
+    expect(numberOf(await carillon.kv.get("order")), "an unused read is harmless").toBe(1);
+  });
+
+  test("a function that only reads may leave a read behind", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const balance = async (tx: Transaction, key: string): Promise<number> => numberOf(await tx.get(key));
+    using warn = spyOn(warnings, "warnOnce");
+    const racing = (tx: Transaction) => Promise.race([balance(tx, "z"), "no time"]);
+    expect(await carillon.transact(racing)).toBe("no time");
+    expect(warn).toHaveBeenCalledWith(expect.stringContaining("waits for a read"));
+    expect(await carillon.transact((tx) => (balance(tx, "z"), "not needed"))).toBe("not needed");
+    const writing = (tx: Transaction) => void balance(tx, "z").then(() => tx.delete("z"));
+    expect(await failure(carillon.transact(writing))).toMatchObject({ code: "bad-request", outcome: "none" });
+  });
+
+  test("an unused read of an unavailable group does not hold up the commit", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    cluster.pause(2);
+    const body = (tx: Transaction): void => (tx.get("z").catch(() => {}), tx.put("a", "1"));
+    expect(await cluster.time(() => carillon.transact(body, { timeoutMs: 1_000 }))).toBeLessThan(200);
+  });
+
+  test("a nested call is warned of, and the outer error does not deny its writes", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    using warn = spyOn(warnings, "warnOnce");
+    await Promise.all([carillon.transact(transfer), carillon.transact(transfer)]);
+    const { later } = await carillon.transact(() => ({
+      later: cluster.sleep(50).then(() => carillon.transact(transfer)),
+    }));
+    await later;
+    expect(warn).not.toHaveBeenCalled();
+    const { outcome, message, facts } = await failure(carillon.transact(async (tx) => {
+      await tx.get("a");
+      await carillon.transact(transfer);
+      tx.put("b", "1");
+    }, { timeoutMs: 1_000 }));
+    expect([outcome, facts!["nestedCommits"]]).toEqual([
+      "unknown",
+      47 - numberOf(await carillon.kv.get("a")),
+    ]);
+    expect(message).not.toContain("nothing was written");
+    expect(warn).toHaveBeenCalledWith(expect.stringContaining("nested"));
+  });
+
+  test.each(["login", "session"])(
+    "a renewal of %s conflicts if the function has used the expiry time",
+    async (key) => {
+      await using cluster = await start();
+      const carillon = await handleOf(cluster);
+      await carillon.kv.put(key, "v", { ttlMs: 60_000 });
+      const entry = (await carillon.kv.get(key))!;
+      let ttlMs = 60_000;
+      const renew = () => carillon.kv.renew(key, entry.version, ttlMs *= 2);
+      const runs = async (body: (tx: Transaction) => Promise<unknown>) =>
+        (await runsOf(carillon, body, renew)).length;
+      expect(await runs(async (tx) => (await tx.get(key))!.expiresAtMs)).toBe(2);
+      expect(await runs(async (tx) => (await tx.scan({ start: "d" })).map((one) => one.expiresAtMs))).toBe(2);
+      expect(await runs(async (tx) => (await tx.get(key))!.text())).toBe(1);
+      expect((await carillon.txn().check(key, entry).commit()).ok).toBeTrue();
+    },
+  );
+
+  test("a deletion is refused after a scan whose limit has no effect", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const clear = (range: object): Promise<void> =>
+      carillon.transact(async (tx) => (await tx.scan(range)).forEach(({ key }) => tx.delete(key)));
+    for (
+      const range of [
+        { prefix: undefined },
+        { prefix: undefined, limit: 9 },
+        { start: "a", end: undefined },
+        { key: "a" },
+      ]
+    ) {
+      expect(await failure(clear(range))).toMatchObject({ code: "bad-request", outcome: "none" });
+    }
+    expect(keysOf(await carillon.transact((tx) => tx.scan({ prefix: undefined } as object)))).toBe("a z");
+    await clear({ prefix: "z", start: undefined, pageSize: 10 });
+    await clear({ start: undefined, limit: 1 });
+    expect((await carillon.kv.count()).count).toBe(0);
+  });
+
+  test("each option of a transaction has its effect, or is reported", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const ttl = { ttlMs: 60_000 };
+    const write = (tx: Pick<Transaction, "put" | "increment" | "add">, prefix: string): void => {
+      tx.put(`${prefix}put`, "1", ttl);
+      tx.increment(`${prefix}sum`, 1, ttl);
+      tx.add(prefix, "1", { ...ttl, suffix: "add" });
+    };
+    const txn: Txn = carillon.txn();
+    write(txn, "k/1");
+    await txn.commit();
+    await carillon.transact((tx) => write(tx, "k/2"));
+    const entries = await carillon.transact((tx) => tx.scan({ prefix: "k/", keysOnly: true }));
+    expect(entries.map((one) => [one.key.slice(-3), one.text(), typeof one.expiresAtMs]))
+      .toEqual(["add", "put", "sum", "add", "put", "sum"].map((name) => [name, "", "number"]));
+    expect(await failure(carillon.transact(() => 1, { signal: AbortSignal.abort() }))).toMatchObject({
+      code: "cancelled",
+    });
+    using warn = spyOn(warnings, "warnOnce");
+    txn.put("late", "1");
+    expect(warn.mock.calls).toEqual([["txn.put has no effect after commit(); add all steps before it"]]);
+  });
+
+  test("mistakes are refused, and write nothing", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const refusal = async (body: (tx: Transaction) => unknown, options?: object): Promise<string> =>
+      (await failure(carillon.transact(body, options))).message;
+    expect(await refusal((tx) => (tx.put("b", "1"), tx.get("b")))).toContain('read "b" after writing it');
+    expect(await refusal((tx) => (tx.put("b", "1"), tx.scan()))).toContain('read "b" after writing it');
+    expect(await refusal((tx) => tx.put("b", "1", { ifVersion: null } as object))).toContain("ifVersion");
+    using warn = spyOn(console, "warn");
+    const keyed: object = { idempotencyKey: "k" };
+    expect(await refusal((tx) => tx.put("b", "1"), keyed)).toContain("idempotency key");
+    expect((await failure(carillon.log("jobs").create(keyed))).message).toContain("idempotency key");
+    expect(warn).not.toHaveBeenCalled();
+    expect(await refusal((tx) => tx.put("b", "1"), { dryRun: true })).toContain("dryRun");
+    expect(await refusal(null as never)).toContain("pass a function");
+    const leaked = await carillon.transact((tx) => tx);
+    expect(() => leaked.put("b", "1")).toThrow("after its function has returned");
+    expect(await carillon.kv.get("b")).toBeNull();
+  });
+});
+
+/** Runs a transfer whose commits reach the cluster, and then throw these errors in turn. */
+async function withErrors(
+  { kv, txn: newTxn }: Carillon,
+  errors: CarillonError[],
+): Promise<{ readonly runs: number; readonly result: unknown; readonly a: number }> {
+  const txn = (): Txn => {
+    const made: Txn = newTxn();
+    const commit = made.commit.bind(made);
+    made.commit = async (options) => {
+      const result = await commit(options);
+      if (errors.length > 0) throw errors.shift();
+      return result;
+    };
+    return made;
+  };
+  let runs = 0;
+  const result = await transact({ kv, txn }, globalPlatform, (tx) => (runs++, transfer(tx)), {})
+    .catch(({ code, outcome }: CarillonError) => `${code} ${outcome}`);
+  return { runs, result, a: numberOf(await kv.get("a")) };
+}
+
+const lost = new CarillonError("timeout", "Cannot commit: no response", {
+  outcome: "unknown",
+  retryable: true,
+});
+
+test("a commit whose response is lost is sent again, and the function does not run again", async () => {
+  await using cluster = await start();
+  const outage = new CarillonError("no-quorum", "Cannot commit: no quorum", { retryable: true });
+  expect(await withErrors(cluster.node(1), [lost, outage, lost])).toEqual({ runs: 1, result: 50, a: 49 });
+});
+
+test("an error after a lost response does not claim that nothing was written", async () => {
+  await using cluster = await start();
+  const denied = new CarillonError("forbidden", "Cannot commit: no right");
+  expect(await withErrors(cluster.node(1), [lost, denied]))
+    .toEqual({ runs: 1, result: "forbidden unknown", a: 49 });
+});
+
+test("a renewal that is ordered just before the commit fails its check", async () => {
+  await using cluster = await start();
+  const { kv, txn } = cluster.node(1);
+  await kv.put("session", "v", { ttlMs: 60_000 });
+  const { entry, position } = await kv.read("session");
+  const [, result] = await Promise.all([
+    kv.renew("session", entry!.version, 120_000),
+    txn().check("session", entry, { unrenewedSince: position }).delete("session").commit(),
+  ]);
+  expect(result).toMatchObject({ ok: false, failed: [{ check: 0, version: entry!.version }] });
+});
+
+test("a function may read more keys than its credential's rate allows in a second", async () => {
+  await using cluster = await started(1, { options: () => ({ token: root }) });
+  const grants = [{ kind: "keys", prefix: "k", rights: ["read"] }] as const;
+  const { token } = await cluster.node(1).admin.createToken("app", { grants, rate: 20 });
+  const client = await cluster.client(1, token!);
+  const keys = Array.from({ length: 25 }, (_, at) => `k${at}`);
+  expect(await client.transact((tx) => tx.getMany(keys))).toEqual(keys.map(() => null));
+  const afterFailure = client.transact(async (tx) => {
+    expect((await failure(tx.get("secret"))).code).toBe("forbidden");
+    return await tx.getMany(keys);
+  });
+  expect(await afterFailure).toHaveLength(25);
+});
