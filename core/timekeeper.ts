@@ -8,7 +8,7 @@
  * - the *steady time*, which drives the hybrid clock and measures durations. If timestamps are far from the cluster's
  *   time, it stays with them and runs at the real rate.
  *
- * Safety depends on none of them. See docs/clocks.md.
+ * Safety depends on none of them. See docs/operating/clocks.md.
  */
 import type { Context } from "./context.ts";
 import type { Micros, Millis, NodeId, Now, Stamp } from "./ids.ts";

@@ -5,7 +5,7 @@
 import type { GroupId, Millis } from "../core/ids.ts";
 import { metaId } from "../core/topology.ts";
 
-/** docs/performance.md defines them. */
+/** docs/operating/slow-requests.md defines them. */
 export const phases = ["admission", "forwarding", "consensus", "conflict", "storage"] as const;
 export type Phase = typeof phases[number];
 export type PhaseTimes = { readonly [Name in Phase]?: Millis };

@@ -1,10 +1,10 @@
-/** `npm run reference`: writes docs/cli-reference.md from the table of commands, which also gives the help texts. */
+/** `npm run reference`: writes docs/reference/cli.md from the table of commands, which also gives the help texts. */
 import { clientFlags, commonFlags } from "../edge/cli/arguments.ts";
 import type { Command, Flag } from "../edge/cli/command.ts";
 import { commands } from "../edge/cli/commands.ts";
 import { families, flagRow, usage } from "../edge/cli/help.ts";
 
-export const referencePath: URL = new URL("../docs/cli-reference.md", import.meta.url);
+export const referencePath: URL = new URL("../docs/reference/cli.md", import.meta.url);
 
 export function cliReference(): string {
   const sections = families.map(([title, names]) => ({

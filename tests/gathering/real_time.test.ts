@@ -141,7 +141,7 @@ for (const replicas of sample(1, ["home", "all"] as const)) {
       const again = repeat(cluster, () => cluster.at(1).kv.put("a", "1"));
       await roundTrips();
       expect(await again()).toBeLessThan(1);
-      // The table in docs/http.md.
+      // The table in docs/reference/http.md.
       const documented = replicas === "home" ? [2, 3, 6, 6, 3] : [1, 2, 2, 5, 3];
       [session, quiet, oneWritten, bothWritten, repeated].forEach((trips, index) =>
         expect(trips).toBeLessThanOrEqual(documented[index]!)

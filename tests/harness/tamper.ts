@@ -1,7 +1,7 @@
 /** Uses strace(1) to make the writes and syncs of a running node fail or take longer. */
 import type { RealNode } from "./real_cluster.ts";
 
-/** A batch of the journal is one synchronous write, or a write and fdatasync (docs/journal.md). */
+/** A batch of the journal is one synchronous write, or a write and fdatasync (docs/design/journal.md). */
 const calls = "fdatasync,pwrite64";
 
 /** Returns why faults cannot be injected into other processes' system calls here, or null if they can. */

@@ -1,5 +1,5 @@
 /**
- * docs/operations.md, typed from top to bottom: three real nodes get a fourth, lose one, and are moved and removed
+ * docs/operating/cluster-changes.md, typed from top to bottom: three real nodes get a fourth, lose one, and are moved and removed
  * until one is left. Between the commands, machines start and fail as the page describes.
  */
 import { afterAll, expect, test } from "bun:test";
@@ -16,7 +16,7 @@ import { type Example, examplesOf, Reader, runInShell } from "../readme/console.
 const folder = mkdtempSync(join(tmpdir(), "carillon-operations-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-const page = readFileSync(join(import.meta.dir, "../../docs/operations.md"), "utf8");
+const page = readFileSync(join(import.meta.dir, "../../docs/operating/cluster-changes.md"), "utf8");
 const nodes = ["fra-1", "iad-1", "sin-1", "fra-2"] as const;
 
 test("the recipes for machines and groups work, one after the other", async () => {

@@ -1,4 +1,4 @@
-/** nginx as docs/proxy.md configures it, in front of three node processes on loopback. */
+/** nginx as docs/operating/proxy.md configures it, in front of three node processes on loopback. */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { readFile, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -43,7 +43,7 @@ export class Proxy implements AsyncDisposable {
     const folder = mkdtempSync(join(tmpdir(), "carillon-nginx-"));
     const [port] = await freePorts(1);
     const names = ["fra-1:4100", "iad-1:4100", "sin-1:4100"];
-    let site = blocksOf(readFileSync(join(root, "docs/proxy.md"), "utf8"), "nginx")[0]!.replace(
+    let site = blocksOf(readFileSync(join(root, "docs/operating/proxy.md"), "utf8"), "nginx")[0]!.replace(
       "listen 80;",
       `listen 127.0.0.1:${port};`,
     );

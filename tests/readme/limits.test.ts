@@ -1,4 +1,4 @@
-/** Compares every value in the tables of docs/limits.md with the constant that enforces it. */
+/** Compares every value in the tables of docs/reference/limits.md with the constant that enforces it. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -251,7 +251,7 @@ function numbersIn(cell: string): number[] {
     .map(([, digits, unit]) => Number(digits!.replaceAll(" ", "")) * (units[unit ?? ""] ?? 1));
 }
 
-const rows = [...readFileSync(join(root, "docs/limits.md"), "utf8").matchAll(/^\| (.+?) \| (.+?) \|/gm)]
+const rows = [...readFileSync(join(root, "docs/reference/limits.md"), "utf8").matchAll(/^\| (.+?) \| (.+?) \|/gm)]
   .filter(([, name]) => name !== "Limit" && name !== "---")
   .map(([, name, value]) => ({
     value: value!,

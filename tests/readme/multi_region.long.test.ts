@@ -1,4 +1,4 @@
-/** Types docs/multi-region.md from top to bottom, with loopback addresses in place of host names. */
+/** Types docs/start/multi-region.md from top to bottom, with loopback addresses in place of host names. */
 import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -10,7 +10,7 @@ import { until } from "../harness/until.ts";
 import { pathWith } from "./commands.ts";
 import { blocksOf, examplesOf, Reader, runInShell } from "./console.ts";
 
-const page = readFileSync(join(import.meta.dir, "../../docs/multi-region.md"), "utf8");
+const page = readFileSync(join(import.meta.dir, "../../docs/start/multi-region.md"), "utf8");
 const cwd = mkdtempSync(join(tmpdir(), "carillon-regions-"));
 afterAll(() => rmSync(cwd, { recursive: true, force: true }));
 

@@ -7,18 +7,18 @@ import { cliReference, referencePath } from "../../tools/cli_reference.ts";
 
 const root = join(import.meta.dir, "../..");
 
-test("docs/cli-reference.md is what `npm run reference` writes, and has every command", () => {
+test("docs/reference/cli.md is what `npm run reference` writes, and has every command", () => {
   const page = readFileSync(referencePath, "utf8");
   expect(page).toBe(cliReference());
   const headings = Array.from(page.matchAll(/^### carillon (.+)$/gm), ([, words]) => words);
   expect(headings.sort()).toEqual(commands.map(({ words }) => words.join(" ")).sort());
 });
 
-test("docs/metrics.md names every metric in full, and no others", () => {
+test("docs/reference/metrics.md names every metric in full, and no others", () => {
   const folder = join(root, "edge/protocols/http/metrics");
   const source = readdirSync(folder).map((file) => readFileSync(join(folder, file), "utf8")).join("");
   const namesIn = (text: string, pattern: RegExp) => Array.from(text.matchAll(pattern), ([, name]) => name!);
-  const page = readFileSync(join(root, "docs/metrics.md"), "utf8");
+  const page = readFileSync(join(root, "docs/reference/metrics.md"), "utf8");
   expect(namesIn(page, /`(carillon_\w+)/g).sort())
     .toEqual([...new Set(namesIn(source, /"(carillon_\w+)"/g))].sort());
 });

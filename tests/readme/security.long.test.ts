@@ -1,4 +1,4 @@
-/** Types the commands of docs/security.md, and compares its table of rights with the code. */
+/** Types the commands of docs/operating/security.md, and compares its table of rights with the code. */
 import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -9,12 +9,12 @@ import { freePorts } from "../harness/real_cluster.ts";
 import { pathWith } from "./commands.ts";
 import { blocksOf, examplesOf, Reader, runInShell } from "./console.ts";
 
-const page = readFileSync(join(import.meta.dir, "../../docs/security.md"), "utf8");
+const page = readFileSync(join(import.meta.dir, "../../docs/operating/security.md"), "utf8");
 const folder = mkdtempSync(join(tmpdir(), "carillon-security-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 needs("openssl", Bun.which("openssl") !== null)(
-  "docs/security.md shows what the commands print",
+  "docs/operating/security.md shows what the commands print",
   async () => {
     const [port] = await freePorts(1);
     const [certify, ...others] = examplesOf(page);
@@ -41,7 +41,7 @@ needs("openssl", Bun.which("openssl") !== null)(
   60_000,
 );
 
-test("docs/security.md lists every right", () => {
+test("docs/operating/security.md lists every right", () => {
   const rows = page.slice(page.indexOf("| Flag | Right |")).split("\n\n")[0]!.split("\n").slice(2);
   const listed: Record<string, string[]> = {};
   let rights: string[] = [];

@@ -1,4 +1,4 @@
-/** Types docs/sizing.md from top to bottom, and checks its figures. */
+/** Types docs/operating/sizing.md from top to bottom, and checks its figures. */
 import { expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -13,7 +13,7 @@ import { examplesOf, Reader } from "./console.ts";
 
 onVirtualTime();
 
-const page = readFileSync(join(import.meta.dir, "../../docs/sizing.md"), "utf8");
+const page = readFileSync(join(import.meta.dir, "../../docs/operating/sizing.md"), "utf8");
 
 test(
   "a region grows to six nodes, of which each holds half of the keys and applies half of the writes",

@@ -1,5 +1,5 @@
 /**
- * Checks "Real-time order" in docs/http.md on positions: within a group, a write that is sent after another has completed
+ * Checks "Real-time order" in docs/reference/http.md on positions: within a group, a write that is sent after another has completed
  * is ordered after it, whether or not they conflict. The promise about a multi-group command in between follows from that.
  */
 import { demand } from "../sim/oracle/violation.ts";

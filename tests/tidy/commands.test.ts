@@ -46,7 +46,7 @@ describe.if(process.platform === "linux")("CI", () => {
     expect(scripts["test:release"]).toBe("bash .ci/release");
     const commands = [...run("run").commands, ...run("release").commands]
       .map((command) => command === "npm test" ? scripts.test : command);
-    const cited = read("docs/reliability.md").match(
+    const cited = read("docs/reference/guarantees.md").match(
       /(?<=`)(bun tests\/(chaos|wire|fuzz)\/|npm run wire)[^`]*/g,
     )!;
     const wanted = [

@@ -35,7 +35,7 @@ export class Members {
     if (membership !== undefined) this.#joinAndLeave(membership).catch((error) => loop.fail(error));
   }
 
-  /** Grows the first node into the plan's regions, as in docs/multi-region.md. */
+  /** Grows the first node into the plan's regions, as in docs/start/multi-region.md. */
   async grow(): Promise<void> {
     const { operator, plan: { topology } } = this.#world;
     const control = () => operator.at(1).components.agent.control;

@@ -45,7 +45,7 @@ export interface ScheduleOptions {
   readonly take: (options?: BackupOptions) => Promise<BackupFile>;
   /** The time of timestamps. It names the position of a snapshot, and never goes back, so the last name is the newest. */
   readonly nowMs: () => number;
-  /** How far that is ahead of the cluster's time, which once was wrong (docs/clocks.md). */
+  /** How far that is ahead of the cluster's time, which once was wrong (docs/operating/clocks.md). */
   readonly shiftMs: () => number;
   readonly tell: (event: Happening) => void;
   /** `plan.ca`, as PEM. */

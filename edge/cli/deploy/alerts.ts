@@ -1,4 +1,4 @@
-/** Prometheus alert rules for a deployed cluster. docs/monitoring.md lists them. */
+/** Prometheus alert rules for a deployed cluster. docs/operating/monitoring.md lists them. */
 
 export interface Alert {
   readonly name: string;

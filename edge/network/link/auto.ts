@@ -1,6 +1,6 @@
 /**
  * A link that uses both drivers: UDP while it works, otherwise HTTP/2. HTTP/2 stays connected, so a fallback
- * needs no handshake. The protocol tolerates messages that a switch loses or duplicates. docs/links.md lists
+ * needs no handshake. The protocol tolerates messages that a switch loses or duplicates. docs/design/links.md lists
  * which driver carries which messages.
  */
 import type { Envelope } from "../../../core/effects.ts";

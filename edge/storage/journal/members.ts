@@ -1,7 +1,7 @@
 /**
  * The `members` file, which records the groups and acceptors that a directory is used with. Promises and votes are
  * valid only within the acceptor set in which they were given, so a start with a different set is rejected.
- * "Members" in docs/journal.md lists the allowed changes.
+ * "Members" in docs/design/journal.md lists the allowed changes.
  *
  * A rolling restart cannot change the set safely. During one, nodes use both the old configuration (n acceptors, q2)
  * and the new one (n′, q2′). A write needs q2 acceptors and a linearizable read n − q2 + 1, and these quorums must

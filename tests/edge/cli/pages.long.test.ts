@@ -1,4 +1,4 @@
-/** What docs/cli.md shows and what the program itself tells its user to paste is typed here, line by line. */
+/** What docs/building/command-line.md shows and what the program itself tells its user to paste is typed here, line by line. */
 import { afterAll, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -30,8 +30,8 @@ test.each([["cli.md", 12], ["history.md", 5]])(
   60_000,
 );
 
-test("docs/configuration.md shows a file that works on each of its nodes", () => {
-  const text = blocksOf(readFileSync(join(root, "docs/configuration.md"), "utf8"), "toml")[0]!;
+test("docs/reference/configuration.md shows a file that works on each of its nodes", () => {
+  const text = blocksOf(readFileSync(join(root, "docs/reference/configuration.md"), "utf8"), "toml")[0]!;
   for (const name of ["fra-1", "iad-1", "sin-1"]) {
     const config = loadConfig({
       file: { path: "carillon.toml", text },
@@ -50,8 +50,8 @@ test("docs/configuration.md shows a file that works on each of its nodes", () =>
   }
 });
 
-test("three nodes from nothing, as docs/cli.md and the README have it", async () => {
-  const page = readFileSync(join(root, "docs/cli.md"), "utf8");
+test("three nodes from nothing, as docs/building/command-line.md and the README have it", async () => {
+  const page = readFileSync(join(root, "docs/building/command-line.md"), "utf8");
   const block = blocksOf(page, "sh").find((text) => text.includes("carillon init"))!;
   const readme = blocksOf(readFileSync(join(root, "README.md"), "utf8"), "sh").find((text) =>
     text.includes("carillon init")

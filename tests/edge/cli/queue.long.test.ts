@@ -190,8 +190,8 @@ describe("the program", () => {
     expect((await carillon("queue", "work", "jobs", "--", "cat")).stderr).toContain("--as NAME");
   });
 
-  test("docs/queues.md shows what is printed", async () => {
-    const page = await Bun.file(join(import.meta.dir, "../../../docs/queues.md")).text();
+  test("docs/building/queues.md shows what is printed", async () => {
+    const page = await Bun.file(join(import.meta.dir, "../../../docs/building/queues.md")).text();
     const examples = examplesOf(page);
     expect(examples.length).toBeGreaterThan(10);
     await carillon("log", "delete", "jobs-failed");

@@ -1,4 +1,4 @@
-/** The examples of docs/transactions.md are typed here as they are printed. */
+/** The examples of docs/building/transactions.md are typed here as they are printed. */
 import { afterAll, expect, test } from "bun:test";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -9,7 +9,7 @@ import { blocksOf, examplesOf, Reader, runInShell } from "../../readme/console.t
 import { Running } from "../../harness/program.ts";
 
 const root = join(import.meta.dir, "../../..");
-const page = await Bun.file(join(root, "docs/transactions.md")).text();
+const page = await Bun.file(join(root, "docs/building/transactions.md")).text();
 
 const folder = await mkdtemp(join(tmpdir(), "carillon-txn-"));
 afterAll(() => rm(folder, { recursive: true }));

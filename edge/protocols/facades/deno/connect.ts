@@ -1,4 +1,4 @@
-/** Deno KV Connect: the calls of the protocol, its metadata, and its errors. docs/deno-kv.md describes it for users. */
+/** Deno KV Connect: the calls of the protocol, its metadata, and its errors. docs/building/deno-kv.md describes it for users. */
 import type { CarillonError } from "../../../../core/errors.ts";
 import { toHex } from "../../../../services/memory/text.ts";
 import type { Service } from "../../../access/service.ts";

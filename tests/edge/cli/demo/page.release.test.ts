@@ -149,7 +149,7 @@ test("an invalid request gets an error with a remedy", async () => {
 
 const withCurl = needs("curl", Bun.which("curl") !== null);
 
-withCurl("docs/demo.md shows what the routes answer", async () => {
+withCurl("docs/start/demo.md shows what the routes answer", async () => {
   // The examples need only two of the regions.
   await using six = await Running.start([
     "demo",
@@ -161,7 +161,7 @@ withCurl("docs/demo.md shows what the routes answer", async () => {
     "async",
   ]);
   const { nodes, url } = six.first as { nodes: { httpPort: number }[]; url: string };
-  const examples = examplesOf(readFileSync(join(import.meta.dir, "../../../../docs/demo.md"), "utf8"));
+  const examples = examplesOf(readFileSync(join(import.meta.dir, "../../../../docs/start/demo.md"), "utf8"));
   expect(examples.length).toBeGreaterThan(4);
   const addresses = new Map([
     ["localhost:4109", url.replace("http://", "")],

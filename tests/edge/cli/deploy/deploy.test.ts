@@ -122,7 +122,7 @@ test(
   "a cluster that exists keeps its groups, settings and keys, with the addresses of the platform",
   async () => {
     const text = blocksOf(
-      readFileSync(join(import.meta.dir, "../../../../docs/configuration.md"), "utf8"),
+      readFileSync(join(import.meta.dir, "../../../../docs/reference/configuration.md"), "utf8"),
       "toml",
     )[0]!;
     const place = join(root, "existing");
@@ -155,9 +155,9 @@ test(
 );
 
 test(
-  "docs/deploy.md shows a command and what it prints",
+  "docs/operating/deploy.md shows a command and what it prints",
   inRealTime(async () => {
-    const page = readFileSync(join(import.meta.dir, "../../../../docs/deploy.md"), "utf8");
+    const page = readFileSync(join(import.meta.dir, "../../../../docs/operating/deploy.md"), "utf8");
     const [typed, ...shown] = blocksOf(page, "sh")[0]!.trim().split("\n");
     const place = join(root, "page");
     mkdirSync(place);

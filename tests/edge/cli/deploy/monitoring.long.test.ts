@@ -126,8 +126,8 @@ withPromtool("each rule fires alone in its trouble, and none for a healthy node"
   expect(runHere(["promtool", "test", "rules", "tests.yml"], { cwd })).toContain("SUCCESS");
 });
 
-test("docs/monitoring.md lists every alert, with its severity", () => {
-  const page = readFileSync(join(import.meta.dir, "../../../../docs/monitoring.md"), "utf8");
+test("docs/operating/monitoring.md lists every alert, with its severity", () => {
+  const page = readFileSync(join(import.meta.dir, "../../../../docs/operating/monitoring.md"), "utf8");
   expect(
     [...page.matchAll(/^\| (\*\*)?`(Carillon\w+)`/gm)].map(([, bold, name]) => [name, bold !== undefined]),
   )

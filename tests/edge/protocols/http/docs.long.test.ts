@@ -1,5 +1,5 @@
 /**
- * docs/http.md, typed line by line into a shell, against a node on a real port; and
+ * docs/reference/http.md, typed line by line into a shell, against a node on a real port; and
  * its tables against the code.
  */
 import { expect, test } from "bun:test";
@@ -9,7 +9,7 @@ import { needs } from "../../../harness/prerequisite.ts";
 import { examplesOf, Reader, runInShell } from "../../../readme/console.ts";
 import { startNodes } from "./nodes.ts";
 
-const page = await Bun.file(new URL("../../../../docs/http.md", import.meta.url)).text();
+const page = await Bun.file(new URL("../../../../docs/reference/http.md", import.meta.url)).text();
 
 needs("curl", Bun.which("curl") !== null)("every line prints what the page shows", async () => {
   await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, undefined, { simulation: false });

@@ -1,4 +1,4 @@
-/** The script of docs/deno-kv.md that copies a database in, as it stands there. */
+/** The script of docs/building/deno-kv.md that copies a database in, as it stands there. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -7,7 +7,7 @@ import { Scratch } from "../etcd/programs.ts";
 import { deno, inDeno, output, root } from "./kit.ts";
 
 const script = /```js\n(\/\/ copy\.js\n.*?)```/s.exec(
-  readFileSync(join(root, "docs/deno-kv.md"), "utf8"),
+  readFileSync(join(root, "docs/building/deno-kv.md"), "utf8"),
 )![1]!;
 const http = { host: "127.0.0.1", port: 0 };
 
