@@ -1,4 +1,4 @@
-/** The nodes without which no new cluster begins (docs/decisions/0089). */
+/** The nodes without which no new cluster begins (docs/design/recovery.md). */
 import type { Context } from "./context.ts";
 import type { Millis, NodeId } from "./ids.ts";
 import type { Topology } from "./topology.ts";

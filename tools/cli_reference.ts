@@ -14,7 +14,7 @@ export function cliReference(): string {
   const blocks = [
     "# CLI reference",
     "<!-- Written by `npm run reference`: change edge/cli/commands instead. -->",
-    "The help text of every command. [The command line](cli.md) explains how to connect, the output formats and the exit codes.",
+    "The help text of every command. [The command line](../building/command-line.md) explains how to connect, the output formats and the exit codes.",
     sections.map(({ title, listed }) => `- **${title}:** ${listed.map(linkTo).join(" · ")}`).join("\n"),
     "## Common flags",
     "Every command accepts these:",

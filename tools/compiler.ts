@@ -1,4 +1,4 @@
-/** How Bun makes an executable of this project. See docs/decisions/0045-machine-code-for-linux-on-x64.md. */
+/** How Bun makes an executable of this project. See docs/design/releases.md. */
 import { thisPlatform } from "./release/platforms.ts";
 
 export interface Wanted {

@@ -1,5 +1,5 @@
 /**
- * Detects an old data directory that returns after its node has voted on another (docs/decisions/0153). The members of a
+ * Detects an old data directory that returns after its node has voted on another (docs/design/recovery.md). The members of a
  * group count how often each acceptor has rejoined it. A directory whose own count is lower lacks promises and votes.
  */
 import type { JournalRecord } from "../effects.ts";

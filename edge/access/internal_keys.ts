@@ -1,6 +1,6 @@
 /**
  * The entries in which the etcd adapter keeps its own state. A node acts on them with all rights: a lease's record
- * deletes keys, and its index names them. So a grant on them holds only at the adapter (decision 0097).
+ * deletes keys, and its index names them. So a grant on them holds only at the adapter (docs/design/adapters.md).
  */
 import type { KeyRange } from "../../services/machines/keys.ts";
 

@@ -1,6 +1,6 @@
 /**
  * Counts what stays open: streams, long polls and watches. They need memory and files, but hardly any CPU time. Watches
- * have their own limits, so that they leave room for the rest (decision 0130).
+ * have their own limits, so that they leave room for the rest (docs/design/calls.md).
  */
 import type { Connection } from "../runtime.ts";
 

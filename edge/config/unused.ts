@@ -1,4 +1,4 @@
-/** Finds settings that are valid, but have no effect in their combination (decision 0098). */
+/** Finds settings that are valid, but have no effect in their combination (docs/design/security.md). */
 import { isS3 } from "../backups/destinations/location.ts";
 import { isPattern } from "./origins.ts";
 import type { SettingKey } from "./settings.ts";

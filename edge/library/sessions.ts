@@ -1,5 +1,5 @@
 /**
- * Sessions, for an embedded node and for the client (decision 0136). A session is the latest position in the results of its
+ * Sessions, for an embedded node and for the client (docs/design/reads.md). A session is the latest position in the results of its
  * calls. Its reads pass that on in the option `session`, which services/call/freshness.ts serves.
  */
 import { formatPosition, start } from "../../core/position.ts";
@@ -20,7 +20,7 @@ export interface Calls extends Omit<api.Session, "transact" | "sessionToken"> {
   readonly callers?: Callers & Pausing;
 }
 
-/** How the client keeps the parts of a call with their caller (decision 0101). */
+/** How the client keeps the parts of a call with their caller (docs/design/calls.md). */
 interface Callers {
   together<T>(start: () => T): T;
   owned<S extends AsyncIterator<unknown>>(stream: S): S;

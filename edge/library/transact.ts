@@ -1,4 +1,4 @@
-/** `Carillon.transact`, for an embedded node and for the client: optimistic concurrency control (decision 0137). */
+/** `Carillon.transact`, for an embedded node and for the client: optimistic concurrency control (docs/design/transactions.md). */
 import { CarillonError, restated } from "../../core/errors.ts";
 import type * as api from "../../services/api.ts";
 import { checkDuration } from "../../services/call/duration.ts";

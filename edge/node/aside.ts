@@ -1,5 +1,5 @@
 /**
- * Sets a copy of the data directory aside before the node discards writes that no peer may have (docs/decisions/0153).
+ * Sets a copy of the data directory aside before the node discards writes that no peer may have (docs/design/recovery.md).
  * The copy is a data directory itself. Only an operator deletes it.
  */
 import type { GroupId } from "../../core/ids.ts";

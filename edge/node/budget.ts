@@ -1,5 +1,5 @@
 /**
- * Divides a node's memory budget among its caches and buffers (decision 0085). Each is a fraction of the budget, up to
+ * Divides a node's memory budget among its caches and buffers (docs/design/store.md). Each is a fraction of the budget, up to
  * its default. They are rarely all full at once; memory_guard.ts handles the rest.
  */
 import { defaultLimits as core, type Limits } from "../../core/limits.ts";

@@ -1,5 +1,5 @@
 /**
- * Tells a new node from one that has lost its disk (docs/decisions/0089). The configuration group records the first
+ * Tells a new node from one that has lost its disk (docs/design/recovery.md). The configuration group records the first
  * journal of every node. A journal that began empty is *unconfirmed* until it turns out to be that one, and no group
  * begins on it meanwhile.
  */

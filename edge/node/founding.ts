@@ -1,5 +1,5 @@
 /**
- * Keeps the first node or region of a cluster from founding it again after the loss of all its disks (docs/decisions/0089). Its
+ * Keeps the first node or region of a cluster from founding it again after the loss of all its disks (docs/design/recovery.md). Its
  * file may list no other region, but the nodes that it has invited keep dialling it. One acceptor that refuses to start stops all.
  */
 import { CarillonError } from "../../core/errors.ts";

@@ -1,6 +1,6 @@
 /**
  * Decides how much history a node's replicas retain beyond their bound on size: more if `store.history` asks for a time,
- * and less if space is short (decision 0126). It also reports how far each history reaches.
+ * and less if space is short (docs/design/store.md). It also reports how far each history reaches.
  */
 import type { GroupId, Micros, Millis } from "../../core/ids.ts";
 import { comparePositions, formatPosition } from "../../core/position.ts";

@@ -1,5 +1,5 @@
 /**
- * An empty file in the data directory holds the cluster's command level during an upgrade (docs/decisions/0162). Earlier releases
+ * An empty file in the data directory holds the cluster's command level during an upgrade (docs/design/releases.md). Earlier releases
  * ignore it, so it can be put beside a node that still runs one. Its name has the level, so it never holds a later upgrade.
  */
 import { currentLevel, type Level, oldestLevel } from "../../services/call/command_levels.ts";

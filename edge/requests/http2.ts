@@ -1,6 +1,6 @@
 /**
  * Moves short requests to one HTTP/2 connection per node, once it has served a batch. A URL does not tell whether a proxy speaks
- * HTTP/2, so the connection is opened in the background, and HTTP/1.1 serves whenever there is none (decision 0077).
+ * HTTP/2, so the connection is opened in the background, and HTTP/1.1 serves whenever there is none (docs/design/calls.md).
  */
 import type { Http2Connection } from "../runtime.ts";
 import {

@@ -1,6 +1,6 @@
 /**
  * Connected UDP sockets for busy peers, each bound to the main socket's port. They spare the kernel a route
- * lookup per datagram, which halves the cost of a send when caches are cold (docs/decisions/0020). Everything
+ * lookup per datagram, which halves the cost of a send when caches are cold (docs/design/links.md). Everything
  * else, including what a connected socket rejects, uses the main socket, so losing one is harmless.
  */
 import type { Datagram } from "../runtime.ts";

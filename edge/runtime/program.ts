@@ -3,7 +3,7 @@
  * program counts as ended only when everything that it started has ended too.
  *
  * On a terminal it stays in our process group, so that prompts, Ctrl-C and Ctrl-Z work. Elsewhere it gets a session
- * of its own. See docs/decisions/0053-child-processes-end-with-the-command.md.
+ * of its own. See docs/design/releases.md.
  */
 import { spawn } from "node:child_process";
 import { constants } from "node:os";

@@ -1,6 +1,6 @@
 /**
  * The vocabulary of the schemas of administration, credentials and settings, on Valibot. A schema gives a type,
- * validation and a part of /openapi.json. Its descriptions become the comments of the published types (decision 0107).
+ * validation and a part of /openapi.json. Its descriptions become the comments of the published types (docs/design/calls.md).
  */
 import { toJsonSchemaDefs } from "@valibot/to-json-schema";
 import * as v from "valibot";

@@ -116,7 +116,7 @@ type IfKnown<R> = R extends readonly [unknown, ...unknown[]] ? unknown
 
 /**
  * It has the fields of this kind, but can be narrowed to any, because earlier statements may have added operations. An
- * exact `kind` would be wrong then, and would not compile with that narrowing (decision 0156).
+ * exact `kind` would be wrong then, and would not compile with that narrowing (docs/design/transactions.md).
  */
 type Expected<Kind> = TxnOutcome & Omit<Extract<TxnOutcome, { kind: Kind }>, "kind">;
 

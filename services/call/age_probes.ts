@@ -1,5 +1,5 @@
 /**
- * Makes an occasional quorum read at every replica that has made none (decision 0157). A bounded read is most needed in an
+ * Makes an occasional quorum read at every replica that has made none (docs/design/reads.md). A bounded read is most needed in an
  * outage, when it is too late to find out how recent the replica is.
  */
 import { groupById, hasGroup, isPartial, metaId } from "../../core/topology.ts";

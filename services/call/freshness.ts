@@ -1,6 +1,6 @@
 /**
  * Reads that need no quorum because the replica is recent enough for them: those with `maxStalenessMs` or `session`
- * (decision 0136). Each falls back to a quorum read, which satisfies any bound and any session.
+ * (docs/design/reads.md). Each falls back to a quorum read, which satisfies any bound and any session.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, Now } from "../../core/ids.ts";

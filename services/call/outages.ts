@@ -1,6 +1,6 @@
 /**
  * Fails requests early when their group has no quorum, so that they do not wait for their timeout and crowd
- * out requests that can succeed. See docs/decisions/0060.
+ * out requests that can succeed. See docs/design/calls.md.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";

@@ -1,5 +1,5 @@
 /**
- * Keeps applications away from the groups that are closed for a restore (decision 0159). It is asked where a replica is read
+ * Keeps applications away from the groups that are closed for a restore (docs/design/recovery.md). It is asked where a replica is read
  * or a command is proposed, so it does not matter how a call got there, or what the node that received it knew.
  */
 import { CarillonError } from "../../core/errors.ts";

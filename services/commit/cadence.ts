@@ -1,6 +1,6 @@
 /**
  * How often a busy route sends. A batch for a distant group costs about twenty packets of parts, votes and acknowledgements,
- * whatever its size. With a batch in every tick of every route, these would fill the node's core (decision 0147).
+ * whatever its size. With a batch in every tick of every route, these would fill the node's core (docs/design/transactions.md).
  */
 import type { Micros, Millis, Stamp } from "../../core/ids.ts";
 import { tickMicros } from "../../core/multi_group.ts";

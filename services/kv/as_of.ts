@@ -1,5 +1,5 @@
 /**
- * Reads as of a time (decision 0126). The node that a client calls turns the time into a position, so replicas and other
+ * Reads as of a time (docs/design/store.md). The node that a client calls turns the time into a position, so replicas and other
  * nodes see only positions.
  */
 import { CarillonError, restated } from "../../core/errors.ts";

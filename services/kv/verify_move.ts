@@ -1,4 +1,4 @@
-/** Compares the entries of a moving range in its source and its target, by count and hash (decision 0154). */
+/** Compares the entries of a moving range in its source and its target, by count and hash (docs/design/placement.md). */
 import type { GroupId } from "../../core/ids.ts";
 import { readable } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";

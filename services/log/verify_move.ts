@@ -1,5 +1,5 @@
 /**
- * Compares a batch of moving logs in its source and its target, by count and hash (decision 0154). Records never change, so
+ * Compares a batch of moving logs in its source and its target, by count and hash (docs/design/placement.md). Records never change, so
  * most are compared while the logs are in use.
  */
 import type { GroupId } from "../../core/ids.ts";

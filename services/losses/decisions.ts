@@ -1,7 +1,7 @@
 /**
  * A group that is recovered from a lagging copy parks commands again whose decision it had logged. The other groups may
  * have dropped that decision since, and take its queries for those of a lagging replica. These are the facts from which
- * the check of the cluster finds such commands (decision 0151).
+ * the check of the cluster finds such commands (docs/design/recovery.md).
  */
 import type { GroupId } from "../../core/ids.ts";
 import { latest } from "../../core/position.ts";

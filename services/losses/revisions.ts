@@ -1,5 +1,5 @@
 /**
- * Keeps etcd's revisions rising when their counter is lost (decision 0152). The configuration group records roughly how
+ * Keeps etcd's revisions rising when their counter is lost (docs/design/recovery.md). The configuration group records roughly how
  * far they have come, and after a loss they continue well above that.
  */
 import { CarillonError } from "../../core/errors.ts";

@@ -1,4 +1,4 @@
-/** The groups that a log replica waits for before it applies a command of a spanning group (docs/decisions/0017). */
+/** The groups that a log replica waits for before it applies a command of a spanning group (docs/design/transactions.md). */
 import type { GroupId } from "../../core/ids.ts";
 import { Reader } from "../memory/bytes.ts";
 import { headerBytes, keyedBit, logService, multicastService, readKey } from "../machines/command.ts";

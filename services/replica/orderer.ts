@@ -95,7 +95,7 @@ export interface MultiGroupOrderer {
   observe(stamp: Stamp): void;
 }
 
-/** Keeps the requests through one node in real-time order, although other nodes serve some of them (decision 0094). */
+/** Keeps the requests through one node in real-time order, although other nodes serve some of them (docs/design/ordering.md). */
 export interface SessionOrder {
   /** The latest timestamp that this node's callers may have seen. */
   latest(): Stamp;

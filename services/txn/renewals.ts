@@ -1,5 +1,5 @@
 /**
- * The proposer's side of a check with `unrenewedSince` (decision 0156). A renewal keeps the entry's version, and only a
+ * The proposer's side of a check with `unrenewedSince` (docs/design/transactions.md). A renewal keeps the entry's version, and only a
  * replica's history knows when it happened. So one replica checks up to its own position, and the command checks from there.
  */
 import type { GroupId } from "../../core/ids.ts";

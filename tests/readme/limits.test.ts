@@ -251,7 +251,9 @@ function numbersIn(cell: string): number[] {
     .map(([, digits, unit]) => Number(digits!.replaceAll(" ", "")) * (units[unit ?? ""] ?? 1));
 }
 
-const rows = [...readFileSync(join(root, "docs/reference/limits.md"), "utf8").matchAll(/^\| (.+?) \| (.+?) \|/gm)]
+const rows = [
+  ...readFileSync(join(root, "docs/reference/limits.md"), "utf8").matchAll(/^\| (.+?) \| (.+?) \|/gm),
+]
   .filter(([, name]) => name !== "Limit" && name !== "---")
   .map(([, name, value]) => ({
     value: value!,

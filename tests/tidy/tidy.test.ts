@@ -36,11 +36,12 @@ describe("tidy", () => {
   test("all of edge has a layer, and the architecture lists them from the top", () => {
     const present = new Set(tree.sources.flatMap(({ path }) => edgeLayerOf(path) ?? []));
     expect([...present].sort()).toEqual(edgeLayers.toSorted());
-    const section =
-      readFileSync(`${root}/ARCHITECTURE.md`, "utf8").split("### The layers of edge")[1].split("\n#")[0];
+    const section = readFileSync(`${root}/ARCHITECTURE.md`, "utf8").split("### The layers of edge")[1]!.split(
+      "\n#",
+    )[0]!;
     const listed = [...section.matchAll(/^\| (.*?) \|/gm)].flatMap((
       [, cell],
-    ) => [...cell.matchAll(/\[(\w+)/g)]);
+    ) => [...cell!.matchAll(/\[(\w+)/g)]);
     expect(listed.map(([, name]) => name)).toEqual(edgeLayers.toReversed());
   });
 

@@ -1,6 +1,6 @@
 /**
  * Limits signature checks. A forged JWT looks like a valid one until its signature has been checked, so the budget is
- * split by what is known beforehand, and a flood can exhaust only its own share (decision 0065).
+ * split by what is known beforehand, and a flood can exhaust only its own share (docs/design/security.md).
  */
 import { Bucket, type Rate } from "../../network/link/bucket.ts";
 import { subnet } from "../../network/link/handshake_budget.ts";

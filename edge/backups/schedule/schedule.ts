@@ -1,5 +1,5 @@
 /**
- * Makes this node's share of the scheduled backups (docs/decisions/0134). Backups are due at multiples of the interval, so
+ * Makes this node's share of the scheduled backups (docs/design/recovery.md). Backups are due at multiples of the interval, so
  * all regions take their snapshots at the same time without a message. A snapshot cannot be taken later, so each writer
  * of a part takes one, and holds it until the part is verified or the next is due.
  */

@@ -1,6 +1,6 @@
 /**
  * Invariant: every parked command can still be decided. One whose decision no group remembers is aborted, because a commit
- * could apply a write that its caller has seen fail, or has repeated (decision 0151).
+ * could apply a write that its caller has seen fail, or has repeated (docs/design/recovery.md).
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { groupName, hasGroup, nextGroupOf } from "../../../core/topology.ts";

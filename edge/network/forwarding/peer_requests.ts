@@ -1,5 +1,5 @@
 /**
- * Peer calls and HTTP requests between nodes, over the channels of the link (decision 0064). Nothing is sent to a node, not even a
+ * Peer calls and HTTP requests between nodes, over the channels of the link (docs/design/links.md). Nothing is sent to a node, not even a
  * handshake, until its link is up, which proves that it holds a member's key.
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";

@@ -1,6 +1,6 @@
 /**
  * Keeps this node apart from peers whose release cannot apply its commands, because a replica that skips a command
- * diverges permanently (docs/decisions/0112). Every message passes here, and every heartbeat shows its sender's release:
+ * diverges permanently (docs/design/releases.md). Every message passes here, and every heartbeat shows its sender's release:
  *
  * - 0.2.0 or a later release is admitted, until the cluster has a higher level. It keeps older nodes out in the same way.
  * - c2bd5cb and d04397d are refused.

@@ -99,7 +99,7 @@ function useMiddleware(server: ServerContext): void {
   });
 }
 
-/** Serves the get and put of one key, appends and batches without Hono's context and promise chain (decision 0061). */
+/** Serves the get and put of one key, appends and batches without Hono's context and promise chain (docs/design/calls.md). */
 function withShortcut(server: ServerContext): App["fetch"] {
   const { hono, access: { admission }, options: { origins = [] } } = server;
   const keyPath = honoPath("/v1/kv/{key}");

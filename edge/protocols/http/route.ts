@@ -1,7 +1,7 @@
 /**
  * A route is declared once. The declaration gives its registration with Hono, the checks and the parsing of its requests,
  * the headers of its responses and its part of /openapi.json. What all reads or all writes have follows from the record
- * of its operation (decision 0123).
+ * of its operation (docs/design/calls.md).
  */
 import type { CallOptions, Consumer, IdempotentOptions, Log, ReadOptions } from "../../../services/api.ts";
 import type { Operation as Recorded } from "../../../services/operations/operation.ts";

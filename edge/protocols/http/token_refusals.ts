@@ -1,4 +1,4 @@
-/** Responses to invalid tokens. Anyone can cause them at any rate, so they must not use up the node (decision 0065). */
+/** Responses to invalid tokens. Anyone can cause them at any rate, so they must not use up the node (docs/design/security.md). */
 import type { CarillonError } from "../../../core/errors.ts";
 import { Bucket } from "../../network/link/bucket.ts";
 import type { Timers } from "../../util/timer.ts";

@@ -1,7 +1,7 @@
 /**
  * The audit trail: one entry of the configuration group for each administrative request. A request never fails because
  * its record cannot be stored, since recovery and partial backups must work without a quorum. The record is then a node
- * event immediately, and is stored when the quorum returns, unless the node stops first (decision 0066).
+ * event immediately, and is stored when the quorum returns, unless the node stops first (docs/design/security.md).
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Kv } from "../../../services/api.ts";

@@ -1,6 +1,6 @@
 /**
  * The credentials that a node knows: those of its configuration file, and those stored in the configuration group. The
- * stored ones are one JSON value, so that a change is atomic and one read is enough to catch up (decision 0066).
+ * stored ones are one JSON value, so that a change is atomic and one read is enough to catch up (docs/design/security.md).
  */
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Entry, Kv } from "../../../services/api.ts";
@@ -109,7 +109,7 @@ export class CredentialStore {
 
   /**
    * Resolves once this node has every credential that was stored before the call. Concurrent callers share one read.
-   * Rejects with an error of status 503 if it cannot tell, and then has those of its own replica (decision 0100).
+   * Rejects with an error of status 503 if it cannot tell, and then has those of its own replica (docs/design/security.md).
    */
   catchUp(): Promise<void> {
     if (this.#options.kv === null) return Promise.resolve();

@@ -1,5 +1,5 @@
 /**
- * Erases values that have moved to another group or node from this node's files (decision 0140). They outlast the move
+ * Erases values that have moved to another group or node from this node's files (docs/design/store.md). They outlast the move
  * in the history, in dead items of data files, in checkpoints and in the journal, and a quiet node would keep all of these.
  *
  * The file "erasure" records whether an erasure is due. It begins again after a restart.

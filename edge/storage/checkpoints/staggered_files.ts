@@ -1,5 +1,5 @@
 /**
- * Spreads the store's writes over time, and staggers them between nodes (decision 0084). All replicas write the same
+ * Spreads the store's writes over time, and staggers them between nodes (docs/design/store.md). All replicas write the same
  * files at the same moment, and a large write delays the journal's syncs. So while clients write, a file is written in
  * small synced pieces, each in this node's turn.
  */

@@ -18,7 +18,7 @@ export interface Recovery {
   readonly fresh: boolean;
   /**
    * Records that this node acknowledged may be missing. The node does not vote until the other acceptors have
-   * responded (docs/decisions/0007), and then calls `rejoined`.
+   * responded (docs/design/recovery.md), and then calls `rejoined`.
    */
   readonly rejoining: boolean;
   /**

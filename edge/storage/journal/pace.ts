@@ -1,6 +1,6 @@
 /**
  * Spreads the zero-filling of a file over time while the journal is written. All replicas need their next segment at
- * the same moment, and at full speed it delays the syncs of every one of them (decision 0145).
+ * the same moment, and at full speed it delays the syncs of every one of them (docs/design/journal.md).
  */
 import type { Millis } from "../../../core/ids.ts";
 import type { Clock, Pace } from "../../runtime.ts";

@@ -1,6 +1,6 @@
 /**
  * Runs the operations that other nodes request. The requesting node has authorized and admitted its caller, unless it passes
- * on a token, and the link has authenticated that node as a member (decision 0110).
+ * on a token, and the link has authenticated that node as a member (docs/design/calls.md).
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";

@@ -1,5 +1,5 @@
 /**
- * Makes a snapshot linearizable (decision 0093). Positions need not follow real time: neither those of different groups,
+ * Makes a snapshot linearizable (docs/design/reads.md). Positions need not follow real time: neither those of different groups,
  * nor those of a parked command and the writes that overtake it. So a snapshot may show a write without an earlier one,
  * and is returned only if all of it was current at one moment. If writes prevent that, a read lock creates such a moment.
  */

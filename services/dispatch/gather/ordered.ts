@@ -1,5 +1,5 @@
 /**
- * Streams of deliveries and commands on any node. The core merges the groups if this node has them all (decision 0113).
+ * Streams of deliveries and commands on any node. The core merges the groups if this node has them all (docs/design/ordering.md).
  * Otherwise each comes from its nearest replica.
  */
 import { CarillonError } from "../../../core/errors.ts";

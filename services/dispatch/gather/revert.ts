@@ -1,5 +1,5 @@
 /**
- * `kv.revert` on any node (decision 0126). It undoes the changes between two positions: `to`, and `from`, at which it
+ * `kv.revert` on any node (docs/design/store.md). It undoes the changes between two positions: `to`, and `from`, at which it
  * began. Each write checks that its key is still as it was at `from`, so a concurrent write is never lost. It makes a
  * revert of one transaction fail, and a larger one skip that key.
  */

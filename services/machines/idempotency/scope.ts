@@ -1,6 +1,6 @@
 /**
  * The scope of an idempotency record: the keys and logs of its command in this group. A move takes along only the records
- * whose scope it touches (decision 0155).
+ * whose scope it touches (docs/design/services.md).
  *
  *   scope: for each part: result u16 · from · to (empty for a single key or log)
  *   name:  bytes shared with the preceding `from` u8 · length of the rest u8 · rest

@@ -1,5 +1,5 @@
 /**
- * Counts the commands that change etcd's keys, whichever API they come from (decision 0128). The first such change of a
+ * Counts the commands that change etcd's keys, whichever API they come from (docs/design/adapters.md). The first such change of a
  * command is preceded by a write of the counter's entry, and each written key gets the revision in its content type.
  *
  * The entry may be on disk, so its value is also kept here, and in a checkpoint section: counter · heldFrom u53.

@@ -1,6 +1,6 @@
 /**
  * Computes a commit vote before the earlier conflicting commands are decided, if each of their outcomes gives the same
- * vote. Otherwise a queue on one key would advance by one command for each message between the groups (decision 0117).
+ * vote. Otherwise a queue on one key would advance by one command for each message between the groups (docs/design/transactions.md).
  *
  * Nothing here is replicated state. Replicas may become certain at different times, but never of different votes.
  */

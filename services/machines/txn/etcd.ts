@@ -1,5 +1,5 @@
 /**
- * Applies the operations of the etcd adapter (decision 0081). They read the version, revisions and lease of a key as an
+ * Applies the operations of the etcd adapter (docs/design/adapters.md). They read the version, revisions and lease of a key as an
  * update reads its entry, so they need no check, and cannot lose a race with each other.
  */
 import { comparePositions, type Position } from "../../../core/position.ts";

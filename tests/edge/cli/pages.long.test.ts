@@ -17,7 +17,7 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 const withCurl = needs("curl", Bun.which("curl") !== null);
 const path = (): string => pathWith(folder);
 
-test.each([["cli.md", 12], ["history.md", 5]])(
+test.each([["building/command-line.md", 12], ["building/history.md", 5]])(
   "docs/%s shows what the commands print",
   async (page, least) => {
     await using node = await Running.start(["dev", "--port", "0"]);

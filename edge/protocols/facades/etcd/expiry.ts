@@ -1,5 +1,5 @@
 /**
- * Expires leases (decision 0082). Every node with an etcd port times each lease on its monotonic clock, from when it
+ * Expires leases (docs/design/adapters.md). Every node with an etcd port times each lease on its monotonic clock, from when it
  * saw the last renewal, and the revocation checks that there was no later one. So no node can end a lease early.
  *
  * Holders cannot renew during an outage. After one, and after an election, every lease gets its full TTL again.

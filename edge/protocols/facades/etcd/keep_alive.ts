@@ -1,6 +1,6 @@
 /**
  * One LeaseKeepAlive stream. Many clients keep working under a lock whose keep-alives fail, so a renewal is never refused
- * for load: it waits (decision 0130).
+ * for load: it waits (docs/design/calls.md).
  */
 import type { Decoded } from "../protobuf.ts";
 import { Call, type Duplex, latch } from "./call.ts";

@@ -1,5 +1,5 @@
 /**
- * How etcd's data is stored in ordinary entries, all in one group (decision 0081). Keys here are binary strings.
+ * How etcd's data is stored in ordinary entries, all in one group (docs/design/adapters.md). Keys here are binary strings.
  *
  *   etcd/counter                   the revision; the replicas write it
  *   etcd/keys/KEY                  the value; the content type has the version, revisions and lease

@@ -1,5 +1,5 @@
 /**
- * Converts between etcd's revisions and positions (decision 0128). The revision at a position is the value that the
+ * Converts between etcd's revisions and positions (docs/design/adapters.md). The revision at a position is the value that the
  * counter's entry had there. Until the cluster has command level 3 there is no counter, and it is the timestamp.
  */
 import { CarillonError } from "../../../../core/errors.ts";

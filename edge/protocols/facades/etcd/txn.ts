@@ -95,7 +95,7 @@ async function attempts(
 
 /**
  * Null if the reads need not be repeated. They may not be linearizable if a multi-group transaction was parked at their
- * position (decision 0093). The keys of both branches are checked, because a repeat may take the other branch.
+ * position (docs/design/reads.md). The keys of both branches are checked, because a repeat may take the other branch.
  */
 async function positionToRepeatAt(
   call: Call,

@@ -1,5 +1,5 @@
 /**
- * The one reader of a node that follows all of etcd's keys, while there are watchers (decision 0129). It hands each event to
+ * The one reader of a node that follows all of etcd's keys, while there are watchers (docs/design/adapters.md). It hands each event to
  * the watchers that are in step, and never waits for a client.
  */
 import { sleep } from "../../../util/timer.ts";

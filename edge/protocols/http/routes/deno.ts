@@ -71,7 +71,7 @@ async function serve(server: ServerContext, request: Request, service: Service):
 
 /**
  * A Deno program has one connection to a database, and Bun and Deno limit its streams. A watch beyond that gets the current
- * entries and ends. Its client opens it again after a pause, and skips entries that it has seen (decision 0130).
+ * entries and ends. Its client opens it again after a pause, and skips entries that it has seen (docs/design/calls.md).
  */
 async function firstOf(
   open: (signal: AbortSignal) => AsyncIterable<Uint8Array>,

@@ -5,7 +5,7 @@
  *
  *   startup → drain → down → cruise → refill → up → down → …      and now and then probe-rtt
  *
- * Decision 0121 lists the departures from the draft.
+ * docs/design/links.md lists the departures from the draft.
  */
 import type { Millis } from "../../../../../core/ids.ts";
 import { type Acked, type Congestion, initialWindowBytes, type Lost } from "../congestion.ts";
