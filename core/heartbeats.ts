@@ -154,7 +154,7 @@ export class Heartbeats {
         rejoins.onHeartbeat(from, message);
       }
     }
-    // A node of 3731bca9 that has yet to learn of level 2 hosts groups whose data it must not get.
+    // A node of 0.1.2 that has yet to learn of level 2 hosts groups whose data it must not get.
     const isLate = this.#context.isSparse && (message.mode ?? "dense") === "dense";
     for (const beat of message.beats) {
       const group = this.#groups.get(beat.group);

@@ -244,7 +244,7 @@ export const heldUnknown: Millis = -1;
 
 /**
  * Why the sender sends heartbeats (see contacts.ts): the receiver is its `neighbour`, it has to `watch` the receiver for a
- * while, or it only `reply`s. `dense`: it runs 3731bca9, and hosts every group until it has learned of level 2.
+ * while, or it only `reply`s. `dense`: it runs 0.1.2, and hosts every group until it has learned of level 2.
  */
 export type HeartbeatMode = "dense" | "neighbour" | "watch" | "reply";
 
@@ -267,7 +267,7 @@ export interface Heartbeat {
   /** A change means that the sender has restarted. */
   readonly incarnation: number;
   readonly sequence: number;
-  /** Absent if the sender is older than 3731bca9. The link does not pass such a heartbeat on. */
+  /** Absent if the sender is older than 0.1.2. The link does not pass such a heartbeat on. */
   readonly mode?: HeartbeatMode;
   /** The newest command level of the sender's release, from 3 on. The link sets it. */
   readonly level?: number;

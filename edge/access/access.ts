@@ -81,7 +81,7 @@ export interface Credentials {
   readonly token: string | null;
   /** Where the protocol carries the token, for the error about a missing token. */
   readonly tokenField: string;
-  /** A node of 3731bca9 has forwarded the request, because it lacks the data. Any client can claim this, so it must never grant anything. */
+  /** A node of 0.1.2 has forwarded the request, because it lacks the data. Any client can claim this, so it must never grant anything. */
   readonly isForwarded?: boolean;
   /** The request belongs to a restore. With the right `admin`, it may use closed data. */
   readonly isRestore?: boolean;
@@ -196,7 +196,7 @@ export class Access {
       return new Session(this.#restoreStages, caller);
     }
     if (!isForwarded) return new Session(this.#stages, caller);
-    // The etcd adapter of 3731bca9 forwards with the client's token. A false claim to be forwarded gains nothing while such a node
+    // The etcd adapter of 0.1.2 forwards with the client's token. A false claim to be forwarded gains nothing while such a node
     // runs, since it serves the internal entries on its own HTTP port.
     const mayBeAdapter = this.#node.carillon.commandLevel?.() === 2;
     // That node has sampled the request's writes itself.

@@ -50,7 +50,7 @@ export function remoteWatch(
             if (isCaughtUp && isRequested) break;
           }
         } catch (error) {
-          // Nodes of 3731bca9 refuse the parameter.
+          // Nodes of 0.1.2 refuse the parameter.
           if (
             error instanceof CarillonError && error.facts["parameter"] === "stalls" && query.has("stalls")
           ) query.delete("stalls");

@@ -38,7 +38,7 @@ export interface ConfigStoreOptions {
   readonly keys: () => PublicKeys;
   /** Includes the configuration group. */
   readonly view: () => NodeView;
-  /** Whether no node is older than 3731bca9, not even one that is down. Default false. */
+  /** Whether no node is older than 0.1.2, not even one that is down. Default false. */
   readonly isUnmixed?: () => boolean;
   /** Adds what follows from the rest of a document. Returns the same one if nothing is missing. */
   readonly complete?: (document: ClusterDocument) => ClusterDocument;

@@ -202,7 +202,7 @@ export class Reconciler {
       const catalog = document.groups.find(({ spans }) => spans.length === 0)!.id;
       const both = view().groups.filter(({ group }) => [catalog, metaId, id].includes(group));
       if (both.every(({ pendingCommands }) => pendingCommands === 0)) {
-        // Transactions from before 3731bca9 can be replayed only with the state of all their groups.
+        // Transactions from before 0.1.2 can be replayed only with the state of all their groups.
         await makeCheckpoints();
         MARK: mark?.("group removal: a node has checkpointed the other groups");
         if (!this.#closing.signal.aborted) await configStore.change(closeGroup(id, self));

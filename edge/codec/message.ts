@@ -51,7 +51,7 @@ const kind = {
   /** These go only to nodes whose heartbeats have a mode, or that have sent a report. */
   submit: 21,
   receipt: 22,
-  // 23 and 24 are reserved: 3731bca9 decodes them, but no release sends them.
+  // 23 and 24 are reserved: 0.1.2 decodes them, but no release sends them.
   reports: 25,
   noted: 26,
   /** These need command level 3. */
@@ -68,7 +68,7 @@ const outcomes: readonly TraceOutcome[] = ["asked", "kept", "missed", "forgotten
 const modes: readonly HeartbeatMode[] = ["dense", "neighbour", "watch", "reply"];
 /**
  * A heartbeat's sequence number also carries its mode and level, because receivers need only a number that increases. The
- * mode is the remainder modulo 4. The level is 1 more than the quotient by this number, which is 0 before 3731bca9.
+ * mode is the remainder modulo 4. The level is 1 more than the quotient by this number, which is 0 before 0.1.2.
  */
 const modesFrom = 2 ** 48;
 

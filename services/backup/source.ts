@@ -55,7 +55,7 @@ export type SourceItem =
 
 interface SourceArgs extends Pick<BackupOptions, "partial" | "scheduled" | "timeoutMs"> {
   readonly group: GroupId;
-  /** The reader understands `absentLogs`. 3731bca9 neither sends this nor reads it. */
+  /** The reader understands `absentLogs`. 0.1.2 neither sends this nor reads it. */
   readonly mayOmitLogs?: boolean;
   /** The reader is on this node, which limits its own backups. */
   readonly isLocal?: boolean;

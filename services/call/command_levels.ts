@@ -21,7 +21,7 @@ import {
 } from "../machines/command.ts";
 import { readDate } from "../machines/log/time.ts";
 
-/** 2: 3731bca9, the oldest release that may run beside this one. 3: 0.2.0. */
+/** 2: 0.1.2, the oldest release that may run beside this one. 3: 0.2.0. */
 export type Level = 2 | 3 | 4;
 export const oldestLevel: Level = 2;
 export const currentLevel: Level = 4;

@@ -27,7 +27,7 @@ const request = 16;
 const response = 17;
 
 /**
- * The keys that record each level. 3731bca9 reads the first two, in this order. The later levels follow from the newest down,
+ * The keys that record each level. 0.1.2 reads the first two, in this order. The later levels follow from the newest down,
  * so a cluster skips those that it does not need.
  */
 const keys: readonly (readonly [Level, Readonly<Record<string, string>>])[] = [

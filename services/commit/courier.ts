@@ -18,7 +18,7 @@ export function anyIncarnation(node: NodeId): Origin {
 export interface CourierOptions {
   readonly orderer: Orderer;
   readonly codec: Codec;
-  /** False while some node may run 3731bca9. */
+  /** False while some node may run 0.1.2. */
   readonly hasLevel3: () => boolean;
 }
 

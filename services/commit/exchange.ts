@@ -28,7 +28,7 @@ export interface ExchangeOptions {
   readonly local: LocalVotes;
   readonly stalls: Pick<Stalls, "causesAt">;
   readonly commitsKept: number;
-  /** False while some node may run 3731bca9. */
+  /** False while some node may run 0.1.2. */
   readonly hasLevel3: () => boolean;
   readonly onVote: (group: GroupId, reported: Reported) => void;
 }

@@ -1,5 +1,5 @@
 /**
- * The notes on commit votes for a cluster that may still have nodes of 3731bca9. Those take a vote as proof that all earlier
+ * The notes on commit votes for a cluster that may still have nodes of 0.1.2. Those take a vote as proof that all earlier
  * commands are ready, so a vote with predecessors is sent as `waiting`. Heads and fields are as in vote_notes.ts.
  *
  *   18 query:             as 25

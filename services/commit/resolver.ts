@@ -36,7 +36,7 @@ export interface ResolverOptions {
   readonly replicas: Pick<Replicas, "ofUsers" | "replicaOf">;
   /** From this number of stored commits on, a group is told which it may drop. */
   readonly commitsKept: number;
-  /** False while some node may run 3731bca9. */
+  /** False while some node may run 0.1.2. */
   readonly hasLevel3: () => boolean;
 }
 
@@ -198,7 +198,7 @@ export class Resolver {
   }
 
   #markReady(entry: Entry, isVoid: boolean): void {
-    // A node of 3731bca9 reports a superseded command as absent, without its predecessors. So the successors wait for a
+    // A node of 0.1.2 reports a superseded command as absent, without its predecessors. So the successors wait for a
     // vote that no longer names it.
     if (isVoid && !this.#options.hasLevel3()) return;
     entry.isReady = true;

@@ -121,7 +121,7 @@ export class StateHasher {
   }
 
   /**
-   * Leaves out the responses, one of which d04397d stored differently, and keys that are near their expiry: a
+   * Leaves out the responses, one of which 0.1.0 stored differently, and keys that are near their expiry: a
    * transaction of another group may drop those a moment before this replica applies it.
    */
   async #ofIdempotencyRecords(items: Items): Promise<string> {

@@ -33,7 +33,7 @@ export async function revisionAfterLoss(
     );
   }
   const recorded = Number(new TextDecoder().decode((await meta?.machine.read(recordKey))?.bytes));
-  // In a cluster that 0.1.0 has served, revisions began at a timestamp.
+  // In a cluster that 0.1.x has served, revisions began at a timestamp.
   const reached = recorded > 0 || await context.upgraded.isNative(options)
     ? recorded
     : Math.floor(context.now());

@@ -8,7 +8,7 @@
  *            5: the history of the machine before it, 6: gaps and borrowed positions
  *
  * The sections and their order depend on the replica's groups and machines, so a replica rejects the checkpoint of a
- * different one. Version 3 (3731bca9) has no history. Version 2 (d04397d) has no data files: the machine sections contain all values.
+ * different one. Version 3 (0.1.2) has no history. Version 2 (0.1.0) has no data files: the machine sections contain all values.
  */
 import type { Position } from "../../core/position.ts";
 import { Reader, type Writer } from "../memory/bytes.ts";
@@ -74,7 +74,7 @@ export class CheckpointItems implements Items {
   #head = true;
   readonly #version: number;
 
-  /** Without `hasHistory`, 3731bca9 can read the checkpoint. */
+  /** Without `hasHistory`, 0.1.2 can read the checkpoint. */
   constructor(sections: readonly Section[], position: Position, files: DataFiles, hasHistory = false) {
     this.#version = hasHistory ? version : versionWithoutHistory;
     this.files = new FilesItems(files, hasHistory);

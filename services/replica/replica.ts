@@ -87,7 +87,7 @@ export class Replica {
   onLost: () => void = () => {};
   /** Called when the replica is blocked before transactions with groups of which this node has no replica. */
   onBlocked: NonNullable<SubscribeOptions["onBlocked"]> = () => {};
-  /** Whether its checkpoints include the history, which 3731bca9 cannot read. Never becomes false again. */
+  /** Whether its checkpoints include the history, which 0.1.2 cannot read. Never becomes false again. */
   storesHistory = false;
   /** Why callers must not get this replica now; null if they may. */
   withheld: string | null = null;

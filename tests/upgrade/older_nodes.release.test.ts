@@ -104,7 +104,7 @@ needsRelease("c2bd5cb", "3731bca9")(
     await stop(n1, n2, n3);
     n1.start(current);
     n2.start(between.command);
-    expect(await refusalOf(n2, n1)).toContain("Start n3 with 0.1.0 (3731bca9) or later, or upgrade n2");
+    expect(await refusalOf(n2, n1)).toContain("Start n3 with 0.1.2 or later, or upgrade n2");
 
     n3.start(between.command);
     await cluster.ready();

@@ -1,6 +1,6 @@
 /**
  * Tracks the outcomes of unvoted multi-group commands (see multi_group.ts), which only releases
- * before 3731bca9 proposed, from the logs that this node replicates.
+ * before 0.1.2 proposed, from the logs that this node replicates.
  *
  * Any node that sees unvoted commands forwards them to the groups that lack them, so that
  * they complete even if their proposer has crashed. A node that skipped part of a log by installing

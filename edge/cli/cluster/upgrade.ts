@@ -15,7 +15,7 @@ export async function hold(call: Call): Promise<number> {
   const { level } = (await peek({ disk, crc32: runtime.crc32 }, await disk.list())).state;
   if (level === undefined || level >= currentLevel) {
     const why = level === undefined
-      ? "has no command level yet; upgrade all nodes to 0.1.0 (3731bca9) or 0.2.0 first"
+      ? "has no command level yet; upgrade all nodes to 0.1.2 or 0.2.0 first"
       : `already has command level ${level}, the newest of this executable`;
     throw new CarillonError("config", `Cannot hold the upgrade: ${path} ${why}. Nothing was changed`);
   }

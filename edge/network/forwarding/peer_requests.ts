@@ -21,7 +21,7 @@ import { type CallHandler, Responder } from "./responder.ts";
 /** How long a request waits for the link to a peer that is not suspected, as after a restart of either node. */
 const connectMs: Millis = 2_000;
 const pollMs: Millis = 5;
-/** A probe is a `seek` for this name, which no replica can have. 3731bca9 sends requests only after an offer of one byte. */
+/** A probe is a `seek` for this name, which no replica can have. 0.1.2 sends requests only after an offer of one byte. */
 const probeName = "requests:1";
 const probeMs: Millis = 250;
 const probesMax = 12;

@@ -3,8 +3,8 @@
  * diverges permanently (docs/design/releases.md). Every message passes here, and every heartbeat shows its sender's release:
  *
  * - 0.2.0 or a later release is admitted, until the cluster has a higher level. It keeps older nodes out in the same way.
- * - c2bd5cb and d04397d are refused.
- * - 3731bca9 would pass our commands on to those two. So it is admitted only once every node of the cluster is known to
+ * - 0.1.1 and 0.1.0 are refused.
+ * - 0.1.2 would pass our commands on to those two. So it is admitted only once every node of the cluster is known to
  *   have level 2, and only until the cluster has a higher level.
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
@@ -16,7 +16,7 @@ import { oldestLevel } from "../../../services/call/command_levels.ts";
 const gatedLevel = 3;
 /** A refused peer that has been silent for this long has stopped, and may return with another release. */
 const silentMs: Millis = 3_000;
-/** A peer of 3731bca9 is usually admitted within a round of heartbeats, which is not worth a report. */
+/** A peer of 0.1.2 is usually admitted within a round of heartbeats, which is not worth a report. */
 const reportAfterMs: Millis = 2_000;
 
 export interface ReleaseGateOptions {
@@ -69,7 +69,7 @@ export class ReleaseGate {
 
   /**
    * Call when the journal may get commands of this release. Until then, any release may still run on the directory, so
-   * a node that was upgraded too early can go back. Afterwards, 3731bca9 may do so only if it can meet no older node.
+   * a node that was upgraded too early can go back. Afterwards, 0.1.2 may do so only if it can meet no older node.
    */
   onCommands(): void {
     if (this.#markedLevel === 0) this.#mark(this.#clusterLevel || gatedLevel);
@@ -158,8 +158,8 @@ export class ReleaseGate {
     if (level < oldestLevel) {
       const steps = this.#markedLevel > 0
         ? "The cluster has been upgraded without it, so upgrade it too"
-        : "Upgrade all nodes to 0.1.0 (3731bca9) first, this one included, or stop all nodes and upgrade them together";
-      return `node ${name} is refused, because it runs 0.1.0 (c2bd5cb) or 0.1.0 (d04397d), which cannot run beside ` +
+        : "Upgrade all nodes to 0.1.2 first, this one included, or stop all nodes and upgrade them together";
+      return `node ${name} is refused, because it runs 0.1.1 or 0.1.0, which cannot run beside ` +
         `this release. ${steps}`;
     }
     if (this.#provenLevel > 0) {
@@ -167,7 +167,7 @@ export class ReleaseGate {
         `which the cluster uses. Upgrade it`;
     }
     const others = this.#unproven().map(nameOf).join(", ");
-    return `node ${name} is refused, because it runs 0.1.0 (3731bca9), and ${others} may run an older release, to which ` +
-      `it would pass this node's commands. Start ${others} with 0.1.0 (3731bca9) or later, or upgrade ${name}`;
+    return `node ${name} is refused, because it runs 0.1.2, and ${others} may run an older release, to which ` +
+      `it would pass this node's commands. Start ${others} with 0.1.2 or later, or upgrade ${name}`;
   }
 }

@@ -11,7 +11,7 @@ import { allowsOrigin } from "../../config/origins.ts";
 import { restoreHeader } from "../../requests/send.ts";
 import type { HttpOptions, ServerContext } from "./context.ts";
 
-/** Names the node that has forwarded a request: one with `?node=`, or any for whose data 3731bca9 has no replica. */
+/** Names the node that has forwarded a request: one with `?node=`, or any for whose data 0.1.2 has no replica. */
 export const hopHeader = "carillon-hop";
 /** Marks a forwarded request whose caller may lack rights. It can only make the receiver refuse the request. */
 export const restrictedHeader = "carillon-restricted";

@@ -30,7 +30,7 @@ export interface Head {
   readonly groups: readonly Resume[];
   /** The data files that it refers to. */
   readonly files: readonly string[];
-  /** The checkpoint has the format of d04397d, which stores all values inline. */
+  /** The checkpoint has the format of 0.1.0, which stores all values inline. */
   readonly isOld: boolean;
 }
 
@@ -44,7 +44,7 @@ export const headBytesMax: number = 32 << 20;
 
 const checksumBytes = 16;
 const version = 2;
-/** Written by d04397d. Its checkpoints refer to no data files. */
+/** Written by 0.1.0. Its checkpoints refer to no data files. */
 const oldVersion = 1;
 const kinds: Readonly<Record<BlockKind, number>> = { head: 1, body: 2, end: 3 };
 

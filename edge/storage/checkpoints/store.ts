@@ -23,7 +23,7 @@ export interface Stored {
   readonly files: readonly string[];
   /** Null if its head cannot be read. */
   readonly groups: readonly GroupId[] | null;
-  /** In the format of d04397d. */
+  /** In the format of 0.1.0. */
   readonly isOld: boolean;
 }
 

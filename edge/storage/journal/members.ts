@@ -39,7 +39,7 @@ export interface Members {
   readonly order: Order;
   /** The groups that the node is a member of. */
   readonly groups: readonly Group[];
-  /** The acceptors of the configuration group, derived from the configuration file. c2bd5cb does not record them. */
+  /** The acceptors of the configuration group, derived from the configuration file. 0.1.1 does not record them. */
   readonly meta?: readonly NodeId[];
 }
 

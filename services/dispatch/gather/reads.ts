@@ -73,7 +73,7 @@ const countCall = peerCall(
     countGroup(context, group ?? ownerOf(context, range), range, { ...options, ...state }),
 );
 
-/** 3731bca9 sends one partition's range without its group. */
+/** 0.1.2 sends one partition's range without its group. */
 function ownerOf(context: Context, range: KeyRange): GroupId {
   const [partition] = partsOf(context, [range]);
   if (partition === undefined) throw keysMoving("read these keys");

@@ -38,9 +38,9 @@ export type After = Version | "start" | undefined;
 export interface GroupRequest {
   readonly group: GroupId;
   readonly after: After;
-  /** The reader accepts several items in one reply. 3731bca9 neither sends this nor reads it. */
+  /** The reader accepts several items in one reply. 0.1.2 neither sends this nor reads it. */
   readonly takesLists?: boolean;
-  /** The reader accepts `stalled`. The same holds for 3731bca9. */
+  /** The reader accepts `stalled`. The same holds for 0.1.2. */
   readonly takesStalls?: boolean;
 }
 

@@ -7,7 +7,7 @@
  *             offset, lease, due 7 bytes each · tries u16 · is back u8
  *   end:      0 u32 · last lease 7 bytes
  *
- * Only level 2 commands create the following items, which c2bd5cb rejects. A changed layout needs a new kind.
+ * Only level 2 commands create the following items, which 0.1.1 rejects. A changed layout needs a new kind.
  *
  *   since:    size u32 · 0 u8 · kind 1 u8 · log · consumer · timestamp 7 bytes (after the item of its consumer)
  *   delays:   size u32 · 0 u8 · kind 2 u8 · log · records, each: offset, due 7 bytes each

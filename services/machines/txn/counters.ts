@@ -60,7 +60,7 @@ export class Counters {
 
   /**
    * Call it after a transaction, whose later operations may have been validated with the oldest entries. `isHeld`: a
-   * parked command touches the key. It is not evicted, since a commit vote may depend on it. As in 3731bca9, a
+   * parked command touches the key. It is not evicted, since a commit vote may depend on it. As in 0.1.2, a
    * surplus of such keys stays until the next transaction that computes something.
    */
   evict(isHeld: (key: string) => boolean): void {

@@ -1,6 +1,6 @@
 /**
  * Decides multi-group transactions on which the groups do not vote (see machines/parking): those in the journals of
- * releases before 3731bca9. This node's replicas of all the groups receive the transaction
+ * releases before 0.1.2. This node's replicas of all the groups receive the transaction
  * at a barrier, so the first to apply it can evaluate the checks of the others. A replica restored from a later
  * checkpoint knows the decision. If the node lacks a replica of some group, it has queried the outcome beforehand
  * (see outcome_queries.ts).

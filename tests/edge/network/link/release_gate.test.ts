@@ -43,7 +43,7 @@ test.each([0, 2, 3])("c2bd5cb is refused, and named once (directory marked %d)",
   expect([hears(3, "c2bd5cb"), hears(3, "c2bd5cb"), sends(3)]).toEqual([false, false, []]);
   expect(gate.mayReceive(3, { kind: "vote" } as Message)).toBe(false);
   expect(logged).toEqual([`Cannot link: ${gate.refusals().get(3)}`]);
-  expect(logged[0]).toContain("node n3 is refused, because it runs 0.1.0 (c2bd5cb)");
+  expect(logged[0]).toContain("node n3 is refused, because it runs 0.1.1");
 });
 
 test("a refused node that has stopped is no longer reported, and is admitted when it returns upgraded", () => {
@@ -59,7 +59,7 @@ test.each([0, 3])("3731bca9 is refused while another node may be older (director
   expect([node.hears(2, "3731bca9"), node.sends(2), node.logged]).toEqual([false, [], []]);
   node.now = 2_000;
   node.hears(2, "3731bca9");
-  expect(node.gate.refusals().get(2)).toContain("Start n3 with 0.1.0 (3731bca9) or later, or upgrade n2");
+  expect(node.gate.refusals().get(2)).toContain("Start n3 with 0.1.2 or later, or upgrade n2");
   node.hears(3, "c2bd5cb");
   expect(node.hears(2, "3731bca9")).toBe(false);
   expect([node.hears(3, "3731bca9"), node.hears(2, "3731bca9"), node.sends(2)]).toEqual([true, true, kinds]);
