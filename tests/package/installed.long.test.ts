@@ -100,8 +100,8 @@ describe("the types", () => {
   });
 });
 
-test("the gateways of docs/building/library.md run as they are printed", async () => {
-  const blocks = blocksOf(readFileSync(join(root, "docs/building/library.md"), "utf8"), "ts");
+test("the gateways of docs/building/embedding.md run as they are printed", async () => {
+  const blocks = blocksOf(readFileSync(join(root, "docs/building/embedding.md"), "utf8"), "ts");
   await using node = await open({ http: { host: "127.0.0.1", port: 0 } });
   await node.kv.put("hello", "world");
   using folder = new Folder({ "package.json": module });
