@@ -1,6 +1,6 @@
 /**
- * docs/operating/cluster-changes.md, typed from top to bottom: three real nodes get a fourth, lose one, and are moved and removed
- * until one is left. Between the commands, machines start and fail as the page describes.
+ * docs/operating/cluster-changes.md and manual-recovery.md, typed from top to bottom: three real nodes get a fourth, lose one, and
+ * are moved and removed until one is left. Between the commands, machines start and fail as the pages describe.
  */
 import { afterAll, expect, test } from "bun:test";
 import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -16,7 +16,8 @@ import { type Example, examplesOf, Reader, runInShell } from "../readme/console.
 const folder = mkdtempSync(join(tmpdir(), "carillon-operations-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-const page = readFileSync(join(import.meta.dir, "../../docs/operating/cluster-changes.md"), "utf8");
+const read = (name: string): string => readFileSync(join(import.meta.dir, `../../docs/operating/${name}.md`), "utf8");
+const page = read("cluster-changes") + read("manual-recovery");
 const nodes = ["fra-1", "iad-1", "sin-1", "fra-2"] as const;
 
 test("the recipes for machines and groups work, one after the other", async () => {
@@ -96,11 +97,12 @@ test("the recipes for machines and groups work, one after the other", async () =
   await type("carillon nodes remove");
   await running.get("iad-1")!.ended();
   running.delete("iad-1");
+  await type("carillon groups remove");
 
   await runProgram(["kv", "put", "kept", "value"], { env });
   await kill("fra-2");
   await type("carillon recover --lose");
-  await type("carillon groups remove");
+  await type("carillon recover --repair");
   expect(examples).toEqual([]);
   expect((await runProgram(["kv", "get", "kept"], { env })).stdout).toBe("value");
   expect((await runProgram(["kv", "put", "kept", "changed"], { env })).code).toBe(0);
