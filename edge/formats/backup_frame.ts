@@ -1,4 +1,4 @@
-/** Constants of the backup file's framing, without the reader and writer, which need a runtime. See docs/operating/backup.md. */
+/** Constants of the backup file's framing, without the reader and writer, which need a runtime. See docs/reference/backups.md. */
 
 /** The media type of a backup. */
 export const backupType = "application/vnd.carillon.backup";

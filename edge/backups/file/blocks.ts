@@ -1,6 +1,6 @@
 /**
  * The framing of a backup file: a header line, then blocks. Checksums are chained, so a damaged, missing or reordered
- * block is detected. docs/operating/backup.md describes the format.
+ * block is detected. docs/reference/backups.md describes the format.
  *
  *   file:  "carillon backup 1" (partial: "carillon backup 2") and a line feed · blocks
  *   block: kind u8 · length u32 · items as a CBOR sequence · checksum u32
