@@ -16,9 +16,11 @@ import {
 } from "../../services/operations/operation.ts";
 import { type PhaseTimer, timerOf, withTimer } from "../../services/phases.ts";
 import { type Step, writes } from "../../services/txn/steps.ts";
+import type { FailuresOptions } from "../../services/queue/options.ts";
 import type { AdminService } from "../admin/api.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import {
+  failuresIn,
   type Intent,
   intentOf,
   toAdminister,
@@ -64,10 +66,18 @@ class Guard implements Invoker {
     }
     const intent = (): Intent => intentOf(operation, args, this.#log);
     const run = (backend: Backend, args: readonly unknown[]): never =>
-      callOn(this.#select(backend), operation, args);
+      callOn(this.#select(backend), operation, this.#withFailuresRight(operation, args));
     return (operation.isStream
       ? pipeline.stream(intent(), args, run)
       : pipeline.call(intent, args, run, operation.parameters.length)) as Result;
+  }
+
+  /** Only creating a dead-letter log needs `manage`, and only the service knows whether it exists. */
+  #withFailuresRight(operation: Operation, args: readonly unknown[]): readonly unknown[] {
+    const name = this.#log === "" ? undefined : failuresIn(operation, args);
+    if (name === undefined || this.#pipeline.allows({ resource: "log", right: "manage", name })) return args;
+    const options: FailuresOptions = { ...optionsIn<object>(operation, args), failuresMustExist: true };
+    return args.with(operation.parameters.length, options);
   }
 
   #time(operation: Operation, args: unknown[]): PhaseTimer | undefined {

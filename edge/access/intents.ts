@@ -56,10 +56,8 @@ export function needsOf(operation: Operation, args: readonly unknown[], log = ""
     case "prefix":
       return [keysNeed(parseRange({ prefix: first as Key }, anyLength), right === "write")];
     case "log": {
-      // A dead-letter log that the caller names. The default one is covered by `consume`.
-      const failures = "failures" in operation.options
-        ? optionsIn<{ readonly failures?: string }>(operation, args)?.failures
-        : undefined;
+      // The default dead-letter log is covered by `consume`.
+      const failures = failuresIn(operation, args);
       const own = logNeed(log, right as LogRight);
       return failures === undefined ? [own] : [own, logNeed(failures, "append")];
     }
@@ -78,6 +76,13 @@ export function needsOf(operation: Operation, args: readonly unknown[], log = ""
     default:
       return [keysNeed(parseRange(scope(...args), anyLength), right === "write")];
   }
+}
+
+/** The dead-letter log that the caller names, if any. */
+export function failuresIn(operation: Operation, args: readonly unknown[]): string | undefined {
+  return "failures" in operation.options
+    ? optionsIn<{ readonly failures?: string }>(operation, args)?.failures
+    : undefined;
 }
 
 export const toObserve: Intent = { needs: [{ resource: "cluster", right: "observe" }], kind: "monitor" };

@@ -115,6 +115,12 @@ export class Pipeline {
     };
   }
 
+  /** For a right that a call can do without. */
+  allows(need: Need): boolean {
+    const { policy } = this.#stages;
+    return policy.allowsAll?.(this.#caller) === true || policy.allows(this.#caller, need);
+  }
+
   authorize(needs: readonly Need[]): void {
     this.#authorize(needs);
     this.#isAuthorized = true;

@@ -18,7 +18,7 @@ interface HandingOut {
   readonly maxTries?: number;
   /**
    * The name of the dead-letter log. It must be in the same group, and is created there on first use.
-   * Default: the log's name followed by "-failed".
+   * Default: the log's name followed by "-failed". Any other needs the right `append`, and `manage` to be created.
    */
   readonly failures?: string;
 }

@@ -6,6 +6,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { ConsumeOptions, Consumer, Job, LeasedJob, Settled, Settlement, Taken } from "../api.ts";
 import { parseCount } from "../call/parse.ts";
 import { openMax } from "../machines/queue/consumer.ts";
+import type { FailuresOptions } from "./options.ts";
 import { awaitsDeadLetterLog, retrying, type WorkerHost } from "./retry.ts";
 import { type JobAction, Settler } from "./settler.ts";
 import { leaseMsDefault, parseDelay, parseLease, recordsMax } from "./times.ts";
@@ -193,13 +194,15 @@ class JobIterator implements AsyncIterableIterator<LeasedJob> {
 
   /** Settling is idempotent, so it is retried even if it may have been applied. */
   #send(settlement: Settlement): Promise<Settled> {
-    const { failures, signal, onError } = this.#options;
+    const { signal, onError } = this.#options;
+    const { failures, failuresMustExist }: FailuresOptions = this.#options;
+    const named = failures === undefined ? {} : { failures, ...failuresMustExist && { failuresMustExist } };
     const givesUp = (pausedMs: number): boolean => signal?.aborted === true && pausedMs > shutdownMs;
     return retrying(
       this.#host,
       { signal: this.#closing.signal, givesUp, onError },
       () =>
-        this.#consumer.settle(failures === undefined ? settlement : { ...settlement, failures }).catch(
+        this.#consumer.settle({ ...settlement, ...named }).catch(
           (error) => {
             if (!awaitsDeadLetterLog(error)) throw error;
             onError?.(error);

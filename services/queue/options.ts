@@ -11,26 +11,38 @@ import { parseJobId } from "./job.ts";
 import { parseDelay, parseLease, recordsMax, triesDefault } from "./times.ts";
 import { checkTimed } from "../call/time.ts";
 
+export interface FailuresOptions {
+  readonly failures?: string | undefined;
+  /** Set by authorization for a caller that may not create the log `failures`. It travels with a forwarded call. */
+  readonly failuresMustExist?: boolean | undefined;
+}
+
+export interface DeadLetterLog {
+  readonly name: string;
+  /** It is not created on first use. */
+  readonly mustExist: boolean;
+}
+
 export interface Taking {
   readonly limit: number;
   readonly leaseMicros: number;
   /** 0 for unlimited. */
   readonly triesMax: number;
-  readonly failures: string;
+  readonly failures: DeadLetterLog;
   readonly waitMs: number;
 }
 
 /** Throws `bad-request` or `too-large`. */
 export function parseTake(log: string, options: TakeOptions, context: Context): Taking {
   checkTimed(context, "lease records");
-  const { limit, leaseMs, waitMs = 0, maxTries = triesDefault, failures } = options;
+  const { limit, leaseMs, waitMs = 0, maxTries = triesDefault } = options;
   return {
     limit: parseCount(limit, 1, recordsMax, "limit"),
     leaseMicros: parseLease(leaseMs) * 1_000,
     triesMax: maxTries === 0 || maxTries === Infinity
       ? 0
       : parseCount(maxTries, triesDefault, 65_534, "maxTries"),
-    failures: parseFailures(log, failures),
+    failures: parseFailures(log, options),
     waitMs: waitMs === 0 ? 0 : parseCount(Math.ceil(waitMs), 0, context.limits.timeoutMsMax, "waitMs"),
   };
 }
@@ -50,13 +62,13 @@ export function parseSettlement(
     leaseMs,
     fail = [],
     reason = "",
-    failures,
+    ...rest
   }: Settlement,
 ): {
   readonly dispositions: readonly { readonly id: string; readonly disposition: Disposition }[];
   readonly fail: readonly string[];
   readonly reason: string;
-  readonly failures: string;
+  readonly failures: DeadLetterLog;
 } {
   const count = done.length + retry.length + release.length + extend.length + fail.length;
   if (count === 0) throw new CarillonError("bad-request", "Cannot settle records: no job is named");
@@ -77,7 +89,7 @@ export function parseSettlement(
     ],
     fail,
     reason: String(reason),
-    failures: parseFailures(log, failures),
+    failures: parseFailures(log, rest),
   };
 }
 
@@ -89,8 +101,10 @@ export function parseUnfinished(offsets: readonly number[] = []): readonly numbe
 
 type Leased = Pick<Disposition, "offset" | "lease">;
 
-function parseFailures(log: string, name: string = defaultFailures(log)): string {
-  if (parseLogName(name) !== log) return name;
+function parseFailures(log: string, options: FailuresOptions): DeadLetterLog {
+  const { failures: name = defaultFailures(log), failuresMustExist } = options;
+  const mustExist = failuresMustExist === true && name !== defaultFailures(log);
+  if (parseLogName(name) !== log) return { name, mustExist };
   throw new CarillonError(
     "bad-request",
     `Cannot use log "${log}" as its own dead-letter log: name another one`,

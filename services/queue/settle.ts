@@ -25,6 +25,7 @@ import { queueService } from "../machines/command.ts";
 import { encodeAppend, generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import { deadLettersOf, type Disposition, encodeSettle } from "../machines/queue/command.ts";
 import { failureOf, type JobId } from "./job.ts";
+import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 
 /** A consumer and its log, as users name them. */
@@ -67,7 +68,7 @@ export async function deadLetter(
   ref: ConsumerRef,
   from: Found,
   jobs: readonly JobId[],
-  { reason, failures }: { readonly reason: (job: JobId) => string; readonly failures: string },
+  { reason, failures }: { readonly reason: (job: JobId) => string; readonly failures: DeadLetterLog },
   options: CallOptions | undefined,
 ): Promise<SettleResult> {
   const { logs: { context }, log, consumer } = ref;
@@ -101,14 +102,15 @@ async function fail(
   from: Homed,
   job: JobId,
   disposition: Disposition,
-  failures: string,
+  { name: failures, mustExist }: DeadLetterLog,
   options: CallOptions | undefined,
 ): Promise<SettleResult> {
   const { logs, log } = ref;
   const { context } = logs;
   for (;;) {
     const queue = await find(context, log, options);
-    const target = knownLog(context, failures) ?? await createDeadLetters(ref, queue, failures, options);
+    const target = knownLog(context, failures) ??
+      await (mustExist ? existingDeadLetters : createDeadLetters)(ref, queue, failures, options);
     if (target.home === queue.home) {
       const settled = await orderSettlement(ref, [disposition], options, target);
       if (settled.results[0] === "no-dead-letter-log") await exists(context, target, options);
@@ -122,6 +124,27 @@ async function fail(
         { facts: { log: failures, group } },
       );
     }
+  }
+}
+
+/** For a caller that may not create the log. This node's catalog may only be behind. */
+async function existingDeadLetters(
+  { logs: { context }, log }: ConsumerRef,
+  { home }: Homed,
+  name: string,
+  options: CallOptions | undefined,
+): Promise<Homed> {
+  try {
+    return await find(context, name, options);
+  } catch (error) {
+    if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
+    const group = groupName(context.orderer.topology, home);
+    throw new CarillonError(
+      "forbidden",
+      `Cannot dead-letter records of log "${log}": log "${name}" does not exist, and the caller lacks the right "manage" ` +
+        `to create it. The jobs stay in the queue; try: carillon log create ${name} --group ${group}`,
+      { facts: { resource: "log", right: "manage", log: name } },
+    );
   }
 }
 
