@@ -1,6 +1,7 @@
 /** A watch over HTTP. It resumes when its connection breaks, and reconnects to report its progress. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Change, Stall, Watch, WatchOptions } from "../../services/api.ts";
+import { momentText } from "../../services/call/moment.ts";
 import { follow } from "./follow.ts";
 import { changeOf, type Document, keyIn, numberOf, parseDocument, textOf } from "./items.ts";
 import type { Transport } from "./transport.ts";
@@ -28,7 +29,7 @@ export function remoteWatch(
       const from = last ?? after;
       // The connection broke during the initial snapshot. A new one would repeat its entries.
       if (from === undefined && told) return null;
-      if (from !== undefined) query.set("after", from);
+      if (from !== undefined) query.set("after", momentText(from));
       return `/v1/watch?${query}`;
     };
     const cancel = (): void => connection.abort();

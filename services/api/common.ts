@@ -7,8 +7,9 @@
 export type Version = string;
 
 /**
- * A position, or a time: a `Date`, RFC 3339 with a time zone, or an age such as "10m ago". The node resolves an age,
- * so the client's clock does not matter. Times need the default merge, `ts`.
+ * A position, or a time. A time is a `Date`, or one of these as text: RFC 3339 with a time zone, Unix milliseconds or
+ * seconds, the name of a backup, or an age such as "10m ago". The node resolves an age, so the client's clock does not
+ * matter. Times need the default merge, `ts`.
  */
 export type Moment = Version | Date;
 

@@ -18,6 +18,10 @@ export type ParsedMoment =
  */
 const rfc3339 =
   /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d)(?:(:\d\d)(?:[.,](\d+))?)? ?(Z|UTC|[-+]\d\d(?::?\d\d)?| \d\d:\d\d)$/i;
+/** The name of a backup, or only its time. */
+const backupName = /^(\d{4}-\d\d-\d\d)T(\d\d)(\d\d)(\d\d)Z(?:-(?:[\da-f]{8}|manual))?$/;
+/** Milliseconds or seconds. Their lengths tell them apart from each other and from a position, until the year 2286. */
+const unixTime = /^(?:(\d{13})|(\d{10}(?:\.\d+)?))$/;
 const unitWord = /(?<=\d ?)(sec(?:ond)?|min(?:ute)?|h(?:ou)?r|day|week)s?\b/gi;
 
 /** Throws `bad-position`. */
@@ -27,7 +31,7 @@ export function parseMoment(moment: Moment): ParsedMoment {
   if (position !== null) return { kind: "position", position };
   const ageMs = / ago$/i.test(text) ? durationIn(text.slice(0, -" ago".length)) : null;
   if (ageMs !== null) return { kind: "ago", age: Math.round(ageMs * 1_000) };
-  const time = timeIn(text);
+  const time = timeIn(asRfc3339(text));
   if (time !== null) return { kind: "time", time };
   throw unusableMoment(text, whyNoMoment(text));
 }
@@ -36,7 +40,9 @@ export function parseMoment(moment: Moment): ParsedMoment {
 export function momentText(moment: Moment): string {
   if (typeof moment === "string") return moment;
   if (moment instanceof Date && !Number.isNaN(moment.getTime())) return moment.toISOString();
-  throw unusableMoment(String(moment), "it is neither a string nor a valid Date");
+  // JavaScript may pass a field such as `oldestAtMs` as it is.
+  if (typeof moment === "number" && unixTime.test(String(moment))) return asRfc3339(String(moment));
+  throw unusableMoment(String(moment), "it is neither a string, a valid Date nor a Unix time");
 }
 
 /** Unix milliseconds in RFC 3339. */
@@ -59,6 +65,14 @@ function durationIn(text: string): number | null {
   return parseDuration(short, null);
 }
 
+/** Converts the other forms in which Carillon reports a time. Any other text is returned unchanged. */
+function asRfc3339(text: string): string {
+  const [, ms, seconds] = unixTime.exec(text) ?? [];
+  if (ms !== undefined) return timeText(Number(ms));
+  if (seconds !== undefined) return timeText(Math.round(Number(seconds) * 1_000));
+  return text.replace(backupName, "$1T$2:$3:$4Z");
+}
+
 /** The end of the millisecond, so that `new Date()` includes a write that has just completed. */
 function timeIn(text: string): Micros | null {
   const [, day, minute, second = ":00", fraction = "", zone] = rfc3339.exec(text) ?? [];
@@ -79,7 +93,7 @@ function offsetOf(zone: string): string {
 function whyNoMoment(text: string): string {
   if (/^[0-9a-f]{20}$/.test(text)) return whyNoPosition(text);
   if (durationIn(text.replace(/^-/, "")) !== null) return `write "${text.replace(/^-/, "")} ago"`;
-  if (rfc3339.test(text)) return "there is no such date or time";
+  if (rfc3339.test(asRfc3339(text))) return "there is no such date or time";
   if (rfc3339.test(`${text}Z`)) return "it lacks a time zone; append Z for UTC, or an offset such as +02:00";
   return 'it is not 20 lowercase hex digits, a time such as 2027-01-31T09:30:00Z, or an age such as "10m ago"';
 }

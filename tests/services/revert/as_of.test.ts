@@ -31,9 +31,16 @@ test.each([
   ["2027-01-31T09:30:00,123456789+00:00", 123_456],
   ["2027-01-31t04:30:00.25-05:00", 250_999],
   ["2027-01-31T09:30:00.123456789z", 123_456],
+  ["1801387800250", 250_999],
+  [1801387800250, 250_999],
+  ["1801387800", 999],
+  ["1801387800.25", 250_999],
+  ["2027-01-31T093000Z", 999],
+  ["2027-01-31T093000Z-0a1b2c3d", 999],
+  ["2027-01-31T093000Z-manual", 999],
 ])("%s is a time", (text, micros) => {
   const time = (Date.UTC(2027, 0, 31, 9, 30) - wallBeginsAtMs) * 1_000 + micros;
-  expect(parseMoment(text)).toEqual({ kind: "time", time });
+  expect(parseMoment(text as string)).toEqual({ kind: "time", time });
 });
 
 test.each([
@@ -46,6 +53,8 @@ test.each([
   ["2027-01-31 09:30 CET", "a time such as"],
   ["2027-02-30T09:30:00Z", "no such date"],
   ["2027-01-31T25:30:00Z", "no such date"],
+  ["2027-02-30T093000Z", "no such date"],
+  ["180138780", "a time such as"],
   [new Date(NaN), "valid Date"],
 ])("%p is refused", (moment, why) => {
   expect(() => parseMoment(moment)).toThrow(why);
@@ -59,8 +68,9 @@ test("every read takes a time, embedded and over HTTP, also at a node without th
   await cluster.sleep(1_000);
   await cluster.node("b").txn().put("b/k", "new").put("b/l", "new").commit();
   for (const { kv } of [cluster.node("a"), await cluster.client("a")]) {
-    // JavaScript may pass a `Date`.
-    for (const at of [date as unknown as string, date.toISOString(), null]) {
+    // JavaScript may pass a `Date` or a number.
+    const times = [date, date.getTime(), String(date.getTime()), date.toISOString()] as string[];
+    for (const at of [...times, null]) {
       const options = (): { at: string } => ({ at: at ?? `${Date.now() - date.getTime()}ms ago` });
       expect((await kv.get("b/k", options()))!.text()).toBe("old");
       expect((await kv.getMany(["b/k", "b/l"], options())).map((one) => one?.text())).toEqual([
@@ -70,9 +80,11 @@ test("every read takes a time, embedded and over HTTP, also at a node without th
       expect((await kv.count(options())).count).toBe(4);
       expect((await kv.scan(options())).entries.map(({ key }) => key)).toEqual(["a/0", "b/0", "b/k", "c/0"]);
     }
-    for await (const change of kv.watch({ key: "b/k" }, { after: date.toISOString() })) {
-      expect(change.kind === "put" && change.entry.text()).toBe("new");
-      break;
+    for (const after of times) {
+      for await (const change of kv.watch({ key: "b/k" }, { after })) {
+        expect(change.kind === "put" && change.entry.text()).toBe("new");
+        break;
+      }
     }
   }
 });

@@ -187,7 +187,8 @@ export const reading = {
 
 /** A position or a time. */
 export function moment(description: string): Parsed<string> {
-  const forms = "A time is in RFC 3339, or an age such as `10m ago`.";
+  const forms =
+    "A time is in RFC 3339, in Unix milliseconds or seconds, the name of a backup, or an age such as `10m ago`.";
   return parsed(plain(`${description} ${forms}`, "00000000000000010000"), checkedMoment);
 }
 
