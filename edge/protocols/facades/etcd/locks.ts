@@ -57,7 +57,8 @@ export async function campaign(
 
 export async function proclaim(call: Call, request: Leading): Promise<HeaderOnly> {
   const { key, rev, lease } = leaderIn(request);
-  const request_put = filled(m.PutRequest, { key, lease, value: request.value });
+  // A put without a lease would detach the key from the campaign's, and the leadership would never expire.
+  const request_put = filled(m.PutRequest, { key, lease, ignore_lease: lease === 0n, value: request.value });
   // A missing key has the creation revision 0.
   const { header, succeeded } = await transact(call, ifCreatedAt(key, rev || -1, { request_put }));
   if (!succeeded) throw new RpcError(codes.unknown, notLeader);

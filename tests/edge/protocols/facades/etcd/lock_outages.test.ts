@@ -197,3 +197,20 @@ test("the members have their link addresses as peer URLs", async () => {
     cluster.topology.nodes.map(({ name, link }) => ({ name, peerURLs: [`http://${link}`] })),
   );
 });
+
+test("a leader that proclaims without naming its lease still loses the election with that lease", async () => {
+  await using cluster = await start();
+  const election = { name: btoa("e") };
+  const { leader } = await post(cluster, "n1", "election/campaign", {
+    ...election,
+    lease: 2,
+    value: btoa("a"),
+  });
+  await post(cluster, "n4", "election/proclaim", { leader: { ...leader, lease: 0 }, value: btoa("b") });
+  expect((await post(cluster, "n1", "election/leader", election)).kv).toMatchObject({
+    value: btoa("b"),
+    lease: "2",
+  });
+  await post(cluster, "n1", "lease/revoke", { ID: 2 });
+  expect((await post(cluster, "n1", "election/leader", election)).message).toContain("election: no leader");
+});
