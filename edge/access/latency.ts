@@ -19,8 +19,12 @@ const labels: Readonly<Record<number, string>> = {
   [other]: "(other)",
 };
 
-/** W3C Trace Context. Anything else is left out, so that a client cannot write its own text into the log. */
-const traceparentRule = /^[\da-f]{2}-[\da-f]{32}-[\da-f]{16}-[\da-f]{2}(?=-|$)/;
+/**
+ * W3C Trace Context. Anything else is left out, so that a client cannot write its own text into the log. Version ff and
+ * ids of only zeros are invalid, and only versions after 00 may have further fields.
+ */
+const traceparentRule =
+  /^(?!ff|00.{54})[\da-f]{2}-(?!0{32})[\da-f]{32}-(?!0{16})[\da-f]{16}-[\da-f]{2}(?=-|$)/;
 
 export interface LatencySeries {
   readonly group: string;

@@ -36,6 +36,8 @@ export function withCorsHeaders(origins: readonly string[], request: Request, re
   if (origin !== null && allowsOrigin(origins, origin)) {
     response.headers.set("access-control-allow-origin", origin);
     response.headers.set("access-control-expose-headers", exposed);
+    // Without it, a browser hides `Server-Timing` from the page's Resource Timing entries.
+    response.headers.set("timing-allow-origin", origin);
   }
   return response;
 }

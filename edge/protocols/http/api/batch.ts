@@ -97,6 +97,7 @@ export const batchDescription: Operation = {
     "if-none-match": noVersions,
     "idempotency-key": "each call has one of its own, `idempotencyKey`",
   },
+  needsBody: true,
   body: {
     "application/json": {
       schema: object({ calls: { type: "array", maxItems: 1_000, items: call } }),

@@ -209,6 +209,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     summary: "Add several groups, of which some may span others",
     details: "All are added, or none. A group can span only those that are added with it.",
     query: { timeout: timeout("How long the body may take to arrive; 10 s by default.") },
+    needsBody: true,
     body: { "application/json": { schema: ref("NewGroups"), example: { groups: [] } } },
     ...changes,
     errors: [...errors, "too-large", [408, "timeout"]],

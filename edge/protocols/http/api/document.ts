@@ -91,7 +91,7 @@ function operationObject(operation: Operation, path: string, shared: Json): Json
     summary,
     ...(description === "" ? {} : { description }),
     ...(parameters.length === 0 ? {} : { parameters }),
-    ...(body === undefined ? {} : { requestBody: requestBodyObject(body) }),
+    ...(body === undefined ? {} : { requestBody: requestBodyObject(body, operation.needsBody) }),
     responses: {
       ...eachAs(answers, responseObject),
       ...failureObjects(errors, shared),
@@ -104,10 +104,11 @@ function operationObject(operation: Operation, path: string, shared: Json): Json
  * Generators treat any type that ends in `+json` as plain JSON, and would encode even raw bytes that way. Such types
  * are therefore listed in an extension, which generators ignore.
  */
-function requestBodyObject(body: NonNullable<Operation["body"]>): Json {
+function requestBodyObject(body: NonNullable<Operation["body"]>, required: true | undefined): Json {
   const entries = Object.entries(body);
   const special = entries.filter(([type]) => type.endsWith("+json"));
   return {
+    ...required && { required },
     content: Object.fromEntries(entries.filter((entry) => !special.includes(entry))),
     ...(special.length === 0 ? {} : { "x-otherContent": Object.fromEntries(special) }),
   };

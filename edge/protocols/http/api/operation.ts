@@ -65,6 +65,8 @@ export interface Operation {
   readonly refuses?: Readonly<Record<string, string>>;
   /** By content type. */
   readonly body?: Readonly<Record<string, { readonly schema: Schema; readonly example?: unknown }>>;
+  /** A request without a body is refused. */
+  readonly needsBody?: true;
   readonly answers: Readonly<Record<number, Answer>>;
   readonly errors: readonly Failure[];
   /** An example `curl` command, against `localhost:4100`. */

@@ -23,6 +23,7 @@ export const txnDescription: Operation = {
     "All reads together may return 16 MiB and 100 000 entries; beyond that, nothing is written. " +
     "A transaction that reads takes no idempotency key. The same in CBOR has `bytes` in place of `json` and `base64`.",
   refuses: parameter.noConditions(noVersions),
+  needsBody: true,
   body: {
     "application/json": {
       schema: object({

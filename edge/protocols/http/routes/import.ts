@@ -43,6 +43,7 @@ export const importRoutes: Routes = {
         'entries get new versions; only "If-None-Match: *" is possible, which leaves keys that exist as they are',
       "idempotency-key": "writing these entries is already idempotent",
     },
+    needsBody: true,
     body: {
       "application/x-ndjson": {
         schema: { type: "string", description: "One entry in each line." },

@@ -23,6 +23,7 @@ const ordinary: readonly string[] = [
   "content-length",
   "content-security-policy",
   "content-type",
+  "timing-allow-origin",
   "cross-origin-resource-policy",
   "date",
   "referrer-policy",

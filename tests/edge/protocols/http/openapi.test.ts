@@ -109,3 +109,28 @@ test("every kind of response has an example", () => {
   ) => Object.values(body));
   expect(bodies.filter((name) => name !== null && name !== "Document" && !(name in examples))).toEqual([]);
 });
+
+test("a body is declared as required exactly if a request without it is refused", async () => {
+  await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
+  const node = cluster.nodes[0]!;
+  await node.services.log("audit").create();
+  const { paths } = json(await textOf(node, "/openapi.json")) as {
+    paths: Record<string, Record<string, { operationId: string; requestBody?: { required?: true } }>>;
+  };
+  const declared = Object.values(paths).flatMap((methods) => Object.values(methods))
+    .filter(({ requestBody }) => requestBody?.required).map(({ operationId }) => operationId);
+  /** These take their arguments from either place. */
+  const inQuery: Record<string, Record<string, string>> = {
+    trimLog: { before: "0" },
+    appendToLogs: { logs: "audit" },
+    settleRecords: { done: "0-1-1" },
+  };
+  const refused: string[] = [];
+  for (const what of described.filter(({ operation }) => operation.body !== undefined)) {
+    const [path, init] = requestFor(what, { query: inQuery[what.operation.id] ?? {} });
+    const response = await node.request(path, { ...init, body: null });
+    await response.text();
+    if (response.status === 400) refused.push(what.operation.id);
+  }
+  expect(declared.sort()).toEqual(refused.sort());
+});

@@ -47,8 +47,11 @@ test("a listed origin may use every route, with or without a token; other origin
       "origin",
     ]);
 
+    expect(written.headers.get("timing-allow-origin")).toBe(app);
+
     expect((await request("/v1/kv/k", preflight(other))).headers.get(allowed)).toBe(null);
     const refused = await put(other);
+    expect(refused.headers.get("timing-allow-origin")).toBe(null);
     // A client that has the token needs no page to use it. Without tokens, the browser would be the only guard.
     expect([refused.status, refused.headers.get(allowed)]).toEqual([tokens.none ? 403 : 204, null]);
   }
