@@ -11,6 +11,9 @@ export interface Alert {
   readonly action: string;
 }
 
+/** A path in the source of the release, since the project has no public URL for `runbook_url`. */
+const runbook = "docs/operating/monitoring.md#when-an-alert-fires";
+
 const node = "{{ $labels.instance }}";
 const group = "{{ $labels.group }}";
 const day = 86_400;
@@ -250,6 +253,7 @@ export function alertsFile(job: string): string {
         annotations:
           summary: ${JSON.stringify(alert.summary)}
           description: ${JSON.stringify(alert.action)}
+          runbook: ${JSON.stringify(runbook)}
 `
   );
   return `# Alert rules for Prometheus. After a change: promtool check rules alerts.yml
