@@ -36,6 +36,9 @@ const exitOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   cancelled: exits.interrupted,
 };
 
+/** What to try if no node listens. */
+export const startOrConnect = "carillon dev   (or connect to a running node with --url http://host:4100)";
+
 export interface Failure {
   readonly exit: number;
   readonly message: string;
@@ -84,7 +87,7 @@ function nextFor(error: CarillonError, words: readonly string[], operands: reado
   switch (error.code) {
     case "unreachable":
       if ("endpoint" in error.facts) return null;
-      return nextForTls(error) ?? "carillon dev   (or connect to a running node with --url http://host:4100)";
+      return nextForTls(error) ?? startOrConnect;
     case "unauthenticated":
     case "forbidden":
       if (error.facts["right"] !== undefined) return "carillon token show   (lists the grants of your token)";

@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { flagsOf, parseCommandLine } from "./arguments.ts";
 import { Call, type Command, exits, UsageError } from "./command.ts";
 import { commands } from "./commands.ts";
-import { type Failure, failureOf } from "./failure.ts";
+import { type Failure, failureOf, startOrConnect } from "./failure.ts";
 import { commandHelp, familyHelp, overview } from "./help.ts";
 import { Output } from "./io/output.ts";
 import { ownSystem, type System } from "./system.ts";
@@ -22,6 +22,7 @@ export async function run(
   let words: readonly string[] = [];
   let given: readonly string[] = [];
   let target: readonly string[] = [];
+  let usesDefaultUrl = false;
   try {
     const [first, ...rest] = argv;
     if (rest.length === 1 && ["--help", "-h"].includes(rest[0]!) && isFamily(first!)) {
@@ -36,6 +37,7 @@ export async function run(
     }
     words = command.words;
     given = operands;
+    usesDefaultUrl = command.client === true && !flags.has("url") && !environment.CARILLON_URL;
     target = ["url", "ca"].flatMap((name) => {
       const value = flags.get(name);
       return typeof value === "string" ? [`--${name}`, value] : [];
@@ -52,7 +54,12 @@ export async function run(
     }
     return await command.run(new Call({ command, operands, flags, output, environment, system }));
   } catch (error) {
-    const failure = failureOf(error, words, given, target);
+    let failure = failureOf(error, words, given, target);
+    if (usesDefaultUrl && failure.next === startOrConnect) {
+      const { exportOfListedNodes } = await import("./listed_nodes.ts");
+      const next = await exportOfListedNodes(environment.CARILLON_CONFIG || "carillon.toml");
+      if (next !== null) failure = { ...failure, next };
+    }
     await output.note(`${output.paint("red", "✗", "stderr")} ${failure.message}`);
     await output.note(`  try: ${failure.next}`);
     // If the command line could not be parsed, its --json has not taken effect yet.

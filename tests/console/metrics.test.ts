@@ -1,6 +1,12 @@
 /** The rates and latencies that the page computes from the metrics of several nodes. */
 import { expect, test } from "bun:test";
-import { commandRate, type Pair, sampleIn, writeLatencyMs } from "../../edge/console/health/metrics.ts";
+import {
+  backupsOf,
+  commandRate,
+  type Pair,
+  sampleIn,
+  writeLatencyMs,
+} from "../../edge/console/health/metrics.ts";
 import { Page } from "../../edge/protocols/http/metrics/page.ts";
 import { Histogram } from "../../edge/util/histogram.ts";
 
@@ -49,4 +55,20 @@ test("latency covers the writes between two samples, of all nodes that have not 
   expect(writeLatencyMs(samples, 0.5)).toBeCloseTo(1 + 1.5 * 50 / 80);
   expect(writeLatencyMs(samples, 0.99)).toBeCloseTo(100 + 150 * 19 / 20);
   expect(writeLatencyMs(new Map([["idle", pair({ writes: [1] }, { writes: [1] })]]), 0.5)).toBeNull();
+});
+
+test("the last backup is the newest that any node knows, and is overdue after two intervals", () => {
+  const node = (last: number, failing = 0): Pair => [
+    null,
+    sampleIn(
+      `carillon_backup_interval_seconds 60\ncarillon_backup_last_success_timestamp_seconds ${last}\ncarillon_backup_failing ${failing}\n`,
+    ),
+  ];
+  const at = (seconds: number, ...pairs: Pair[]) =>
+    backupsOf(new Map(pairs.map((one, index) => [`n${index}`, one])), seconds * 1_000);
+  expect(at(1_030, node(940), node(1_000))).toEqual({ ageMs: 30_000, isOverdue: false });
+  expect(at(1_121, node(1_000))).toEqual({ ageMs: 121_000, isOverdue: true });
+  expect(at(1_000, node(0))).toEqual({ ageMs: null, isOverdue: false });
+  expect(at(1_000, node(0), node(0, 1))).toEqual({ ageMs: null, isOverdue: true });
+  expect(at(1_000, pair({}, {}))).toBe(null);
 });

@@ -39,6 +39,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
     "edge/cluster/prefixes.ts",
     "edge/cluster/regions/text.ts",
     "edge/security/credentials/record.ts",
+    "edge/health/backup_age.ts",
     "edge/health/blocked_text.ts",
     "edge/health/event.ts",
     "edge/util/places.ts",
@@ -317,11 +318,23 @@ export function problems({ sources }: Tree): Violation[] {
     }));
 }
 
-/** Every relative link of a page leads somewhere, headings included. */
-export function links({ pages, paths }: Tree): Violation[] {
+/** A path in the manual, as comments, messages and generated files name it. It is not the end of a URL. */
+const manualPath = /(?<![\w/.-])docs\/[\w/.-]*\w(#[\w-]+)?/g;
+
+/** Every relative link of a page, and every path of the manual in the product's source, leads somewhere, headings included. */
+export function links({ pages, paths, sources }: Tree): Violation[] {
   const anchors = new Map(pages.map((page) => [page.path, headings(page.text)]));
-  return pages.flatMap((page) => {
-    const violations: Violation[] = [];
+  const violations: Violation[] = [];
+  const follow = (from: Tree["pages"][number], at: number, target: string, path: string): void => {
+    const anchor = target.split("#")[1];
+    const complain = (sentence: string): number =>
+      violations.push({ path: from.path, line: lineAt(from.text, at), sentence });
+    if (!paths.has(path)) complain(`Cannot follow the link to "${target}": there is no ${path}`);
+    else if (anchor !== undefined && anchors.has(path) && !anchors.get(path)!.has(anchor)) {
+      complain(`Cannot follow the link to "${target}": ${path} has no such heading`);
+    }
+  };
+  for (const page of pages) {
     const prose = page.text.replace(/^```[\s\S]*?^```/gm, (block) => block.replace(/[^\n]/g, " ")).replace(
       /`[^`\n]*`/g,
       (code) => " ".repeat(code.length),
@@ -329,17 +342,17 @@ export function links({ pages, paths }: Tree): Violation[] {
     for (const match of prose.matchAll(/\]\(([^)\s]+)\)/g)) {
       const target = match[1]!;
       if (/^[a-z]+:/.test(target)) continue;
-      const [file = "", anchor] = target.split("#");
+      const [file = ""] = target.split("#");
       const path = file === "" ? page.path : resolve(page.path, file.startsWith(".") ? file : `./${file}`);
-      const complain = (sentence: string): number =>
-        violations.push({ path: page.path, line: lineAt(page.text, match.index), sentence });
-      if (!paths.has(path)) complain(`Cannot follow the link to "${target}": there is no ${path}`);
-      else if (anchor !== undefined && anchors.has(path) && !anchors.get(path)!.has(anchor)) {
-        complain(`Cannot follow the link to "${target}": ${path} has no such heading`);
-      }
+      follow(page, match.index, target, path);
     }
-    return violations;
-  });
+  }
+  for (const source of sources.filter(({ path }) => !path.startsWith("tests/"))) {
+    for (const { 0: target, index } of source.text.matchAll(manualPath)) {
+      follow(source, index, target, target.split("#")[0]!);
+    }
+  }
+  return violations;
 }
 
 export const rules: Readonly<Record<string, (tree: Tree) => Violation[]>> = {

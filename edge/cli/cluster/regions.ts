@@ -3,7 +3,7 @@ import type { CarillonWithAdmin, ClusterConfig, GlobalConfig, RegionConfig } fro
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { contains } from "../../cluster/ranges.ts";
 import { defaultPrefix } from "../../cluster/regions/policy.ts";
-import { keysText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
+import { ownedText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -129,7 +129,7 @@ function policyKept(name: string, verb: string): Judge {
     }
     const { keys, storedIn, localIn } = region;
     return {
-      done: `${verb} region ${name}: it owns ${keysText(keys) ?? "no keys"}, survives ${
+      done: `${verb} region ${name}: it owns ${ownedText(now, keys, name) ?? "no keys"}, survives ${
         survivesText(region)
       }, and is stored in ${storedIn.join(", ")}${
         localIn === undefined ? "" : `; reads are local in ${localIn.join(", ")}`
@@ -138,7 +138,8 @@ function policyKept(name: string, verb: string): Judge {
   };
 }
 
-async function showRegions({ output }: Call, { regions = [], nodes, global }: ClusterConfig): Promise<void> {
+async function showRegions({ output }: Call, config: ClusterConfig): Promise<void> {
+  const { regions = [], nodes, global } = config;
   type Cell = string | number | null;
   // Scripts count columns, so the newest is their last.
   const ordered = <T>(before: readonly T[], read: T, after: readonly T[]): T[] =>
@@ -147,7 +148,7 @@ async function showRegions({ output }: Call, { regions = [], nodes, global }: Cl
     ordered([...first, writeText(placed)], readText(placed, regions.length), [
       survivesText(placed),
       storedText(placed, regions.length),
-      keysText(placed.keys),
+      ownedText(config, placed.keys, "home" in placed ? undefined : placed.name),
     ]);
   const rows = regions.map((region) =>
     row([region.name, region.nodes.length, region.groups.join(" ") || null, policyText(region)], region)

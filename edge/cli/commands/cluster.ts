@@ -427,8 +427,8 @@ export const clusterCommands: readonly Command[] = [
     ],
     client: true,
     examples: [
-      "groups set eu --acceptors fra-1,fra-3,iad-1 --dry-run",
-      "groups set eu --acceptors fra-1,fra-3,iad-1",
+      "groups set eu --acceptors fra-1,fra-3,fra-4 --dry-run",
+      "groups set eu --acceptors fra-1,fra-3,fra-4",
       "groups set eu --learners fra-1,fra-2,fra-3,iad-1",
     ],
     notes,

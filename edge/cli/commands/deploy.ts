@@ -103,7 +103,7 @@ const rows: readonly Row[] = [
     summary: "generate files that run the nodes as systemd services",
     examples: [
       "deploy systemd  # one node, on this machine",
-      "deploy systemd --nodes fra-1,iad-1,sin-1 --regions fra,iad,sin  # node names are ssh host names",
+      "deploy systemd --nodes fra-1,fra-2,fra-3  # node names are ssh host names",
       "deploy systemd --regions fra,iad,sin --nodes-per-region 3  # on fra-1, fra-2, fra-3, iad-1, …",
       "deploy systemd --config carillon.toml",
     ],
@@ -112,7 +112,11 @@ const rows: readonly Row[] = [
     platform: "docker",
     summary: "generate files that run each node in a Docker container on its own machine",
     flags: [image],
-    examples: ["deploy docker", "deploy docker --nodes fra-1,iad-1,sin-1 --regions fra,iad,sin"],
+    examples: [
+      "deploy docker",
+      "deploy docker --nodes fra-1,fra-2,fra-3",
+      "deploy docker --regions fra,iad,sin --nodes-per-region 3",
+    ],
   },
   {
     platform: "compose",

@@ -76,7 +76,7 @@ export const tokenCommands: readonly Command[] = [
   },
   {
     words: ["token", "export"],
-    summary: "print the stored credentials with their hashes, which backups do not contain",
+    summary: "print the stored credentials with the hashes of their tokens, for token import",
     flags: [local],
     client: true,
     examples: ["token export > credentials.json"],

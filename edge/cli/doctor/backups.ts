@@ -3,14 +3,13 @@ import type { ClusterStatus } from "../../../services/api.ts";
 import { formatDuration } from "../../../services/call/duration.ts";
 import { describeLoss, isAfter } from "../../backups/stored/losses.ts";
 import { quoted } from "../../cluster/refusals.ts";
+import { isBackupOverdue } from "../../health/backup_age.ts";
 import type { BackupStatus } from "../../health/health.ts";
 import { span } from "../../util/units.ts";
 import { checkDestinations, problemsOf } from "../backup/check.ts";
 import type { Call } from "../command.ts";
 import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";
 
-/** The next backup is due after one interval, and may take another to store. */
-const intervalsMax = 2;
 const remedy = 'the "backup-failed" events of the nodes have the reason: carillon events';
 
 /** Null if the node makes no backups. */
@@ -39,7 +38,7 @@ export function backupFindings(
     ? "there is no complete backup yet"
     : `the last complete backup is ${span(Math.max(0, nowMs - lastAtMs))} old`;
   const text = `${age}; one is due every ${formatDuration(everyMs)}`;
-  const isOverdue = lastAtMs === 0 ? failing.length > 0 : nowMs - lastAtMs > intervalsMax * everyMs;
+  const isOverdue = isBackupOverdue({ everyMs, lastAtMs, isFailing: failing.length > 0 }, nowMs);
   const same = "give all nodes the same [backup] settings";
   return [
     isOverdue ? wrong("backups", text, remedy) : fine("backups", text),

@@ -1,7 +1,8 @@
 /** Describes a region, or global data, in a few words. Shared by the CLI and the console. */
 import type { KeyRange } from "../../../core/topology.ts";
+import { textBinary } from "../../../services/memory/text.ts";
 import type { GlobalConfig, RegionConfig } from "../config_view.ts";
-import { prefixOf } from "../prefixes.ts";
+import { prefixOf, prefixRange } from "../prefixes.ts";
 
 const rangesShown = 3;
 
@@ -41,4 +42,26 @@ export function keysText(keys: readonly KeyRange[]): string | null {
   if (rest === 0) return shown || null;
   const ranges = rest === 1 ? "key range" : "key ranges";
   return shown === "" ? `${rest} ${ranges}` : `${shown} and ${rest} more ${ranges}`;
+}
+
+/**
+ * The first region owns all keys that were given to no other, so its own prefix is no range of its own. `region`: the one
+ * that `keys` belong to, if any.
+ */
+export function ownedText(
+  { groups }: { readonly groups: readonly { readonly keys: readonly KeyRange[] }[] },
+  keys: readonly KeyRange[],
+  region?: string,
+): string | null {
+  const all = groups.flatMap((group) => group.keys);
+  const isAllOwned = all.every(({ to }) => to === null || all.some(({ from }) => from === to));
+  const hasBothEnds = keys.some(({ from }) => from === "") && keys.some(({ to }) => to === null);
+  if (!isAllOwned || !hasBothEnds || keys.length === 1) return keysText(keys);
+  const { from, to } = prefixRange(`${region}/`);
+  const hasPrefix = region !== undefined &&
+    keys.some((range) =>
+      textBinary(range.from) <= textBinary(from) &&
+      (range.to === null || textBinary(to!) <= textBinary(range.to))
+    );
+  return hasPrefix ? `${from}* and everything else` : "everything else";
 }

@@ -27,7 +27,7 @@ export function ClusterView(
   const filter = of.get("filter") ?? "";
   const listings = listingsOf(config, status).map((one) => ({
     ...one,
-    title: `${one.title} (${one.rows.length})`,
+    title: `${one.title} (${one.count ?? one.rows.length})`,
   }));
   // The prefixes are user data.
   const tabs = isAdmin ? [...listings, loadTab] : listings;
@@ -46,6 +46,7 @@ export function ClusterView(
         {listing === undefined
           ? <Load cluster={cluster} filter={filter} />
           : <Table headings={listing.headings} rows={rows} empty={`Nothing matches “${filter}”.`} />}
+        {listing?.note !== undefined && <p class="dim">{listing.note}</p>}
       </section>
       <Curl path={listing === undefined ? "/v1/usage" : "/v1/config"} />
     </main>

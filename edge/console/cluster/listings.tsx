@@ -5,10 +5,10 @@ import type { ClusterStatus } from "../../../services/api.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
 import { prefixOf } from "../../cluster/prefixes.ts";
-import { readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
+import { ownedText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { placeOf } from "../../util/places.ts";
 import { isAlive } from "../api/cluster.ts";
-import { holds, ownedText } from "../api/placement.ts";
+import { holds } from "../api/placement.ts";
 import type { TableRow } from "../parts/table.tsx";
 import type { Tab } from "../parts/tabs.tsx";
 
@@ -22,6 +22,9 @@ export interface Listing extends Tab {
   readonly hint: string;
   readonly headings: readonly string[];
   readonly rows: readonly Row[];
+  /** For the title, if some rows are of another kind. */
+  readonly count?: number;
+  readonly note?: string;
 }
 
 interface State {
@@ -107,7 +110,16 @@ function regions(state: State): Listing {
     "survives",
     "stored in",
   ];
-  return { name: "regions", title: "Regions", hint: "region, node or group", headings, rows };
+  const note = "The times of writes and reads are estimates, from the round trips between nodes.";
+  return {
+    name: "regions",
+    title: "Regions",
+    hint: "region, node or group",
+    headings,
+    rows,
+    count: all.length,
+    note,
+  };
 }
 
 function members({ config, groups, coordinators, reachable }: State): Listing {

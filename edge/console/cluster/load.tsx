@@ -30,8 +30,9 @@ export function Load(
     <div class="load">
       <RegionPicker cluster={cluster} />
       <p class="dim">
-        Estimates for the last ten minutes, from the clients of {reports.length} of{" "}
-        {cluster.status!.nodes.length} nodes.
+        Reads, writes and conflicts are estimates for the last ten minutes, from the clients of{" "}
+        {reports.length} of {cluster.status!.nodes.length}{" "}
+        nodes. Sizes are estimates where a group has several large ranges.
       </p>
       <h2>Hottest prefixes</h2>
       <Table

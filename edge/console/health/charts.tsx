@@ -36,7 +36,8 @@ export function Charts(props: Props): JSX.Element {
       {titles.map((title, index) => {
         const values = points.map((point) => point.values[index] ?? null);
         const last = values.at(-1) ?? null;
-        const text = index === 0 ? last?.toFixed(0) : last === null ? undefined : `${last.toFixed(1)} ms`;
+        // The quantiles are interpolated in the buckets of a histogram.
+        const text = index === 0 ? last?.toFixed(0) : last === null ? undefined : `≈ ${last.toFixed(1)} ms`;
         return (
           <div key={title}>
             <p class="cost">

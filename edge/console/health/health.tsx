@@ -9,7 +9,7 @@ import { Empty } from "../parts/states.tsx";
 import { Charts } from "./charts.tsx";
 import { Events } from "./events.tsx";
 import { Links } from "./links.tsx";
-import { commandRate, type Pair, rate, type Samples, sum, useSamples } from "./metrics.ts";
+import { backupsOf, commandRate, type Pair, rate, type Samples, sum, useSamples } from "./metrics.ts";
 
 export function Health({ cluster }: { readonly cluster: Cluster }): JSX.Element {
   const { status, scope } = cluster;
@@ -25,6 +25,7 @@ export function Health({ cluster }: { readonly cluster: Cluster }): JSX.Element 
           {wrong.length > 0 && (
             <ul class="wrong">{wrong.map((sentence) => <li key={sentence}>{sentence}</li>)}</ul>
           )}
+          <LastBackup samples={samples} />
         </section>
         <RegionPicker cluster={cluster} />
         <Charts
@@ -45,6 +46,20 @@ export function Health({ cluster }: { readonly cluster: Cluster }): JSX.Element 
 interface Shown {
   readonly cluster: Cluster;
   readonly samples: Samples;
+}
+
+function LastBackup({ samples }: Pick<Shown, "samples">): JSX.Element {
+  const backups = backupsOf(samples, Date.now());
+  if (backups === null) {
+    return <p class="backup dim">{samples.size === 0 ? "Last backup: …" : "No backups are scheduled."}</p>;
+  }
+  const { ageMs, isOverdue } = backups;
+  return (
+    <p class={isOverdue ? "backup broken" : "backup dim"}>
+      Last backup: {ageMs === null ? "none yet" : `${since(ageMs)} ago`}
+      {isOverdue ? ", overdue" : ""}
+    </p>
+  );
 }
 
 function Groups({ cluster, samples }: Shown): JSX.Element {

@@ -1,5 +1,6 @@
 /** Samples the metrics that the page shows, and computes their rates. */
 import { kvOperations } from "../../../services/operations/kv.ts";
+import { isBackupOverdue } from "../../health/backup_age.ts";
 import { type Responses, useRounds } from "./rounds.ts";
 
 type Labels = Readonly<Record<string, string>>;
@@ -20,7 +21,7 @@ export type Samples = Responses<Sample>;
 export type Pair = readonly [older: Sample | null, newer: Sample];
 
 const used =
-  /^(carillon_(?:apply_commands_total|journal_sync_duration_seconds_(?:sum|count)|disk_full|link_(?:rtt_seconds|suspected|connected|loss_ratio)|http_request_duration_seconds_bucket))(?:\{(.*)\})? (\S+)$/gm;
+  /^(carillon_(?:apply_commands_total|journal_sync_duration_seconds_(?:sum|count)|disk_full|backup_\w+|link_(?:rtt_seconds|suspected|connected|loss_ratio)|http_request_duration_seconds_bucket))(?:\{(.*)\})? (\S+)$/gm;
 const requests = "carillon_http_request_duration_seconds_bucket";
 /** A write of one key is a request to the key's path, or to the path of its verb. */
 const kvRoutes = Object.values(kvOperations).flatMap(({ verb }) => verb === undefined ? [] : `/v1/${verb}`);
@@ -69,6 +70,25 @@ export function commandRate(samples: Samples, group: string): number | null {
     .filter(([older]) => older !== null && seriesOf(older, name).some(({ labels }) => isOwn(labels)))
     .flatMap((pair) => rate(pair, name, isOwn) ?? []);
   return rates.length === 0 ? null : Math.max(...rates);
+}
+
+export interface Backups {
+  /** The age of the newest complete backup; null if there is none. */
+  readonly ageMs: number | null;
+  readonly isOverdue: boolean;
+}
+
+/** Null if none of the sampled nodes has a schedule. */
+export function backupsOf(samples: Samples, nowMs: number): Backups | null {
+  const highest = (name: string): number =>
+    Math.max(0, ...Array.from(samples.values(), ([, newer]) => sum(newer, `carillon_backup_${name}`)));
+  const everyMs = highest("interval_seconds") * 1_000;
+  if (everyMs === 0) return null;
+  const lastAtMs = highest("last_success_timestamp_seconds") * 1_000;
+  return {
+    ageMs: lastAtMs === 0 ? null : Math.max(0, nowMs - lastAtMs),
+    isOverdue: isBackupOverdue({ everyMs, lastAtMs, isFailing: highest("failing") > 0 }, nowMs),
+  };
 }
 
 /** A quantile of the latency of HTTP writes, interpolated in the histogram's bucket. Null if there were no writes. */

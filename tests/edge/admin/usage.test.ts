@@ -4,7 +4,7 @@ import { KeySamples } from "../../../edge/access/key_samples.ts";
 import { hottestPrefixes, prefixText } from "../../../edge/admin/cluster_usage.ts";
 import { byPrefix, usageOf } from "../../../edge/admin/usage.ts";
 import { writeEntries } from "../../../edge/backups/restore/write_entries.ts";
-import { ownedText } from "../../../edge/console/api/placement.ts";
+import { ownedText } from "../../../edge/cluster/regions/text.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 
@@ -157,7 +157,7 @@ test("large ranges of one group are estimated, and add up to its size", async ()
   expect(a!.bytes + c!.bytes).toBeCloseTo(11_000 * 210 + 21_000 * overhead, -1);
 });
 
-test("the console says that the first region owns its prefix and everything else", () => {
+test("the first region is said to own its prefix and everything else", () => {
   const fra = [{ from: "", to: "iad/" }, { from: "iad0", to: "sin/" }, { from: "sin0", to: null }];
   const [iad, sin] = [[{ from: "iad/", to: "iad0" }], [{ from: "sin/", to: "sin0" }]];
   const config = { groups: [fra, iad, sin].map((keys) => ({ keys })) };

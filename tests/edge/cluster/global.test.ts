@@ -261,6 +261,11 @@ describe("a running cluster", () => {
     );
     expect(await run("regions set sin --local-reads home")).toContain("reads are local in sin");
     const rows = (await run("regions ls")).split("\n").filter((row) => row.includes("\t"));
+    expect(rows.map((row) => row.split("\t").at(-2))).toEqual([
+      "fra/* and everything else",
+      "iad/*",
+      "sin/*",
+    ]);
     expect(rows.map((row) => row.split("\t").at(-1)))
       .toEqual(["a local round trip", "a local round trip", "no round trip in sin"]);
 
