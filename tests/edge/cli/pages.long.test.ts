@@ -32,7 +32,7 @@ test.each([["building/command-line.md", 12], ["building/history.md", 5]])(
 
 test("docs/reference/configuration.md shows a file that works on each of its nodes", () => {
   const text = blocksOf(readFileSync(join(root, "docs/reference/configuration.md"), "utf8"), "toml")[0]!;
-  for (const name of ["fra-1", "iad-1", "sin-1"]) {
+  for (const name of ["fra-1", "fra-2", "fra-3"]) {
     const config = loadConfig({
       file: { path: "carillon.toml", text },
       environment: {},
@@ -44,8 +44,8 @@ test("docs/reference/configuration.md shows a file that works on each of its nod
     expect([config.self, config.tokens, config.topology.groups!.map((group) => group.name)]).toEqual([name, [
       "token",
     ], [
-      "eu",
-      "us",
+      "accounts",
+      "orders",
     ]]);
   }
 });

@@ -127,23 +127,24 @@ test(
     )[0]!;
     const place = join(root, "existing");
     mkdirSync(place);
-    const spanning = '[groups.world]\nacceptors = ["fra-1", "iad-1", "sin-1"]\nspans = ["eu", "us"]';
+    const spanning =
+      '[groups.world]\nacceptors = ["fra-1", "fra-2", "fra-3"]\nspans = ["accounts", "orders"]';
     writeFileSync(join(place, "carillon.toml"), `${text}\n${spanning}\n[durability]\nack = "async"\n`);
     for (const platform of platforms) {
       expect((await deploy([platform], place)).code).toBe(0);
       const [config] = configsOf(readFileSync(join(place, "deploy", platform, "carillon.toml"), "utf8"));
       const { topology, durability } = config!;
       const names = topology.nodes.map(({ name }) => name);
-      const [fra, iad, sin] = names as [string, string, string];
+      const [first, second, third] = names as [string, string, string];
       expect([topology.cluster, durability, names]).toEqual([
         "orders",
         "async",
-        platform === "kubernetes" ? ["orders-0", "orders-1", "orders-2"] : ["fra-1", "iad-1", "sin-1"],
+        platform === "kubernetes" ? ["orders-0", "orders-1", "orders-2"] : ["fra-1", "fra-2", "fra-3"],
       ]);
       expect(topology.groups).toEqual([
-        { name: "eu", acceptors: [fra, iad, sin], keys: [{ from: "", to: "us/" }] },
-        { name: "us", acceptors: [iad, fra, sin], keys: [{ from: "us/" }] },
-        { name: "world", acceptors: [fra, iad, sin], spans: ["eu", "us"] },
+        { name: "accounts", acceptors: [first, second, third], keys: [{ from: "", to: "orders/" }] },
+        { name: "orders", acceptors: [second, first, third], keys: [{ from: "orders/" }] },
+        { name: "world", acceptors: [first, second, third], spans: ["accounts", "orders"] },
       ]);
       // On its own machines a node has its key already. Elsewhere it is another machine, with another key.
       const keeps = platform === "systemd" || platform === "docker";
