@@ -19,6 +19,8 @@ const pages = ["docs", "examples"]
   .concat("README.md", "SECURITY.md", "CONTRIBUTING.md", "ARCHITECTURE.md")
   .map((path) => ({ path, text: readFileSync(join(root, path), "utf8") }));
 
+/** Byte strings of the wire and backup formats, which only look like commands. */
+const formatLabel = /^carillon (udp|link|join|backup \d)\b/;
 /** Also matches a block that is indented in a list. */
 const fence = /^ *```(\w*)\n([\s\S]*?)^ *```$/gm;
 const blocksIn = (page: string, ...languages: string[]): string[] =>
@@ -57,9 +59,10 @@ function commandLinesIn(page: string): { words: string[]; isWhole: boolean }[] {
   ];
   const inline = Array.from(page.replace(fence, "").matchAll(/`([^`]+)`/g), ([, code]) => {
     const line = code!.replace(/\s+/g, " ").replaceAll("\\|", "|");
+    if (formatLabel.test(line)) return "";
     // Prose often leaves out the program's name, as in `rollout up --hold`.
     const isShort = / --\w/.test(line) &&
-      commands.some(({ words }) => line.startsWith(`${words.join(" ")} `));
+      commands.some(({ words }) => words.length > 1 && line.startsWith(`${words.join(" ")} `));
     return isShort ? `carillon ${line}` : line;
   });
   return [
@@ -88,13 +91,13 @@ const commandErrorsIn = (page: string): string[] =>
     return error === null ? [] : `carillon ${words.join(" ")}: ${error}`;
   });
 
-const tableReaders: Record<string, (value: any) => unknown> = {
+const tableReaders: Record<string, (value: unknown) => unknown> = {
   nodes: readNodes,
   groups: readGroups,
   regions: readRegions,
   global: readGlobal,
   tokens: readTokens,
-  dev: ({ delays }) => readDelays(delays),
+  dev: (table) => readDelays((table as { delays: unknown }).delays),
 };
 
 /** A block is usually a part of a file, so each table is checked alone. */
@@ -102,7 +105,10 @@ function settingErrorsIn(page: string): string[] {
   return blocksIn(page, "toml").flatMap((text) => {
     try {
       return Object.entries(parseToml({ path: "block", text })).flatMap(([section, table]) => {
-        if (section in tableReaders) return tableReaders[section]!(table), [];
+        if (section in tableReaders) {
+          tableReaders[section]!(table);
+          return [];
+        }
         const keys = typeof table === "object"
           ? Object.keys(table!).map((key) => `${section}.${key}`)
           : [section];
