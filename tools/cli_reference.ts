@@ -1,4 +1,4 @@
-/** `npm run reference`: writes docs/reference/cli.md from the table of commands, which also gives the help texts. */
+/** Makes docs/reference/cli.md from the table of commands, which also gives the help texts. */
 import { clientFlags, commonFlags } from "../edge/cli/arguments.ts";
 import type { Command, Flag } from "../edge/cli/command.ts";
 import { commands } from "../edge/cli/commands.ts";
@@ -52,9 +52,7 @@ function table(rows: readonly (readonly [name: string, help: string])[]): string
   return ["| Argument | Meaning |", "| --- | --- |", ...lines].join("\n");
 }
 
-/** Help texts are plain text, in which Markdown's punctuation has no meaning. */
-function escaped(text: string): string {
+/** For plain text, such as a help text, in which Markdown's punctuation has no meaning. */
+export function escaped(text: string): string {
   return text.replace(/[\\`*_[\]<>|$~]/g, "\\$&");
 }
-
-if (import.meta.main) await Bun.write(referencePath, cliReference());

@@ -1,124 +1,148 @@
-/**
- * Writes out the types that are inferred from schemas. The compiler declares them as `Static<typeof Name>`, which is
- * unreadable and needs valibot. The package has interfaces instead, with the schemas' descriptions as comments.
- */
-import { dirname, relative } from "node:path";
-import { isSchema, keywordsOf, type Schema } from "../edge/util/schema.ts";
+/** Reduces the compiler's declaration files to what the entry points' types need. */
+import { posix } from "node:path";
+import { parse } from "@babel/parser";
+import { importPath, named } from "./schema_types.ts";
 
-/** The parts that valibot's kinds of schemas have. */
-interface Parts {
-  readonly type: string;
-  readonly pipe?: readonly Parts[];
-  readonly wrapped?: Parts;
-  readonly item?: Parts;
-  readonly entries?: Readonly<Record<string, Parts>>;
-  readonly options?: readonly (Parts | string)[];
+type Statement = ReturnType<typeof parse>["program"]["body"][number];
+type Specifier = Extract<
+  Statement,
+  { type: "ImportDeclaration" | "ExportNamedDeclaration" }
+>["specifiers"][number];
+
+interface File {
+  readonly text: string;
+  readonly statements: readonly Statement[];
+  /** Statements, and the specifiers of imports and exports. */
+  readonly kept: Set<object>;
+  readonly asked: Set<string>;
 }
-
-/** The schemas that are exported together with a type of their name, and their declaration files. */
-type Names = ReadonlyMap<unknown, { readonly name: string; readonly path: string }>;
 
 const mentionsSchema = /\bSchema<|\/schema\.ts"|"valibot"/;
-const schemaImport = /^import .* from "[./]*\/schema\.ts";\n/m;
-/** With its comment. Further lines of a statement are indented, or begin with a bracket. */
-const declaredValue = /^(\/\*\*.*\*\/\n)?export declare (const|function) .*\n([ }\]].*\n)*/gm;
 const inferred = /^export type (\w+) = Static<typeof \1>;/gm;
+const all = "*";
 
-/** `texts`: the compiler's declaration files, by their paths in `root`. */
-export async function withoutSchemas(
-  root: string,
+/** `texts`: the declaration files by their paths. Returns those that `entries` need, with only the needed statements. */
+export function neededTypes(
   texts: ReadonlyMap<string, string>,
-): Promise<Map<string, string>> {
-  const modules = new Map<string, Record<string, unknown>>();
-  for (const [path, text] of texts) {
-    if (mentionsSchema.test(text)) modules.set(path, await import(`${root}/${path.replace(/d\.ts$/, "ts")}`));
-  }
-  const names: Names = new Map([...modules].flatMap(([path, module]) =>
-    Object.entries(module)
-      .filter(([name, value]) =>
-        isSchema(value) && new RegExp(`^export (type|interface) ${name}\\b`, "m").test(texts.get(path)!)
-      )
-      .map(([name, value]) => [value, { name, path }] as const)
-  ));
-  const result = new Map(texts);
-  for (const [path, module] of modules) {
-    const place: Place = { names, path, imports: new Map() };
-    const text = texts.get(path)!.replace(schemaImport, "").replace(
-      declaredValue,
-      (statement) => mentionsSchema.test(statement) ? "" : statement,
-    )
-      .replace(inferred, (_, name: string) => {
-        const schema = module[name] as Parts;
-        return `${commentOf(schema, "")}export interface ${name} ${bodyOf(schema, place, "")}`;
-      });
-    const imports = [...place.imports].filter(([name]) =>
-      !new RegExp(`^import .*\\b${name}\\b.* from`, "m").test(text)
-    )
-      .map(([name, from]) => `import type { ${name} } from "${from}";\n`);
-    result.set(path, `${imports.join("")}${text}`);
-  }
-  return result;
-}
-
-interface Place {
-  readonly names: Names;
-  readonly path: string;
-  /** Collects the types of other files, with their relative paths. */
-  readonly imports: Map<string, string>;
-}
-
-function typeOf(schema: Parts, place: Place, indent: string): string {
-  const named = place.names.get(schema);
-  if (named !== undefined) {
-    if (named.path !== place.path) {
-      const path = relative(dirname(place.path), named.path).replaceAll("\\", "/").replace(/d\.ts$/, "ts");
-      place.imports.set(named.name, path.startsWith(".") ? path : `./${path}`);
+  entries: readonly string[],
+): Map<string, string> {
+  const files = new Map<string, File>();
+  const open = (path: string): File => {
+    if (!files.has(path)) {
+      const text = withInterfaces(path, texts.get(path)!);
+      const { body } =
+        parse(text, { sourceType: "module", plugins: [["typescript", { dts: true }]] }).program;
+      files.set(path, { text, statements: body, kept: new Set(), asked: new Set() });
     }
-    return named.name;
-  }
-  const { title } = keywordsOf(schema as Schema);
-  if (title !== undefined && schema.wrapped === undefined) return title as string;
-  if (schema.pipe !== undefined) return typeOf(schema.pipe.findLast(isSchema)!, place, indent);
-  const inner = (part: Parts | string): string =>
-    typeof part === "string" ? JSON.stringify(part) : typeOf(part, place, indent);
-  switch (schema.type) {
-    case "string":
-    case "number":
-    case "boolean":
-      return schema.type;
-    case "picklist":
-    case "union":
-      return schema.options!.map(inner).join(" | ");
-    case "nullable":
-      return `${inner(schema.wrapped!)} | null`;
-    case "optional":
-      return `${inner(schema.wrapped!)} | undefined`;
-    case "exact_optional":
-      return inner(schema.wrapped!);
-    case "array": {
-      const item = inner(schema.item!);
-      return `readonly ${item.includes(" | ") && !item.startsWith("{") ? `(${item})` : item}[]`;
+    return files.get(path)!;
+  };
+  const beside = (path: string, specifier: string): string =>
+    posix.join(posix.dirname(path), specifier.replace(/\.ts$/, ".d.ts"));
+
+  const exports = (path: string, name: string): boolean =>
+    open(path).statements.some((statement) =>
+      statement.type === "ExportAllDeclaration"
+        ? exports(beside(path, statement.source.value), name)
+        : statement.type === "ExportNamedDeclaration" &&
+          [...declaredBy(statement), ...statement.specifiers.map(({ exported }) => nameOf(exported))]
+            .includes(name)
+    );
+
+  /** Keeps whatever has this name in the file, and all that it refers to. */
+  const need = (path: string, name: string): void => {
+    const { text, statements, kept, asked } = open(path);
+    if (asked.has(name)) return;
+    asked.add(name);
+    for (const statement of statements) {
+      const from = "source" in statement && statement.source ? statement.source.value : null;
+      const needThere = (name: string): void => {
+        if (from === null) need(path, name);
+        else if (from.startsWith(".")) need(beside(path, from), name);
+      };
+      if (statement.type === "ExportAllDeclaration") {
+        if (name !== all && !exports(beside(path, from!), name)) continue;
+        kept.add(statement);
+        needThere(name);
+      }
+      for (const specifier of specifiersOf(statement)) {
+        const isExport = "exported" in specifier;
+        if (name !== nameOf(isExport ? specifier.exported : specifier.local) && !(isExport && name === all)) {
+          continue;
+        }
+        kept.add(statement).add(specifier);
+        needThere(
+          "imported" in specifier
+            ? nameOf(specifier.imported)
+            : specifier.type === "ExportSpecifier"
+            ? nameOf(specifier.local)
+            : all,
+        );
+      }
+      const isExported = statement.type === "ExportNamedDeclaration";
+      if (!declaredBy(statement).some((declared) => declared === name || isExported && name === all)) {
+        continue;
+      }
+      const code = text.slice(statement.start!, statement.end!).replace(/\/\*[^]*?\*\//g, "");
+      // A schema shares its name with a type, but is not public itself.
+      if (/^export declare const /.test(code) && mentionsSchema.test(code)) continue;
+      kept.add(statement);
+      for (const [, specifier, imported] of code.matchAll(/import\("(\.[^"]*)"\)\.(\w+)/g)) {
+        need(beside(path, specifier!), imported!);
+      }
+      // Every word but a string, a member or the name of a field or parameter.
+      for (
+        const [word] of code.replace(/"[^"]*"/g, "").matchAll(
+          /(?<![\w$]|[^.]\.)[A-Za-z_$][\w$]*(?![\w$]|\??[:(])/g,
+        )
+      ) {
+        need(path, word);
+      }
     }
-    case "object":
-      return bodyOf(schema, place, indent);
-    default:
-      throw new Error(
-        `Cannot declare a type in ${place.path}: schemas of the kind "${schema.type}" are not supported`,
-      );
-  }
+  };
+
+  for (const entry of entries) need(entry, all);
+  return new Map(
+    [...files].filter(([, { kept }]) => kept.size > 0).map(([path, file]) => [path, keptText(file)]),
+  );
 }
 
-function bodyOf({ entries, pipe }: Parts, place: Place, outer: string): string {
-  if (pipe !== undefined) return bodyOf(pipe.findLast(isSchema)!, place, outer);
-  const indent = `${outer}    `;
-  const fields = Object.entries(entries!).map(([name, field]) => {
-    const mark = field.type.endsWith("optional") ? "?" : "";
-    return `${commentOf(field, indent)}${indent}readonly ${name}${mark}: ${typeOf(field, place, indent)};\n`;
+/** Types that are written by hand refer to inferred ones, which would need valibot. */
+function withInterfaces(path: string, text: string): string {
+  return text.replace(inferred, (line, name: string) => {
+    const written = [...named.values()].find((one) => one.name === name);
+    return written === undefined
+      ? line
+      : `export type ${name} = import("${importPath(path, written.path)}").${name};`;
   });
-  return `{\n${fields.join("")}${outer}}`;
 }
 
-function commentOf(schema: Parts, indent: string): string {
-  const { description } = keywordsOf(schema as Schema);
-  return description === undefined ? "" : `${indent}/** ${description} */\n`;
+function declaredBy(statement: Statement): string[] {
+  const declaration = statement.type === "ExportNamedDeclaration" ? statement.declaration : statement;
+  if (!declaration) return [];
+  if (declaration.type === "VariableDeclaration") return declaration.declarations.map(({ id }) => nameOf(id));
+  return "id" in declaration && declaration.id ? [nameOf(declaration.id)] : [];
+}
+
+function specifiersOf(statement: Statement): readonly Specifier[] {
+  return statement.type === "ImportDeclaration" || statement.type === "ExportNamedDeclaration"
+    ? statement.specifiers
+    : [];
+}
+
+function nameOf(identifier: object): string {
+  return (identifier as { readonly name: string }).name;
+}
+
+function keptText({ text, statements, kept }: File): string {
+  const slice = ({ start, end }: { readonly start?: number | null; readonly end?: number | null }): string =>
+    text.slice(start!, end!);
+  const lines = statements.filter((statement) => kept.has(statement)).map((statement) => {
+    const comments = (statement.leadingComments ?? []).map((comment) => `${slice(comment)}\n`).join("");
+    const specifiers = specifiersOf(statement);
+    const names = specifiers.filter((one) => kept.has(one)).map(slice).join(", ");
+    return comments +
+      (specifiers.length === 0 ? slice(statement) : slice(statement).replace(/\{.*\}/s, `{ ${names} }`));
+  });
+  // Without it, a declaration file also exports what is not marked so.
+  return `${lines.join("\n")}\nexport {};\n`;
 }

@@ -2,6 +2,7 @@
  * Makes the folder that `npm pack` packs: the program and the library as JavaScript that needs no other package, and
  * their types. All entry points are built together and share their code, so there is one `CarillonError`.
  */
+import { posix } from "node:path";
 import { parse } from "@babel/parser";
 import {
   directoryOf,
@@ -16,7 +17,7 @@ import {
   writeText,
 } from "../edge/runtime/system.ts";
 import { withoutMarks } from "./compiler.ts";
-import { withoutSchemas } from "./declarations.ts";
+import { neededTypes } from "./declarations.ts";
 
 /** What users import. Each has types. */
 const library = ["mod", "client", "server"] as const;
@@ -37,6 +38,16 @@ const leftOut: Bun.BunPlugin = {
   },
 };
 
+/** The bundler cannot drop unused parts of CommonJS, and most of undici is `fetch`, WebSockets, caches and mocks. */
+const onlyAgent: Bun.BunPlugin = {
+  name: "only undici's Agent",
+  setup(build): void {
+    const contents = `exports.Agent = require("./lib/dispatcher/agent");
+require("./lib/dispatcher/dispatcher").prototype.request = require("./lib/api/api-request");`;
+    build.onLoad({ filter: /[\\/]undici[\\/]index\.js$/ }, () => ({ contents, loader: "js" }));
+  },
+};
+
 /** Replaces `directory`, and resolves to its size in bytes. `root` is the checkout. */
 export async function buildPackage(root: string, directory: string): Promise<number> {
   const ours = [
@@ -48,10 +59,12 @@ export async function buildPackage(root: string, directory: string): Promise<num
     // Names and lines stay, for stack traces.
     ...await bundle(root, ours, {
       splitting: true,
+      // On disk, a smaller file takes a whole block all the same.
+      minChunkSize: 4_096,
       plugins: [leftOut],
       minify: { syntax: true, keepNames: true },
     }),
-    ...await bundle(root, [undici], { minify: true }),
+    ...await bundle(root, [undici], { minify: true, plugins: [onlyAgent] }),
     ...await types(root),
   ]);
   await removeTree(directory);
@@ -70,7 +83,7 @@ type Texts = readonly (readonly [path: string, text: string])[];
 async function bundle(
   root: string,
   entries: readonly string[],
-  more: Pick<Bun.BuildConfig, "splitting" | "plugins" | "minify">,
+  more: Pick<Bun.BuildConfig, "splitting" | "minChunkSize" | "plugins" | "minify">,
 ): Promise<Texts> {
   const { outputs } = await Bun.build({
     entrypoints: entries.map((entry) => joinPath(root, entry)),
@@ -105,30 +118,32 @@ async function types(root: string): Promise<Texts> {
     const code = await runProgram(executable, [compiler, "-p", "tsconfig.types.json", "--outDir", all], root);
     if (code !== 0) throw new Error(`Cannot write the types: the compiler exited with ${code}`);
     const paths = [...new Bun.Glob("**/*.d.ts").scanSync(all)];
-    const written = await withoutSchemas(
-      root,
-      new Map(paths.map((path) => [path, readTextNow(joinPath(all, path))])),
+    const needed = neededTypes(
+      new Map(paths.map((path) => [path.replaceAll("\\", "/"), readTextNow(joinPath(all, path))])),
+      library.map((name) => `${name}.d.ts`),
     );
-    const texts = new Map<string, string>();
-    for (const name of library) takeTypes(written, `${name}.d.ts`, texts);
-    return [...texts].map(([path, text]) => [joinPath("types", path), text] as const);
+    return [...needed].map(([path, text]) =>
+      [joinPath("types", flatName(path)), published(path, text)] as const
+    );
   } finally {
     await removeTree(all);
   }
 }
 
-/** Adds the file at `path`, and all that it refers to, to `texts`. */
-function takeTypes(all: ReadonlyMap<string, string>, path: string, texts: Map<string, string>): void {
-  if (texts.has(path)) return;
-  const text = all.get(path)!
-    // The source names its files with .ts, which not every compiler takes in types.
-    .replace(/(from |import\()"(\.[^"]*)\.ts"/g, '$1"$2.js"');
+/** On disk, every folder takes as much space as a file of types. */
+function flatName(path: string): string {
+  return path.replaceAll("/", "-");
+}
+
+function published(path: string, declarations: string): string {
+  // The source names its files with .ts, which not every compiler takes in types.
+  const text = declarations.replace(
+    /(from |import\()"(\.[^"]*)\.ts"/g,
+    (_, before, target) => `${before}"./${flatName(posix.join(posix.dirname(path), target))}.js"`,
+  );
   if (/"valibot"|\bSchema</.test(text)) throw new Error(`Cannot publish the types: ${path} needs valibot`);
   // `await using` needs a type that a program's own settings may lack.
-  texts.set(path, `${text.includes("AsyncDisposable") ? disposable : ""}${text}`);
-  for (const [, target] of text.matchAll(/(?:from |import\()"(\.[^"]*)\.js"/g)) {
-    takeTypes(all, joinPath(directoryOf(path), `${target}.d.ts`), texts);
-  }
+  return `${text.includes("AsyncDisposable") ? disposable : ""}${text}`;
 }
 
 const disposable = '/// <reference lib="esnext.disposable" />\n';

@@ -3,22 +3,15 @@
  * node and over HTTP, and knows no protocol.
  */
 import type { Carillon } from "../../services/api.ts";
-import type { CheckReport, RecoveryResult, RepairReport } from "../cluster/check/report.ts";
-import type { ClusterConfig } from "../cluster/config_view.ts";
-import type {
-  GlobalRemoval,
-  NewGlobal,
-  NewRegion,
-  RegionRemoval,
-  RegionUpdate,
-} from "../cluster/regions/arguments.ts";
-import type { Credential, Identity, IssuerCredential } from "../security/credentials/record.ts";
+import type { Credential, IssuerCredential } from "../security/credentials/record.ts";
+import type { CredentialList, DescribedEvent } from "./results.ts";
 import type {
   AdminOptions,
   AuditOptions,
   BackupOptions,
   ChangeOptions,
   EventsOptions,
+  GlobalRemoval,
   GroupRoles,
   GroupUpdate,
   ImportOptions,
@@ -28,45 +21,42 @@ import type {
   ListOptions,
   MovedLogs,
   MoveRange,
+  NewGlobal,
   NewGroup,
+  NewRegion,
   RecoveryOptions,
+  RegionRemoval,
+  RegionUpdate,
   RestoreOptions,
   RestoringOptions,
   RevokeOptions,
   TokenTerms,
-} from "./arguments.ts";
+} from "./types/arguments.ts";
+import type { ClusterConfig } from "./types/config.ts";
+import type { Identity } from "./types/credentials.ts";
 import type {
   AuditPage,
   BackupCheck,
+  CheckReport,
   CreatedToken,
-  CredentialList,
-  DescribedEvent,
   EventPage,
   ImportResult,
   InviteResult,
   LinkReport,
   Readiness,
+  RecoveryResult,
   RecoveryStatus,
+  RepairReport,
   UsageReport,
   WriteReport,
-} from "./results.ts";
+} from "./types/results.ts";
 
-export type * from "../cluster/config_view.ts";
-export type * from "./arguments.ts";
-export type * from "./results.ts";
-export type { CheckReport, RecoveryResult, RepairReport };
-export type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval, RegionUpdate };
-export type { AuditRecord } from "../security/credentials/audit_record.ts";
-export type { Issuer } from "../security/credentials/issuer.ts";
-export type { PublicKey } from "../security/credentials/public_key.ts";
-export type {
-  Credential,
-  CredentialTerms,
-  Grant,
-  Identity,
-  IssuerCredential,
-  TokenCredential,
-} from "../security/credentials/record.ts";
+export type * from "./types/arguments.ts";
+export type * from "./types/config.ts";
+export type * from "./types/credentials.ts";
+export type * from "./types/results.ts";
+export type { CredentialList, DescribedEvent };
+export type { Credential, Grant, IssuerCredential, TokenCredential } from "../security/credentials/record.ts";
 
 /**
  * The methods that change the cluster. Except for `forceRecovery`, each resolves once the change is committed; the cluster

@@ -1,8 +1,9 @@
 /**
  * The HTTP client on Node. With undici's connection pool, a request costs a tenth as much as with the global `fetch`,
- * which also reports some complete responses as broken connections.
+ * which also reports some complete responses as broken connections. The package has only `Agent` and its `request`
+ * (tools/package.ts).
  */
-import { Agent, type Dispatcher, request } from "undici";
+import { Agent, type Dispatcher } from "undici";
 import { type HttpClient, isLongLived, type Outgoing } from "./send.ts";
 
 /** Until a request has a connection, none of it has been sent. */
@@ -42,8 +43,10 @@ export function newUndiciClient(ca?: string): HttpClient {
     { method, headers, body, signal }: Outgoing,
   ): Promise<Dispatcher.ResponseData<Progress>> => {
     const progress: Progress = { connected: false };
-    const asked = request(url, {
-      dispatcher,
+    const { origin, pathname, search } = new URL(url);
+    const asked = dispatcher.request({
+      origin,
+      path: pathname + search,
       method: method as "GET",
       headers,
       signal,

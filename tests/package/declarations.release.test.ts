@@ -1,4 +1,4 @@
-/** The package writes out the types that the source infers from schemas. The compiler compares the two. */
+/** The package keeps only the declarations that its entry points need. The compiler compares them with the source. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -32,7 +32,7 @@ export const different: Same<source.ChangeOptions, published.AdminOptions> = tru
   );
   const compiler = join(root, "node_modules/typescript/bin/tsc");
   expect(await folder.run("node", compiler, "-p", ".")).toEqual({ code: 0, stdout: "", stderr: "" });
-  expect(readFileSync(join(folder.path, "package/types/edge/cluster/config_view.d.ts"), "utf8")).toContain(
+  expect(readFileSync(join(folder.path, "package/types/edge-admin-types-config.d.ts"), "utf8")).toContain(
     "    /** Election quorum (Paxos phase 1). */\n    readonly q1: number;\n",
   );
 }, 120_000);

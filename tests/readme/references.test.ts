@@ -1,10 +1,12 @@
 /** The reference pages list everything that the product has. */
 import { expect, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { commands } from "../../edge/cli/commands.ts";
 import { alertsFile } from "../../edge/cli/deploy/alerts.ts";
 import { cliReference, referencePath } from "../../tools/cli_reference.ts";
+import { libraryReference } from "../../tools/library_reference.ts";
+import { schemaTypes } from "../../tools/schema_types.ts";
 
 const root = join(import.meta.dir, "../..");
 
@@ -39,3 +41,36 @@ test("every generated alert names a section of docs/operating/monitoring.md, whi
     expect(page).toContain(`\`${alert}\``);
   }
 });
+
+test("the interfaces in edge/admin/types are what `npm run reference` writes from the schemas", async () => {
+  const files = await schemaTypes();
+  expect([...files.keys()].map((path) => basename(path)).sort()).toEqual(
+    readdirSync(join(root, "edge/admin/types")).sort(),
+  );
+  for (const [path, text] of files) expect(readFileSync(join(root, path), "utf8"), path).toBe(text);
+}, 60_000);
+
+test(
+  "the library reference is what `npm run reference` writes, and has every export with its fields",
+  async () => {
+    const pages = await libraryReference();
+    for (const [path, text] of pages) expect(readFileSync(join(root, path), "utf8"), path).toBe(text);
+    expect(readdirSync(join(root, "docs/reference/library")).length).toBe(pages.size - 1);
+
+    // Read from the entry points themselves, so that this does not depend on `deno doc`.
+    const source = ["mod.ts", "client.ts", "server.ts"].map((path) => readFileSync(join(root, path), "utf8"))
+      .join("");
+    const exported = [...source.matchAll(/^export (?:function (\w+)|(?:type )?\{([^}]*)\})/gm)]
+      .flatMap(([, name, list]) => name ?? list!.match(/\w+/g)!).filter((word) => word !== "type");
+    expect(exported.length).toBeGreaterThan(150);
+    const all = [...pages.values()].join("");
+    const index = pages.get("docs/reference/library.md")!;
+    expect(exported.filter((name) => !all.includes(`\n## ${name}\n`) || !index.includes(`[${name}](`)))
+      .toEqual([]);
+    expect(all).not.toMatch(/\bStatic\b/);
+    expect(all).toContain("| `q1` | number | Election quorum (Paxos phase 1). |");
+    expect(all).toMatch(/\*\*kv\.put\*\*\(key: \[Key\].*options\?: \[WriteOptions\]\(#writeoptions\)/);
+    expect(all).toMatch(/\*\*txn\.list\*\*\(prefix: \[Key\]\S*, limit\?: number\): this/);
+  },
+  60_000,
+);

@@ -67,7 +67,7 @@ const homes: readonly (readonly [name: string, homes: readonly string[]])[] = [
   ["jose", ["edge/access/jwt/", "edge/security/credentials/key_files.ts"]],
   ["aws4fetch", ["edge/backups/destinations/s3_client.ts"]],
   ["age-encryption", ["edge/backups/stored/encryption.ts"]],
-  ["@babel/parser", ["tools/package.ts"]],
+  ["@babel/parser", ["tools/package.ts", "tools/declarations.ts"]],
   ["valibot", ["edge/util/schema.ts"]],
   ["@valibot/to-json-schema", ["edge/util/schema.ts"]],
   ["preact", ["edge/console/"]],

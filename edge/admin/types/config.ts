@@ -1,0 +1,226 @@
+// Written by `npm run reference`: change the schemas of the same names instead.
+
+export interface NodeConfig {
+  readonly name: string;
+  readonly id: number;
+  readonly region: string;
+  readonly link: string;
+  readonly http: string;
+  /** The node's public keys, or the public part of its join token. */
+  readonly keys: readonly string[];
+  readonly state: "member" | "invited" | "drained" | "leaving";
+}
+
+export interface GroupConfig {
+  readonly name: string;
+  readonly id: number;
+  readonly acceptors: readonly string[];
+  readonly learners: readonly string[];
+  readonly proposers: readonly string[];
+  /** All nodes with a role in the group, in ring order. */
+  readonly ring: readonly string[];
+  /** Election quorum (Paxos phase 1). */
+  readonly q1: number;
+  /** Write quorum (Paxos phase 2). */
+  readonly q2: number;
+  readonly shape: "star" | "ring";
+  readonly leadMs: number;
+  readonly spans: readonly string[];
+  /** Key ranges: `from` is inclusive, `to` is exclusive (null: unbounded). */
+  readonly keys: readonly {
+    readonly from: string;
+    readonly to: string | null;
+  }[];
+  /** The backup for which this group was closed when it was given up. Absent once it is open. */
+  readonly restoring?: string;
+  /** The nodes that should hold a read lease. Absent if there are none. */
+  readonly leaseHolders?: readonly string[];
+}
+
+/** For several groups, `write` and `survives` describe the worst. They are null for a region without a group. */
+export interface RegionConfig {
+  readonly name: string;
+  readonly nodes: readonly string[];
+  /** Null unless the region has been added. */
+  readonly policy: {
+    readonly group: string;
+    readonly survive: "node" | "region";
+    /** `home`, `all`, or a list of regions. */
+    readonly replicas: "home" | "all" | readonly string[];
+    /** Absent for `none`. */
+    readonly localReads?: "home" | "all";
+    readonly state: "active" | "leaving";
+  } | null;
+  /** The group of its policy. Without one, the groups whose preferred coordinator is in the region. */
+  readonly groups: readonly string[];
+  /** Key ranges: `from` is inclusive, `to` is exclusive (null: unbounded). */
+  readonly keys: readonly {
+    readonly from: string;
+    readonly to: string | null;
+  }[];
+  /** The farthest region that a write waits for, and the round trip to it. */
+  readonly write: {
+    readonly region: string;
+    /** 0 within the region, otherwise measured or estimated, and null if unknown. */
+    readonly roundTripMs: number | null;
+  } | null;
+  /** How many acceptors may fail, and whether any one region may. */
+  readonly survives: {
+    readonly nodes: number;
+    readonly region: boolean;
+  } | null;
+  /** The regions of the acceptors and learners. */
+  readonly storedIn: readonly string[];
+  /** The regions in which linearizable reads are local. Absent if there are none. */
+  readonly localIn?: readonly string[];
+}
+
+export interface GlobalConfig {
+  readonly group: string;
+  readonly state: "active" | "leaving";
+  /** Key ranges: `from` is inclusive, `to` is exclusive (null: unbounded). */
+  readonly keys: readonly {
+    readonly from: string;
+    readonly to: string | null;
+  }[];
+  /** The region of the preferred coordinator, from which `write` is measured. */
+  readonly home: string;
+  /** The farthest region that a write waits for, and the round trip to it. */
+  readonly write: {
+    readonly region: string;
+    /** 0 within the region, otherwise measured or estimated, and null if unknown. */
+    readonly roundTripMs: number | null;
+  };
+  /** How many acceptors may fail, and whether any one region may. */
+  readonly survives: {
+    readonly nodes: number;
+    readonly region: boolean;
+  };
+  /** The regions of the acceptors and learners. */
+  readonly storedIn: readonly string[];
+  /** The regions in which linearizable reads are local. Absent if there are none. */
+  readonly localIn?: readonly string[];
+}
+
+export interface MoveStatus {
+  readonly number: number;
+  readonly from: string;
+  readonly to: string | null;
+  readonly source: string;
+  readonly target: string;
+  /** After `moved` and `cancelled`, only the cleanup is left. */
+  readonly state: "moving" | "moved" | "cancelled";
+  readonly cancellable: boolean;
+  /** Groups without a quorum that its next step needs. */
+  readonly blockedBy: readonly string[];
+  /** One sentence. It is also in `pending`, unless it describes a blocked cleanup. */
+  readonly description: string;
+}
+
+/** It has either `name` or `prefix`. Its `number` is counted apart from key moves. */
+export interface LogMoveStatus {
+  readonly number: number;
+  readonly name?: string;
+  readonly prefix?: string;
+  readonly source: string;
+  readonly target: string;
+  /** After `moved` and `cancelled`, only the cleanup is left. */
+  readonly state: "moving" | "moved" | "cancelled";
+  readonly cancellable: boolean;
+  /** Groups without a quorum that its next step needs. */
+  readonly blockedBy: readonly string[];
+  /** One sentence. It is also in `pending`, unless it describes a blocked cleanup. */
+  readonly description: string;
+}
+
+export interface FailedMove {
+  readonly kind: "keys" | "logs";
+  /** As in `moves` or `logMoves`. */
+  readonly number: number;
+  readonly message: string;
+}
+
+export interface ClusterConfig {
+  /** The number of runtime changes; 0 while the configuration files define the cluster. */
+  readonly version: number;
+  readonly cluster: string;
+  readonly merge: "ts" | "rr";
+  /** M of Multi-Ring Paxos. Present with the merge `rr`, as are the next two, λ and Δ. */
+  readonly turn?: number;
+  readonly skipRate?: number;
+  readonly skipIntervalMs?: number;
+  readonly nodes: readonly NodeConfig[];
+  readonly groups: readonly GroupConfig[];
+  /** The group that orders changes of the cluster. Absent in responses of earlier releases, as is `moves`. */
+  readonly configurationGroup?: GroupConfig;
+  /** Unfinished key moves, oldest first. */
+  readonly moves?: readonly MoveStatus[];
+  /** Unfinished log moves, oldest first. */
+  readonly logMoves?: readonly LogMoveStatus[];
+  /** The latest moves that were cancelled because their copy differed, oldest first. */
+  readonly failedMoves?: readonly FailedMove[];
+  /** Every region that has a node or a policy. Absent in responses of earlier releases. */
+  readonly regions?: readonly RegionConfig[];
+  /** The data that survives any region and is read locally in all, if there is any. */
+  readonly global?: GlobalConfig;
+  /** Present while these groups, or else the whole cluster, are closed to applications until a backup is restored. */
+  readonly restoring?: {
+    readonly backup: string;
+    readonly groups?: readonly string[];
+  };
+  /**
+   * The groups that were given up, oldest first. `isRestored`: a restore has covered it, or an operator has
+   * accepted the loss.
+   */
+  readonly lostGroups?: readonly {
+    readonly name: string;
+    readonly id: number;
+    readonly untilMs?: number;
+    readonly isRestored?: boolean;
+  }[];
+  /** The backup for which the cluster was bootstrapped. */
+  readonly restoredFrom?: string;
+  /** One sentence for each change that is committed but not complete. */
+  readonly pending: readonly string[];
+}
+
+/** A group that has no quorum. */
+export interface QuorumLoss {
+  /** Empty for the configuration group. */
+  readonly group: string;
+  /** The unreachable acceptors. */
+  readonly missing: readonly string[];
+  /** The survivor with the most complete log. */
+  readonly by: string;
+  /** That node's URL. */
+  readonly http: string;
+  /** The log is complete up to this position. Later writes may be lost. */
+  readonly position: string;
+}
+
+/** What is lost although its machines are up, because they have restarted without their data. */
+export interface Emptied {
+  /** The nodes that cannot regain their state in a group that has no quorum. */
+  readonly nodes: readonly string[];
+  /** The groups of which no reachable node has a copy. */
+  readonly groups: readonly string[];
+  /** For groups whose learners are changing: the nodes that have held a copy, which the roles do not tell. */
+  readonly changing?: readonly {
+    readonly group: string;
+    readonly holders: readonly string[];
+  }[];
+}
+
+/** For the compiler's comparison with the schemas. */
+export interface ConfigTypes {
+  NodeConfig: NodeConfig;
+  GroupConfig: GroupConfig;
+  RegionConfig: RegionConfig;
+  GlobalConfig: GlobalConfig;
+  MoveStatus: MoveStatus;
+  LogMoveStatus: LogMoveStatus;
+  FailedMove: FailedMove;
+  ClusterConfig: ClusterConfig;
+  QuorumLoss: QuorumLoss;
+  Emptied: Emptied;
+}

@@ -1,0 +1,359 @@
+// Written by `npm run reference`: change the schemas of the same names instead.
+import type { DescribedEvent } from "../results.ts";
+import type {
+  Emptied,
+  FailedMove,
+  GlobalConfig,
+  GroupConfig,
+  LogMoveStatus,
+  MoveStatus,
+  NodeConfig,
+  QuorumLoss,
+  RegionConfig,
+} from "./config.ts";
+import type { AuditRecord } from "./credentials.ts";
+import type { Grant } from "../../security/credentials/grants.ts";
+
+export interface InviteResult {
+  /** The number of runtime changes; 0 while the configuration files define the cluster. */
+  readonly version: number;
+  readonly cluster: string;
+  readonly merge: "ts" | "rr";
+  /** M of Multi-Ring Paxos. Present with the merge `rr`, as are the next two, λ and Δ. */
+  readonly turn?: number;
+  readonly skipRate?: number;
+  readonly skipIntervalMs?: number;
+  readonly nodes: readonly NodeConfig[];
+  readonly groups: readonly GroupConfig[];
+  /** The group that orders changes of the cluster. Absent in responses of earlier releases, as is `moves`. */
+  readonly configurationGroup?: GroupConfig;
+  /** Unfinished key moves, oldest first. */
+  readonly moves?: readonly MoveStatus[];
+  /** Unfinished log moves, oldest first. */
+  readonly logMoves?: readonly LogMoveStatus[];
+  /** The latest moves that were cancelled because their copy differed, oldest first. */
+  readonly failedMoves?: readonly FailedMove[];
+  /** Every region that has a node or a policy. Absent in responses of earlier releases. */
+  readonly regions?: readonly RegionConfig[];
+  /** The data that survives any region and is read locally in all, if there is any. */
+  readonly global?: GlobalConfig;
+  /** Present while these groups, or else the whole cluster, are closed to applications until a backup is restored. */
+  readonly restoring?: {
+    readonly backup: string;
+    readonly groups?: readonly string[];
+  };
+  /**
+   * The groups that were given up, oldest first. `isRestored`: a restore has covered it, or an operator has
+   * accepted the loss.
+   */
+  readonly lostGroups?: readonly {
+    readonly name: string;
+    readonly id: number;
+    readonly untilMs?: number;
+    readonly isRestored?: boolean;
+  }[];
+  /** The backup for which the cluster was bootstrapped. */
+  readonly restoredFrom?: string;
+  /** One sentence for each change that is committed but not complete. */
+  readonly pending: readonly string[];
+  /** The secret for `carillon start --join`, valid for an hour. Null for a dry run. */
+  readonly invitation: string | null;
+}
+
+/** An estimate of the writes of the last ten minutes to some keys of one group. */
+export interface PrefixWrites {
+  /** The keys up to their last `/` or `:`, at most the fourth. Empty for keys without one. */
+  readonly prefix: string;
+  readonly group: string;
+  readonly writes: number;
+  /** The number of sampled writes on which the estimate rests. */
+  readonly samples: number;
+}
+
+export interface WriteReport {
+  readonly node: string;
+  /** The most written first. */
+  readonly prefixes: readonly PrefixWrites[];
+}
+
+export interface RangeUsage {
+  readonly from: string;
+  /** Exclusive. Null for no end. */
+  readonly to: string | null;
+  readonly group: string;
+  /** Null if this node has no current replica. */
+  readonly keys: number | null;
+  /** Of keys and values. An estimate if the group has several large ranges. */
+  readonly bytes: number | null;
+  /** Keys read in the last ten minutes. A scan or count is one read of its first key. */
+  readonly reads: number;
+  /** Keys that calls have tried to write or delete. */
+  readonly writes: number;
+  /** Calls whose condition or check failed, or that waited for another command. */
+  readonly conflicts: number;
+}
+
+export interface PrefixUsage {
+  /** Keys up to one of their first four `/` or `:`, or a whole key. */
+  readonly prefix: string;
+  readonly groups: readonly string[];
+  /** Keys read in the last ten minutes. A scan or count is one read of its first key. */
+  readonly reads: number;
+  /** Keys that calls have tried to write or delete. */
+  readonly writes: number;
+  /** Calls whose condition or check failed, or that waited for another command. */
+  readonly conflicts: number;
+}
+
+/** The load is estimated from a sample of this node's own clients. */
+export interface UsageReport {
+  readonly node: string;
+  /** In the order of their keys. */
+  readonly ranges: readonly RangeUsage[];
+  /** The most used, and those with the most conflicts. */
+  readonly prefixes: readonly PrefixUsage[];
+}
+
+export interface RecoveryStatus {
+  /** Empty while every group of the node has a quorum. */
+  readonly losses: readonly QuorumLoss[];
+  /** The members that the node cannot reach. A recovery must name all of them. */
+  readonly silent: readonly string[];
+  /** Absent unless nodes that are up have lost data that a group needs. A recovery names them, but keeps them. */
+  readonly emptied?: Emptied;
+  /** The groups that an unfinished recovery has already continued, if any. */
+  readonly forced?: readonly string[];
+  /** The nodes that have left the cluster. Absent if no node is missing, or if not all are known. */
+  readonly removed?: readonly string[];
+}
+
+/**
+ * The link to one peer. Optional fields are absent without a link driver, and null if the driver cannot measure
+ * them.
+ */
+export interface LinkStatus {
+  /** The other node. */
+  readonly peer: string;
+  readonly region: string;
+  readonly connected: boolean;
+  /** Whether heartbeats are overdue. */
+  readonly suspected: boolean;
+  /** The round-trip time. */
+  readonly rttMs: number | null;
+  /** Time since the last heartbeat. Null if nothing was ever received from the peer. */
+  readonly heardMsAgo: number | null;
+  /** The peer's node key if it was learned through a join token; null if it is configured. */
+  readonly learnedKey: string | null;
+  readonly address?: string;
+  readonly connectedMs?: number | null;
+  readonly driver?: "udp" | "h2";
+  /** Why this driver was chosen. */
+  readonly reason?: string;
+  readonly lossRatio?: number | null;
+  readonly mtuBytes?: number | null;
+  readonly congestionWindowBytes?: number | null;
+  /** Packets. */
+  readonly retransmitted?: number | null;
+  /** Packets. */
+  readonly lost?: number | null;
+  /** Messages. */
+  readonly sent?: number;
+  /** Messages. */
+  readonly received?: number;
+  /** Messages that were not sent. */
+  readonly dropped?: number;
+  readonly sentBytes?: number;
+  readonly receivedBytes?: number;
+  readonly queuedBytes?: number;
+  readonly reconnects?: number;
+  /** The state of the UDP path, also while HTTP/2 is in use. Null if UDP is not tried. */
+  readonly udp?: {
+    readonly state: "trying" | "open" | "failing";
+    readonly failure: string | null;
+    readonly failingMs: number | null;
+    /** The largest datagram that arrived. */
+    readonly passedBytes: number | null;
+    /** The smallest datagram that did not. */
+    readonly stuckBytes: number | null;
+  } | null;
+}
+
+export interface LinkReport {
+  /** The responding node. */
+  readonly node: string;
+  /** The node's wall clock (RFC 3339), for estimating clock offsets. */
+  readonly at: string;
+  readonly links: readonly LinkStatus[];
+  /** Since the node started. Null for a node without peers. */
+  readonly counts: {
+    readonly handshakes: number;
+    readonly handshakesRefused: number;
+    readonly datagramsIgnored: number;
+  } | null;
+  /** A position in the total order: 20 hex digits that sort as text. */
+  readonly position: string;
+}
+
+export interface EventPage {
+  /** Oldest first. */
+  readonly events: readonly DescribedEvent[];
+  /** Pass it as `after` to continue. */
+  readonly next: string;
+}
+
+export interface Readiness {
+  readonly ready: boolean;
+  readonly checks: readonly {
+    readonly name: string;
+    readonly ok: boolean;
+    /** Why the check failed; empty if it passed. */
+    readonly reason: string;
+  }[];
+}
+
+export interface CreatedToken {
+  /** A credential's name; `root` for a root token, and `anonymous` at a node without tokens. */
+  readonly name: string;
+  /** The `sub` claim of a JWT. */
+  readonly subject?: string | undefined;
+  readonly grants: readonly Grant[];
+  /** Unix milliseconds, by each node's own clock. Default: never. */
+  readonly expiresAtMs?: number | undefined;
+  /** Requests per second at each node; for an issuer, of each subject. Default: no limit. */
+  readonly rate?: number | undefined;
+  /** Open streams and waiting requests at each node; for an issuer, of each subject. Default: no limit. */
+  readonly streams?: number | undefined;
+  /** The secret. The cluster stores only its hash, so it cannot be shown again. Null for a dry run. */
+  readonly token: string | null;
+}
+
+export interface ImportResult {
+  /** The names of the credentials that were added or replaced. */
+  readonly changed: readonly string[];
+}
+
+export interface AuditPage {
+  /** Newest first. */
+  readonly records: readonly AuditRecord[];
+}
+
+export interface BackupCheck {
+  readonly node: string;
+  /** The node's destination. Null if it has none. */
+  readonly to: string | null;
+  /** Why a backup could not be stored there, or not be restored. */
+  readonly error: string | null;
+  /** About the destination, and the node's latest backup. */
+  readonly warnings: readonly string[];
+}
+
+export interface CheckReport {
+  /** Where groups disagree with each other, the configuration or the catalog. */
+  readonly findings: readonly {
+    /** The kind of damage, such as `unowned-keys`. */
+    readonly kind: string;
+    readonly group: string;
+    readonly message: string;
+    /** The command that repairs it. */
+    readonly command: string;
+  }[];
+  /** The groups that could not be checked completely. They may be damaged. */
+  readonly unchecked: readonly {
+    readonly group: string;
+    readonly reason: string;
+  }[];
+}
+
+/** The findings are those that remain after the repair. */
+export interface RepairReport {
+  /** Where groups disagree with each other, the configuration or the catalog. */
+  readonly findings: readonly {
+    /** The kind of damage, such as `unowned-keys`. */
+    readonly kind: string;
+    readonly group: string;
+    readonly message: string;
+    /** The command that repairs it. */
+    readonly command: string;
+  }[];
+  /** The groups that could not be checked completely. They may be damaged. */
+  readonly unchecked: readonly {
+    readonly group: string;
+    readonly reason: string;
+  }[];
+  /** What the repair has changed, and what was lost. */
+  readonly repaired: readonly string[];
+}
+
+/** Nodes before 0.3.0 return only the configuration. */
+export interface RecoveryResult {
+  /** The number of runtime changes; 0 while the configuration files define the cluster. */
+  readonly version: number;
+  readonly cluster: string;
+  readonly merge: "ts" | "rr";
+  /** M of Multi-Ring Paxos. Present with the merge `rr`, as are the next two, λ and Δ. */
+  readonly turn?: number;
+  readonly skipRate?: number;
+  readonly skipIntervalMs?: number;
+  readonly nodes: readonly NodeConfig[];
+  readonly groups: readonly GroupConfig[];
+  /** The group that orders changes of the cluster. Absent in responses of earlier releases, as is `moves`. */
+  readonly configurationGroup?: GroupConfig;
+  /** Unfinished key moves, oldest first. */
+  readonly moves?: readonly MoveStatus[];
+  /** Unfinished log moves, oldest first. */
+  readonly logMoves?: readonly LogMoveStatus[];
+  /** The latest moves that were cancelled because their copy differed, oldest first. */
+  readonly failedMoves?: readonly FailedMove[];
+  /** Every region that has a node or a policy. Absent in responses of earlier releases. */
+  readonly regions?: readonly RegionConfig[];
+  /** The data that survives any region and is read locally in all, if there is any. */
+  readonly global?: GlobalConfig;
+  /** Present while these groups, or else the whole cluster, are closed to applications until a backup is restored. */
+  readonly restoring?: {
+    readonly backup: string;
+    readonly groups?: readonly string[];
+  };
+  /**
+   * The groups that were given up, oldest first. `isRestored`: a restore has covered it, or an operator has
+   * accepted the loss.
+   */
+  readonly lostGroups?: readonly {
+    readonly name: string;
+    readonly id: number;
+    readonly untilMs?: number;
+    readonly isRestored?: boolean;
+  }[];
+  /** The backup for which the cluster was bootstrapped. */
+  readonly restoredFrom?: string;
+  /** One sentence for each change that is committed but not complete. */
+  readonly pending: readonly string[];
+  /** What the repair has changed, and what was lost. */
+  readonly repaired?: readonly string[];
+  /** The groups that could not be checked completely. They may be damaged. */
+  readonly unchecked?: readonly {
+    readonly group: string;
+    readonly reason: string;
+  }[];
+}
+
+/** For the compiler's comparison with the schemas. */
+export interface ResultsTypes {
+  InviteResult: InviteResult;
+  PrefixWrites: PrefixWrites;
+  WriteReport: WriteReport;
+  RangeUsage: RangeUsage;
+  PrefixUsage: PrefixUsage;
+  UsageReport: UsageReport;
+  RecoveryStatus: RecoveryStatus;
+  LinkStatus: LinkStatus;
+  LinkReport: LinkReport;
+  EventPage: EventPage;
+  Readiness: Readiness;
+  CreatedToken: CreatedToken;
+  ImportResult: ImportResult;
+  AuditPage: AuditPage;
+  BackupCheck: BackupCheck;
+  CheckReport: CheckReport;
+  RepairReport: RepairReport;
+  RecoveryResult: RecoveryResult;
+}
