@@ -9,6 +9,7 @@ import {
 } from "../../../backups/destinations/location.ts";
 import { openDestination } from "../../../backups/destinations/open.ts";
 import { listBackups } from "../../../backups/stored/catalog.ts";
+import { parseName } from "../../../backups/stored/layout.ts";
 import type { BackupSettings } from "../../../config/backup.ts";
 import { backupPlanOf } from "../../../config/backup_values.ts";
 import { isDirectory, joinPath, readTextIfThere, readTextNow } from "../../../runtime/system.ts";
@@ -58,23 +59,20 @@ export async function openDestinations(
       ? undefined
       : await loadAuthorities(localPath(directory, settings.ca), "backup.ca"),
   };
-  const openers = new Map<string, () => Destination | Promise<Destination>>();
-  for (const node of nodes) {
-    for (const location of locationsOf(regionOf(node)).flatMap(withFormer)) {
-      if (location.kind === "s3" || from.length > 0 || await isDirectory(location.path)) {
-        openers.set(JSON.stringify(location), () => openDestination(location, options));
-      }
-      if (location.kind === "directory" && from.length === 0) {
-        openers.set(`${machineOf(node)}:${location.path}`, () => mountedOn(driver, node, location.path));
-      }
-    }
-  }
+  const tried = new Set<string>();
+  const destinations: Destination[] = [];
   const failures: CarillonError[] = [];
-  const opened = await allOf([...openers.values()].map(async (open) => {
+  const backups = new Set<string>();
+  const open = async (
+    key: string,
+    opener: () => Destination | Promise<Destination>,
+  ): Promise<Destination[]> => {
+    if (tried.has(key)) return [];
+    tried.add(key);
     let destination: Destination | undefined;
     try {
-      destination = await open();
-      await destination.list("");
+      destination = await opener();
+      for (const name of await destination.list("")) backups.add(name);
       return [destination];
     } catch (error) {
       await destination?.close();
@@ -82,9 +80,42 @@ export async function openDestinations(
       failures.push(error);
       return [];
     }
-  }));
-  if (failures.length === openers.size && failures.length > 0) throw failures[0];
-  return { destinations: opened.flat(), failures };
+  };
+  const openAll = async (regionsAt: (node: DeployNode) => readonly string[]): Promise<void> => {
+    const places = nodes.flatMap((node) =>
+      regionsAt(node).flatMap(locationsOf).flatMap(withFormer).map((location) => ({ node, location }))
+    );
+    const opened = await allOf(places.map(async ({ node, location }) => [
+      ...location.kind === "s3" || from.length > 0 || await isDirectory(location.path)
+        ? await open(JSON.stringify(location), () => openDestination(location, options))
+        : [],
+      ...location.kind === "directory" && from.length === 0
+        ? await open(`${machineOf(node)}:${location.path}`, () => mountedOn(driver, node, location.path))
+        : [],
+    ]));
+    destinations.push(...opened.flat());
+  };
+  await openAll((node) => [regionOf(node)]);
+  if (destinations.length === 0 && failures.length > 0) throw failures[0];
+  // An older copy of the directory may lack a region. The backups since it was added would seem incomplete.
+  const others = await otherRegions(destinations, backups, call.text("backup"));
+  await openAll(() => others);
+  return { destinations, failures };
+}
+
+/** The regions whose parts the destinations lack, in the `named` backup or the latest of each cluster. */
+async function otherRegions(
+  destinations: readonly Destination[],
+  names: ReadonlySet<string>,
+  named: string | undefined,
+): Promise<string[]> {
+  const latest = new Map([...names].sort().map((name) => [parseName(name)?.series, name]));
+  latest.delete(undefined);
+  const backups = await allOf(
+    (named ? [named] : [...latest.values()]).map((name) => listBackups(destinations, name)),
+  );
+  const parts = new Set(backups.flat().flatMap(({ missing }) => missing));
+  return [...parts].filter((part) => /^\w[\w.-]*$/.test(part) && !part.startsWith("group."));
 }
 
 /** Undefined without a schedule. */

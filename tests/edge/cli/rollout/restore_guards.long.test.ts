@@ -1,6 +1,7 @@
 /** Restores that would destroy live data or its only copy, against real nodes on virtual time. */
 import { expect, test } from "bun:test";
 import { cpSync, rmSync } from "node:fs";
+import { join } from "node:path";
 import { Site } from "./site.ts";
 
 async function start(site: Site, sizes: Readonly<Record<string, number>>): Promise<void> {
@@ -78,4 +79,17 @@ test("the volumes of a region that was given up by hand are deleted only on requ
   expect(await site.must("restore --region sin --discard --dry-run")).toMatch(
     /DELETE the volumes of sin-1.*warning: group sin was closed for backup monday/s,
   );
+});
+
+test("a copy of the directory that lacks a region does not go back to a backup from before it", async () => {
+  await using site = new Site();
+  await start(site, { fra: 1 });
+  await site.addRegion("sin", 1);
+  await site.at("fra-1", "kv put sin/a 1");
+  await site.backedUp();
+  await site.lose("");
+  rmSync(join(site.directory, "added.toml"));
+  expect(await site.refused("restore --yes")).toContain("has data in sin. List nodes of that region");
+  await site.must("restore --yes --layout restore");
+  expect(await site.at("fra-1", "kv get sin/a")).toBe("1");
 });
