@@ -150,7 +150,7 @@ async function ofGroup(
   return { ...within(keys), hasLog, missing: isAffected ? missing : undefined, problems };
 }
 
-function lacksSome(
+export function lacksSome(
   { keys, logs, undecided }: Missing,
   ranges: readonly KeyRange[],
   hasLog: Selection["hasLog"],

@@ -208,6 +208,9 @@ function checkFits({ directory, backups, again }: Request, { name, head }: Verif
   if (head.missing !== undefined && !backups.isPartial) {
     refuse(`backup ${name} lacks ${head.missing.groups.join(", ") || "some data"}`, again("--partial"));
   }
+  if (backups.isChosen && head.keys + head.logs === 0) {
+    refuse(`backup ${name} has no key or log. Choose one from before the loss`, "carillon backup ls --help");
+  }
   if (layout !== "exact") return;
   const anywhere = again("--layout restore");
   if (head.layout === undefined) refuse(`backup ${name} does not record the regions of its data`, anywhere);

@@ -3,12 +3,14 @@
  * New nodes join under the old names. The data follows only when its group is back on them.
  */
 import { CarillonError } from "../../../../core/errors.ts";
+import type { Selection } from "../../../backups/restore/restore.ts";
 import { parseName } from "../../../backups/stored/layout.ts";
 import type { ClusterConfig, GroupConfig } from "../../../cluster/config_view.ts";
 import { recoverCommand } from "../../../cluster/recovery.ts";
 import { joinPath, readTextIfThere } from "../../../runtime/system.ts";
+import { lacksSome, selectionOf, selectsData } from "../../backup/restore_selection.ts";
 import { pendingButMoves } from "../../cluster/cluster.ts";
-import { refuseLastCopies, regionOf } from "../loss.ts";
+import { refuseLastCopies, regionOf, restoreLine } from "../loss.ts";
 import { announceMove, currentBeside } from "../replace.ts";
 import { isMerged, isPlaced, type Roles, rolesToKeep, setSavedRoles } from "../roles.ts";
 import { type Rollout, rolloutLine } from "../rollout.ts";
@@ -208,6 +210,8 @@ async function sourcesOf(
     if (lacking !== undefined) {
       refuse(`backup ${backup.name} lacks group ${lacking}`, "carillon backup ls --help");
     }
+    const lostGroups = config.groups.filter(({ name }) => groups.includes(name));
+    await rollout.during(checkCovers(request, regions, lostGroups, backup));
     const { layout } = backup.head;
     for (const group of groups) {
       const before = layout?.groups.find(({ name }) => name === group)?.learners;
@@ -220,6 +224,38 @@ async function sourcesOf(
     }
   }
   return sources;
+}
+
+/** The node that writes the data would notice only after the old nodes are gone, or not at all. */
+async function checkCovers(
+  { backups, directory, again }: Request,
+  regions: readonly string[],
+  groups: readonly GroupConfig[],
+  backup: Verified,
+): Promise<void> {
+  const names = groups.map(({ name }) => name);
+  const ranges = groups.flatMap(({ keys }) => keys);
+  const { missing } = backup.head;
+  if (!backups.isPartial && missing !== undefined && lacksSome(missing, ranges, () => false)) {
+    refuse(
+      `backup ${backup.name} lacks ${missing.groups.join(", ") || "some data"}, which had keys of group ${
+        names.join(", ")
+      }`,
+      again("--partial"),
+    );
+  }
+  // The last backup before the loss may well be empty. One that the operator has chosen is then a mistake.
+  if (!backups.isChosen) return;
+  const { hasKey } = selectionOf({ ranges, logs: [] });
+  const hasLog: Selection["hasLog"] = ({ name, group }) =>
+    names.includes(group) || hasKey(new TextEncoder().encode(name));
+  if (await selectsData(backup, { hasKey, hasLog })) return;
+  refuse(
+    `backup ${backup.name} has no key or log of group ${
+      names.join(", ")
+    }. Choose one from before the loss, or continue without the data`,
+    `${restoreLine(directory, regions)} --empty`,
+  );
 }
 
 function planOf(

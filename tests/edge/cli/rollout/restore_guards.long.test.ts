@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { cpSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { s3Error } from "../../backups/bucket.ts";
 import { Site } from "./site.ts";
 
 async function start(site: Site, sizes: Readonly<Record<string, number>>): Promise<void> {
@@ -91,5 +92,37 @@ test("a copy of the directory that lacks a region does not go back to a backup f
   rmSync(join(site.directory, "added.toml"));
   expect(await site.refused("restore --yes")).toContain("has data in sin. List nodes of that region");
   await site.must("restore --yes --layout restore");
+  expect(await site.at("fra-1", "kv get sin/a")).toBe("1");
+});
+
+test("a chosen backup that has none of the lost data is no restore", async () => {
+  await using site = new Site();
+  await site.start({ fra: 1, sin: 1 });
+  const [empty, other] = [join(site.directory, "empty.carillon"), join(site.directory, "other.carillon")];
+  await site.at("fra-1", `backup save ${empty}`);
+  await site.at("fra-1", "kv put fra/a 1");
+  await site.at("fra-1", `backup save ${other}`);
+  await site.at("fra-1", "kv put sin/a 1");
+  await site.lose("sin");
+  expect(await site.refused(`restore --region sin --yes --from ${other}`)).toMatch(
+    /has no key or log of group sin.*try: carillon rollout restore --region sin --dir \S+ --empty/s,
+  );
+  await site.lose("");
+  expect(await site.refused(`restore --yes --from ${empty}`)).toContain("has no key or log");
+});
+
+test("a region is not rebuilt before a backup that lacks some of its keys is accepted", async () => {
+  await using site = new Site();
+  await site.start({ fra: 1, sin: 1 });
+  await site.at("fra-1", "kv put sin/a 1");
+  await site.backedUp();
+  site.bucket.intercept = (method) => method === "PUT" ? s3Error(403, "AccessDenied") : undefined;
+  for (const key of site.bucket.objects.keys()) if (key.startsWith("fra/")) site.bucket.objects.delete(key);
+  await site.at("fra-1", "keys move sin --prefix tenant/");
+  await site.lose("sin");
+  expect(await site.refused("restore --region sin --yes")).toMatch(
+    /try: carillon rollout restore .* --partial/,
+  );
+  await site.must("restore --region sin --yes --partial");
   expect(await site.at("fra-1", "kv get sin/a")).toBe("1");
 });
