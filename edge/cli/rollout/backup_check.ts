@@ -19,5 +19,7 @@ export async function tryBackups(rollout: Rollout): Promise<void> {
   const skipped = unchecked.map(({ node, reason }) => `backups were not tried at ${node}: ${reason}`);
   for (const problem of [...errors, ...warnings, ...skipped]) rollout.say(`warning: ${problem}`);
   const places = new Set(checks.flatMap(({ to }) => to ?? []));
-  if (errors.length === 0) rollout.say(`backups can be stored in ${[...places].join(", ")}`);
+  if (errors.length === 0 && places.size > 0) {
+    rollout.say(`backups can be stored in ${[...places].join(", ")}`);
+  }
 }
