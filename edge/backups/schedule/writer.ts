@@ -5,16 +5,9 @@
 import type { NodeId } from "../../../core/ids.ts";
 import type { Destination } from "../destinations/destination.ts";
 import type { BackupFile } from "../file/content.ts";
-import {
-  type Manifest,
-  manifestFile,
-  type NewPart,
-  readManifest,
-  readText,
-  storePart,
-} from "../stored/layout.ts";
+import { type Manifest, manifestFile, type NewPart, readManifest, readText } from "../stored/layout.ts";
 import { supersedes } from "../stored/losses.ts";
-import { damaged, isDamage, verifyFile, verifyListed } from "../stored/verify.ts";
+import { damaged, isDamage, storeAndRead, verifyFile, verifyListed } from "../stored/verify.ts";
 
 export interface Attempt {
   readonly destination: Destination;
@@ -42,21 +35,12 @@ export async function writePart(attempt: Attempt): Promise<Manifest> {
 
 async function store(attempt: Attempt): Promise<Manifest> {
   const { destination, about } = attempt;
-  let unreadable: unknown;
-  let own: Manifest | undefined;
-  // Damaged data gets no manifest. Data that this node merely cannot read does, since a restore may be able to.
-  await storePart(destination, about, paced(attempt), async (manifest) => {
-    own = manifest;
-    await verifyFile(destination, pathOf(attempt, manifest.file), manifest).catch((error: unknown) => {
-      if (isDamage(error)) throw error;
-      unreadable = error;
-    });
-  });
+  const { manifest: own, unreadable } = await storeAndRead(destination, about, paced(attempt));
   if (unreadable !== undefined) throw unreadable;
   const found = await readManifest(destination, about.backup, about.part);
   if (JSON.stringify(found) === JSON.stringify(own)) return found!;
   // If two write at the same time, each writes its own file, and either manifest is right.
-  if (found !== null && found.file !== own!.file && await isIntact(attempt, found)) return found;
+  if (found !== null && found.file !== own.file && await isIntact(attempt, found)) return found;
   throw damaged(destination, pathOf(attempt, manifestFile), "it is not what was written");
 }
 

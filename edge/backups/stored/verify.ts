@@ -2,6 +2,25 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { newSha256 } from "../../runtime/digest.ts";
 import type { Destination } from "../destinations/destination.ts";
+import { type Manifest, type NewPart, storePart } from "./layout.ts";
+
+/** Damaged data gets no manifest. Data that this writer merely cannot read does, since a restore may be able to. */
+export async function storeAndRead(
+  destination: Destination,
+  about: NewPart,
+  chunks: AsyncIterable<Uint8Array>,
+): Promise<{ readonly manifest: Manifest; readonly unreadable: Error | undefined }> {
+  let manifest!: Manifest;
+  let unreadable: Error | undefined;
+  await storePart(destination, about, chunks, async (own) => {
+    manifest = own;
+    await verifyFile(destination, `${about.backup}/${about.part}/${own.file}`, own).catch((error: Error) => {
+      if (isDamage(error)) throw error;
+      unreadable = error;
+    });
+  });
+  return { manifest, unreadable };
+}
 
 /** Throws `corrupt` unless the file has this size and checksum. Manifests of 0.2.0 have only a size. */
 export async function verifyFile(
@@ -42,7 +61,9 @@ export async function verifyListed(destination: Destination, file: string): Prom
 }
 
 export function damaged({ name }: Destination, file: string, why: string): CarillonError {
-  return new CarillonError("corrupt", `Cannot verify ${name}/${file}: ${why}; check the storage`);
+  return new CarillonError("corrupt", `Cannot verify ${name}/${file}: ${why}; check the storage`, {
+    facts: { atDestination: true },
+  });
 }
 
 export function isDamage(error: unknown): boolean {

@@ -10,7 +10,8 @@ import {
 } from "../../backups/file/content.ts";
 import { describeMissing } from "../../backups/file/missing.ts";
 import { checkRecipients } from "../../backups/stored/encryption.ts";
-import { formatName, manualSeries, storePart, wholePart } from "../../backups/stored/layout.ts";
+import { formatName, manifestFile, manualSeries, wholePart } from "../../backups/stored/layout.ts";
+import { storeAndRead, verifyListed } from "../../backups/stored/verify.ts";
 import { isStandardOutput, newFile } from "../../runtime/large_files.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { randomId } from "../../util/timer.ts";
@@ -97,9 +98,20 @@ async function saveToBucket(call: Call, url: string, recipients: readonly string
       ...restoredFrom && { restoredFrom },
     };
     const received = carillon.admin.backup({ ...timeoutOf(call), partial: call.on("partial") });
-    return await interruptible(call, "the backup", () => storePart(destination, about, received)).catch(
-      unsaved,
-    );
+    return await interruptible(call, "the backup", async () => {
+      const stored = await storeAndRead(destination, about, received).catch(unsaved);
+      const failure = stored.unreadable ??
+        await verifyListed(destination, `${backup}/${wholePart}/${manifestFile}`).catch((error: Error) =>
+          error
+        );
+      // An access key may have only the right to write.
+      if (failure) {
+        await call.output.note(
+          `! The backup is stored, but a restore may not be able to read it. ${failure.message}`,
+        );
+      }
+      return stored.manifest;
+    });
   }).finally(() => destination.close());
   const { keys, logs, bytes, partial } = manifest;
   if (call.output.format !== "text") await call.output.json({ name: backup, keys, logs, bytes, partial });
@@ -114,6 +126,7 @@ async function saveToBucket(call: Call, url: string, recipients: readonly string
 /** Throws an error that blames the node if its stream has ended early. */
 function unsaved(error: unknown): never {
   if (!(error instanceof CarillonError) || error.code !== "corrupt" && !("why" in error.facts)) throw error;
+  if (error.facts["atDestination"] === true) throw error;
   const why = error.facts["why"] ?? "the node stopped before the end";
   throw new CarillonError("unreachable", `Cannot save this backup: ${why}; nothing was saved`, {
     retryable: true,

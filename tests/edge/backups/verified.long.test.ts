@@ -67,6 +67,22 @@ const faults: [string, string, FakeBucket["intercept"]][] = [
   ],
 ];
 
+test("save fails if what it has stored is damaged, and warns if it cannot read or find that", async () => {
+  await using bucket = await startBucket();
+  await using cluster = await startRegional({ regions: { eu: 1 } });
+  const save = () => command(cluster, bucket, "save", "s3://b/orders");
+  for (const [fault, reason, intercept] of faults.filter(([fault]) => fault !== "changes the manifest")) {
+    bucket.objects.clear();
+    bucket.intercept = intercept;
+    const { code, stderr } = await save();
+    const isDamaged = ["changes a bit", "drops the data"].includes(fault);
+    expect(stderr, fault).toContain(reason);
+    expect([code === 0, namesIn(bucket, "all").length], fault).toEqual(isDamaged ? [false, 0] : [true, 1]);
+  }
+  bucket.intercept = () => undefined;
+  expect(await save()).toMatchObject({ code: 0, stderr: "" });
+});
+
 test("no writer or standby counts a part that a restore could not read", async () => {
   await using bucket = await startBucket();
   await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 2 });
