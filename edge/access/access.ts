@@ -21,7 +21,7 @@ import { Admission } from "./admission.ts";
 import { Authenticator, type Verifier } from "./authenticator.ts";
 import { callerBackends } from "./backends.ts";
 import { backupFiles } from "./backups.ts";
-import { atAdapter, type Caller } from "./caller.ts";
+import type { Caller } from "./caller.ts";
 import { visibleBlocked } from "./filters.ts";
 import type { KeySamples } from "./key_samples.ts";
 import { Latency } from "./latency.ts";
@@ -40,7 +40,7 @@ export interface AccessOptions extends NodeFigures {
   readonly carillon:
     & Pick<Carillon, "kv" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
     & Pick<Services, "commit" | "commands" | "linearizablePosition" | "backup">
-    & Partial<Pick<Services, "commandLevel" | "supports" | "rangeSizes" | "restoreGate" | "forRestore">>;
+    & Partial<Pick<Services, "supports" | "rangeSizes" | "restoreGate" | "forRestore">>;
   /** The furthest position that any replica of this node has applied. */
   readonly position: () => Version;
   /** Absent if the node is not part of a cluster. */
@@ -81,8 +81,6 @@ export interface Credentials {
   readonly token: string | null;
   /** Where the protocol carries the token, for the error about a missing token. */
   readonly tokenField: string;
-  /** A node of 0.1.2 has forwarded the request, because it lacks the data. Any client can claim this, so it must never grant anything. */
-  readonly isForwarded?: boolean;
   /** The request belongs to a restore. With the right `admin`, it may use closed data. */
   readonly isRestore?: boolean;
   /** Returns the client's IP address, if that is known. It grants nothing, and only keeps floods from other callers. */
@@ -165,11 +163,10 @@ export class Access {
    * retryable if the node cannot tell.
    */
   authenticate(
-    { token, tokenField, isForwarded, isRestore, address }: Credentials,
+    { token, tokenField, isRestore, address }: Credentials,
   ): Session | Promise<Session> {
     const session = this.#sessionOf(
       this.#stages.authenticator.identify(token, tokenField, address),
-      isForwarded,
       isRestore,
     );
     if (session instanceof Session && !this.requiresToken) session.trail.uncheckedToken = token ?? "";
@@ -186,21 +183,15 @@ export class Access {
 
   #sessionOf(
     caller: Caller | Promise<Caller>,
-    isForwarded = false,
     isRestore = false,
   ): Session | Promise<Session> {
     if (caller instanceof Promise) {
-      return caller.then((caller) => this.#sessionOf(caller, isForwarded, isRestore));
+      return caller.then((caller) => this.#sessionOf(caller, isRestore));
     }
     if (isRestore && this.#stages.policy.allows(caller, { resource: "cluster", right: "admin" })) {
       return new Session(this.#restoreStages, caller);
     }
-    if (!isForwarded) return new Session(this.#stages, caller);
-    // The etcd adapter of 0.1.2 forwards with the client's token. A false claim to be forwarded gains nothing while such a node
-    // runs, since it serves the internal entries on its own HTTP port.
-    const mayBeAdapter = this.#node.carillon.commandLevel?.() === 2;
-    // That node has sampled the request's writes itself.
-    return new Session({ ...this.#stages, samples: null }, mayBeAdapter ? atAdapter(caller) : caller);
+    return new Session(this.#stages, caller);
   }
 
   /** While this is false, `isRestore` makes no difference. */

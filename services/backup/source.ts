@@ -55,7 +55,7 @@ export type SourceItem =
 
 interface SourceArgs extends Pick<BackupOptions, "partial" | "scheduled" | "timeoutMs"> {
   readonly group: GroupId;
-  /** The reader understands `absentLogs`. 0.1.2 neither sends this nor reads it. */
+  /** Always set, because 0.2.0 otherwise fails instead of reporting `absentLogs`. */
   readonly mayOmitLogs?: boolean;
   /** The reader is on this node, which limits its own backups. */
   readonly isLocal?: boolean;
@@ -69,7 +69,7 @@ const openSources = new WeakMap<Replica, number>();
 
 export const backupStream: PeerStream<SourceArgs, SourceItem, SourceRequest> = peerStream(
   "backup",
-  async (context, { group, mayOmitLogs = false, isLocal = false, ...given }: SourceArgs, signal) => {
+  async (context, { group, mayOmitLogs: _, isLocal = false, ...given }: SourceArgs, signal) => {
     const { replica } = context.replicas.kv(group);
     const count = openSources.get(replica) ?? 0;
     const weight = isLocal ? 0 : 1;
@@ -83,7 +83,6 @@ export const backupStream: PeerStream<SourceArgs, SourceItem, SourceRequest> = p
       replicas: replicasOf(context, group),
       cuts: [],
       options: { ...given, signal: ended.signal },
-      mayOmitLogs,
     };
     const queue: Pending[] = [];
     openSources.set(replica, count + weight);
@@ -135,7 +134,6 @@ interface Source {
   readonly cuts: Cut[];
   /** Their signal aborts when the stream ends. */
   readonly options: BackupOptions & { readonly signal: AbortSignal };
-  readonly mayOmitLogs: boolean;
   absentLogs?: Absence;
 }
 
@@ -222,13 +220,13 @@ async function reachAll(
   source: Source,
   wait: (replica: Replica, options: CallOptions) => Promise<void>,
 ): Promise<void> {
-  const { context, replicas, options, mayOmitLogs } = source;
+  const { context, replicas, options } = source;
   const absences = await Promise.all(
     replicas.map((replica) => reach(context, replica, options, (own) => wait(replica, own))),
   );
   const found = absences.filter((absence) => absence !== null);
   if (found.length === 0) return;
-  if (absences[0] !== null || !mayOmitLogs) throw unavailable(found, false);
+  if (absences[0] !== null) throw unavailable(found, false);
   replicas.pop();
   source.absentLogs = { groups: found[0]!.groups, isDown: found[0]!.isDown };
 }

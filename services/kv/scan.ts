@@ -26,7 +26,7 @@ export interface Scan {
   readonly limit: number;
   readonly reverse: boolean;
   readonly keysOnly: boolean;
-  /** The page ends once it has this size. Default: the limit for all pages, which 0.1.2 always uses. */
+  /** The page ends once it has this size. Default: the limit for all pages. */
   readonly bytes?: number;
 }
 

@@ -74,7 +74,7 @@ export function watchGroup(
   return Object.assign(feed, { catchUp: (position: Position) => changes.catchUp(position) });
 }
 
-/** Whether a group has ended its changes because keys have moved. For 0.1.2, that is final. */
+/** Whether a group has ended its changes because keys have moved. */
 export function isMoved(error: unknown): boolean {
   return error instanceof CarillonError && error.code === "compacted" && "moved" in error.facts;
 }

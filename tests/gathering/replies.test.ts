@@ -12,7 +12,7 @@ import { KvEntry } from "../../services/kv/entry.ts";
 import { Feed } from "../../services/stream/feed.ts";
 
 /** The events in each reply of a stream that has five events of this size ready, and then fails. */
-async function replies(takesLists: boolean, bytes: number): Promise<unknown[]> {
+async function replies(bytes: number): Promise<unknown[]> {
   const ready = [1, 2, 3, 4, 5];
   const take = (): number => {
     if (ready.length === 0) throw new Error("compacted");
@@ -24,8 +24,8 @@ async function replies(takesLists: boolean, bytes: number): Promise<unknown[]> {
   const eventOf = (item: GroupItem<number>): unknown => item.kind === "events" && item.events[0];
   const seen: unknown[] = [];
   try {
-    for await (const reply of repliesOf({ group: 1, after: "start", takesLists }, feed, itemOf)) {
-      seen.push(Array.isArray(reply) ? reply.map(eventOf) : eventOf(reply as GroupItem<number>));
+    for await (const reply of repliesOf(feed, itemOf)) {
+      seen.push((reply as GroupItem<number>[]).map(eventOf));
     }
   } catch (error) {
     seen.push((error as Error).message);
@@ -34,15 +34,11 @@ async function replies(takesLists: boolean, bytes: number): Promise<unknown[]> {
 }
 
 test("a reply has all events that are ready, and an error follows them", async () => {
-  expect(await replies(true, 100)).toEqual([[1, 2, 4, 5], "compacted"]);
+  expect(await replies(100)).toEqual([[1, 2, 4, 5], "compacted"]);
 });
 
 test("a reply ends once it is large", async () => {
-  expect(await replies(true, 10_000)).toEqual([[1, 2], [4, 5], "compacted"]);
-});
-
-test("a reader of 3731bca9 gets one item in each reply", async () => {
-  expect(await replies(false, 100)).toEqual([1, 2, 4, 5, "compacted"]);
+  expect(await replies(10_000)).toEqual([[1, 2], [4, 5], "compacted"]);
 });
 
 test("a list of changes arrives like the same items sent singly", () => {

@@ -11,7 +11,7 @@ import { allowsOrigin } from "../../config/origins.ts";
 import { restoreHeader } from "../../requests/send.ts";
 import type { HttpOptions, ServerContext } from "./context.ts";
 
-/** Names the node that has forwarded a request: one with `?node=`, or any for whose data 0.1.2 has no replica. */
+/** Names the node that has forwarded a request with `?node=`. */
 export const hopHeader = "carillon-hop";
 /** Marks a forwarded request whose caller may lack rights. It can only make the receiver refuse the request. */
 export const restrictedHeader = "carillon-restricted";
@@ -27,17 +27,13 @@ export function authenticate(
   const { requiresToken } = access;
   if (!requiresToken) checkHostAndOrigin(options, request);
   const token = bearerToken(request);
-  const hasHop = request.headers.has(hopHeader);
-  if (hasHop && !requiresToken && request.headers.has(restrictedHeader)) {
+  if (!requiresToken && request.headers.has(hopHeader) && request.headers.has(restrictedHeader)) {
     throw cannotRestrict(access.nodeName);
   }
-  // At the node that `?node=` names, a request is an ordinary one.
-  const isForwarded = hasHop && !new URL(request.url).searchParams.has("node");
   const isRestore = access.mayBeClosed && request.headers.has(restoreHeader);
   return access.authenticate({
     token,
     tokenField,
-    isForwarded,
     isRestore,
     address: () => clientAddress(received),
   });

@@ -13,7 +13,7 @@ export interface Trail {
   uncheckedToken?: string;
   /** Undefined unless another node has responded. */
   servedBy?: NodeId | undefined;
-  /** What that node had applied when it responded. 0.1.2 does not report it. */
+  /** What that node had applied when it responded. */
   position?: Version | undefined;
   /** Resolves when the attempt to open a stream at another node has ended. */
   opening?: Promise<unknown>;

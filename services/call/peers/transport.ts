@@ -43,14 +43,14 @@ export type PeerRequest =
     readonly kind: "call";
     readonly name: string;
     readonly args: unknown;
-    /** A node that lags in one of these refuses the call. 0.1.2 omits them. */
+    /** A node that lags in one of these refuses the call. */
     readonly groups?: readonly GroupId[];
     readonly timeoutMs?: number;
-    /** Present if the request is subject to admission control. 0.1.2 omits and ignores it. */
+    /** Present if the request is subject to admission control. */
     readonly load?: Load;
-    /** See `Trail.uncheckedToken`. 0.1.2 omits and ignores it. */
+    /** See `Trail.uncheckedToken`. */
     readonly token?: string | undefined;
-    /** Asks for `phases` in the reply. 0.1.2 omits and ignores it. */
+    /** Asks for `phases` in the reply. */
     readonly timed?: true;
     /** It serves a node or a restore, so it may use closed data. 0.2.0 omits and ignores it. */
     readonly own?: true;

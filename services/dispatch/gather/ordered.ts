@@ -249,7 +249,7 @@ function served<E extends Event>(
   const feed = open(after === undefined ? { onBegin: (position) => begun = position } : { after });
   async function* items(): AsyncGenerator<GroupReply<E>> {
     if (begun !== null) yield { kind: "begun", position: begun };
-    yield* repliesOf<E | Notice, E>(request, feed, (event) => {
+    yield* repliesOf<E | Notice, E>(feed, (event) => {
       if (event.kind === "stalled") return takesStalls ? event as Stalled : null;
       const { position } = event as Positioned;
       if (event.kind === "caught-up") return { kind: "caught-up", position };

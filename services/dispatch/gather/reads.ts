@@ -63,22 +63,15 @@ const positionCall = peerCall(
 
 const scanCall = peerCall(
   "scan",
-  (context, { group, scan, state }: { group?: GroupId; scan: Scan; state: State }, options) =>
-    scanGroup(context, group ?? ownerOf(context, scan), scan, { ...options, ...state }),
+  (context, { group, scan, state }: { group: GroupId; scan: Scan; state: State }, options) =>
+    scanGroup(context, group, scan, { ...options, ...state }),
 );
 
 const countCall = peerCall(
   "count",
-  (context, { group, range, state }: { group?: GroupId; range: KeyRange; state: State }, options) =>
-    countGroup(context, group ?? ownerOf(context, range), range, { ...options, ...state }),
+  (context, { group, range, state }: { group: GroupId; range: KeyRange; state: State }, options) =>
+    countGroup(context, group, range, { ...options, ...state }),
 );
-
-/** 0.1.2 sends one partition's range without its group. */
-function ownerOf(context: Context, range: KeyRange): GroupId {
-  const [partition] = partsOf(context, [range]);
-  if (partition === undefined) throw keysMoving("read these keys");
-  return partition.group;
-}
 
 /** The earliest position at which all of the partitions satisfy the consistency of `options`. */
 export async function positionOf(

@@ -38,9 +38,9 @@ export type After = Version | "start" | undefined;
 export interface GroupRequest {
   readonly group: GroupId;
   readonly after: After;
-  /** The reader accepts several items in one reply. 0.1.2 neither sends this nor reads it. */
+  /** Always set, because 0.2.0 otherwise sends one item in each reply. */
   readonly takesLists?: boolean;
-  /** The reader accepts `stalled`. The same holds for 0.1.2. */
+  /** The reader wants `stalled`. */
   readonly takesStalls?: boolean;
 }
 
@@ -237,7 +237,6 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
  * event that is not sent, or not yet.
  */
 export async function* repliesOf<T, E>(
-  { takesLists = false }: GroupRequest,
   feed: Feed<T>,
   itemOf: (event: T) => GroupItem<E> | null,
   listOf: (items: GroupItem<E>[]) => GroupReply<E> = (items) => items,
@@ -249,8 +248,8 @@ export async function* repliesOf<T, E>(
       const item = itemOf(event);
       if (item !== null) items.push(item);
       if (item?.kind === "events") bytes += item.bytes + itemBytes;
-      event = takesLists && bytes < replyBytesMax ? feed.poll() : null;
+      event = bytes < replyBytesMax ? feed.poll() : null;
     }
-    if (items.length > 0) yield takesLists ? listOf(items) : items[0]!;
+    if (items.length > 0) yield listOf(items);
   }
 }

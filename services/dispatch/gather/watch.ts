@@ -291,7 +291,7 @@ const changesStream = peerStream(
       onStalled: stalls?.onStalled,
       readsEntries,
     });
-    const items = repliesOf(request, feed, byPosition(), (items) => new ChangeList(items));
+    const items = repliesOf(feed, byPosition(), (items) => new ChangeList(items));
     return {
       items: stalls?.between(items) ?? items,
       receive: (position) => feed.catchUp(parseAfter(position)),

@@ -108,13 +108,6 @@ describe("routing", () => {
     await expect(at(2, "local").kv.put("zoe", "x")).rejects.toMatchObject({ code: "forbidden" });
     expect(sent).toEqual([]);
   });
-
-  test("a request that an earlier release has forwarded to a node without the data takes one peer call", async () => {
-    const credentials = { token: "root", tokenField: "token", isForwarded: true };
-    const { kv } = (cluster.nodes[2]!.access.authenticate(credentials) as Session).service;
-    sent.length = 0;
-    expect([await kv.get("absent"), sent]).toEqual([null, ["3>1 method"]]);
-  });
 });
 
 test("each call is admitted, except those that monitor the node", async () => {

@@ -125,14 +125,6 @@ describe("forwarding", () => {
     const server = cluster.nodes.find(({ name }) => name === headers.get("carillon-served-by"))!;
     expect([server.name, headers.get("carillon-position")! >= position]).toEqual(["n1", true]);
   });
-
-  test("a request that an earlier release has forwarded is served, wherever the data is", async () => {
-    for (const node of ["n2", "n3"]) {
-      const init = { method: "PUT", body: "x", headers: { "carillon-hop": "n9", "idempotency-key": "old" } };
-      const { status, headers } = await fetch(`${url(node)}/v1/kv/from-old`, init);
-      expect([status, headers.get("idempotent-replayed")]).toEqual([201, node === "n2" ? null : "true"]);
-    }
-  });
 });
 
 describe("when a node that has the data fails", () => {
