@@ -4,6 +4,7 @@ import {
   Catalog,
   encodeCreate,
   encodeRehome,
+  encodeRemember,
   encodeReplace,
 } from "../../../services/machines/log/catalog.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
@@ -61,4 +62,13 @@ test("only the log of the lost group is replaced, and only once", () => {
   ]);
   // Journals hold these bytes.
   expect([...encodeReplace("a", 2, 4, true).subarray(headerBytes)]).toEqual([9, 2, 0, 1, 4, 0, 1, 97]);
+});
+
+test("only the moved catalog remembers a deletion's outcome, and journals keep its bytes", () => {
+  const stored = Uint8Array.of(8, 1, 2, 0, 3, 0, 0, 0, 0, 0, 0);
+  expect(encodeRemember(String.fromCharCode(...stored.subarray(1))).subarray(headerBytes)).toEqual(stored);
+  expect([true, false].map((isTarget) => new Catalog(isTarget).apply(at, reader.reset(stored, 0)))).toEqual([
+    { kind: "named", home: 2, generation: 3 },
+    expect.objectContaining({ kind: "bad-request" }),
+  ]);
 });
