@@ -1,15 +1,16 @@
-/** `npm run evaluate`: runs the experiments, each in a process of its own, and writes their page. */
-import { spawn, spawnSync } from "node:child_process";
+/** `npm run evaluate`: runs the experiments, each in a process of its own, and writes their pages. */
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
+import { version } from "../edge/version.ts";
 import { builtCommand } from "../tests/harness/real_cluster.ts";
 import { childCommand } from "./command/child.ts";
 import { flag, parseCommand, usageError } from "./command/flags.ts";
 import { settingsOf } from "./evaluation/experiment.ts";
 import { experiments } from "./evaluation/experiments.ts";
-import { writePage } from "./evaluation/page.ts";
+import { manualFolder, writePages } from "./evaluation/page.ts";
 import { saveRun } from "./evaluation/runs.ts";
 import { machine, progress } from "./report/results.ts";
 import { enterNamespace, loopbackMtu } from "./systems/namespace.ts";
@@ -19,7 +20,7 @@ const options = parseCommand(
   {
     command: "npm run evaluate --",
     summary:
-      "Tests Carillon's aims, and repeats the experiments of the Multi-Ring Paxos paper. Takes over an hour without --quick.",
+      "Compares Carillon with other systems, and repeats the experiments of the Multi-Ring Paxos paper. Takes over an hour without --quick.",
     args: process.argv.slice(2),
   },
   {
@@ -30,10 +31,9 @@ const options = parseCommand(
       experiments.flatMap(({ name, isOptional }) => isOptional ? [] : name).join(","),
     ),
     rounds: flag.count("rounds of each measurement", 3, 1),
-    against: flag.paths("built checkouts of other versions, for the experiments that compare with them"),
     scale: flag.number("multiplies durations and the sizes of data sets", 1),
-    page: flag.toggle("run nothing, and write the page from the saved results"),
-    out: flag.path("where evaluation.md and its folder are written (default: docs)"),
+    page: flag.toggle("run nothing, and write the pages from the saved results"),
+    out: flag.path("where the pages and their data are written (default: docs/reference)"),
     dir: flag.directory,
     "host-network": flag.hostNetwork,
     child: flag.internal,
@@ -42,11 +42,11 @@ const options = parseCommand(
 apt-get install etcd-server nats-server mariadb-server zookeeper
 An experiment that fails or is not selected keeps its saved results. The exit code is 1 if one failed.`,
 );
-const out = options.out ?? join(import.meta.dir, "../docs");
+const out = options.out ?? manualFolder;
 if (options.scale === 0) usageError("--scale needs a number above 0");
 if (options.rounds === 0) usageError("--rounds needs a number above 0");
 
-/** The hash of the executable, or else of the source, and the last commit that changed the product. */
+/** The hash of the executable, or else of the source. */
 function buildOf(command: readonly string[]): string {
   const root = join(import.meta.dir, "..");
   const product = ["core", "services", "edge"];
@@ -56,19 +56,16 @@ function buildOf(command: readonly string[]): string {
     : [...new Bun.Glob(`{${product}}/**/*.ts`).scanSync({ cwd: root, absolute: true })].sort();
   const hash = new Bun.SHA256();
   for (const file of files) hash.update(readFileSync(file));
-  const git = (...words: string[]): string =>
-    spawnSync("git", [...words, "--", ...product], { cwd: root, encoding: "utf8" }).stdout?.trim() ?? "";
-  const commit = git("log", "-1", "--abbrev=8", "--format=%h");
-  const origin = commit && `, commit ${commit}${git("status", "--porcelain") && " with changes"}`;
-  return `${isBinary ? "executable" : "source"} with SHA-256 ${hash.digest("hex").slice(0, 12)}${origin}`;
+  return `${isBinary ? "executable" : "source"} with SHA-256 ${hash.digest("hex").slice(0, 12)}`;
 }
 
 async function measure(name: string): Promise<never> {
   if (!options["host-network"]) enterNamespace();
-  const { quick, scale, dir, rounds, against = [] } = options;
+  const { quick, scale, dir, rounds } = options;
   const command = builtCommand();
   const conditions = {
     machine: machine(),
+    version,
     build: buildOf(command),
     mtu: loopbackMtu(),
     quick,
@@ -82,7 +79,7 @@ async function measure(name: string): Promise<never> {
   const elapsed = (): number => Math.round((performance.now() - startedAt) / 1_000);
   const say = (line: string): void => progress(`  ${String(elapsed()).padStart(4)} s  ${line}`);
   const data = await experiments.find((one) => one.name === name)!.measure(
-    settingsOf({ quick, scale, rounds, against, dir, command, say }),
+    settingsOf({ quick, scale, rounds, dir, command, say }),
   );
   const date = new Date().toISOString().slice(0, 10);
   saveRun(out, name, { date, ...conditions, busy, stolen: cores().stolen, seconds: elapsed(), data });
@@ -136,13 +133,11 @@ async function main(): Promise<void> {
       failed.push(name);
       progress(`${name} failed: ${failure}. Its earlier results, if any, are kept.`);
     }
-    // An interrupted run leaves a page that matches the data.
-    writePage(out, experiments);
+    // An interrupted run leaves pages that match the data.
+    writePages(out, experiments);
   }
-  const { verdicts, problems } = writePage(out, experiments);
-  const fresh = selected.map(({ name }) => name).filter((name) => !failed.includes(name));
-  const shown = verdicts.filter((line) => options.page || fresh.some((name) => line.startsWith(`${name}: `)));
-  console.log([...shown, `Wrote ${join(out, "evaluation.md")}`].join("\n"));
+  const { paths, problems } = writePages(out, experiments);
+  console.log(`Wrote ${paths.join(" and ")}`);
   for (const problem of problems) console.error(problem);
   if (problems.length > 0) process.exitCode = 1;
   if (failed.length === 0) return;

@@ -69,7 +69,7 @@ export const baseline: Experiment<Data> = {
     `One ring of three processes orders values of 512 B to 32 KB for ten clients each, without batching. Large values fill the
 network, the coordinator's CPU limits small ones, and latency depends on whether writes are synced.`,
   method:
-    `Measured. Three processes, compiled like the executable, propose and deliver messages over encrypted links, without HTTP or a
+    `Three processes, compiled like the executable, propose and deliver messages over encrypted links, without HTTP or a
 store. Each keeps ten messages in flight, or 1 MiB for the peak. Batching stays on. Throughput is that of the slowest node.
 The paper's ring is compared with a star, Carillon's default.`,
   measure,
@@ -232,8 +232,6 @@ function report({ samples, cores, ...plan }: Data): Report {
         ),
         bound: "≥",
         threshold: 2,
-        finding: (found) => `A ring carries ${found} times as many bytes in 32 KB values as in 512 B values.`,
-        miss: "machine",
         cause: `There is no network to fill: at 32 KB the nodes use ${
           light(ring("memory"), largest, busy)
         } % of the machine's CPU time.`,
@@ -244,9 +242,6 @@ function report({ samples, cores, ...plan }: Data): Report {
         values: of(ring("memory"), smallest, true, lead),
         bound: "≥",
         threshold: 1.1,
-        finding: (found) =>
-          `With small values, a ring's coordinator uses ${found} times a follower's CPU time.`,
-        miss: "beats",
         cause: `It orders ${
           peak(ring("memory"), smallest, (one) => one.perSecond / one.entriesPerSecond)
         } values in each entry, so the work is mostly for bytes, and each node of a ring sends the same share. In a star, where it sends most, the ratio is ${
@@ -262,8 +257,6 @@ function report({ samples, cores, ...plan }: Data): Report {
         ),
         bound: "≥",
         threshold: 1.5,
-        finding: (found) => `A ring that syncs has ${found} times the median latency of one that does not.`,
-        miss: "machine",
         cause: `All acceptors sync in parallel, and on this disk that raises the median only from ${
           light(ring("async"), smallest, at(0.5))
         } to ${light(ring("sync"), smallest, at(0.5))} ms. Without it, the nodes already use ${
@@ -275,7 +268,7 @@ function report({ samples, cores, ...plan }: Data): Report {
       {
         name: "throughput",
         svg: barChart({
-          title: "Throughput of one group with 1 MiB in flight per node (measured)",
+          title: "Throughput of one group with 1 MiB in flight per node",
           y: { label: "MB per second" },
           groups: sizes.map(sizeOf),
           series: modes.map((mode) => ({
@@ -287,7 +280,7 @@ function report({ samples, cores, ...plan }: Data): Report {
       {
         name: "latency",
         svg: lineChart({
-          title: "Latency distribution at 32 KB, ten messages in flight per node (measured)",
+          title: "Latency distribution at 32 KB, ten messages in flight per node",
           x: { label: "milliseconds", isLog: true },
           y: { label: "% of messages" },
           series: modes.map((mode) => ({

@@ -1,6 +1,7 @@
 /** What an experiment is: a measurement that yields plain data, and a report that is a function of that data alone. */
 import { median } from "../report/statistics.ts";
 import { count, decimal } from "../report/table.ts";
+import type { Comparison, Lineup } from "./peers.ts";
 import type { Verdict } from "./verdict.ts";
 
 export interface Experiment<Data> {
@@ -10,7 +11,7 @@ export interface Experiment<Data> {
   readonly seconds: { readonly full: number; readonly quick: number };
   /** Runs only if `--only` names it. */
   readonly isOptional?: boolean;
-  /** What the paper did and found, if it has this experiment. */
+  /** What the paper did and found, if it has this experiment. The others are on the performance page. */
   readonly paper?: string;
   readonly method: string;
   /** The result is saved as JSON. */
@@ -21,8 +22,6 @@ export interface Experiment<Data> {
 export interface Settings {
   readonly quick: boolean;
   readonly rounds: number;
-  /** Built checkouts of other versions, for the experiments that compare with them. */
-  readonly against: readonly string[];
   readonly dir: string;
   /** Starts a Carillon node. */
   readonly command: readonly string[];
@@ -48,7 +47,11 @@ export function settingsOf(
 export interface Report {
   /** The sizes and durations of this run. */
   readonly run: string;
-  readonly verdicts: readonly Verdict[];
+  /** Whether the paper's findings hold. */
+  readonly verdicts?: readonly Verdict[];
+  /** For the table that opens the performance page. */
+  readonly comparisons?: readonly Comparison[];
+  readonly lineup?: Lineup;
   /** Markdown and charts. */
   readonly body: readonly (string | Chart)[];
 }

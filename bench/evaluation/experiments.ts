@@ -1,4 +1,4 @@
-/** The experiments, in the order of the page. */
+/** The experiments, in the order of the pages. */
 import { baseline } from "./baseline.ts";
 import type { Experiment } from "./experiment.ts";
 import { failover } from "./failover.ts";
@@ -8,6 +8,7 @@ import { log } from "./log.ts";
 import { lossy } from "./lossy.ts";
 import { reads } from "./reads.ts";
 import { recovery } from "./recovery.ts";
+import { regionalLatency } from "./regional_latency.ts";
 import { servers } from "./servers.ts";
 import { acceleratedSoak, soak } from "./soak.ts";
 import { tail } from "./tail.ts";
@@ -17,16 +18,17 @@ import { ycsb } from "./ycsb.ts";
 export const experiments: readonly Experiment<unknown>[] = [
   servers,
   tail,
+  regionalLatency,
+  reads,
+  failover,
+  lossy,
+  hotKeys,
+  soak,
+  acceleratedSoak,
   baseline,
   ycsb,
   log,
   vertical,
   horizontal,
   recovery,
-  failover,
-  lossy,
-  hotKeys,
-  reads,
-  soak,
-  acceleratedSoak,
 ];

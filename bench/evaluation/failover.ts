@@ -3,7 +3,6 @@ import { barChart } from "../report/chart.ts";
 import { count } from "../report/table.ts";
 import { far, faults, near, startTestbed, type Trial, writers } from "../scenarios/failover.ts";
 import { type Experiment, inTurns, ranged, type Report, type Settings, table } from "./experiment.ts";
-import { type Verdict, verdict } from "./verdict.ts";
 
 const distances = { "without distance": near, [`${2 * far.oneWayMs} ms apart`]: far };
 /** The scenario's name of each fault. */
@@ -23,7 +22,7 @@ export const failover: Experiment<Data> = {
   title: "Fail-over",
   seconds: { full: 240, quick: 50 },
   method:
-    `Measured. The coordinator of three nodes is killed (SIGKILL), paused (SIGSTOP) or isolated from the other two, while ${writers} writers call all nodes.
+    `The coordinator of three nodes is killed (SIGKILL), paused (SIGSTOP) or isolated from the other two, while ${writers} writers call all nodes.
 The figure is the longest time without an acknowledged write, so it includes detection, election and the writers' own retries. A writer tries
 the next node after ${near.timeoutMs} ms, or ${far.timeoutMs} ms when a proxy adds ${far.oneWayMs} ms each way between the nodes. Each round has new clusters.`,
   measure,
@@ -51,38 +50,13 @@ function report({ trials }: Data): Report {
   const gaps = (place: string, fault: string): number[] =>
     trials.filter((one) => one.place === place && one.fault === fault).map(({ gapMs }) => gapMs);
   const rounds = gaps(places[0]!, "killed").length;
-  const resumes = (place: string): Verdict => {
-    const { bounds, timeoutMs } = distances[place]!;
-    const worst = trials.filter((one) => one.place === place).toSorted((a, b) => b.gapMs - a.gapMs)[0]!;
-    return verdict({
-      claim: `Writes resume quickly, ${place}`,
-      isAim: true,
-      what: "longest pause of the three faults, ms",
-      values: gaps(place, "killed").map((_, round) =>
-        Math.max(...kinds.map((fault) => gaps(place, fault)[round]!))
-      ),
-      bound: "≤",
-      threshold: bounds.change.longestMs,
-      finding: (found) =>
-        `${
-          place === places[0] ? "Without distance" : `With nodes ${place}`
-        }, a killed coordinator pauses writes for ${
-          ranged(gaps(place, "killed"))
-        } ms, and the slowest of the three faults in each round for ${found} ms.`,
-      miss: "loses",
-      cause: `In the longest pause, the coordinator was ${worst.fault} and was replaced ${
-        worst.changes === 1 ? "once" : `${worst.changes} times`
-      }; each attempt of a writer that gets no response costs ${timeoutMs} ms.`,
-    });
-  };
   return {
     run: `each fault ${rounds === 1 ? "once" : `${rounds} times`}.`,
-    verdicts: places.map(resumes),
     body: [
       {
         name: "pause",
         svg: barChart({
-          title: "Pause of writes when the coordinator fails (measured)",
+          title: "Pause of writes when the coordinator fails",
           y: { label: "milliseconds" },
           groups: kinds,
           series: places.map((name) => ({ name, values: kinds.map((fault) => gaps(name, fault)) })),

@@ -23,7 +23,7 @@ import {
   table,
 } from "./experiment.ts";
 import { type Lineup, Peers } from "./peers.ts";
-import { ratios, verdict } from "./verdict.ts";
+import { ratios } from "./verdict.ts";
 
 const clients = 64;
 const manyKeys = 10_000;
@@ -55,7 +55,7 @@ export const hotKeys: Experiment<Data> = {
   title: "Hot keys",
   seconds: { full: 190, quick: 30 },
   method:
-    `Measured. First, ${clients} clients send synced puts of 256 bytes to one node of each system. They write one key, or
+    `First, ${clients} clients send synced puts of 256 bytes to one node of each system. They write one key, or
 ${
       count(manyKeys)
     } for comparison. Second, callers in Frankfurt transfer an amount from a key there to a key in Singapore, ${tripMs} ms of round trip away,
@@ -147,17 +147,8 @@ function report({ puts, transfers, lineup, callers, ...plan }: Data): Report {
     keys: number,
     field: "operationsPerSecond" | "systemMicros" | "p99Ms",
   ): number[] => puts.filter((one) => one.system === name && one.keys === keys).map((one) => one[field]);
-  const cost = (name: string, keys: number): number[] =>
-    ratios(put(name, keys, "systemMicros"), put(etcd.name, keys, "systemMicros"));
   const transfer = (keys: string, callers: number, field: keyof Loaded): number[] =>
     transfers.filter((one) => one.keys === keys && one.callers === callers).map((one) => one[field]);
-  // With the most callers both kinds fill the cores, which hides what conflicts cost. So the worst load counts.
-  const shares = callers.map((some) =>
-    ratios(transfer(hot, some, "perSecond"), transfer(cold, some, "perSecond"))
-  );
-  const medians = shares.map(median);
-  const worst = callers[Math.max(0, medians.indexOf(Math.min(...medians)))]!;
-  const trips = (keys: string): string => figure(median(transfer(keys, worst, "medianMs")) / tripMs);
   const failed = sum([
     ...puts.flatMap(({ failures }) => Object.values(failures)),
     ...transfers.map(({ failures }) => failures),
@@ -165,41 +156,16 @@ function report({ puts, transfers, lineup, callers, ...plan }: Data): Report {
   return {
     run: `${rounds(plan.rounds, plan.measureMs)}. ${
       count(failed)
-    } calls failed, and the two hot keys still add up to 0. ${lineup.absent.join(" ")}`.trim(),
-    verdicts: [
-      verdict({
-        claim: "A hot key costs no more than in etcd",
-        isAim: true,
-        what: "CPU time of a put to one key, etcd port ÷ etcd",
-        values: cost(port, 1),
-        bound: "≤",
-        threshold: 1,
-        finding: (found) =>
-          `Through the etcd port, a put to one hot key takes ${found} times etcd's CPU time.`,
-        miss: "loses",
-        cause: `With ${count(manyKeys)} keys the ratio is ${
-          ranged(cost(port, manyKeys))
-        }. The same hot put through Carillon's own API, which needs neither gRPC nor the adapter, takes ${
-          ranged(cost(ownApi, 1))
-        } times etcd's CPU time.`,
-      }),
-      verdict({
-        claim: "Conflicts across regions cost little",
-        isAim: true,
-        what: `transfers per second between ${hot} ÷ ${cold}, at the worst load`,
-        values: shares[0]!.map((_, round) => Math.min(...shares.map((share) => share[round]!))),
-        bound: "≥",
-        threshold: 0.5,
-        finding: (found) =>
-          `Transfers between two hot keys in two regions keep at least ${found} of the rate without conflicts.`,
-        miss: "loses",
-        cause: `With ${worst} callers, a conflicting transfer takes ${trips(hot)} round trips instead of ${
-          trips(cold)
-        }, and ${
-          figure(median(ratios(transfer(hot, worst, "cpuMicros"), transfer(cold, worst, "cpuMicros"))))
-        } times the CPU time.`,
-      }),
-    ],
+    } calls failed, and the two hot keys still add up to 0.`,
+    lineup,
+    comparisons: [{
+      load: `rate of puts through the etcd port, ${clients} callers`,
+      peer: etcd.name,
+      values: ratios(
+        put(port, manyKeys, "operationsPerSecond"),
+        put(etcd.name, manyKeys, "operationsPerSecond"),
+      ),
+    }],
     body: [
       table(
         ["system", "keys", "puts per second", "p99 ms", "CPU µs per put"],
@@ -216,7 +182,7 @@ function report({ puts, transfers, lineup, callers, ...plan }: Data): Report {
       {
         name: "transfers",
         svg: lineChart({
-          title: "Transfers between Frankfurt and Singapore (measured)",
+          title: "Transfers between Frankfurt and Singapore",
           x: { label: "callers", isLog: true, ticks: callers },
           y: { label: "transfers per second, logarithmic", isLog: true },
           series: [

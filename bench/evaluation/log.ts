@@ -20,7 +20,7 @@ import {
   type Settings,
   table,
 } from "./experiment.ts";
-import { type Lineup, losses, Peers, promises, titleOf } from "./peers.ts";
+import { type Lineup, Peers, titleOf } from "./peers.ts";
 import { ratios, verdict } from "./verdict.ts";
 
 interface Sample extends Measured {
@@ -50,7 +50,7 @@ export const log: Experiment<Data> = {
     `With 1 to 200 clients that append 1 KB and wait for the sync, the log has a higher throughput and a lower latency than BookKeeper at
 every load.`,
   method:
-    `Measured. Three nodes of each system take turns under one closed-loop generator, which sends each 1 KB record as a request of its own,
+    `Three nodes of each system take turns under one closed-loop generator, which sends each 1 KB record as a request of its own,
 so Carillon's client does not batch here. A record is an append to one log, a publish to a stream, or a sequential node. ZooKeeper stands in for
 BookKeeper as the system that syncs on a majority. A single client calls each node in turn, because the leader responds sooner.
 The clusters stay up through all rounds, so the tree that ZooKeeper writes to its snapshots keeps growing.`,
@@ -136,7 +136,6 @@ function report({ samples, lineup, ...plan }: Data): Report {
       [ours, synced].map((system) => figure(median(of(system, clients, field)))).join(" against ");
     return {
       values: everyRound.map((round) => pick(...all.map((one) => one[round]!))),
-      miss: "loses",
       cause: `That is with ${clients === 1 ? "one client" : `${clients} clients`}, where the nodes use ${
         both("systemMicros")
       } µs of CPU time for an append, and the median latency is ${both("p50Ms")} ms.`,
@@ -150,13 +149,6 @@ function report({ samples, lineup, ...plan }: Data): Report {
   // Well above 1, it would show that the warm-up was too short.
   const busiest = of(synced, plan.clients.at(-1)!, "operationsPerSecond");
   const drift = busiest.at(-1)! / busiest[0]!;
-  const comparisons = systems.filter((name) => name !== ours).flatMap((peer) =>
-    plan.clients.map((clients) => ({
-      peer,
-      where: `the ${clients}-client case`,
-      ratio: 1 / median(against(peer, clients, "operationsPerSecond")),
-    }))
-  );
   return {
     run: `${rounds(plan.rounds, plan.measureMs)}, after ${
       duration(plan.warmUpMs)
@@ -169,6 +161,14 @@ function report({ samples, lineup, ...plan }: Data): Report {
         ? ` At the highest load, its last round has ${figure(drift)} times the rate of its first.`
         : ""
     } Failed requests: ${failed.join(", ")}.`,
+    lineup,
+    comparisons: systems.filter((name) => name !== ours).flatMap((peer) =>
+      [plan.clients[0]!, plan.clients.at(-1)!].map((clients) => ({
+        load: `rate of appends, ${clients === 1 ? "one caller" : `${clients} callers`}`,
+        peer,
+        values: against(peer, clients, "operationsPerSecond"),
+      }))
+    ),
     verdicts: [
       verdict({
         claim: "Higher throughput at every load",
@@ -176,7 +176,6 @@ function report({ samples, lineup, ...plan }: Data): Report {
         ...worst("operationsPerSecond", Math.min),
         bound: "≥",
         threshold: 1,
-        finding: (found) => `At their worst load, appends run at ${found} times ZooKeeper's rate.`,
       }),
       verdict({
         claim: "Lower latency at every load",
@@ -184,14 +183,13 @@ function report({ samples, lineup, ...plan }: Data): Report {
         ...worst("p50Ms", Math.max),
         bound: "≤",
         threshold: 1,
-        finding: (found) => `At their worst load, appends take ${found} times as long as ZooKeeper's.`,
       }),
     ],
     body: [
       {
         name: "latency",
         svg: lineChart({
-          title: `1 KB appends with ${plan.clients.join(", ")} clients (measured)`,
+          title: `1 KB appends with ${plan.clients.join(", ")} clients`,
           x: { label: "appends per second" },
           y: { label: "median latency, ms", isLog: true },
           series: systems.map((name) => ({
@@ -213,8 +211,6 @@ function report({ samples, lineup, ...plan }: Data): Report {
         ]),
         0,
       ),
-      losses("throughput", comparisons),
-      ...promises(lineup, false),
     ],
   };
 }

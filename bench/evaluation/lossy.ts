@@ -20,7 +20,7 @@ import {
   table,
 } from "./experiment.ts";
 import { type Lineup, Peers, titleOf } from "./peers.ts";
-import { ratios, verdict } from "./verdict.ts";
+import { ratios } from "./verdict.ts";
 
 const roundTripMs = 80;
 const callers = 512;
@@ -41,7 +41,7 @@ export const lossy: Experiment<Data> = {
   title: "Lossy paths",
   seconds: { full: 290, quick: 40 },
   method:
-    `Measured. Three nodes are ${roundTripMs} ms of round trip apart, and a relay below the IP stack drops packets at random in each direction.
+    `Three nodes are ${roundTripMs} ms of round trip apart, and a relay below the IP stack drops packets at random in each direction.
 ${callers} callers send synced 1 KB puts to the coordinator or leader, so no system can exceed ${
       count(callers * 1_000 / roundTripMs)
     } a second. Each measurement has
@@ -84,56 +84,28 @@ async function measure(settings: Settings): Promise<Data> {
 
 function report({ samples, lineup, losses, ...plan }: Data): Report {
   const systems = [ours, cubic, bbr].filter((name) => samples.some(({ system }) => system === name));
-  const of = (name: string, loss: number, field: "operationsPerSecond" | "p50Ms" | "p99Ms"): number[] =>
+  const of = (name: string, loss: number, field: "operationsPerSecond" | "p99Ms"): number[] =>
     samples.filter(({ system, lossPercent }) => system === name && lossPercent === loss)
       .map((one) => field === "operationsPerSecond" || one.operations > 0 ? one[field] : NaN);
   const rates = (name: string, loss: number): number[] => of(name, loss, "operationsPerSecond");
   const worst = losses.at(-1)!;
-  const trips = (name: string, loss: number, field: "p50Ms" | "p99Ms"): string =>
-    figure(median(of(name, loss, field)) / roundTripMs);
   const failed = sum(samples.flatMap(({ failures }) => Object.values(failures)));
   return {
     run: `${rounds(plan.rounds, plan.measureMs)}, each after ${duration(plan.warmUpMs)} of warm-up. ${
       count(failed)
-    } requests failed. ${lineup.absent.join(" ")}`.trim(),
-    verdicts: [
-      verdict({
-        claim: "Packet loss costs little",
-        isAim: true,
-        what: `puts per second at ${worst} % loss ÷ without loss`,
-        values: ratios(rates(ours, worst), rates(ours, 0)),
-        bound: "≥",
-        threshold: 0.5,
-        finding: (found) => `At ${worst} % loss, puts keep ${found} of their rate.`,
-        miss: "loses",
-        cause: `Callers wait for lost packets: the median put takes ${
-          trips(ours, worst, "p50Ms")
-        } round trips instead of ${trips(ours, 0, "p50Ms")}, and the p99 ${
-          trips(ours, worst, "p99Ms")
-        } instead of ${trips(ours, 0, "p99Ms")}.`,
-      }),
-      verdict({
-        claim: "Faster than etcd under loss",
-        isAim: true,
-        what: `puts per second at ${worst} % loss ÷ ${bbr}`,
-        values: ratios(rates(ours, worst), rates(bbr, worst)),
-        bound: "≥",
-        threshold: 1,
-        finding: (found) =>
-          `At ${worst} % loss, puts run at ${found} times the rate of ${bbr}, and ${
-            ranged(ratios(rates(ours, worst), rates(cubic, worst)))
-          } times that over CUBIC.`,
-        miss: "loses",
-        cause: `The median put takes ${trips(ours, worst, "p50Ms")} round trips against etcd's ${
-          trips(bbr, worst, "p50Ms")
-        }, and the p99 ${trips(ours, worst, "p99Ms")} against ${trips(bbr, worst, "p99Ms")}.`,
-      }),
-    ],
+    } requests failed.`,
+    // Its two kinds of etcd promise what any etcd does.
+    lineup: { ...lineup, systems: [] },
+    comparisons: [{
+      load: `rate of puts at ${worst} % packet loss, with BBR for etcd`,
+      peer: etcd.name,
+      values: ratios(rates(ours, worst), rates(bbr, worst)),
+    }],
     body: [
       {
         name: "throughput",
         svg: barChart({
-          title: `Puts over a path of ${roundTripMs} ms that loses packets (measured)`,
+          title: `Puts over a path of ${roundTripMs} ms that loses packets`,
           y: { label: "puts per second" },
           groups: losses.map((loss) => `${loss} % loss`),
           series: systems.map((name) => ({ name, values: losses.map((loss) => rates(name, loss)) })),

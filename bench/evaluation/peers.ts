@@ -1,6 +1,6 @@
 /** The systems of a comparison. One that is missing or fails is left out, and the page says so. */
 import type { Peer } from "../systems/contender.ts";
-import { figure, type Settings, table } from "./experiment.ts";
+import { type Settings, table } from "./experiment.ts";
 
 export interface Lineup {
   readonly systems: (Peer["notes"] & { readonly name: string; readonly version: string })[];
@@ -60,32 +60,25 @@ function versionOf({ debian }: Peer): string {
   return /\d+(\.\d+)+/.exec(stdout.toString())?.[0] ?? "";
 }
 
-/** What each system promises, and which are missing. */
-export function promises({ systems, absent }: Lineup, withReads: boolean): string[] {
-  const columns = withReads ? 3 : 2;
-  const rows = systems.map(({ name, version, durability, reads }) =>
-    [`${name} ${version}`.trim(), durability, reads].slice(0, columns)
+/** What each system of these comparisons promises. */
+export function promises(lineups: readonly Lineup[]): string {
+  const rows = new Map(
+    lineups.flatMap(({ systems }) => systems).map(({ name, version, durability, reads }) => {
+      const title = `${name} ${version}`.trim();
+      return [title, [title, durability, reads]];
+    }),
   );
-  return [
-    table(["system", "acknowledges a write when", "reads"].slice(0, columns), rows, columns),
-    absent.join(" "),
-  ];
+  return rows.size === 0
+    ? ""
+    : table(["system", "acknowledges a write when", "reads"], [...rows.values()], 3);
 }
 
-/** `ratio`: how many times better the other system is. */
 export interface Comparison {
+  /** What is compared, so that it follows "Carillon's". */
+  readonly load: string;
   readonly peer: string;
-  readonly where: string;
-  readonly ratio: number;
-}
-
-/** Lists every case in which another system is better. */
-export function losses(what: string, comparisons: readonly Comparison[]): string {
-  if (!comparisons.some(({ ratio }) => Number.isFinite(ratio))) return "";
-  const lost = Map.groupBy(comparisons.filter(({ ratio }) => ratio > 1), ({ peer }) => peer);
-  if (lost.size === 0) return `Carillon loses no case in ${what}.`;
-  const parts = [...lost].map(([peer, cases]) =>
-    `to ${peer} in ${cases.map(({ where, ratio }) => `${where} (${figure(ratio)}×)`).join(", ")}`
-  );
-  return `**Carillon loses in ${what}** ${parts.join("; ")}.`;
+  /** Carillon ÷ the other system, for each round. */
+  readonly values: readonly number[];
+  /** Lower is better. */
+  readonly isCost?: boolean;
 }

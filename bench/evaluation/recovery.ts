@@ -29,8 +29,6 @@ const pendingMax = 30_000;
 /** A replica is caught up once its state is no older than this. */
 const lagSecondsMax = 0.5;
 const recoverySecondsMax = 90;
-/** A miss is attributed to the machine only if its cores are this busy. */
-const fullMin = 0.85;
 const value = crypto.getRandomValues(new Uint8Array(1_024));
 
 const labels = {
@@ -89,7 +87,7 @@ export const recovery: Experiment<Data> = {
     `Over 300 s at 75 % of the peak load, a replica is killed, the others write checkpoints, the log is trimmed, and the replica recovers.
 Clients do not notice the kill, checkpoints and trims cause short dips, and recovery causes a bounded disturbance.`,
   method:
-    `Measured, on a new cluster in each round. Three \`async\` nodes are both acceptors and replicas. The library's client, which knows all three, finds the peak of 1 KB puts
+    `Each round has a new cluster. Three \`async\` nodes are both acceptors and replicas. The library's client, which knows all three, finds the peak of 1 KB puts
 with ${peakCalls} concurrent calls, and then offers 75 % of it in an open loop. Latency counts from when a put was due. A follower gets SIGKILL, and is
 started again later. The load continues until it is ready and at most ${lagSecondsMax} s behind. The nodes write checkpoints and trim by their own defaults.`,
   measure,
@@ -254,7 +252,6 @@ function verdicts({ rounds }: Data): Verdict[] {
     `While the follower recovers, the three nodes and the generator share one disk, and keep the cores ${
       ranged(rounds.map(({ busy }) => 100 * busy))
     } % busy.`;
-  const isFull = median(rounds.map(({ busy }) => busy)) >= fullMin;
   const reasons = [...new Set(rounds.flatMap(({ lost }) => Object.keys(lost)))];
   return [
     verdict({
@@ -263,8 +260,6 @@ function verdicts({ rounds }: Data): Verdict[] {
       values: rounds.map((round) => mean(shares(round, timeOf(round, "K"), timeOf(round, "K") + 2_000))),
       bound: "≥",
       threshold: 0.9,
-      finding: (found) => `After a follower is killed, throughput is ${found} of the offered load.`,
-      miss: "loses",
       cause: calm,
     }),
     verdict({
@@ -275,8 +270,6 @@ function verdicts({ rounds }: Data): Verdict[] {
       ),
       bound: "≥",
       threshold: 0.5,
-      finding: (found) => `During checkpoints and trims, throughput dips to ${found} of the offered load.`,
-      miss: "loses",
       cause: calm,
     }),
     verdict({
@@ -285,8 +278,6 @@ function verdicts({ rounds }: Data): Verdict[] {
       values: lowest(at("S"), () => Infinity),
       bound: "≥",
       threshold: 0.5,
-      finding: (found) => `During a recovery, throughput dips to ${found} of the offered load.`,
-      miss: isFull ? "machine" : "loses",
       cause: `${crowded} ${calm}`,
     }),
     verdict({
@@ -295,8 +286,6 @@ function verdicts({ rounds }: Data): Verdict[] {
       values: rounds.map(secondsToRecover),
       bound: "≤",
       threshold: recoverySecondsMax,
-      finding: (found) => `Under load, a restarted replica is caught up after ${found} s.`,
-      miss: "loses",
       cause: `Its peers have ${
         ranged(rounds.map(({ dataBytes }) => dataBytes / 1e6))
       } MB of data files to fetch, while the load replaces them. ${crowded}`,
@@ -307,8 +296,6 @@ function verdicts({ rounds }: Data): Verdict[] {
       values: rounds.map(({ lost }) => sum(Object.values(lost))),
       bound: "≤",
       threshold: 0,
-      finding: (found) => `Through the kill and the recovery, ${found} puts fail.`,
-      miss: isFull && reasons.every((why) => why === "dropped" || why === "overloaded") ? "machine" : "loses",
       cause: `They end as ${reasons.map((why) => `\`${why}\``).join(" or ")}; the generator drops puts once ${
         count(pendingMax)
       } are waiting. ${crowded}`,
@@ -321,7 +308,7 @@ function report(data: Data): Report {
   const shown = rounds.find((round) => secondsToRecover(round) === median(rounds.map(secondsToRecover)))!;
   const chart = (title: string, y: Axis, series: Record<string, (slice: Slice) => number>): string =>
     lineChart({
-      title: `${title} while a replica fails and recovers (measured, round ${rounds.indexOf(shown) + 1})`,
+      title: `${title} while a replica fails and recovers (round ${rounds.indexOf(shown) + 1})`,
       x: { label: "seconds" },
       y,
       marks: shown.marks.map(({ label, ms }) => ({ label, meaning: labels[label], x: ms / 1_000 })),

@@ -5,6 +5,8 @@ import { join } from "node:path";
 export interface Run {
   readonly date: string;
   readonly machine: string;
+  readonly version: string;
+  /** A hash of the executable or the source. */
   readonly build: string;
   /** Of loopback, in bytes. */
   readonly mtu: number;
@@ -20,7 +22,7 @@ export interface Run {
 }
 
 /** Holds the runs and the charts, beside the page of the same name. */
-export const folder = "evaluation";
+export const folder = "experiments";
 
 /** JSON writes both NaN, the missing figure, and Infinity as null, which arithmetic would take for zero. */
 const infinity = "∞";

@@ -4,7 +4,7 @@ import { fill, measure as measureLoad } from "../load/measure.ts";
 import { barChart } from "../report/chart.ts";
 import { median, sum } from "../report/statistics.ts";
 import { startEcho } from "../systems/baselines.ts";
-import { carillon, carillonOf } from "../systems/carillon.ts";
+import { carillon } from "../systems/carillon.ts";
 import type { Contender } from "../systems/contender.ts";
 import { etcd } from "../systems/etcd.ts";
 import { nats } from "../systems/nats.ts";
@@ -20,8 +20,8 @@ import {
   type Settings,
   table,
 } from "./experiment.ts";
-import { type Lineup, Peers, promises, titleOf } from "./peers.ts";
-import { ratios, type Verdict, verdict } from "./verdict.ts";
+import { type Lineup, Peers, titleOf } from "./peers.ts";
+import { ratios } from "./verdict.ts";
 
 const calls = 256;
 const keys = 10_000;
@@ -63,8 +63,6 @@ interface Plan {
 
 interface Data extends Plan {
   readonly lineup: Lineup;
-  /** The names of other builds. */
-  readonly builds: readonly string[];
   readonly samples: (Figures & Place & { readonly load: Load })[];
   readonly memory: Memory[];
 }
@@ -74,7 +72,7 @@ export const servers: Experiment<Data> = {
   title: "Servers and clients",
   seconds: { full: 320, quick: 40 },
   method:
-    `Measured. Three nodes of each system take turns under ${calls} concurrent calls, with 1 KB values and 10 000 keys. Each turn starts a new
+    `Three nodes of each system take turns under ${calls} concurrent calls, with 1 KB values and 10 000 keys. Each turn starts a new
 cluster. Single puts come from one lean generator, as a request each, so they compare the servers. The npm clients run on Node with their default options,
 so they compare what an application gets: Carillon's client batches concurrent calls. The bare server is one Bun process that reads each put and stores nothing.`,
   measure,
@@ -83,24 +81,21 @@ so they compare what an application gets: Carillon's client batches concurrent c
 
 async function measure(settings: Settings): Promise<Data> {
   const peers = new Peers(settings);
-  const builds = settings.against.map((root) => carillonOf(root));
   const data: Data = {
     rounds: settings.rounds,
     warmUpMs: settings.ms(3, 0.5),
     measureMs: settings.ms(5, 1),
     lineup: peers.lineup,
-    builds: builds.map(titleOf),
     samples: [],
     memory: [],
   };
-  for (let round = 0; round < data.rounds; round++) await runRound(settings, peers, builds, data, round);
+  for (let round = 0; round < data.rounds; round++) await runRound(settings, peers, data, round);
   return data;
 }
 
 async function runRound(
   { dir, say }: Settings,
   peers: Peers,
-  builds: readonly Contender[],
   data: Data,
   round: number,
 ): Promise<void> {
@@ -118,13 +113,12 @@ async function runRound(
     await using stack = new AsyncDisposableStack();
     await run(stack.adopt(await start, (system) => system.stop()));
   };
-  for (const contender of inTurns([carillon, ...builds, etcd, nats], round)) {
-    const run = (): Promise<void> =>
+  for (const contender of inTurns([carillon, etcd, nats], round)) {
+    await peers.attempt(contender, () =>
       withSystem(
         contender.start(dir),
         (system) => record(titleOf(contender), "single", () => singlePuts(contender, system, data)),
-      );
-    await (builds.includes(contender) ? run() : peers.attempt(contender, run));
+      ));
   }
   await withSystem(startEcho(), (echo) => record(bare, "single", () => singlePuts(carillon, echo, data)));
   for (const contender of inTurns([carillon, etcd, nats], round)) {
@@ -223,12 +217,23 @@ function report(data: Data): Report {
     run: `${rounds(data.rounds, data.measureMs)}, each after ${
       duration(data.warmUpMs)
     } of warm-up. Failed calls: ${sum(data.samples.map(({ failed }) => failed))}.`,
-    verdicts: verdicts(results, data.builds),
+    lineup: data.lineup,
+    comparisons: [etcdTitle, natsTitle].flatMap((peer) => [
+      { load: "rate of puts, a request each", peer, values: results.lead(peer, "single") },
+      { load: "rate of puts through each npm client", peer, values: results.lead(peer, "put") },
+      { load: "rate of gets through each npm client", peer, values: results.lead(peer, "get") },
+      {
+        load: "memory under load (RSS)",
+        peer,
+        values: ratios(results.memory(ours, "rss"), results.memory(peer, "rss")),
+        isCost: true,
+      },
+    ]),
     body: [
       {
         name: "throughput",
         svg: barChart({
-          title: `${calls} concurrent calls with 1 KB values (measured)`,
+          title: `${calls} concurrent calls with 1 KB values`,
           y: { label: "calls per second" },
           groups: Object.values(loads),
           series: systems.map((name) => ({
@@ -242,18 +247,16 @@ function report(data: Data): Report {
           "load",
           "system",
           "per second",
-          "Carillon ÷ this",
           "p50 / p99 ms",
           "CPU µs, servers",
           "CPU µs, client",
           "busy cores",
         ],
         all.flatMap((load) =>
-          (load === "single" ? [...systems, ...data.builds, bare] : systems).map((system) => [
+          (load === "single" ? [...systems, bare] : systems).map((system) => [
             loads[load],
             system,
             ranged(results.of(system, load, "perSecond")),
-            system === ours ? "" : ranged(results.lead(system, load)),
             `${usual(results.of(system, load, "p50Ms"))} / ${usual(results.of(system, load, "p99Ms"))}`,
             usual(results.of(system, load, "nodesMicros")),
             usual(results.of(system, load, "clientMicros")),
@@ -264,93 +267,12 @@ function report(data: Data): Report {
       ),
       "The memory of three nodes, in MiB, before and after the npm client's calls. RSS counts the pages of an executable for each node, and PSS once.",
       table(
-        ["system", "RSS before", "RSS after", "Carillon ÷ this", "PSS after", "Carillon ÷ this"],
+        ["system", "RSS before", "RSS after", "PSS after"],
         systems.map((system) => [
           system,
-          ranged(results.memory(system, "idle")),
-          ...(["rss", "pss"] as const).flatMap((field) => [
-            ranged(results.memory(system, field)),
-            system === ours ? "" : ranged(ratios(results.memory(ours, field), results.memory(system, field))),
-          ]),
+          ...(["idle", "rss", "pss"] as const).map((field) => ranged(results.memory(system, field))),
         ]),
       ),
-      ...promises(data.lineup, true),
     ],
   };
-}
-
-function verdicts(results: Results, builds: readonly string[]): Verdict[] {
-  const cpu = (system: string, load: Load): string => usual(results.of(system, load, "nodesMicros"));
-  const compared = (system: string, load: Load): string =>
-    `A call takes ${cpu(ours, load)} µs of CPU time in Carillon's nodes and ${
-      cpu(system, load)
-    } µs in those of ${system}. ` +
-    `With the client, Carillon keeps ${usual(results.cores(ours, load))} cores busy, and ${system} ${
-      usual(results.cores(system, load))
-    }.`;
-  const profile =
-    "[An earlier profile](decisions/0141-puts-keep-their-general-path.md) shows where the time goes.";
-  const aim = { isAim: true, miss: "loses" } as const;
-  const faster = (system: string, load: Load, threshold: number) =>
-    ({
-      ...aim,
-      what: `Carillon ÷ ${system}, per second`,
-      values: results.lead(system, load),
-      bound: "≥",
-      threshold,
-    }) as const;
-  return [
-    verdict({
-      ...faster(etcdTitle, "single", 2),
-      claim: "Single puts are twice as fast as etcd's",
-      finding: (found) =>
-        `Single puts run at ${found} times the rate of etcd, and ${
-          usual(results.lead(natsTitle, "single"))
-        } times that of NATS, which does not sync.`,
-      cause: `${compared(etcdTitle, "single")} A bare HTTP server alone takes ${
-        cpu(bare, "single")
-      } µs. ${profile}`,
-    }),
-    ...builds.map((build) =>
-      verdict({
-        ...faster(build, "single", 1),
-        claim: `Single puts are no slower than in ${build}`,
-        finding: (found) => `Single puts run at ${found} times the rate of ${build}.`,
-        cause: `${compared(build, "single")} ${profile}`,
-      })
-    ),
-    verdict({
-      ...faster(natsTitle, "put", 2),
-      claim: "Puts through the npm client are twice as fast as with NATS",
-      finding: (found) => `Through the npm clients, puts run at ${found} times the rate of NATS.`,
-      cause: `${compared(natsTitle, "put")} Carillon waits for a sync on a majority, and NATS does not.`,
-    }),
-    verdict({
-      ...faster(natsTitle, "get", 2.5),
-      claim: "Gets through the npm client keep their lead over NATS",
-      finding: (found) => `Through the npm clients, gets run at ${found} times the rate of NATS.`,
-      cause: `${
-        compared(natsTitle, "get")
-      } Carillon's reads are linearizable, and those of NATS may be stale.`,
-    }),
-    verdict({
-      ...aim,
-      claim: "Memory stays close to that of NATS",
-      what: "Carillon ÷ NATS, RSS after the npm client's calls",
-      values: ratios(results.memory(ours, "rss"), results.memory(natsTitle, "rss")),
-      bound: "≤",
-      threshold: 1.5,
-      finding: (found) => `After the npm clients' calls, the nodes use ${found} times the memory of NATS.`,
-      cause: `Before the first call, Carillon's nodes use ${
-        usual(results.memory(ours, "idle"))
-      } MiB, and those of NATS ${usual(results.memory(natsTitle, "idle"))}. The load adds ${
-        growth(results, ours)
-      } and ${growth(results, natsTitle)} MiB.`,
-    }),
-  ];
-}
-
-function growth(results: Results, system: string): string {
-  const idle = results.memory(system, "idle");
-  return usual(results.memory(system, "rss").map((rss, round) => rss - idle[round]!));
 }

@@ -19,7 +19,6 @@ import {
   type Settings,
   table,
 } from "./experiment.ts";
-import { type Verdict, verdict } from "./verdict.ts";
 
 const slices = 60;
 /** Garbage collection and compaction make sawteeth, so a slice is the mean of several readings. */
@@ -84,7 +83,7 @@ export const soak: Experiment<Data> = {
   seconds: { full: 3_630, quick: 80 },
   isOptional: true,
   method:
-    `Measured, once. The demo's three regions have three nodes each, with default settings and synced writes. In each region, a client makes the calls
+    `The demo's three regions have three nodes each, with default settings and synced writes. In each region, a client makes the calls
 of the table on schedule, and keeps a watch, a listener and a queue worker open. The data set is bounded: keys are overwritten or expire, and logs
 have a retention limit. History and idempotency records fill up to their [limits](limits.md#history) in the first third of the run, so the test
 compares the last third with the second. A figure is the median of the three regions.`,
@@ -98,7 +97,7 @@ export const acceleratedSoak: Experiment<Data> = {
   seconds: { full: 3_630, quick: 80 },
   isOptional: true,
   method:
-    `Measured, once. The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, to save CPU time. Each node has
+    `The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, to save CPU time. Each node has
 the same replicas as there. History and idempotency records reach their limits in a few minutes, so the rest of the hour shows the steady state.`,
   measure: (settings) =>
     measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(3_600, 60) }),
@@ -242,21 +241,19 @@ interface Resource {
   readonly field: keyof Usage;
   readonly title: string;
   readonly unit: string;
-  readonly growthMax: number;
 }
 
 const resources: readonly Resource[] = [
-  { name: "memory", field: "memoryMib", title: "Resident memory of a node", unit: "MiB", growthMax: 1.05 },
-  { name: "disk", field: "diskMib", title: "Disk space of a node", unit: "MiB", growthMax: 1.05 },
+  { name: "memory", field: "memoryMib", title: "Resident memory of a node", unit: "MiB" },
+  { name: "disk", field: "diskMib", title: "Disk space of a node", unit: "MiB" },
   {
     name: "descriptors",
     field: "descriptors",
-    title: "The descriptor count of a node",
+    title: "File descriptors of a node",
     unit: "open",
-    growthMax: 1.05,
   },
-  // The speed of a virtual machine varies by more than 5 %.
-  { name: "cpu", field: "cpuMicros", title: "CPU time for each call", unit: "µs", growthMax: 1.1 },
+  { name: "cpu", field: "cpuMicros", title: "CPU time for each call", unit: "µs" },
+  { name: "latency", field: "putP99Ms", title: "The p99 of local puts", unit: "ms" },
 ];
 
 function third(series: readonly Usage[], number: number, field: keyof Usage): number {
@@ -267,7 +264,7 @@ function chart({ minutes, usage }: Data, { name, field, title, unit }: Omit<Reso
   return {
     name,
     svg: lineChart({
-      title: `${title} (measured)`,
+      title: `${title}`,
       x: { label: "minutes" },
       y: { label: unit },
       series: usage.map((series, at) => ({
@@ -284,28 +281,8 @@ function growthOf({ usage }: Data, field: keyof Usage): number[] {
 }
 
 /** `when` tells the claims of the two tests apart, and `hint` follows the cause of a miss. */
-function report(data: Data, when: string, hint = ""): Report {
+function report(data: Data): Report {
   const { minutes, keys, usage, calls, failures } = data;
-  const growth = (field: keyof Usage): string =>
-    count(mean(usage.map((series) => third(series, 3, field) - third(series, 2, field))));
-  const causes: Partial<Record<keyof Usage, string>> = {
-    memoryMib: `It grows by ${growth("memoryMib")} MiB, and the cache in it by ${growth("cacheMib")} MiB.`,
-    diskMib: `It grows by ${growth("diskMib")} MiB, and the journal in it by ${growth("journalMib")} MiB.`,
-    descriptors: `It grows by ${growth("descriptors")}.`,
-  };
-  const levelsOff = ({ field, title, growthMax }: Resource): Verdict =>
-    verdict({
-      claim: `${title} levels off${when}`,
-      isAim: true,
-      samples: "regions",
-      what: "last third ÷ second third",
-      values: growthOf(data, field),
-      bound: "≤",
-      threshold: growthMax,
-      finding: (found) => `${title} in the last third is ${found} times that in the second.`,
-      miss: "loses",
-      cause: field in causes ? `${causes[field]} ${hint}`.trim() : "",
-    });
   const failed = Object.entries(failures);
   const caveat = minutes < 60 ? " **In less than an hour, the history may still be growing.**" : "";
   return {
@@ -316,43 +293,32 @@ function report(data: Data, when: string, hint = ""): Report {
         ? "None failed."
         : `**Failed:** ${failed.map(([what, times]) => `${what} (${count(times)})`).join("; ")}.`
     }${caveat}`,
-    verdicts: resources.map(levelsOff),
-    body: resources.map((resource) => chart(data, resource)),
-  };
-}
-
-function latencyOf(data: Data): Report["body"] {
-  return [
-    `The p99 of local puts in the last third is ${
-      ranged(growthOf(data, "putP99Ms"))
-    } times that in the second.`,
-    chart(data, { name: "latency", field: "putP99Ms", title: "The p99 of local puts", unit: "milliseconds" }),
-  ];
-}
-
-function reportAccelerated(data: Data): Report {
-  const common = report(data, ` at ${acceleration} times the rates`);
-  const all = data.usage.flat();
-  return {
-    ...common,
     body: [
-      ...common.body,
-      `A node has ${ranged(all.map(({ dataFiles }) => dataFiles))} data files open, with a limit of 64, ` +
-      `and ${
-        ranged(all.map(({ descriptors, dataFiles }) => descriptors - dataFiles))
-      } other descriptors. The machine is ${count(100 * data.busy)} % busy.`,
-      ...latencyOf(data),
+      table(
+        ["", "in the last third", "÷ the second third"],
+        resources.map(({ field, title, unit }) => [
+          `${title}, ${unit}`,
+          ranged(usage.map((series) => third(series, 3, field))),
+          ranged(growthOf(data, field)),
+        ]),
+      ),
+      ...resources.slice(0, 2).map((resource) => chart(data, resource)),
     ],
   };
 }
 
+function reportAccelerated(data: Data): Report {
+  const common = report(data);
+  const open = ranged(data.usage.flat().map(({ dataFiles }) => dataFiles));
+  const note = `A node has ${open} data files open, with a limit of 64. The machine is ${
+    count(100 * data.busy)
+  } % busy.`;
+  return { ...common, body: [...common.body, note] };
+}
+
 function reportHour(data: Data): Report {
   const { trickleCores, busy, usage, calls } = data;
-  const common = report(
-    data,
-    "",
-    "The [accelerated test](#accelerated-soak-test) makes more calls in the same time.",
-  );
+  const common = report(data);
   const cores = sum(usage.map((series) => third(series, 3, "cpuMicros"))) *
     sum(calls.map(({ perSecond }) => perSecond)) / 1e6;
   return {
@@ -362,11 +328,10 @@ function reportHour(data: Data): Report {
       `The nine nodes use ${figure(cores)} cores, and already ${
         figure(trickleCores)
       } with ${tricklePerSecond} puts per second in each region: ` +
-      `with a global group, an active node sends [100 heartbeats a second](sizing.md#what-a-node-holds) to each other node. So only a large growth ` +
+      `with global data, an active node sends [frequent heartbeats](../operating/sizing.md#what-a-node-holds) to each other node. So only a large growth ` +
       `in the work for each call would show. With the clients, the machine is ${
         count(100 * busy)
       } % busy, and calls wait for a core.`,
-      ...latencyOf(data),
       table(
         ["call", "per second and region", "p50 ms", "p99 ms"],
         calls.map((

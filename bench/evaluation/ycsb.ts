@@ -34,7 +34,7 @@ import {
   type Settings,
   table,
 } from "./experiment.ts";
-import { type Lineup, losses, Peers, promises, titleOf } from "./peers.ts";
+import { type Lineup, Peers, titleOf } from "./peers.ts";
 import { ratios, type Verdict, verdict } from "./verdict.ts";
 
 const clients = 100;
@@ -81,7 +81,7 @@ export const ycsb: Experiment<Data> = {
     `Under YCSB with 100 clients and 1 GB of data, a store of three partitions is comparable to one MySQL server, and the global ring
 costs little. Cassandra, which orders nothing, is fastest except at scans.`,
   method:
-    `Measured. One Bun process makes ${clients} concurrent calls through each system's own client (Bun's for MariaDB), and the systems run one
+    `One Bun process makes ${clients} concurrent calls through each system's own client (Bun's for MariaDB), and the systems run one
 at a time, with new data in each round. A record is ten fields of 100 bytes in one value, which an update replaces with other bytes. Requests are zipfian (0.99), or "latest" in D, and scans
 return 1 to 100 records. NATS has no ordered scans, and etcd visits all later keys for each, to count them. MariaDB and each Carillon node get ${cacheMb} MB of cache, enough for all records; their defaults are 128 and 64 MB.
 Carillon has three partitions, each replicated on all three nodes, and its client sends batches to one node. The partitions are independent, or have
@@ -286,57 +286,26 @@ class Figures {
 function verdicts(figures: Figures): Verdict[] {
   const overall = (above: string, below: string, pick: Metric): string =>
     figure(median(figures.overall(above, below, pick)));
-  const micros = (system: string, pick: Metric): string => figure(figures.of(system, "E", pick));
   const perCore = figures.overall(independent, sql, ratePerCore);
   return [
     verdict({
       claim: "Comparable to one SQL server",
-      isAim: true,
       what: "median over A to F of Carillon ÷ MariaDB",
       values: figures.overall(independent, sql),
       bound: "≥",
       threshold: comparable,
-      finding: (found) =>
-        `Over YCSB A to F, three replicas reach ${found} times the rate of one MariaDB server.`,
-      miss: "loses",
       cause:
         `Three replicas and their client share the cores, and need ${overall(independent, sql, allMicros)} ` +
         `times the CPU time of MariaDB and its client. For each core of the busiest server, the ratio is ${
           ranged(perCore)
-        }.`,
-    }),
-    verdict({
-      claim: "Scans are comparable too",
-      isAim: true,
-      what: "workload E, Carillon ÷ MariaDB",
-      values: figures.ratios(independent, sql, "E"),
-      bound: "≥",
-      threshold: comparable,
-      finding: (found) => `Short scans (YCSB E) run at ${found} times MariaDB's rate.`,
-      miss: "loses",
-      cause: `The average scan of 50 records takes ${
-        micros(independent, (one) => one.busiestMicros)
-      } µs of CPU time at its node and ` +
-        `${
-          micros(independent, (one) =>
-            one.clientMicros)
-        } µs in the client, which both build objects for each record. ` +
-        `MariaDB takes ${micros(sql, (one) => one.serverMicros)} µs, and its native client ${
-          micros(sql, (one) => one.clientMicros)
-        } µs.`,
+        }; but MariaDB can use further cores, and a Carillon node hardly can.`,
     }),
     verdict({
       claim: "The global ring costs little",
-      isAim: true,
       what: "median over A to F of global ring ÷ independent",
       values: figures.overall(withRing, independent),
       bound: "≥",
       threshold: comparable,
-      finding: (found) =>
-        `With the paper's merge and an idle global ring, the store keeps ${found} of its throughput, and ${
-          figure(median(figures.ratios(withRing, independent, "E")))
-        } for scans.`,
-      miss: "loses",
       cause: `With the merge \`rr\` and the ring, the nodes need ${
         overall(withRing, independent, (one) => one.serverMicros)
       } ` +
@@ -348,9 +317,6 @@ function verdicts(figures: Figures): Verdict[] {
       values: figures.overall(weaker, independent),
       bound: "≥",
       threshold: 1,
-      finding: (found) =>
-        `NATS, which neither syncs writes nor orders reads, reaches ${found} times Carillon's rate under YCSB.`,
-      miss: "beats",
       cause:
         "Carillon's client batches concurrent calls, and that of NATS sends a message for each. The client of NATS needs " +
         `${overall(weaker, independent, (one) => one.clientMicros)} times the CPU time, and its servers ` +
@@ -373,20 +339,26 @@ function report(data: Data): Report {
       (one) => one.latency[operation]?.p50Ms ?? NaN,
       (one) => one.latency[operation]?.p99Ms ?? NaN,
     );
-  const compared = (title: string, pick: Metric): string[] => [
-    title,
-    ...workloads.map((workload) => ranged(figures.ratios(independent, sql, workload, pick))),
-  ];
   return {
     run: `${count(plan.records)} records; ${rounds(plan.rounds, plan.measureMs)}, each after ${
       duration(plan.warmUpMs)
     } of warm-up.`,
     verdicts: verdicts(figures),
+    lineup,
+    comparisons: ([["A", "half puts, half gets"], ["C", "gets"], ["E", "short scans"]] as const).flatMap((
+      [workload, calls],
+    ) =>
+      systems.filter((name) => name !== independent && name !== withRing).map((peer) => ({
+        load: `rate of YCSB ${workload}: ${calls}`,
+        peer,
+        values: figures.ratios(independent, peer, workload),
+      }))
+    ),
     body: [
       {
         name: "throughput",
         svg: barChart({
-          title: `YCSB with ${clients} clients (measured)`,
+          title: `YCSB with ${clients} clients`,
           y: { label: "operations per second" },
           groups: ["A: 50 % puts", "B: 5 % puts", "C: gets", "D: latest", "E: scans", "F: get, put"],
           series: systems.map((name) => ({
@@ -417,27 +389,7 @@ function report(data: Data): Report {
           (system) => count(sum(samples.filter((one) => one.system === system).map(({ stale }) => stale))),
         ),
       ]),
-      ...systems.includes(sql)
-        ? [
-          "Three replicas share this machine, and MariaDB has no replica. The second row compares operations per second " +
-          "of CPU time at the busiest server, which would be the limit if each server had one core of its own. MariaDB can use further cores, and a Carillon node hardly can.",
-          table(["Carillon ÷ MariaDB", ...workloads], [
-            compared("throughput", rate),
-            compared("per core of the busiest server", ratePerCore),
-          ]),
-        ]
-        : [],
-      losses(
-        "throughput",
-        systems.filter((name) => name !== independent && name !== withRing).flatMap((peer) =>
-          workloads.map((where) => ({
-            peer,
-            where,
-            ratio: median(figures.ratios(peer, independent, where)),
-          }))
-        ),
-      ),
-      ...promises(lineup, true),
+      "An average scan has 50 records, and both Carillon's node and its client build objects for each.",
     ],
   };
 }

@@ -1,11 +1,10 @@
 /** A Carillon cluster as a system under test. */
-import { existsSync, rmSync } from "node:fs";
-import { basename, dirname, resolve } from "node:path";
+import { rmSync } from "node:fs";
+import { dirname } from "node:path";
 import type { LinkDriver } from "../../edge/network/link/open.ts";
 import { open } from "../../edge/open.ts";
 import { testAuthority } from "../../tests/harness/certificates.ts";
 import { fastestCommand, RealCluster } from "../../tests/harness/real_cluster.ts";
-import { usageError } from "../command/flags.ts";
 import type { Contender } from "./contender.ts";
 import { freePorts, onExit, type System } from "./processes.ts";
 
@@ -32,23 +31,7 @@ export const carillon: Contender = {
   },
 };
 
-/** The build in another checkout. It starts its nodes with its own harness, which matches its configuration format. */
-export function carillonOf(root: string): Contender {
-  // Released versions have the first path.
-  const harness =
-    ["carillon.ts", "systems/carillon.ts"].map((name) => resolve(root, "bench", name)).find(existsSync) ??
-      usageError(`--against needs a checkout of this project, which ${root} is not`);
-  return {
-    ...carillon,
-    name: `build ${basename(root)}`,
-    async start(directory) {
-      const other = await import(harness) as { startCarillon: typeof startCarillon };
-      return await other.startCarillon(directory, "sync");
-    },
-  };
-}
-
-/** Starts a cluster and creates a log named `bench`. Other checkouts call this for `--against`, so keep its signature. */
+/** Starts a cluster and creates a log named `bench`. */
 export async function startCarillon(
   parent: string,
   durability: Storage,

@@ -15,7 +15,7 @@ test("the recovery experiment kills and restarts a node under load, and reports 
     const [code, stderr] = await Promise.all([child.exited, new Response(child.stderr).text()]);
     expect(code, stderr).toBe(0);
     expect(stderr).toContain("[1/1] recovery");
-    const folder = join(out, "evaluation");
+    const folder = join(out, "experiments");
     expect(readdirSync(folder).sort()).toEqual([
       "recovery-latency.svg",
       "recovery-throughput.svg",
@@ -28,9 +28,9 @@ test("the recovery experiment kills and restarts a node under load, and reports 
     expect(marks.at(-1).label).toBe("R");
     expect(slices.length * 500).toBeGreaterThan(marks.at(-1).ms);
     expect(slices.some(({ perSecond }: { perSecond: number }) => perSecond > 0)).toBe(true);
-    const page = readFileSync(join(out, "evaluation.md"), "utf8");
+    const page = readFileSync(join(out, "experiments.md"), "utf8");
     expect(page).toMatch(/^\|The kill goes unnoticed\|.*\|(yes|\*\*no\*\*)\|$/m);
-    for (const part of ["caught up after", "(evaluation/recovery-throughput.svg)", "quick, scale 0.5"]) {
+    for (const part of ["caught up after", "(experiments/recovery-throughput.svg)", "quick form"]) {
       expect(page).toContain(part);
     }
     expect(page).not.toMatch(/NaN|undefined|Infinity/);

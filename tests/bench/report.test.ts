@@ -1,13 +1,14 @@
 /** The charts of the evaluation, and the page that is written from saved results. */
 import { expect, test } from "bun:test";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type Experiment, inTurns, settingsOf } from "../../bench/evaluation/experiment.ts";
-import { writePage } from "../../bench/evaluation/page.ts";
-import { losses, Peers } from "../../bench/evaluation/peers.ts";
+import { experiments } from "../../bench/evaluation/experiments.ts";
+import { manualFolder, writePages } from "../../bench/evaluation/page.ts";
+import { Peers } from "../../bench/evaluation/peers.ts";
 import { type Run, saveRun } from "../../bench/evaluation/runs.ts";
-import { type Miss, ratios, verdict } from "../../bench/evaluation/verdict.ts";
+import { ratios, verdict } from "../../bench/evaluation/verdict.ts";
 import { barChart, lineChart, ticksOf } from "../../bench/report/chart.ts";
 import { type Pixel, separate } from "../../bench/report/separate.ts";
 import { median } from "../../bench/report/statistics.ts";
@@ -97,7 +98,7 @@ test("each system is first in one round", () => {
 
 test("a peer that is missing or fails is left out with a note, but Carillon's failure is an error", async () => {
   const peers = new Peers(
-    settingsOf({ quick: true, scale: 1, rounds: 1, against: [], dir: "", command: [], say: () => {} }),
+    settingsOf({ quick: true, scale: 1, rounds: 1, dir: "", command: [], say: () => {} }),
   );
   const fail = (): Promise<never> => Promise.reject(new Error("broken"));
   const failing = { ...nats, debian: "nats-server", installed: () => true };
@@ -111,121 +112,125 @@ test("a peer that is missing or fails is left out with a note, but Carillon's fa
   await expect(peers.attempt(carillon, fail)).rejects.toThrow("broken");
 });
 
-test("every case that another system wins is named", () => {
-  const cases = [{ peer: "NATS", where: "A", ratio: 2 }, { peer: "NATS", where: "B", ratio: 0.5 }];
-  expect(losses("rate", cases)).toBe("**Carillon loses in rate** to NATS in A (2.00×).");
-  expect(losses("rate", cases.slice(1))).toBe("Carillon loses no case in rate.");
-});
-
 interface Rates {
   readonly ours: number[];
   readonly theirs: number[];
-  readonly miss?: Miss;
-  readonly doubt?: string;
+  readonly isCost?: boolean;
 }
 
-/** The page of one experiment for each run, named e0, e1, … */
-function pageOf(
-  ...runs: (Partial<Run> & { data: Rates | object })[]
-): { page: string; problems: readonly string[] } {
-  const experiments = runs.map((_, at): Experiment<Rates> => ({
-    ...{ name: `e${at}`, title: `E${at}`, seconds: { full: 1, quick: 1 }, method: "" },
-    measure: () => Promise.reject(new Error("not measured")),
-    report: ({ ours, theirs, doubt = "", miss = "loses" }) => ({
-      run: "",
-      body: [],
-      verdicts: [verdict({
-        ...{ claim: "Fast", isAim: true, what: "ours ÷ theirs", bound: "≥", threshold: 2, miss, doubt },
-        values: ratios(ours, theirs),
-        finding: (found) => `We reach ${found}.`,
-        cause: "The disk is slow.",
-      })],
-    }),
-  }));
+function inFolder<T>(use: (out: string) => T): T {
   const out = mkdtempSync(join(tmpdir(), "carillon-page-"));
   try {
-    const usual = { date: "", machine: "m", build: "b", mtu: 1_500, quick: false, scale: 1, rounds: 3 };
-    for (const [at, run] of runs.entries()) {
-      saveRun(out, `e${at}`, { ...usual, busy: 0, stolen: 0.02, seconds: 9, ...run });
-    }
-    const { problems } = writePage(out, experiments);
-    return { page: readFileSync(join(out, "evaluation.md"), "utf8"), problems };
+    return use(out);
   } finally {
     rmSync(out, { recursive: true });
   }
 }
 
-test("the page opens with each result under its meaning, and a miss has its cause", () => {
+/** The pages of one of the paper's experiments for each run, named e0, e1, … */
+function pagesOf(...runs: (Partial<Run> & { data: Rates | object })[]) {
+  const made = runs.map((_, at): Experiment<Rates> => ({
+    ...{ name: `e${at}`, title: `E${at}`, seconds: { full: 1, quick: 1 }, method: "", paper: "" },
+    measure: () => Promise.reject(new Error("not measured")),
+    report: ({ ours, theirs, isCost = false }) => ({
+      run: "",
+      body: [],
+      comparisons: [{ load: "rate", peer: "etcd", values: ratios(ours, theirs), isCost }],
+      verdicts: [verdict({
+        ...{ claim: "Fast", what: "ours ÷ theirs", bound: "≥", threshold: 2 },
+        values: ratios(ours, theirs),
+        cause: "The disk is slow.",
+      })],
+    }),
+  }));
+  return inFolder((out) => {
+    const usual = {
+      date: "",
+      version: "1.0.0",
+      machine: "m",
+      build: "b",
+      mtu: 1_500,
+      quick: false,
+      scale: 1,
+    };
+    for (const [at, run] of runs.entries()) {
+      saveRun(out, `e${at}`, { ...usual, rounds: 3, busy: 0, stolen: 0.02, seconds: 9, ...run });
+    }
+    const { paths, problems } = writePages(out, made);
+    const [paper, users] = paths.map((path) => readFileSync(path, "utf8")) as [string, string];
+    return { paper, users, problems };
+  });
+}
+
+test("a finding holds only in every round, and a miss has its cause", () => {
   const theirs = [1, 10, 100];
-  const { page } = pageOf(
+  const { paper, users } = pagesOf(
     { data: { ours: [3, 20, Infinity], theirs } },
     { data: { ours: [1, 25, 300], theirs } },
-    { data: { ours: [1, 10, NaN], theirs, miss: "machine" } },
+    { data: { ours: [1, 10, NaN], theirs } },
     { data: { ours: [1, 10, 100], theirs: [] } },
-    { data: { ours: [1, 10, 300], theirs } },
   );
-  expect(page.slice(page.indexOf("## What"), page.indexOf("## Conditions")).split(/\n+/)).toEqual([
-    "## What was found",
-    "1 of 5 aims are met in every round, and 0 of 0 other claims hold.",
-    "### Aims that are met",
-    "- [E0](#e0): We reach 3.00 (2.00–∞).",
-    "### Met in most rounds",
-    "- [E1](#e1): We reach 2.50 (1.00–3.00). The aim is at least 2, which 2 of 3 rounds met. The disk is slow.",
-    "### Where Carillon falls short",
-    "- [E4](#e4): We reach 1.00 (1.00–3.00). The aim is at least 2, which 1 of 3 rounds met. The disk is slow.",
-    "### What this machine cannot show",
-    "- [E2](#e2): We reach 1.00. The aim is at least 2. The disk is slow.",
-    "## Aims",
-    "|aim|figure|target|found|met|",
-    "|---|---|--:|--:|--:|",
-    "|[Fast](#e0)|ours ÷ theirs|≥ 2|3.00 (2.00–∞)|yes|",
-    "|[Fast](#e1)|ours ÷ theirs|≥ 2|2.50 (1.00–3.00)|**in 2 of 3 rounds**|",
-    "|[Fast](#e2)|ours ÷ theirs|≥ 2|1.00|**no**|",
-    "|[Fast](#e3)|ours ÷ theirs|≥ 2|–|not tested|",
-    "|[Fast](#e4)|ours ÷ theirs|≥ 2|1.00 (1.00–3.00)|**in 1 of 3 rounds**|",
-    "",
+  expect(paper.match(/^(\|Fast|- \*).*/gm)).toEqual([
+    "|Fast|ours ÷ theirs|≥ 2|3.00 (2.00–∞)|yes|",
+    "|Fast|ours ÷ theirs|≥ 2|2.50 (1.00–3.00)|**in 2 of 3 rounds**|",
+    "- *Fast.* The disk is slow.",
+    "|Fast|ours ÷ theirs|≥ 2|1.00|**no**|",
+    "- *Fast.* The disk is slow.",
+    "|Fast|ours ÷ theirs|≥ 2|–|not tested|",
   ]);
-  expect(page).toContain("in percent: 2.00\n- Build: b\n- Machine: m\n- MTU: 1 500\n- Form: full, 3 rounds");
-  expect(page).not.toMatch(/not from one run|% busy|quick form/);
+  expect(users).toContain("- Version: 1.0.0\n- Machine: m\n- MTU: 1 500\n- Form: full\n");
+  expect(paper + users).not.toMatch(/not from one run|% busy before|quick form/);
 });
 
-test("a result within its error does not count as met, and a miss stays a miss", () => {
-  const doubt = "The error is 35 %.";
-  const { page } = pageOf({ data: { ours: [3], theirs: [1], doubt } }, {
-    data: { ours: [1], theirs: [1], doubt },
-  });
-  expect(page).toContain("0 of 2 aims are met");
-  expect(page).toContain(`cannot show\n\n- [E0](#e0): We reach 3.00. The aim is at least 2. ${doubt}\n`);
-  expect(page).toContain("|3.00|**within the error**|");
-  expect(page).toContain(
-    "falls short\n\n- [E1](#e1): We reach 1.00. The aim is at least 2. The disk is slow.\n",
+test("a ratio is bold only if the other system is better in every round", () => {
+  const theirs = [10, 10];
+  const { users } = pagesOf(
+    { data: { ours: [5, 9], theirs } },
+    { data: { ours: [5, 11], theirs } },
+    { data: { ours: [20, 20], theirs, isCost: true } },
+    { data: { ours: [5, 5], theirs, isCost: true } },
+    { data: { ours: [5, 5], theirs: [] } },
   );
+  expect(users.match(/^\|\[rate\].*/gm)!.map((row) => row.split("|")[2]!.replace(/[\d.]+ /, ""))).toEqual([
+    "**(0.50–0.90)**",
+    "(0.50–1.10)",
+    "**2.00**",
+    "0.50",
+  ]);
 });
 
-test("the page warns of mixed builds, a busy machine and the quick form", () => {
+test("the pages warn of mixed builds, a busy machine and the quick form", () => {
   const data = { ours: [2], theirs: [1] };
-  const { page } = pageOf({ data, quick: true }, {
+  const { paper, users } = pagesOf({ data, quick: true }, {
     data,
     quick: true,
     build: "other",
     mtu: 65_536,
     busy: 0.9,
   });
-  for (
-    const part of [
-      "they differ in build and MTU",
-      "|E0|b|1 500|\n|E1|other|65 536|",
-      "90 % busy",
-      "quick form",
-    ]
-  ) {
-    expect(page).toContain(part);
+  for (const part of ["they differ in build and MTU", "quick form"]) {
+    for (const page of [paper, users]) expect(page).toContain(part);
   }
-  expect(page).not.toContain("- Build");
+  expect(paper).toContain("90 % busy");
+  expect(users).toContain("|E0|b|1 500|\n|E1|other|65 536|");
 });
 
 test("results in another format are reported, and the rest of the page is written", () => {
-  const { page, problems } = pageOf({ data: {} }, { data: { ours: [2], theirs: [1] } });
+  const { paper, problems } = pagesOf({ data: {} }, { data: { ours: [2], theirs: [1] } });
   expect(problems).toEqual([expect.stringContaining("Cannot show the saved results of e0")]);
-  for (const part of ["Not run: [E0](#e0).", "We reach 2.00."]) expect(page).toContain(part);
+  for (const part of ["npm run evaluate -- --only e0", "|2.00|yes|"]) expect(paper).toContain(part);
 });
+
+test("the manual's pages and charts are what `npm run evaluate -- --page` writes", () =>
+  inFolder((out) => {
+    const contents = (folder: string) =>
+      [
+        "performance.md",
+        "experiments.md",
+        ...readdirSync(join(folder, "experiments")).sort().map((name) => `experiments/${name}`),
+      ]
+        .map((path) => [path, readFileSync(join(folder, path), "utf8")]);
+    cpSync(join(manualFolder, "experiments"), join(out, "experiments"), { recursive: true });
+    expect(writePages(out, experiments).problems).toEqual([]);
+    expect(contents(out)).toEqual(contents(manualFolder));
+  }));

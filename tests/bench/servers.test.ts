@@ -11,7 +11,7 @@ function dataOf(rates: Readonly<Record<string, readonly number[]>>): Data {
   );
   const rest = { p50Ms: 1, p99Ms: 2, nodesMicros: 50, clientMicros: 5, failed: 0 };
   return {
-    ...{ rounds: 2, warmUpMs: 1, measureMs: 1, lineup: { systems: [], absent: [] }, builds: [] },
+    ...{ rounds: 2, warmUpMs: 1, measureMs: 1, lineup: { systems: [], absent: [] } },
     samples: places.flatMap((place) =>
       (["single", "put", "get"] as const).map((load) => ({ ...place, ...rest, load }))
     ),
@@ -24,20 +24,18 @@ function dataOf(rates: Readonly<Record<string, readonly number[]>>): Data {
   };
 }
 
-const outcomes = (data: Data): unknown =>
-  servers.report(data).verdicts.map(({ values, outcome }) => [values, outcome]);
+const ratiosOf = (data: Data): unknown =>
+  servers.report(data).comparisons!.map(({ peer, values }) => [peer, ...values].join(" "));
 
-test("each aim is a ratio within a round", () => {
-  expect(outcomes(dataOf({ Carillon: [200, 400], etcd: [100, 250], NATS: [100, 200] }))).toEqual([
-    [[2, 1.6], "straddles"],
-    [[2, 2], "holds"],
-    [[2, 2], "misses"],
-    [[1.4, 1.4], "holds"],
+test("each comparison is a ratio within a round", () => {
+  expect(ratiosOf(dataOf({ Carillon: [200, 400], etcd: [100, 250], NATS: [100, 200] }))).toEqual([
+    ...[...Array(3).fill("etcd 2 1.6"), "etcd 1 1"],
+    ...[...Array(3).fill("NATS 2 2"), "NATS 1.4 1.4"],
   ]);
 });
 
-test("without the other systems, the aims are untested and the tables have no invalid figure", () => {
+test("without the other systems, there are no ratios, and the tables have no invalid figure", () => {
   const data = dataOf({ Carillon: [200, 400] });
-  expect(outcomes(data)).toEqual(Array(4).fill([[NaN, NaN], "untested"]));
+  expect(ratiosOf(data)).toEqual([...Array(4).fill("etcd NaN NaN"), ...Array(4).fill("NATS NaN NaN")]);
   expect(JSON.stringify(servers.report(data).body)).not.toMatch(/NaN|undefined|Infinity/);
 });

@@ -1,6 +1,6 @@
-/** The clusters of the scaling experiments, described once for real processes and for the simulator. */
+/** The clusters of the scaling experiments. */
 import type { TopologyInput } from "../../../core/topology.ts";
-import { roundTripMs as demoRoundTripMs } from "../../../edge/cli/demo/distances.ts";
+import { roundTripMs } from "../../../edge/cli/demo/distances.ts";
 import { pairsOf } from "../../../tests/harness/regions.ts";
 
 export type Merge = "ts" | "rr";
@@ -16,21 +16,9 @@ export interface Layout {
 }
 
 /** In the order in which they are added. */
-export const regionNames = ["fra", "iad", "sin", "pdx", "nrt", "dub", "gru", "sfo", "bom", "syd"];
-/** The global ring begins in the first region, so its coordinator is among the nodes that have the full load. */
-const eastwards = ["fra", "bom", "sin", "syd", "nrt", "pdx", "sfo", "iad", "gru", "dub"];
-
-/** Approximate round trips from the regions that the demo lacks, to those before them in `regionNames`. */
-const furtherRoundTrips: Readonly<Record<string, readonly number[]>> = {
-  bom: [115, 187, 58, 220, 128, 122, 300, 230],
-  syd: [250, 198, 93, 140, 105, 256, 310, 138, 148],
-};
-
-export function roundTripMs(a: string, b: string): number {
-  const lookUp = (from: string, to: string): number | undefined =>
-    furtherRoundTrips[from]?.[regionNames.indexOf(to)];
-  return lookUp(a, b) ?? lookUp(b, a) ?? demoRoundTripMs(a, b);
-}
+export const regionNames: readonly string[] = ["fra", "iad", "sin"];
+/** The order of the global ring. */
+const eastwards: readonly string[] = ["fra", "sin", "iad"];
 
 /** One way, as `RealCluster` takes them. */
 export function delaysOf(regions: readonly string[]): Map<string, number> {

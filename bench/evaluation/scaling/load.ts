@@ -1,7 +1,6 @@
-/** The paced appends of the scaling experiments. The same code drives real nodes and simulated ones. */
+/** The paced appends of the scaling experiments. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Carillon } from "../../../services/api.ts";
-import { sum } from "../../report/statistics.ts";
 import type { Layout } from "./layouts.ts";
 
 /** What each group's client offers: commands of 1 KB, which are appends to the group's log. */
@@ -9,8 +8,6 @@ export interface Load {
   readonly perSecond: number;
   /** The percentage of commands that instead address this group and another. */
   readonly crossPercent: number;
-  /** Omits the local appends of all groups but the first, whose nodes then have the work that all would have. */
-  readonly isFocused: boolean;
 }
 
 export interface Timing {
@@ -38,21 +35,11 @@ export interface Driven<T> {
   readonly cross: readonly number[];
   /** Commands that the cluster rejected or did not complete. */
   readonly failed: number;
-  /** For each writer, during the measurement. */
-  readonly sent: readonly Sent[];
   /**
    * The commands that ended during the measurement, as a share of those that began; or that share of the cross-region
    * commands, if it is lower. They are too few to show in the total when they pile up.
    */
   readonly carried: number;
-}
-
-export interface Sent {
-  calls: number;
-  /** Those of its calls that are transactions. */
-  transactions: number;
-  /** The transactions of all writers that address its group. */
-  parts: number;
 }
 
 /** With fewer cross-region commands, the share that ends during the measurement is mostly noise. */
@@ -91,20 +78,15 @@ export async function drive<T>(
   const hasRing = cluster.merge === "rr";
   const everyMs = 1_000 * burst / load.perSecond;
   const [local, cross]: [number[], number[]] = [[], []];
-  const sent = writers.map((): Sent => ({ calls: 0, transactions: 0, parts: 0 }));
-  let [failed, ended, isMetering] = [0, 0, false];
+  let [failed, begun, ended, isMetering] = [0, 0, 0, false];
   const crossing = { begun: 0, ended: 0 };
 
   /** An append if the two writers are the same. */
   const call = (from: number, to: number): Promise<unknown> => {
     const [client, here, there] = [site.clients[from]!, writers[from]!.group, writers[to]!.group];
-    if (isMetering) sent[from]!.calls++;
+    if (isMetering) begun++;
     if (from === to) return client.log(here).append(record);
     if (hasRing) return client.multicast([here, there], record);
-    if (isMetering) {
-      sent[from]!.transactions++;
-      for (const at of [from, to]) sent[at]!.parts++;
-    }
     const key = transactions++;
     return client.txn().put(`${here}/${key}`, half).put(`${there}/${key}`, half).commit();
   };
@@ -129,10 +111,8 @@ export async function drive<T>(
       writers.length > 1 && ++commands * load.crossPercent >= 100 * (crossed + 1)
         ? (from + 1 + crossed++ % (writers.length - 1)) % writers.length
         : from;
-    const isSent = (to: number): boolean => !load.isFocused || from === 0 || to !== from;
     return Array.from({ length: Math.ceil((timing.leadMs + timing.measureMs) / everyMs) }, async (_, at) => {
-      const targets = Array.from({ length: burst }, next).filter(isSent);
-      if (targets.length === 0) return;
+      const targets = Array.from({ length: burst }, next);
       // The groups' bursts are spread evenly.
       await site.sleep((at + (from + 0.5) / writers.length) * everyMs);
       await Promise.all(targets.map((to) => timed(from, to)));
@@ -148,8 +128,8 @@ export async function drive<T>(
   };
   const [metered] = await Promise.all([metering(), Promise.all(writers.flatMap(write))]);
   const carried = Math.min(
-    ended / sum(sent.map(({ calls }) => calls)),
+    ended / begun,
     crossing.begun < crossingMin ? Infinity : crossing.ended / crossing.begun,
   );
-  return { metered, local, cross, failed, sent, carried };
+  return { metered, local, cross, failed, carried };
 }

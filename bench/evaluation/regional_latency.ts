@@ -1,16 +1,15 @@
 /** The latency of one client in each of three regions, for Carillon and for etcd over the same delays. */
-import { RealCluster } from "../../../tests/harness/real_cluster.ts";
-import { barChart } from "../../report/chart.ts";
-import { median } from "../../report/statistics.ts";
-import { carillon } from "../../systems/carillon.ts";
-import { startDistantEtcd } from "../../systems/distant_etcd.ts";
-import { etcd } from "../../systems/etcd.ts";
-import { duration, ranged, type Report, type Settings, table } from "../experiment.ts";
-import { type Lineup, losses, Peers, promises } from "../peers.ts";
-import { ratios } from "../verdict.ts";
-import { delaysOf, nodeName, regionNames, roundTripMs } from "./layouts.ts";
+import { roundTripMs } from "../../edge/cli/demo/distances.ts";
+import { RealCluster } from "../../tests/harness/real_cluster.ts";
+import { barChart } from "../report/chart.ts";
+import { median } from "../report/statistics.ts";
+import { carillon } from "../systems/carillon.ts";
+import { startDistantEtcd } from "../systems/distant_etcd.ts";
+import { etcd } from "../systems/etcd.ts";
+import { type Experiment, ranged, type Report, rounds, type Settings, table } from "./experiment.ts";
+import { type Lineup, Peers } from "./peers.ts";
+import { delaysOf, nodeName, regionNames as regions } from "./scaling/layouts.ts";
 
-const regions = regionNames.slice(0, 3);
 const [homed, spread] = ["Carillon, acceptors at home", "Carillon, acceptors in all regions"];
 const value = "x".repeat(1_024);
 
@@ -19,7 +18,7 @@ interface Medians {
   readonly get: number;
 }
 
-export interface RegionalLatency {
+interface Data {
   readonly measureMs: number;
   /** One for each system and round, with its figures by region. */
   readonly rows: readonly { readonly name: string; readonly ms: readonly Medians[] }[];
@@ -27,6 +26,20 @@ export interface RegionalLatency {
   readonly leaders: readonly string[];
   readonly lineup: Lineup;
 }
+
+export const regionalLatency: Experiment<Data> = {
+  name: "regions",
+  title: "Latency in each region",
+  seconds: { full: 75, quick: 20 },
+  method:
+    `One client in each region alternates synced 1 KB puts and linearizable gets of its own key. The round trips are
+${
+      [...delaysOf(regions)].map(([pair, ms]) => `${pair} ${2 * ms} ms`).join(", ")
+    }. etcd has a member in each region, whereas each Carillon client has a group that its own region coordinates.
+Like etcd, a group with acceptors in all regions survives the loss of one; a group with acceptors at home does not.`,
+  measure,
+  report,
+};
 
 async function call(url: string, init?: RequestInit): Promise<string> {
   const response = await fetch(url, { ...init, signal: AbortSignal.timeout(15_000) });
@@ -50,7 +63,7 @@ async function sample(forMs: number, calls: Record<keyof Medians, () => Promise<
 }
 
 /** Each region coordinates two groups: one with its own three nodes, and one with a node of each region. */
-async function ofCarillon({ dir, command }: Settings, forMs: number): Promise<RegionalLatency["rows"]> {
+async function ofCarillon({ dir, command }: Settings, forMs: number): Promise<Data["rows"]> {
   const group = (name: string, nodes: readonly number[]): string => {
     const names = JSON.stringify(nodes.map(nodeName));
     return `[groups.${name}]\nacceptors = ${names}\nlearners = ${names}\nkeys = { from = "${name}/", to = "${name}0" }`;
@@ -106,10 +119,10 @@ async function ofEtcd({ dir }: Settings, forMs: number): Promise<{ ms: Medians[]
   };
 }
 
-export async function measureRegionalLatency(settings: Settings): Promise<RegionalLatency> {
+async function measure(settings: Settings): Promise<Data> {
   const measureMs = settings.ms(3, 1);
   const peers = new Peers(settings);
-  const [rows, leaders] = [[] as RegionalLatency["rows"][number][], [] as string[]];
+  const [rows, leaders] = [[] as Data["rows"][number][], [] as string[]];
   for (let round = 0; round < settings.rounds; round++) {
     settings.say(`round ${round + 1}: latency in each region`);
     rows.push(...(await peers.attempt(carillon, () => ofCarillon(settings, measureMs)))!);
@@ -121,9 +134,7 @@ export async function measureRegionalLatency(settings: Settings): Promise<Region
   return { measureMs, rows, leaders, lineup: peers.lineup };
 }
 
-export function describeRegionalLatency(
-  { measureMs, rows, leaders, lineup }: RegionalLatency,
-): Report["body"] {
+function report({ measureMs, rows, leaders, lineup }: Data): Report {
   const cells = (["put", "get"] as const).flatMap((operation) =>
     regions.map((region, at) => ({
       title: `${operation} in ${region}`,
@@ -132,37 +143,24 @@ export function describeRegionalLatency(
     }))
   );
   const names = [...new Set(rows.map(({ name }) => name))];
-  const distances = [...delaysOf(regions)].map(([pair, ms]) => `${pair} ${2 * ms} ms`).join(", ");
-  return [
-    "### Latency in each region",
-    `Measured. One client in each region alternates synced 1 KB puts and linearizable gets of its own key for at least ${
-      duration(measureMs)
-    }. The round trips are
-${distances}. etcd has a member in each region${
-      leaders.length === 0 ? "" : `, and elects a leader in each round (${leaders.join(", ")})`
-    }, whereas each Carillon client has a group that its own region coordinates. Like etcd, a group with acceptors in all regions
-survives the loss of one; a group with acceptors at home does not.`,
-    {
-      name: "etcd",
-      svg: barChart({
-        title: "Median latency in each region (measured)",
-        y: { label: "milliseconds" },
-        groups: cells.map(({ title }) => title),
-        series: names.map((name) => ({ name, values: cells.map(({ of }) => of(name)) })),
-      }),
-    },
-    table(
-      ["median, ms", ...cells.map(({ title }) => title)],
-      names.map((name) => [name, ...cells.map(({ of }) => ranged(of(name)))]),
-    ),
-    losses(
-      "latency with acceptors in all regions",
-      cells.map(({ title, of }) => ({
-        peer: etcd.name,
-        where: `a ${title}`,
-        ratio: median(ratios(of(spread), of(etcd.name))),
-      })),
-    ),
-    ...promises(lineup, true),
-  ];
+  const led = leaders.length === 0 ? "" : ` etcd elected its leader in ${leaders.join(", ")}.`;
+  return {
+    run: `${rounds(rows.filter(({ name }) => name === homed).length, measureMs)}.${led}`,
+    lineup,
+    body: [
+      {
+        name: "latency",
+        svg: barChart({
+          title: "Median latency in each region",
+          y: { label: "milliseconds" },
+          groups: cells.map(({ title }) => title),
+          series: names.map((name) => ({ name, values: cells.map(({ of }) => of(name)) })),
+        }),
+      },
+      table(
+        ["median, ms", ...cells.map(({ title }) => title)],
+        names.map((name) => [name, ...cells.map(({ of }) => ranged(of(name)))]),
+      ),
+    ],
+  };
 }
