@@ -120,7 +120,7 @@ export class Contacts {
   }
 
   /** Call first for each heartbeat. Its sender becomes a contact if it asks for that. */
-  onHeartbeat(from: NodeId, { mode = "dense" }: Heartbeat): void {
+  onHeartbeat(from: NodeId, { mode = "watch" }: Heartbeat): void {
     const isChanged = mode === "reply" ? this.#asking.delete(from) : !this.#context.peers.has(from);
     if (mode !== "reply") this.#asking.set(from, mode);
     if (isChanged) this.#apply();

@@ -154,12 +154,7 @@ export class Heartbeats {
         rejoins.onHeartbeat(from, message);
       }
     }
-    // A node of 0.1.2 that has yet to learn of level 2 hosts groups whose data it must not get.
-    const isLate = this.#context.isSparse && (message.mode ?? "dense") === "dense";
-    for (const beat of message.beats) {
-      const group = this.#groups.get(beat.group);
-      if (!isLate || beat.group === metaId || group?.shape.others.includes(from)) group?.onBeat(from, beat);
-    }
+    for (const beat of message.beats) this.#groups.get(beat.group)?.onBeat(from, beat);
     this.#context.timekeeper.onHeartbeat(from, message);
     if (this.#context.isSparse) {
       const hosted = new Set(message.beats.map(({ group }) => group));

@@ -244,9 +244,9 @@ export const heldUnknown: Millis = -1;
 
 /**
  * Why the sender sends heartbeats (see contacts.ts): the receiver is its `neighbour`, it has to `watch` the receiver for a
- * while, or it only `reply`s. `dense`: it runs 0.1.2, and hosts every group until it has learned of level 2.
+ * while, or it only `reply`s.
  */
-export type HeartbeatMode = "dense" | "neighbour" | "watch" | "reply";
+export type HeartbeatMode = "neighbour" | "watch" | "reply";
 
 /** Whether a node still waits to learn the time, continues with its best guess, or has had it confirmed. */
 export type Trust = "unknown" | "assumed" | "confirmed";
@@ -267,7 +267,7 @@ export interface Heartbeat {
   /** A change means that the sender has restarted. */
   readonly incarnation: number;
   readonly sequence: number;
-  /** Absent if the sender is older than 0.1.2. The link does not pass such a heartbeat on. */
+  /** May be absent if the sender runs 0.1.x. The link does not pass such a heartbeat on. */
   readonly mode?: HeartbeatMode;
   /** The newest command level of the sender's release, from 3 on. The link sets it. */
   readonly level?: number;

@@ -63,8 +63,6 @@ export class Timekeeper implements Times {
   readonly #context: () => Context;
   readonly #witnesses: Witnesses;
   readonly #sentAt = new Map<NodeId, Millis>();
-  /** Peers of earlier releases, which send no readings. */
-  readonly #mute = new Set<NodeId>();
   #wall: Micros = 0;
   #mono: Millis = 0;
   #startedAt: Millis = Infinity;
@@ -122,12 +120,8 @@ export class Timekeeper implements Times {
   }
 
   onHeartbeat(from: NodeId, { reading, echoIncarnation, echoSentAt, echoHeldMs }: Heartbeat): void {
+    if (reading === undefined) return;
     const isEcho = echoIncarnation === this.#context().incarnation;
-    if (reading === undefined) {
-      if (isEcho && this.trust === "unknown") this.#mute.add(from);
-      return;
-    }
-    this.#mute.delete(from);
     const delayMs = isEcho ? Math.max(0, this.#mono - echoSentAt - Math.max(0, echoHeldMs)) : Infinity;
     this.#witnesses.hear(from, reading, delayMs, this.#mono);
     if (this.trust === "unknown") this.#review();
@@ -148,7 +142,7 @@ export class Timekeeper implements Times {
     if (this.trust !== "unknown") return true;
     const { limits, topology } = this.#context();
     const all = this.#all();
-    const mayHearMore = all.length + this.#mute.size < topology.nodes.length;
+    const mayHearMore = all.length < topology.nodes.length;
     if (mayHearMore && this.#mono < this.#startedAt + 2 * limits.leaseMs) return false;
     const earliest = Math.min(...all.map(({ wall }) => wall));
     const isPlausible = this.steady < datedFrom || earliest <= this.steady + downMicrosMax;
@@ -225,8 +219,7 @@ export class Timekeeper implements Times {
     const settled = all.slice(1).filter(({ trust }) => trust !== "unknown");
     if (this.shift < 0 || this.shift > nearMicros) { for (const { steady } of settled) this.#raise(steady); }
     if (this.shift > 0 && this.shift <= nearMicros) this.shift = 0;
-    const isInformed = settled.length > 0 || this.#mute.size > 0 && this.shift > 0;
-    if (this.trust === "unknown" && (this.shift === 0 || isInformed)) this.trust = "assumed";
+    if (this.trust === "unknown" && (this.shift === 0 || settled.length > 0)) this.trust = "assumed";
   }
 
   #raise(steady: Micros): void {

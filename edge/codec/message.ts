@@ -65,10 +65,10 @@ const kind = {
 
 const outcomes: readonly TraceOutcome[] = ["asked", "kept", "missed", "forgotten"];
 
-const modes: readonly HeartbeatMode[] = ["dense", "neighbour", "watch", "reply"];
+const modes: readonly (HeartbeatMode | undefined)[] = [undefined, "neighbour", "watch", "reply"];
 /**
  * A heartbeat's sequence number also carries its mode and level, because receivers need only a number that increases. The
- * mode is the remainder modulo 4. The level is 1 more than the quotient by this number, which is 0 before 0.1.2.
+ * mode is the remainder modulo 4; only 0.1.2 sends 0. The level is 1 more than the quotient by this number, which is 0 before 0.1.2.
  */
 const modesFrom = 2 ** 48;
 
@@ -460,8 +460,8 @@ function readMany<Thing>(reader: Reader, each: number, read: (reader: Reader) =>
 }
 
 function withMode(number: number): Pick<Heartbeat, "sequence" | "mode" | "level"> {
-  if (number < modesFrom) return { sequence: number };
-  const [sequence, mode] = [Math.floor(number % modesFrom / 4), modes[number % 4]!];
+  const [sequence, mode] = [Math.floor(number % modesFrom / 4), modes[number % 4]];
+  if (number < modesFrom || mode === undefined) return { sequence: number };
   const level = Math.floor(number / modesFrom) + 1;
   return level > 2 ? { sequence, mode, level } : { sequence, mode };
 }

@@ -2,7 +2,7 @@
  * An empty file in the data directory holds the cluster's command level during an upgrade (docs/design/releases.md). Earlier releases
  * ignore it, so it can be put beside a node that still runs one. Its name has the level, so it never holds a later upgrade.
  */
-import { currentLevel, type Level, oldestLevel } from "../../services/call/command_levels.ts";
+import { currentLevel, type Level, oldestPeerLevel } from "../../services/call/command_levels.ts";
 import type { Hold } from "../../services/call/upgraded.ts";
 import type { Disk } from "../runtime.ts";
 
@@ -15,7 +15,7 @@ export async function readHold(disk: Disk | null, markedLevel: number): Promise<
   if (disk === null) return { level: null, save: () => Promise.resolve() };
   const stored = async (): Promise<Level[]> =>
     (await disk.list()).map((name) => Number(/^hold-level-(\d+)$/.exec(name)?.[1]))
-      .filter((level): level is Level => level >= oldestLevel && level < currentLevel);
+      .filter((level): level is Level => level >= oldestPeerLevel && level < currentLevel);
   return {
     level: (await stored()).sort().findLast((level) => level >= markedLevel) ?? null,
     async save(level) {

@@ -151,7 +151,6 @@ export class RunningNode {
       mark: (level) => {
         if (!this.#host.stopped) journal.markLevel(level).catch((error) => this.#host.crash(error));
       },
-      contact: (nodes) => this.#host.submit({ kind: "watch", nodes }),
       now: () => runtime.clock.now().mono,
       log: options.log,
     });

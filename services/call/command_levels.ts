@@ -21,9 +21,12 @@ import {
 } from "../machines/command.ts";
 import { readDate } from "../machines/log/time.ts";
 
-/** 2: 0.1.2, the oldest release that may run beside this one. 3: 0.2.0. */
+/** 2: 0.1.2. 3: 0.2.0. 4: 0.3.0. */
 export type Level = 2 | 3 | 4;
+/** The level of a cluster that has recorded no higher one, as when a member has not run since 0.1.x. */
 export const oldestLevel: Level = 2;
+/** That of the oldest release that may run beside this one. Node-by-node upgrades and holds start here. */
+export const oldestPeerLevel: Level = 3;
 export const currentLevel: Level = 4;
 
 /** `bytes` includes room for the header, but no idempotency key. */

@@ -2,16 +2,16 @@
  * The command level of the cluster: the newest commands that every node can apply. A replica that skips a
  * command diverges permanently, so `order.ts` proposes nothing above this level.
  *
- * It starts at level 2, because the link admits no node below that (edge/network/link/release_gate.ts). Nodes poll each other until
- * all have the current level. The configuration group then records it, so it remains known while nodes are down. Where
- * not all nodes are linked, only the coordinator of that group polls.
+ * It starts at level 2. The link admits no release below 0.2.0 (edge/network/link/release_gate.ts), but that one passes commands
+ * on to 0.1.2. Nodes poll each other until all have the current level. The configuration group then records it, so it
+ * remains known while nodes are down. Where not all nodes are linked, only the coordinator of that group polls.
  *
  * A new cluster does not wait for listed nodes that have never started, since they have nothing to upgrade.
  *
  * A node with a hold reports the held level instead of its own, so no node records a higher one. Every node that receives
  * such a note takes the hold too, so it outlasts any of them. Only `finish` records a level in spite of it.
  *
- *   note: 16 (request) or 17 (response) u8 · the sender's level u8 · (from level 3: it started empty u8) ·
+ *   note: 16 (request) or 17 (response) u8 · the sender's level u8 · it started empty u8 ·
  *         (with a hold: the level of its release u8)
  */
 import { CarillonError } from "../../core/errors.ts";
@@ -27,7 +27,7 @@ const request = 16;
 const response = 17;
 
 /**
- * The keys that record each level. 0.1.2 reads the first two, in this order. The later levels follow from the newest down,
+ * The keys that record each level. 0.2.0 needs the first two before it reads its own. The later levels follow from the newest down,
  * so a cluster skips those that it does not need.
  */
 const keys: readonly (readonly [Level, Readonly<Record<string, string>>])[] = [
@@ -83,7 +83,7 @@ export class Upgraded {
   readonly #listeners: ((level: Level) => void)[] = [];
   /** The nodes that have reported starting on an empty directory. */
   readonly #empty = new Set<NodeId>();
-  /** A node has responded that did not start empty, or that runs an earlier release. */
+  /** A node has responded that did not start empty. */
   #hasMetData = false;
   /** This node started empty, and has found a configuration group without any recorded level. */
   #isFounder = false;

@@ -18,25 +18,21 @@ export function anyIncarnation(node: NodeId): Origin {
 export interface CourierOptions {
   readonly orderer: Orderer;
   readonly codec: Codec;
-  /** False while some node may run 0.1.2. */
-  readonly hasLevel3: () => boolean;
 }
 
 export class Courier {
   readonly #orderer: Orderer;
   readonly #codec: Codec;
-  readonly #hasLevel3: () => boolean;
   readonly #receive: (from: Origin, message: Message) => void;
   #queued = new Map<Origin, Message[]>();
   #isClosed = false;
 
   constructor(
-    { orderer, codec, hasLevel3 }: CourierOptions,
+    { orderer, codec }: CourierOptions,
     receive: (from: Origin, message: Message) => void,
   ) {
     this.#orderer = orderer;
     this.#codec = codec;
-    this.#hasLevel3 = hasLevel3;
     this.#receive = receive;
     orderer.listen((_from, bytes) => this.#onNote(bytes));
   }
@@ -68,7 +64,7 @@ export class Courier {
         this.#orderer.tell([originNode(to)], encodeNote(head, encoded));
       let [shared, bytes] = [[] as Uint8Array[], 0];
       for (const message of messages) {
-        const encoded = (this.#hasLevel3() ? encodePlainVote(message) : null) ?? this.#codec.encode(message);
+        const encoded = encodePlainVote(message) ?? this.#codec.encode(message);
         if (shared.length > 0 && bytes + encoded.byteLength > sharedBytesMax) {
           tell(shared);
           [shared, bytes] = [[], 0];

@@ -10,7 +10,6 @@ import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
 import { Detours, type Sender } from "./detours.ts";
-import { answerFrontierQuery, decodeLevel2, encodeForBoth, encodeLevel2 } from "./level_2_notes.ts";
 import type { LocalVotes } from "./local_votes.ts";
 import { GroupProgress } from "./progress.ts";
 import type { Stalls } from "./stalls.ts";
@@ -28,8 +27,6 @@ export interface ExchangeOptions {
   readonly local: LocalVotes;
   readonly stalls: Pick<Stalls, "causesAt">;
   readonly commitsKept: number;
-  /** False while some node may run 0.1.2. */
-  readonly hasLevel3: () => boolean;
   readonly onVote: (group: GroupId, reported: Reported) => void;
 }
 
@@ -64,7 +61,7 @@ export class Exchange {
 
   /**
    * Announces the vote once it is certain. The receivers know its predecessors if those address them too. Otherwise it is
-   * announced again when they are ready, so that nothing depends on following. Older nodes need that in any case.
+   * announced again when they are ready, so that nothing depends on following.
    */
   announceVote(group: GroupId, parked: Parked): void {
     const { participants, announced } = parked;
@@ -72,7 +69,7 @@ export class Exchange {
     const status = this.#options.local.statusOf(group, parked, 0);
     if (!isFinal(status) && (!hasVoted(status) || announced === "vote")) return;
     const isShared = (earlier: MultiGroupId): boolean =>
-      this.#options.hasLevel3() && participants.every((id) => earlier.participants.includes(id));
+      participants.every((id) => earlier.participants.includes(id));
     parked.announced = (status.predecessors ?? []).every(isShared) ? "all" : "vote";
     this.announce(group, parked, status);
   }
@@ -84,7 +81,7 @@ export class Exchange {
 
   /** Sends the announcements, in one note for each pair of groups. */
   flush(): void {
-    const { orderer, orderer: { topology, self }, hasLevel3 } = this.#options;
+    const { orderer, orderer: { topology, self } } = this.#options;
     for (const [group, all] of this.#announcements) {
       if (!hasGroup(topology, group)) continue;
       const askers = new Set<GroupId>();
@@ -98,11 +95,7 @@ export class Exchange {
           : groupById(topology, group).learners;
         const nodes = groupById(topology, asker).learners.filter((node) => !informed.includes(node));
         if (nodes.length === 0) continue;
-        sendVotes(asker, group, statuses, (note) => {
-          for (const bytes of hasLevel3() ? [encodeNote(note)] : encodeForBoth(note)) {
-            this.#detours.send(asker, nodes, bytes);
-          }
-        });
+        sendVotes(asker, group, statuses, (note) => this.#detours.send(asker, nodes, encodeNote(note)));
       }
       const followers = this.#followersOf(group);
       if (followers.length > 0) sendVotes(0, group, all, (note) => orderer.tell(followers, encodeNote(note)));
@@ -113,34 +106,28 @@ export class Exchange {
   /** Queries the votes of `group` on commands that are parked in `asker`. */
   ask(asker: GroupId, group: GroupId, commands: readonly Parked[]): void {
     const nodes = this.#replicasOf(group);
-    const hasLevel3 = this.#options.hasLevel3();
     for (let from = 0; from < commands.length && nodes.length > 0; from += itemsMax) {
       const some = commands.slice(from, from + itemsMax);
-      const bytes = (hasLevel3 ? encodeNote : encodeLevel2)({ kind: "query", asker, group, commands: some });
+      const bytes = encodeNote({ kind: "query", asker, group, commands: some });
       this.#detours.send(group, nodes, bytes);
       // The entry node reached both groups when it sent the parts.
-      if (hasLevel3) this.#detours.search({ asker, group }, nodes, bytes, originNode(some.at(-1)!.origin));
+      this.#detours.search({ asker, group }, nodes, bytes, originNode(some.at(-1)!.origin));
     }
   }
 
   /** Asks for the group's votes on all its commands. */
   follow(group: GroupId): void {
     const now = this.#now();
-    if (now - (this.#followed.get(group) ?? -Infinity) < followMs / 2 || !this.#options.hasLevel3()) return;
+    if (now - (this.#followed.get(group) ?? -Infinity) < followMs / 2) return;
     this.#followed.set(group, now);
     this.#options.orderer.tell(this.#replicasOf(group), encodeNote({ kind: "follow", asker: 0, group }));
   }
 
   #onNote(sender: Sender, bytes: Uint8Array): void {
     if (this.#isClosed) return;
-    const older = decodeLevel2(bytes);
-    const note = older ?? decodeNote(bytes);
-    if (note === null) {
-      const response = answerFrontierQuery(bytes, this.#options.local);
-      return void (response && this.#detours.reply(sender, response));
-    }
-    const reply = (response: Note): void =>
-      this.#detours.reply(sender, (older ? encodeLevel2 : encodeNote)(response));
+    const note = decodeNote(bytes);
+    if (note === null) return;
+    const reply = (response: Note): void => this.#detours.reply(sender, encodeNote(response));
     const isResponse = note.kind === "votes" || note.kind === "progress";
     if (note.asker !== 0) this.#detours.heard(isResponse ? note.group : note.asker, sender);
     switch (note.kind) {

@@ -1,5 +1,5 @@
 /**
- * The binary form of the usual response to an entry node, from command level 3 on: a yes to a command that reads nothing.
+ * The binary form of the usual response to an entry node: a yes to a command that reads nothing.
  * It has a seventh of the size of the general form (notes.ts), whose first byte is never 0.
  *
  *   vote:     0 u8 · group u16 · position 10 bytes · kind of result u8 · count u16 · items

@@ -36,7 +36,7 @@ export interface ResolverOptions {
   readonly replicas: Pick<Replicas, "ofUsers" | "replicaOf">;
   /** From this number of stored commits on, a group is told which it may drop. */
   readonly commitsKept: number;
-  /** False while some node may run 0.1.2. */
+  /** False while a node of 0.1.2 may still log decisions, behind a peer of 0.2.0. */
   readonly hasLevel3: () => boolean;
 }
 
@@ -198,8 +198,8 @@ export class Resolver {
   }
 
   #markReady(entry: Entry, isVoid: boolean): void {
-    // A node of 0.1.2 reports a superseded command as absent, without its predecessors. So the successors wait for a
-    // vote that no longer names it.
+    // 0.1.2 voids a superseded command without waiting for its predecessors. So the successors wait for a vote that no
+    // longer names it.
     if (isVoid && !this.#options.hasLevel3()) return;
     entry.isReady = true;
     this.#wakeSuccessors(entry);
@@ -210,11 +210,10 @@ export class Resolver {
     entry.successors = null;
   }
 
-  /** An older coordinator expects the delegate to speak, and an older delegate announces itself. So all newer nodes do. */
   #speaksFor(group: GroupId): boolean {
     let speaks = this.#speaks.get(group);
     if (speaks === undefined) {
-      this.#speaks.set(group, speaks = !this.#options.hasLevel3() || this.#local.speaksFor(group));
+      this.#speaks.set(group, speaks = this.#local.speaksFor(group));
     }
     return speaks;
   }

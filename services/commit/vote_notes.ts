@@ -12,7 +12,8 @@
  *
  *   groups: count u16 · each u16
  *
- * Votes are also sent unasked; for a follower, the asking group is 0.
+ * Votes are also sent unasked; for a follower, the asking group is 0. Kinds 18, 19, 23 and 24 are reserved: 0.2.0 sends them
+ * until it has read the command level, and repeats its queries as 25.
  */
 import type { GroupId } from "../../core/ids.ts";
 import { Reader, Writer } from "../memory/bytes.ts";
@@ -48,10 +49,11 @@ export type Note =
 
 const codes = { "progress-query": 21, progress: 22, query: 25, votes: 26, follow: 27 } as const;
 const [hasReads, hasPredecessors, hasBlockedBy] = [16, 32, 64];
-export const readsBytes = 18;
+const readsBytes = 18;
 
 export function encodeNote(note: Note): Uint8Array {
-  const begin = (size: number): Writer => beginNote(codes[note.kind], note, size);
+  const begin = (size: number): Writer =>
+    new Writer(5 + size).u8(codes[note.kind]).u16(note.asker).u16(note.group);
   switch (note.kind) {
     case "follow":
       return begin(0).out;
@@ -62,8 +64,11 @@ export function encodeNote(note: Note): Uint8Array {
       writeProgress(writer, note.progress);
       return writer.out;
     }
-    case "query":
-      return encodeQuery(codes.query, note);
+    case "query": {
+      const writer = begin(2 + note.commands.length * (idBytes + 1)).u16(note.commands.length);
+      for (const command of note.commands) writeId(writer, command).u8(command.service);
+      return writer.out;
+    }
     case "votes": {
       const writer = begin(note.statuses.reduce((sum, { status }) => sum + idBytes + statusBytes(status), 2));
       writer.u16(note.statuses.length);
@@ -91,32 +96,21 @@ function readNote(code: number, between: Between, reader: Reader): Note | null {
     case codes.query:
       return readQuery(between, reader);
     case codes.votes:
-      return readVotes(between, reader, readStatus);
+      return readVotes(between, reader);
     default:
       return null;
   }
 }
 
-/** `size`: of what follows the head. */
-export function beginNote(code: number, { asker, group }: Between, size: number): Writer {
-  return new Writer(5 + size).u8(code).u16(asker).u16(group);
-}
-
-export function encodeQuery(code: number, note: Note & { readonly kind: "query" }): Uint8Array {
-  const writer = beginNote(code, note, 2 + note.commands.length * (idBytes + 1)).u16(note.commands.length);
-  for (const command of note.commands) writeId(writer, command).u8(command.service);
-  return writer.out;
-}
-
-export function readQuery(between: Between, reader: Reader): Note {
+function readQuery(between: Between, reader: Reader): Note {
   const commands = readList(reader, reader.u16(), () => ({ ...readId(reader), service: reader.u8() }));
   return { kind: "query", ...between, commands };
 }
 
-export function readVotes(between: Between, reader: Reader, read: (reader: Reader) => VoteStatus): Note {
+function readVotes(between: Between, reader: Reader): Note {
   const statuses = readList(reader, reader.u16(), () => {
     const { position, origin } = readId(reader);
-    return { position, origin, status: read(reader) };
+    return { position, origin, status: readStatus(reader) };
   });
   return { kind: "votes", ...between, statuses };
 }
@@ -157,11 +151,11 @@ function readPredecessor(reader: Reader): MultiGroupId {
   return { position, origin, name: nameOf(id), service: reader.u8(), participants: readGroups(reader) };
 }
 
-export function writeReads(writer: Writer, { bytes, entries, bytesMax }: Reads): void {
+function writeReads(writer: Writer, { bytes, entries, bytesMax }: Reads): void {
   writer.u53(bytes).u32(entries).u53(bytesMax);
 }
 
-export function readReads(reader: Reader): Reads {
+function readReads(reader: Reader): Reads {
   return { bytes: reader.u53(), entries: reader.u32(), bytesMax: reader.u53() };
 }
 

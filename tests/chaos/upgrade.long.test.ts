@@ -12,7 +12,7 @@ import { checkNotes } from "./check.ts";
 import { acknowledged, startLoad } from "./scenarios.ts";
 import { reachesLevel } from "../upgrade/kit.ts";
 
-const commit = "3731bca9";
+const commit = "a419f3e2";
 
 /** Counts with compare-and-set, and appends each number once. Returns what has to be there in the end. */
 async function count(client: Carillon, isOver: () => boolean): Promise<number> {
@@ -43,7 +43,7 @@ needsRelease(commit, "d04397d")(
       typeof cluster.nodes[0],
       typeof cluster.nodes[0],
     ];
-    for (const node of cluster.nodes) await reachesLevel(node, 2);
+    for (const node of cluster.nodes) await reachesLevel(node, 3);
     const load = await startLoad(cluster, 5);
     await using first = await OlderRelease.of("d04397d");
     const library = await first.library();

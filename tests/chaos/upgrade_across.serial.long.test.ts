@@ -21,7 +21,7 @@ const nodeByNode = (level: number): Upgrade => async (nodes, progress) => {
   }
 };
 
-/** The journals end with commands that only some of their groups have ordered, and on which no replica votes. */
+/** The journals end with commands that only some of their groups have ordered. Before 0.1.2, no replica votes on them. */
 const allAtOnce: Upgrade = async (nodes, progress) => {
   await progress();
   await Promise.all(nodes.map((node) => node.kill()));
@@ -29,7 +29,7 @@ const allAtOnce: Upgrade = async (nodes, progress) => {
   await Promise.all(nodes.map((node) => node.ready()));
 };
 
-const upgrades = [["a419f3e2", nodeByNode(3)], ["3731bca9", nodeByNode(2)], ["c2bd5cb", allAtOnce]] as const;
+const upgrades = [["a419f3e2", nodeByNode(3)], ["3731bca9", allAtOnce], ["c2bd5cb", allAtOnce]] as const;
 
 for (const [commit, upgrade] of sample(1, upgrades)) {
   needsRelease(commit)(

@@ -1,6 +1,5 @@
 /** A node leaves a group once the others no longer need it, and forgets nothing that it has promised there. */
-import { expect, spyOn, test } from "bun:test";
-import { Contacts } from "../../core/contacts.ts";
+import { expect, test } from "bun:test";
 import type { NodeId } from "../../core/ids.ts";
 import { type GroupSpec, parseTopology, type Topology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
@@ -71,18 +70,4 @@ test("a former acceptor votes until its epoch ends, also after a restart, and th
   env.input(1, { kind: "configure", topology: withAcceptors(2, [1, 2]) });
   expect(env.view(1, 1)).toMatchObject({ epoch: 1, voting: false });
   expect(env.view(1, 1)!.promised).toBeGreaterThanOrEqual(promised);
-});
-
-test("a node of 3731bca9 that still hosts every group gets no data of those in which it has no role", () => {
-  const env = started();
-  // Such a node sends dense heartbeats, with a beat for every group.
-  using _ = spyOn(Contacts.prototype, "modeFor").mockReturnValue("dense");
-  env.input(4, {
-    kind: "configure",
-    topology: { ...first, groups: [{ ...first.groups[0]!, learners: [2, 3, 4] }] },
-  });
-  env.propose(2, 1, "private");
-  env.tick(1_000);
-  expect(env.take()).toContain('n3 delivers g1 "private"');
-  expect(env.view(4, 1)).toMatchObject({ last: 0 });
 });

@@ -194,7 +194,7 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
         sequence: random.number(46),
         ...(yes()
           ? {
-            mode: random.pick(["dense", "neighbour", "watch", "reply"] as const),
+            mode: random.pick(["neighbour", "watch", "reply"] as const),
             ...yes() && { level: random.pick([3, 4, 32]) },
           }
           : {}),

@@ -1,17 +1,17 @@
-/** A cluster of 3731bca9 is upgraded node by node, while both of its regions send commands for both groups. */
+/** A cluster of 0.2.0 is upgraded node by node, while both of its regions send commands for both groups. */
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { PairLoad } from "../harness/outage/pair_load.ts";
 import { Regions, restart } from "../harness/regions.ts";
 import { current, reachesLevel } from "./kit.ts";
 
-needsRelease("3731bca9")(
+needsRelease("a419f3e2")(
   "hot transfers, appends and messages between regions continue through an upgrade",
   async () => {
-    await using older = await OlderRelease.of("3731bca9");
+    await using older = await OlderRelease.of("a419f3e2");
     const pair = ["fra", "iad"] as const;
     await using regions = await Regions.start(pair, { command: older.command, isSparse: true });
     const { nodes } = regions.cluster;
-    for (const node of nodes) await reachesLevel(node, 2);
+    for (const node of nodes) await reachesLevel(node, 3);
     const load = await PairLoad.start(regions, pair);
     try {
       await load.progress(4);
@@ -20,7 +20,7 @@ needsRelease("3731bca9")(
         await restart(nodes[index]!, current);
         await load.progress(6);
       }
-      // Commands are in flight when the nodes change to the protocol of the new level, one after the other.
+      // Commands are in flight when the level rises.
       for (const node of nodes) await reachesLevel(node, 4);
       await load.progress(20);
       await load.stop();

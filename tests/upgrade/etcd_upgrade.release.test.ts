@@ -1,4 +1,4 @@
-/** etcd clients keep writing and watching while a cluster of 3731bca9 is upgraded node by node. */
+/** etcd clients keep writing and watching while a cluster of 0.1.2 is upgraded with all nodes stopped. */
 import { expect } from "bun:test";
 import { Client, span, text } from "../edge/protocols/facades/etcd/kit.ts";
 import { startCluster } from "../edge/protocols/facades/etcd/programs.ts";
@@ -59,10 +59,8 @@ needsRelease("3731bca9")(
       return Promise.race([following, until("more writes", () => acknowledged.length >= wanted)]);
     };
     try {
-      for (const node of cluster.nodes) {
-        await progress();
-        await restart([node]);
-      }
+      await progress();
+      await restart(cluster.nodes);
       for (const node of cluster.nodes) await reachesLevel(node, 4);
       await progress();
     } finally {

@@ -1,4 +1,4 @@
-/** Forwarding in a cluster with nodes of 3731bca9, and when ports are blocked. */
+/** Forwarding in a cluster with nodes of 0.2.0, and when ports are blocked. */
 import { expect, test } from "bun:test";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { ask, forwardedRequests, type Name, secrets } from "../harness/forwarding.ts";
@@ -28,13 +28,13 @@ function all(visible: string): Record<string, string> {
   return Object.fromEntries(kinds.map((what) => [what, visible]));
 }
 
-needsRelease("3731bca9")("requests to and from nodes of 3731bca9 are encrypted", async () => {
-  await using older = await OlderRelease.of("3731bca9");
+needsRelease("a419f3e2")("requests to and from nodes of 0.2.0 are encrypted", async () => {
+  await using older = await OlderRelease.of("a419f3e2");
   const { open } = await older.library();
   // Only n1 has the data.
   for (const releases of [{ n1: open }, { n3: open }]) {
     await using cluster = await RecordedCluster.start({ releases });
-    await until("n3 has level 2", async () => (await cluster.nodes.get("n3")!.status()).commandLevel === 2);
+    await until("n3 has level 3", async () => (await cluster.nodes.get("n3")!.status()).commandLevel === 3);
     expect(await visibleThrough(cluster, "n3")).toEqual(all(""));
   }
 });

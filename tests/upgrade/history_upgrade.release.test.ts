@@ -1,4 +1,4 @@
-/** Until all nodes are upgraded, checkpoints and data files stay readable for 3731bca9. Then they get the history. */
+/** Until all nodes are upgraded, checkpoints and data files stay readable for 0.2.0, with their history. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
@@ -9,13 +9,13 @@ import { reachesLevel, restart, stop } from "./kit.ts";
 
 const megabyte = "x".repeat(1_000_000);
 
-needsRelease("3731bca9")(
-  "3731bca9 installs a checkpoint of today, and starts from one; afterwards history survives a restart",
+needsRelease("a419f3e2")(
+  "0.2.0 installs a checkpoint of today, and starts from one; afterwards history survives a restart",
   async () => {
-    await using older = await OlderRelease.of("3731bca9");
+    await using older = await OlderRelease.of("a419f3e2");
     await using cluster = await RealCluster.start({ command: older.command, durability: "async" });
     const [n1, n2, n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-    for (const node of cluster.nodes) await reachesLevel(node, 2);
+    for (const node of cluster.nodes) await reachesLevel(node, 3);
     for (const node of [n1, n2]) await restart([node]);
     await stop(n3);
     await using client = await open(n2.url);

@@ -1,4 +1,4 @@
-/** Nodes older than 3731bca9 are refused, so none is sent a command that it would skip. They are upgraded with all nodes stopped. */
+/** Nodes of 0.1.x are refused, so none is sent a command that it would skip. They are upgraded with all nodes stopped. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
@@ -22,12 +22,15 @@ async function write(node: RealNode, key: string): Promise<void> {
   await until(`${node.name} accepts a write`, () => put().then(({ ok }) => ok, () => false));
 }
 
-for (const release of ["d04397d", "c2bd5cb"]) {
-  needsRelease(release, "3731bca9")(
+/** With the release that follows each on the way without downtime. */
+const releases = [["d04397d", "3731bca9"], ["c2bd5cb", "3731bca9"], ["3731bca9", "a419f3e2"]] as const;
+
+for (const [release, next] of releases) {
+  needsRelease(release, next)(
     `a node that is upgraded alone among ${release} names the steps, and can follow them`,
     async () => {
       await using older = await OlderRelease.of(release);
-      await using between = await OlderRelease.of("3731bca9");
+      await using between = await OlderRelease.of(next);
       await using cluster = await RealCluster.start({ command: older.command });
       const [n1, n2, n3] = cluster.nodes as Three;
       await write(n1, "before");
@@ -36,7 +39,7 @@ for (const release of ["d04397d", "c2bd5cb"]) {
       const refusal = await refusalOf(n2, n1);
       await refusalOf(n3, n1);
       expect(refusal).toMatch(
-        /^node n2 .* to 0.1.0 \(3731bca9\) first.*stop all nodes and upgrade them together$/,
+        /^node n2 .* to 0.2.0 first.*stop all nodes and upgrade them together$/,
       );
       expect(n1.output).toContain(refusal);
       expect((await carillon(n1, "status")).stdout).toContain(refusal);
@@ -45,7 +48,7 @@ for (const release of ["d04397d", "c2bd5cb"]) {
         level: "wrong",
         what: "release",
         text: expect.stringContaining("node n3 is refused"),
-        remedy: expect.stringContaining("3731bca9"),
+        remedy: expect.stringContaining("0.2.0"),
       });
       expect(JSON.stringify(findings)).not.toContain("carillon recover");
 
@@ -70,14 +73,12 @@ for (const release of ["d04397d", "c2bd5cb"]) {
       for (const node of [n1, n2]) node.start(current);
       await write(n1, "after");
       await using client = await open(n1.url);
-      // Commands of level 2, which that release would skip.
+      // Commands of level 2, which 0.1.0 and 0.1.1 would skip.
       await client.kv.increment("count", 1, { ttlMs: 600_000 });
       await client.log("a/jobs").create({ consumers: ["worker"] });
 
       n3.start(older.command);
-      expect(await refusalOf(n3, n1)).toEndWith(
-        "The cluster has been upgraded without it, so upgrade it too",
-      );
+      expect(await refusalOf(n3, n1)).toMatch(/runs 0\.1\.x.*(upgrade it too|upgrade them together)$/);
       await refusalOf(n3, n2);
       await write(n2, "meanwhile");
       expect([await ownCopy(n3, "after"), await ownCopy(n3, "meanwhile")]).toEqual([null, null]);
@@ -93,27 +94,26 @@ for (const release of ["d04397d", "c2bd5cb"]) {
   );
 }
 
-needsRelease("c2bd5cb", "3731bca9")(
-  "a node of 3731bca9 is refused while it could pass commands on to an older one",
+needsRelease("3731bca9", "a419f3e2")(
+  "nodes of 0.2.0 are refused until their cluster has level 3",
   async () => {
-    await using older = await OlderRelease.of("c2bd5cb");
-    await using between = await OlderRelease.of("3731bca9");
+    await using older = await OlderRelease.of("3731bca9");
+    await using between = await OlderRelease.of("a419f3e2");
     await using cluster = await RealCluster.start({ command: older.command });
     const [n1, n2, n3] = cluster.nodes as Three;
-    await write(n3, "before");
-    await stop(n1, n2, n3);
+    for (const node of cluster.nodes) await reachesLevel(node, 2);
+    await restart([n2], between.command);
+    await stop(n1);
     n1.start(current);
-    n2.start(between.command);
-    expect(await refusalOf(n2, n1)).toContain("Start n3 with 0.1.2 or later, or upgrade n2");
+    expect(await refusalOf(n2, n1)).toContain("until they report command level 3");
+    await write(n2, "meanwhile");
+    expect(await ownCopy(n1, "meanwhile")).toBeNull();
 
-    n3.start(between.command);
-    await cluster.ready();
-    await using client = await open(n1.url);
-    await client.kv.increment("count", 1, { ttlMs: 600_000 });
-    for (const node of [n2, n3]) {
-      await until(`${node.name} has applied it`, async () => await ownCopy(node, "count") === "1");
-      await reachesLevel(node, 2);
-    }
+    for (const node of [n1, n3]) await restart([node], between.command);
+    for (const node of cluster.nodes) await reachesLevel(node, 3);
+    await restart([n1]);
+    await write(n2, "after");
+    await until("n1 follows", async () => await ownCopy(n1, "after") === "n2");
   },
   120_000,
 );

@@ -13,9 +13,7 @@ import { Assembler } from "../../services/machines/restore.ts";
 import { Chunker } from "../../services/machines/snapshot.ts";
 import { Reader } from "../../services/memory/bytes.ts";
 import * as notes from "../../services/commit/notes.ts";
-import { answerFrontierQuery, decodeLevel2, encodeLevel2 } from "../../services/commit/level_2_notes.ts";
-import type { LocalVotes } from "../../services/commit/local_votes.ts";
-import { decodeNote, type Note } from "../../services/commit/vote_notes.ts";
+import { decodeNote, encodeNote, type Note } from "../../services/commit/vote_notes.ts";
 import written from "../data/parts_2.json";
 
 const origin = 3 * 2 ** 32 + 77;
@@ -91,18 +89,9 @@ test("one group's part of an append", () => {
   expect([...machine.names]).toEqual(["near"]);
 });
 
-test("notes about votes", () => {
+test("notes about progress", () => {
   const between = { asker: 1, group: 2 };
   const notes = {
-    votes: {
-      kind: "votes",
-      ...between,
-      statuses: [
-        { ...id(1), status: { kind: "yes", reads: { bytes: 5, entries: 1, bytesMax: 99 } } },
-        { ...id(2), status: { kind: "waiting", blockedBy: [3, 4] } },
-        { ...id(3), status: { kind: "absent" } },
-      ],
-    },
     progressQuery: { kind: "progress-query", ...between, service: 4 },
     progress: {
       kind: "progress",
@@ -111,33 +100,15 @@ test("notes about votes", () => {
     },
   } as const satisfies Record<string, Note>;
   for (const [name, note] of Object.entries(notes)) {
-    const bytes = stored(name as keyof typeof notes, encodeLevel2(note));
-    expect(decodeLevel2(bytes) ?? decodeNote(bytes)).toEqual(note);
+    const bytes = stored(name as keyof typeof notes, encodeNote(note));
+    expect(decodeNote(bytes)).toEqual(note);
   }
 });
 
-test("a vote with predecessors is no vote for a node of 3731bca9", () => {
-  const predecessors = [{ ...id(1), name: "", service: 4, participants: [2, 3] }];
-  const statuses = (["yes", "no", "absent"] as const).map((kind) => ({
-    ...id(2),
-    status: { kind, predecessors },
-  }));
-  expect(decodeLevel2(encodeLevel2({ kind: "votes", asker: 1, group: 2, statuses }))).toMatchObject({
-    statuses: statuses.map(() => ({ status: { kind: "waiting" } })),
-  });
-});
-
-test("a frontier query and its response", () => {
-  const undecided = { participants: [2, 3], decision: null, outcome: null };
-  const all = [undecided, { ...undecided, participants: [2, 4], decision: true }];
-  const wanted: unknown[] = [];
-  const local = {
-    healthy: () => ({ parking: { all } }),
-    pass: (_: unknown, position: unknown) => wanted.push(position),
-    passed: () => id(2).position,
-  } as unknown as LocalVotes;
-  stored("frontier", answerFrontierQuery(Buffer.from(written.frontierQuery, "hex"), local)!);
-  expect(wanted).toContainEqual(id(1).position);
+test("the notes that 0.2.0 sends below level 3 are not mistaken for others", () => {
+  for (const name of ["votes", "frontierQuery", "frontier"] as const) {
+    expect(decodeNote(Buffer.from(written[name], "hex"))).toBeNull();
+  }
 });
 
 test("a note with a part", () => {

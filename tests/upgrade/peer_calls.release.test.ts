@@ -1,4 +1,4 @@
-/** Nodes of 3731bca9 and of this release serve each other's calls and streams, at every step of a rolling upgrade. */
+/** Nodes of 0.2.0 and of this release serve each other's calls and streams, at every step of a rolling upgrade. */
 import { expect } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -126,7 +126,6 @@ async function useAdapters(cluster: RecordedCluster, at: Name): Promise<void> {
     expect(protocol.isWritten(await send(protocol.write(at, before)))).toBe(true);
     expect(protocol.found(await send(protocol.read)).value).toBe(at);
   }
-  // Older replicas cannot compute Deno's numbers.
   for (const by of [2, 3]) {
     await ask(cluster, at, "/v1/deno/app/atomic_write", { method: "POST", body: sumOf(packed("n"), by) });
   }
@@ -134,8 +133,8 @@ async function useAdapters(cluster: RecordedCluster, at: Name): Promise<void> {
   await node.kv.deleteRange({ start: "c" });
 }
 
-needsRelease("3731bca9")("every kind of call works at every node during a rolling upgrade", async () => {
-  await using older = await OlderRelease.of("3731bca9");
+needsRelease("a419f3e2")("every kind of call works at every node during a rolling upgrade", async () => {
+  await using older = await OlderRelease.of("a419f3e2");
   const { open: openOlder } = await older.library();
   const root = mkdtempSync(join(tmpdir(), "carillon-peers-"));
   using _ = { [Symbol.dispose]: () => rmSync(root, { recursive: true, force: true }) };
@@ -151,7 +150,7 @@ needsRelease("3731bca9")("every kind of call works at every node during a rollin
   const hasLevel = (level: number): Promise<boolean> =>
     Promise.all([...cluster.nodes.values()].map((node) => node.status()))
       .then((all) => all.every(({ commandLevel }) => commandLevel === level));
-  await until("the cluster has level 2", () => hasLevel(2));
+  await until("the cluster has level 3", () => hasLevel(3));
 
   // First the older n3 gathers from both releases, then the current one does.
   for (const upgraded of ["n2", "n3"] as const) {
@@ -180,6 +179,6 @@ needsRelease("3731bca9")("every kind of call works at every node during a rollin
     }
     await kv.delete("a-moved/key");
     await cluster.nodes.get("n1")!.log("moved").delete();
-    expect(await hasLevel(2)).toBe(true);
+    expect(await hasLevel(3)).toBe(true);
   }
 }, 240_000);

@@ -9,7 +9,7 @@ import { untilVotingIsRecorded } from "../harness/voting.ts";
 import { reachesLevel, restart, statusAt } from "./kit.ts";
 
 /** With their command levels. */
-const releases = [["3731bca9", 2], ["a419f3e2", 3]] as const;
+const releases = [["a419f3e2", 3]] as const;
 
 /** Every node lacks a group, so calls are forwarded, gathered and delegated. */
 const groups = [

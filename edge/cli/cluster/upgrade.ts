@@ -1,6 +1,6 @@
 /** carillon upgrade hold and finish. */
 import { CarillonError } from "../../../core/errors.ts";
-import { currentLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
 import { holdFile } from "../../node/hold_file.ts";
 import { isDirectory, joinPath, makeReadable } from "../../runtime/system.ts";
 import { peek } from "../../storage/journal/superblock.ts";
@@ -12,10 +12,10 @@ export async function hold(call: Call): Promise<number> {
   const [path] = call.operands as [string];
   if (!await isDirectory(path)) call.fail(`there is no directory ${path}`);
   const disk = await runtime.openDisk(path);
-  const { level } = (await peek({ disk, crc32: runtime.crc32 }, await disk.list())).state;
-  if (level === undefined || level >= currentLevel) {
-    const why = level === undefined
-      ? "has no command level yet; upgrade all nodes to 0.1.2 or 0.2.0 first"
+  const { level = 0 } = (await peek({ disk, crc32: runtime.crc32 }, await disk.list())).state;
+  if (level < oldestPeerLevel || level >= currentLevel) {
+    const why = level < oldestPeerLevel
+      ? "does not have command level 3 yet; upgrade all nodes to 0.2.0 first"
       : `already has command level ${level}, the newest of this executable`;
     throw new CarillonError("config", `Cannot hold the upgrade: ${path} ${why}. Nothing was changed`);
   }

@@ -1,7 +1,7 @@
 /** The command level in a rollout: refuses a release that is too old for it, holds it during an upgrade, and lets it rise. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
-import { currentLevel, oldestLevel } from "../../../services/call/command_levels.ts";
+import { currentLevel, oldestLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
 import { holdFile } from "../../node/hold_file.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { dataPath } from "../deploy/systemd.ts";
@@ -18,11 +18,28 @@ export async function checkRelease(rollout: Rollout, found: Survey): Promise<Rel
   const release = await releaseOf(rollout, node);
   if (release === null) return null;
   const level = await levelOf(rollout, found);
+  if (release.level > oldestPeerLevel && level < oldestPeerLevel) refuseEarlierNodes(found, release);
   if (release.level >= level) return release;
   throw new CarillonError(
     "config",
     `Cannot install ${release.name}: it is too old. It supports command level ${release.level}, and the cluster's data has level ${level}, ` +
       "which cannot be lowered. Nothing was changed. Put back the release that the nodes run, or a later one",
+  );
+}
+
+/** In a cluster below level 3, the first restarted node would refuse the others. */
+function refuseEarlierNodes(found: Survey, release: Release): void {
+  const earlier = statusesIn(found).filter(({ version }) =>
+    (levelOfVersion(version) ?? Infinity) <= oldestPeerLevel
+  );
+  if (earlier.length === 0) return;
+  throw new CarillonError(
+    "config",
+    `Cannot install ${release.name} node by node: the cluster does not have command level ${oldestPeerLevel}, and an earlier ` +
+      `release runs on ${
+        earlier.map(({ node }) => node).join(", ")
+      }. Nothing was changed. Upgrade all nodes to 0.2.0 first, ` +
+      "or stop all nodes and run this command again",
   );
 }
 
@@ -43,6 +60,9 @@ export async function hold(rollout: Rollout, found: Survey, release: Release | n
   }
   if (level < oldestLevel) {
     throw cannotHold("no node reports a command level; start the nodes with their present release first");
+  }
+  if (level < oldestPeerLevel && (release?.level ?? currentLevel) > oldestPeerLevel) {
+    throw cannotHold(`the cluster has command level ${level}; upgrade all nodes to 0.2.0 first`);
   }
   if (!rollout.begins(`holding command level ${level}`, `hold command level ${level}`)) return null;
   const file = holdFile(level);

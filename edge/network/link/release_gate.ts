@@ -2,22 +2,20 @@
  * Keeps this node apart from peers whose release cannot apply its commands, because a replica that skips a command
  * diverges permanently (docs/design/releases.md). Every message passes here, and every heartbeat shows its sender's release:
  *
- * - 0.2.0 or a later release is admitted, until the cluster has a higher level. It keeps older nodes out in the same way.
- * - 0.1.1 and 0.1.0 are refused.
- * - 0.1.2 would pass our commands on to those two. So it is admitted only once every node of the cluster is known to
- *   have level 2, and only until the cluster has a higher level.
+ * - 0.1.x is refused.
+ * - 0.2.0 is admitted until the cluster has level 4, but not by a node whose directory is still at level 2. Below level 3,
+ *   0.2.0 sends commit votes in a form that this release ignores.
+ *
+ * Other directories do not prove the cluster's level, and 0.2.0 may pass commands on to a node of 0.1.2. That is safe,
+ * because no command above level 2 is proposed until the cluster has recorded a higher one (services/call/upgraded.ts).
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Heartbeat, Message } from "../../../core/message.ts";
 import type { Topology } from "../../../core/topology.ts";
-import { oldestLevel } from "../../../services/call/command_levels.ts";
+import { oldestLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
 
-/** The level of 0.2.0, the first release that has this gate. */
-const gatedLevel = 3;
 /** A refused peer that has been silent for this long has stopped, and may return with another release. */
 const silentMs: Millis = 3_000;
-/** A peer of 0.1.2 is usually admitted within a round of heartbeats, which is not worth a report. */
-const reportAfterMs: Millis = 2_000;
 
 export interface ReleaseGateOptions {
   readonly self: NodeId;
@@ -26,16 +24,13 @@ export interface ReleaseGateOptions {
   readonly markedLevel: number;
   /** Makes releases below this level refuse the directory. */
   readonly mark: (level: number) => void;
-  /** Asks these nodes for heartbeats. */
-  readonly contact: (nodes: readonly NodeId[]) => void;
   readonly now: () => Millis;
   readonly log: (sentence: string) => void;
 }
 
 interface Peer {
-  /** The newest commands that its release can apply. Below `oldestLevel`, the exact level is unknown. */
+  /** The newest commands that its release can apply; 0 for 0.1.x, which does not report it. */
   readonly level: number;
-  readonly firstAt: Millis;
   lastAt: Millis;
   isReported: boolean;
 }
@@ -51,10 +46,7 @@ export class ReleaseGate {
     const { markedLevel, topology } = options;
     this.#options = options;
     this.#markedLevel = markedLevel;
-    // A mark of 3 proves nothing about the other nodes: see `onCommands`.
-    if (markedLevel === oldestLevel || topology.unmixedVersion !== undefined) {
-      this.#clusterLevel = oldestLevel;
-    }
+    if (topology.unmixedVersion !== undefined) this.#clusterLevel = oldestLevel;
   }
 
   get clusterLevel(): number {
@@ -64,15 +56,16 @@ export class ReleaseGate {
   /** Call when every node of the cluster is known to have this level. */
   raise(level: number): void {
     this.#clusterLevel = Math.max(this.#clusterLevel, level);
-    this.#mark(level);
+    // Every cluster records level 2 first. A mark of 2 is left to earlier releases, where it shows an unfinished upgrade.
+    if (level >= oldestPeerLevel) this.#mark(level);
   }
 
   /**
    * Call when the journal may get commands of this release. Until then, any release may still run on the directory, so
-   * a node that was upgraded too early can go back. Afterwards, 0.1.2 may do so only if it can meet no older node.
+   * a node that was upgraded too early can go back. A directory of 0.1.2 keeps its mark, since the commands have its level.
    */
   onCommands(): void {
-    if (this.#markedLevel === 0) this.#mark(this.#clusterLevel || gatedLevel);
+    if (this.#markedLevel === 0) this.#mark(oldestPeerLevel);
   }
 
   /** Whether the node may process this message. */
@@ -81,7 +74,7 @@ export class ReleaseGate {
     const peer = this.#peers.get(from);
     const hasEntries = message.kind === "accept" || message.kind === "entries";
     // A peer cannot vote for what it was never sent, so its first messages need not wait for its heartbeat.
-    if (peer === undefined) return !hasEntries || this.#clusterLevel > 0;
+    if (peer === undefined) return !hasEntries || this.#trustsUnheard;
     if (!this.#admits(peer)) return false;
     if (hasEntries) this.onCommands();
     return true;
@@ -94,9 +87,7 @@ export class ReleaseGate {
       if (kind === "accept") this.onCommands();
       return true;
     }
-    // Links open on demand, and their first request should not wait. That is safe once the cluster has a level: an older
-    // release then starts only on an empty directory, and can apply nothing before it has caught up.
-    return kind === "heartbeat" || this.#clusterLevel > 0 && kind !== "entries" && kind !== "piece";
+    return kind === "heartbeat" || this.#trustsUnheard && kind !== "entries" && kind !== "piece";
   }
 
   /** For each running peer that is refused: why, and what the operator can do. */
@@ -112,62 +103,45 @@ export class ReleaseGate {
   }
 
   #admits({ level }: Peer): boolean {
-    return level >= (this.#provenLevel || gatedLevel);
+    if (this.#markedLevel === oldestLevel) return level > oldestPeerLevel;
+    return level >= Math.max(this.#markedLevel, oldestPeerLevel);
   }
 
-  /** Only `raise` marks a directory above `gatedLevel`, so such a mark holds before the node has read the cluster's record. */
-  get #provenLevel(): number {
-    return this.#markedLevel > gatedLevel ? this.#markedLevel : this.#clusterLevel;
+  /**
+   * Links open on demand, and their first request should not wait for a heartbeat. That is safe once the cluster has a level:
+   * a release below it then starts only on an empty directory, and can apply nothing before it has caught up.
+   */
+  get #trustsUnheard(): boolean {
+    return this.#clusterLevel > 0 && this.#markedLevel !== oldestLevel;
   }
 
   #hasStopped({ lastAt }: Peer): boolean {
     return this.#options.now() >= lastAt + silentMs;
   }
 
-  #onHeartbeat(from: NodeId, heartbeat: Heartbeat): void {
+  #onHeartbeat(from: NodeId, { level = 0 }: Heartbeat): void {
     const now = this.#options.now();
-    const level = heartbeat.level ?? (heartbeat.mode === undefined ? 0 : oldestLevel);
     let peer = this.#peers.get(from);
-    if (peer?.level !== level) {
-      this.#peers.set(from, peer = { level, firstAt: now, lastAt: now, isReported: false });
-    }
+    if (peer?.level !== level) this.#peers.set(from, peer = { level, lastAt: now, isReported: false });
     peer.lastAt = now;
-    if (this.#admits(peer)) return;
-    if (level === oldestLevel && this.#provenLevel === 0) {
-      const unproven = this.#unproven();
-      if (unproven.length === 0) return this.raise(oldestLevel);
-      this.#options.contact(unproven);
-      if (now < peer.firstAt + reportAfterMs) return;
-    }
-    if (!peer.isReported) this.#options.log(`Cannot link: ${this.#explain(from, peer)}`);
+    if (this.#admits(peer) || peer.isReported) return;
     peer.isReported = true;
-  }
-
-  /** The nodes that have not shown that they have level 2. */
-  #unproven(): NodeId[] {
-    const { topology, self } = this.#options;
-    return topology.nodes.map(({ id }) => id).filter((id) =>
-      id !== self && (this.#peers.get(id)?.level ?? 0) < oldestLevel
-    );
+    this.#options.log(`Cannot link: ${this.#explain(from, peer)}`);
   }
 
   #explain(node: NodeId, { level }: Peer): string {
-    const nameOf = (id: NodeId): string =>
-      this.#options.topology.nodes.find((one) => one.id === id)?.name ?? String(id);
-    const name = nameOf(node);
-    if (level < oldestLevel) {
-      const steps = this.#markedLevel > 0
+    const name = this.#options.topology.nodes.find(({ id }) => id === node)?.name ?? String(node);
+    const refused = `node ${name} is refused, because`;
+    const orTogether = "or stop all nodes and upgrade them together";
+    if (level === 0) {
+      const steps = this.#markedLevel > oldestLevel
         ? "The cluster has been upgraded without it, so upgrade it too"
-        : "Upgrade all nodes to 0.1.2 first, this one included, or stop all nodes and upgrade them together";
-      return `node ${name} is refused, because it runs 0.1.1 or 0.1.0, which cannot run beside ` +
-        `this release. ${steps}`;
+        : `Upgrade all nodes to 0.2.0 first, this one included (0.1.0 and 0.1.1 by way of 0.1.2), ${orTogether}`;
+      return `${refused} it runs 0.1.x, which cannot run beside this release. ${steps}`;
     }
-    if (this.#provenLevel > 0) {
-      return `node ${name} is refused, because its release cannot apply the commands of level ${this.#provenLevel}, ` +
-        `which the cluster uses. Upgrade it`;
-    }
-    const others = this.#unproven().map(nameOf).join(", ");
-    return `node ${name} is refused, because it runs 0.1.2, and ${others} may run an older release, to which ` +
-      `it would pass this node's commands. Start ${others} with 0.1.2 or later, or upgrade ${name}`;
+    return this.#markedLevel === oldestLevel
+      ? `${refused} it runs 0.2.0, and this node's data is still at command level 2. Run 0.2.0 on all nodes, ` +
+        `this one included, until they report command level 3, ${orTogether}`
+      : `${refused} its release cannot apply the commands of level ${this.#markedLevel}, which the cluster uses. Upgrade it`;
   }
 }

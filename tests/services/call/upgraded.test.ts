@@ -145,7 +145,7 @@ test.each([false, true])(
 test.each([
   ["nobody responds", null, true, "joining"],
   ["this node had data", null, false, false],
-  ["a node of 3731bca9 responds", [17, 2], true, false],
+  ["a node with data responds below the level", [17, 2, 0], true, false],
 ])(
   "a strict call falls back only in a cluster that cannot be new: %s",
   async (_, note, startedEmpty, wanted) => {

@@ -78,7 +78,7 @@ test("later votes take the detour at once", async () => {
   expect(await cluster.time(() => transfer(cluster).then(() => balances(cluster)))).toBeLessThan(3.6 * farMs);
 });
 
-/** The cluster behaves as if some other node still ran 3731bca9. */
+/** The cluster behaves as if a member had not run since 0.1.2. */
 function duringUpgrade(): Disposable {
   return spyOn(Upgraded.prototype, "reached").mockImplementation((level) => level < 3);
 }

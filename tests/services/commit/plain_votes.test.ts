@@ -1,11 +1,8 @@
 /** The binary form of votes carries what the general form does, or leaves the vote to it. */
 import { expect, test } from "bun:test";
-import { origin } from "../../../core/ids.ts";
 import { PeerCodec } from "../../../services/call/peers/codec.ts";
-import { Courier } from "../../../services/commit/courier.ts";
-import { decodeNote, type Message, positionOf } from "../../../services/commit/notes.ts";
+import type { Message, positionOf } from "../../../services/commit/notes.ts";
 import { decodePlainVote, encodePlainVote } from "../../../services/commit/plain_votes.ts";
-import type { Orderer } from "../../../services/replica/orderer.ts";
 
 const stamp = 2 ** 50 + 7;
 const position = positionOf(stamp, [1, 300]);
@@ -54,25 +51,4 @@ test("a vote with anything else keeps the general form", () => {
   ];
   expect(votes.map(encodePlainVote)).toEqual(votes.map(() => null));
   expect(decodePlainVote(codec.encode(votes[0]))).toBeNull();
-});
-
-test("votes are binary only once every node has command level 3", () => {
-  const notes: Uint8Array[] = [];
-  let hasLevel3 = false;
-  const orderer = {
-    self: 1,
-    origin: origin(1, 1),
-    multiGroup: { clock: () => ({ stamp }) },
-    listen: () => {},
-    tell: (_: unknown, note: Uint8Array) => notes.push(note),
-  } as unknown as Orderer;
-  const courier = new Courier({ orderer, codec, hasLevel3: () => hasLevel3 }, () => {});
-  const message = vote({ kind: "sent" });
-  for (hasLevel3 of [false, true]) {
-    courier.send(origin(2, 1), message);
-    courier.flush();
-  }
-  expect(notes.map((note) => decodeNote(note)!.messages)).toEqual([[codec.encode(message)], [
-    encodePlainVote(message)!,
-  ]]);
 });

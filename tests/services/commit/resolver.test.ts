@@ -2,7 +2,6 @@
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../../core/ids.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { encodeLevel2 } from "../../../services/commit/level_2_notes.ts";
 import { Resolver, type ResolverOptions } from "../../../services/commit/resolver.ts";
 import { encodeNote, type Note } from "../../../services/commit/vote_notes.ts";
 import type { VoteStatus } from "../../../services/commit/votes.ts";
@@ -52,9 +51,9 @@ async function setUp(hasLevel3: boolean) {
     hasLevel3: () => hasLevel3,
   } as unknown as ResolverOptions);
   /** Resolves to the decision on `later`. */
-  const hear = async (group: number, command: MultiGroupId, status: VoteStatus, encode = encodeNote) => {
+  const hear = async (group: number, command: MultiGroupId, status: VoteStatus) => {
     const note: Note = { kind: "votes", asker: 1, group, statuses: [{ ...command, status }] };
-    onNote(2, encode(note));
+    onNote(2, encodeNote(note));
     await Promise.resolve();
     return parked.decision;
   };
@@ -79,9 +78,9 @@ test("a void predecessor is ready when the commands before it are", async () => 
   expect(await hear(2, first, { kind: "committed" })).toBe(true);
 });
 
-test("that a node of 3731bca9 calls a predecessor absent says nothing about the commands before it", async () => {
+test("that a node of 0.1.2 calls a predecessor absent says nothing about the commands before it", async () => {
   const hear = await setUp(false);
-  await hear(3, earlier, { kind: "absent" }, encodeLevel2);
-  expect(await hear(2, earlier, { kind: "absent" }, encodeLevel2)).toBeNull();
-  expect(await hear(2, later, { kind: "yes" }, encodeLevel2)).toBe(true);
+  await hear(3, earlier, { kind: "absent" });
+  expect(await hear(2, earlier, { kind: "absent" })).toBeNull();
+  expect(await hear(2, later, { kind: "yes" })).toBe(true);
 });

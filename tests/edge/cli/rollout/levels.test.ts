@@ -88,6 +88,13 @@ test("an upgrade is held, rolled back and finished, and then the earlier release
   expect([fleet.actions, fleet.outages]).toEqual([[], []]);
 });
 
+test("no node restarts while the cluster is below level 3", async () => {
+  const fleet = await Levelled.running();
+  [fleet.level, fleet.release] = [2, 2];
+  expect(await failureOf(fleet.run(up))).toContain("Upgrade all nodes to 0.2.0 first, or stop all nodes");
+  expect(fleet.actions).toEqual([]);
+});
+
 test("no node restarts if the hold cannot be stored", async () => {
   const fleet = await Levelled.running();
   rmSync(fleet.data, { recursive: true });

@@ -1,4 +1,4 @@
-/** A deployment that 3731bca9 has generated and started, upgraded by the printed commands. */
+/** A deployment that 0.2.0 has generated and started, upgraded by the printed commands. */
 import { expect } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -16,7 +16,7 @@ import {
 } from "../deploy/kit.ts";
 import { Machine, withMachine } from "../deploy/machine.ts";
 
-const release = "3731bca9";
+const release = "a419f3e2";
 
 (OlderRelease.exists(release) ? withMachine : needsRelease(release))(
   "its nodes restart one by one under load",
