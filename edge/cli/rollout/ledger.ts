@@ -19,6 +19,7 @@ import type { Ledger, Previous, Rollout } from "./rollout.ts";
 import { Seen, stateDirectory, wasReplaced } from "./seen.ts";
 import { isUnreachable, type Survey } from "./survey.ts";
 import {
+  checkToken,
   differing,
   executableFile,
   executableOf,
@@ -68,6 +69,7 @@ export class DirectoryLedger implements Ledger {
   async review(rollout: Rollout, found: Survey, { isQuiet = false } = {}): Promise<void> {
     const seen = await Seen.in(this.#workspace);
     this.#own = await versionsIn(this.#workspace);
+    checkToken(this.#workspace.directory, this.#own);
     this.#members = membersIn(rollout, found);
     this.#installed = await readNodes(rollout, found, this.#own);
     const unseen = [

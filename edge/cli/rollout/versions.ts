@@ -3,6 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { contentDigest, joinBase64 } from "../../runtime/copies.ts";
 import { fileDigest } from "../../runtime/subprocess.ts";
 import { joinPath, readBytes } from "../../runtime/system.ts";
+import { decodeText } from "../../util/text.ts";
 import { addedFile, configFile, nodeFilesDirectory, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import { startFile } from "../deploy/fly.ts";
 import type { DeployNode } from "../deploy/platform.ts";
@@ -85,6 +86,22 @@ export async function versionsIn(workspace: Workspace): Promise<Versions> {
     versions.set(executableFile, { digest: await fileDigest(joinPath(directory, executableFile)) });
   }
   return versions;
+}
+
+/**
+ * Throws if the root token is not UTF-8, as after PowerShell's `>`. A node can read UTF-16, but the shell commands
+ * beside it cannot: once such a token was installed, no rollout could reach the node again.
+ */
+export function checkToken(directory: string, versions: Versions): void {
+  for (const path of [secretPaths.token, secretPaths.tokenEnv]) {
+    const decoded = decodeText(versions.get(path)?.content ?? new Uint8Array());
+    if ("encoding" in decoded && decoded.encoding === "UTF-8") continue;
+    const problem = "problem" in decoded ? decoded.problem : "it is UTF-16; save it as UTF-8";
+    throw new CarillonError(
+      "config",
+      `Cannot roll out ${joinPath(directory, path)}: ${problem}. No node was changed`,
+    );
+  }
 }
 
 /** Otherwise the files name an image. */

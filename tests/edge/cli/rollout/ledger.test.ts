@@ -310,3 +310,14 @@ test("a receipt of 0.3.0 is read", async () => {
     `${unseen(config)}. Their last recorded rollout was from laptop`,
   );
 });
+
+test("a root token in UTF-16 is refused before a node gets it", async () => {
+  const team = new Team();
+  await team.up(team.mine);
+  for (const text of ["\ufeffnew\r\n", "unmarked"]) {
+    writeFileSync(join(team.mine, token), Buffer.from(text, "utf16le"));
+    await expect(team.up(team.mine)).rejects.toThrow(/token: it is UTF-16.*as UTF-8. No node was changed/);
+  }
+  expect(textOf(team.files.get(nodes[0]!)!.get(token))).toBe("leaked");
+  await team.up(edit(team.mine, { [token]: "new\r\n" }));
+});
