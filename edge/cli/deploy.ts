@@ -87,6 +87,8 @@ export async function deploy(call: Call): Promise<number> {
     ...scriptsOf(plan),
     ...monitoringFiles(plan, platform, tokens.hasMetricsToken, scrapes),
     ".gitignore": `# Keys and tokens, and the executable.\n/${secretsDirectory}/\n/carillon\n`,
+    ".gitattributes":
+      "# With CRLF, the scripts would fail, and each clone would restart the nodes.\n* text=auto eol=lf\n",
   });
   // Operators add their Alertmanager to this file.
   const extended = addition === null ? null : withAllTargets(scrapes, plan, platform);

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, wri
 import { join } from "node:path";
 import { checkSafety, type Config, loadConfig } from "../../../../edge/config.ts";
 import { blocksOf } from "../../../readme/console.ts";
-import { deployed, filesIn, newFolder } from "./kit.ts";
+import { deployed, filesIn, newFolder, runHere } from "./kit.ts";
 import { type Ended, runProgram } from "../../../harness/program.ts";
 import { inRealTime, onVirtualTime } from "../../../harness/virtual_time.ts";
 
@@ -203,7 +203,23 @@ test("--print writes nothing", async () => {
     "alerts.yml",
     "dashboard.json",
     ".gitignore",
+    ".gitattributes",
   ]);
+});
+
+test("a clone has the same files where git converts line endings", async () => {
+  const place = join(root, "autocrlf");
+  mkdirSync(place);
+  await deployed(place, ["systemd", "--nodes", "a", "--out", "mine"]);
+  const script = `cd mine; git init -q; git add -A
+    git -c user.name=a -c user.email=a@b -c commit.gpgsign=false commit -qm files
+    git -c core.autocrlf=true clone -q . ../theirs`;
+  runHere(["sh", "-ec", script], { cwd: place });
+  for (const name of ["up.sh", "carillon.toml", "carillon@.service"]) {
+    expect(readFileSync(join(place, "theirs", name), "utf8")).toBe(
+      readFileSync(join(place, "mine", name), "utf8"),
+    );
+  }
 });
 
 test("Compose takes names of one letter, and builds the image once", async () => {
