@@ -150,7 +150,11 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
       expect([...stored.values()].filter((value) => value === "bulk").length).toBe(bulkKeys);
       expect(await operator.placement()).toEqual(placement);
       expect(await operator.carillon("kv get tenant/42/put/0", "reports.token")).toBe("tenant/42/put/0");
-      const holders = await onEach("grep -rlaq tenant/42/put/ /var/lib/carillon && hostname || true");
+      // A node may replace a checkpoint during the search, which then ends with 2 and is repeated.
+      const holders = await onEach(`for attempt in 1 2 3 4 5; do
+        code=0; grep -rlaqs tenant/42/put/ /var/lib/carillon || code=$?
+        case $code in 0) exec hostname ;; 1) exit ;; esac
+      done; echo cannot search`);
       expect(holders.filter((name) => name !== "")).toEqual(hostsOf("sin"));
       return halves;
     };
