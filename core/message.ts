@@ -2,6 +2,7 @@
  * Every message between nodes. The network may lose, repeat and reorder any of them, and the protocol does
  * not depend on any single one. `describe` prints them for tests, logs and the simulator.
  */
+import { type Advisory, describeAdvisory } from "./advisory.ts";
 import { unreachable } from "./assert.ts";
 import type { Batch, Entry } from "./entry.ts";
 import type { EpochStart } from "./epoch.ts";
@@ -421,7 +422,7 @@ export interface Decided extends Acknowledged {
 }
 
 /** Messages between hosts, for checkpoint transfers and services. The core ignores them. */
-export type HostMessage = Seek | Offer | Pull | Piece | Note;
+export type HostMessage = Seek | Offer | Pull | Piece | Note | Advisory;
 
 /** Asks for the receiver's newest checkpoint of this replica. */
 export interface Seek {
@@ -576,6 +577,8 @@ export function describe(message: Message): string {
       return `pull ${message.replica} from=${message.offset}`;
     case "piece":
       return `piece from=${message.offset} (${message.bytes.byteLength} bytes)`;
+    case "advisory":
+      return describeAdvisory(message);
     case "note":
       return `note (${message.bytes.byteLength} bytes)`;
     default:

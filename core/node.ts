@@ -513,6 +513,7 @@ export class CoreNode {
       case "pull":
       case "piece":
       case "note":
+      case "advisory":
         // These are for the host: see `HostMessage`.
         return;
       default:

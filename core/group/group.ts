@@ -241,6 +241,7 @@ export class Group {
       case "pull":
       case "piece":
       case "note":
+      case "advisory":
         // These are for the node and its host: see node.ts.
         return;
     }

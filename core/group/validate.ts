@@ -82,6 +82,7 @@ export function isValid(
     case "pull":
     case "piece":
     case "note":
+    case "advisory":
       return true;
   }
 }

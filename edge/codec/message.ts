@@ -15,6 +15,7 @@ import type {
   Report,
   TraceOutcome,
 } from "../../core/message.ts";
+import { readAdvisory, writeAdvisory } from "./advisory.ts";
 import { DecodeError, Reader, type Writer } from "./bytes.ts";
 import { beatOfCount, withCounts } from "./rejoins.ts";
 import { beatOfReading, withReading } from "./clock_reading.ts";
@@ -61,6 +62,8 @@ const kind = {
   marked: 30,
   lapsed: 31,
   decided: 32,
+  /** This needs command level 4. */
+  advisory: 33,
 } as const;
 
 const outcomes: readonly TraceOutcome[] = ["asked", "kept", "missed", "forgotten"];
@@ -255,6 +258,8 @@ export function encodeMessage(writer: Writer, message: Message): void {
       writer.u32(message.bytes.byteLength);
       writer.bytes(message.bytes);
       return;
+    case "advisory":
+      return writeAdvisory(writer, message);
     case "note":
       writer.u32(message.bytes.byteLength);
       writer.bytes(message.bytes);
@@ -437,6 +442,8 @@ function readMessage(reader: Reader): Message {
         offset: reader.u53(),
         bytes: reader.bytes(reader.count(1)),
       };
+    case kind.advisory:
+      return readAdvisory(reader);
     case kind.note:
       return { kind: "note", bytes: reader.bytes(reader.count(1)) };
     default:

@@ -7,12 +7,11 @@ import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Message } from "../../core/message.ts";
 import { superblockFile } from "../storage/journal/superblock.ts";
 import type { Disk } from "../runtime.ts";
+import { dialledMarker } from "./markers.ts";
 import { connectPeers, type PeerOptions } from "./peers.ts";
 
 /** A peer retries a refused connection within a second, and its handshake takes a few round trips. */
 const listenMs: Millis = 2_000;
-/** An empty file. Without it, a supervisor would restart the node until one attempt misses the peers. */
-const dialledFile = "dialled";
 
 /**
  * Call before a node creates its journal. Throws CarillonError `config` if only unlisted nodes know of a history. They cannot be
@@ -24,17 +23,16 @@ export async function checkMayFound(options: PeerOptions, disk: Disk): Promise<v
   // An empty node cannot hear peers that are listed by join tokens, since it has yet to learn their keys.
   const hasTokens = nodes.some(({ id }) => options.identity?.joins?.listingOf(id));
   if (nodes.length > 1 && (!isOneRegion || hasTokens)) return;
-  const files = await disk.list();
-  if (files.includes(superblockFile)) return;
+  if ((await disk.list()).includes(superblockFile)) return;
   const heard = await listen(options);
-  if (heard === "history" || heard === "nothing" && !files.includes(dialledFile)) return;
-  await disk.replace(dialledFile, new Uint8Array());
+  if (heard === "history" || heard === "nothing" && !await dialledMarker.isSet(disk)) return;
+  await dialledMarker.set(disk);
   throw new CarillonError(
     "config",
     `Cannot begin a new cluster in "${disk.root}": other nodes that know this node's key have dialled it, so it is ` +
       `probably a member that has lost its data. To rejoin, run "carillon config export" on another node, and replace ` +
       `the nodes, groups and regions of this node's configuration with those that it prints. Only to begin an empty ` +
-      `cluster, stop the other nodes and delete "${disk.root}/${dialledFile}"`,
+      `cluster, stop the other nodes and delete "${disk.root}/${dialledMarker.file()}"`,
   );
 }
 
@@ -67,7 +65,7 @@ async function listen(options: PeerOptions): Promise<"history" | "unlisted" | "n
   };
   const ignore = (): void => {};
   // A history counts whichever release has it.
-  const gate = { maySend: () => false, mayReceive: () => true };
+  const gate = { maySend: () => false, mayReceive: () => true, clusterLevel: 0 };
   const link = await connectPeers(
     { ...options, identity: { self, cluster, roster, keys, onUnlisted } },
     { gate, onMessage, onUnreachable: ignore, onNotice: ignore, onUse: ignore, isBusy: () => false },

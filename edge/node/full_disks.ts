@@ -8,10 +8,10 @@
  * - The node keeps accepting commands, up to an allowance. After that it stops in each group that can do without it, and
  *   keeps the rest of its reserve for getting space back.
  */
+import type { Advisory, AdvisoryOn, DiskState } from "../../core/advisory.ts";
 import type { Input } from "../../core/effects.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
-import type { Seek } from "../../core/message.ts";
 import {
   allGroups,
   groupById,
@@ -27,25 +27,13 @@ import type { Journal } from "../storage/journal/journal.ts";
 import type { Clock } from "../runtime.ts";
 import { freesSpace } from "../../services/summary.ts";
 
-/** `full`: within the allowance. `over`: beyond it, because the group needs the node. */
-type Room = "room" | "full" | "over" | "stopped";
+type Room = DiskState["room"] | "stopped";
 
-interface Report {
-  readonly room: Exclude<Room, "stopped">;
-  /** The groups whose commands the node does not accept. */
-  readonly stopped: readonly GroupId[];
-}
-
-/**
- * A report is sent as a `seek` for a name that no replica can have. Every release can decode that message, and one
- * without reports replies that it has no such file.
- */
-const reportPattern = /^disk:(room|full|over):([\d,]*)$/;
 const pollIntervalMs: Millis = 250;
 /** Reports are repeated at every poll, and expire after this time. */
 const reportMs: Millis = 2_000;
 const reclaimMs: Millis = 10_000;
-const notFull: Report = { room: "room", stopped: [] };
+const notFull: DiskState = { room: "room", stopped: [] };
 
 export interface FullDisksOptions {
   readonly self: NodeId;
@@ -56,7 +44,7 @@ export interface FullDisksOptions {
   readonly allowanceBytes: number;
   readonly view: () => NodeView;
   readonly submit: (input: Input) => void;
-  readonly send: (to: readonly NodeId[], message: Seek) => void;
+  readonly send: (to: readonly NodeId[], message: Advisory) => void;
 }
 
 export class FullDisks {
@@ -67,8 +55,8 @@ export class FullDisks {
   /** Called when the disk has become full. Returns the bytes that will be reclaimed. */
   dropHistory: () => number = () => 0;
   readonly #options: FullDisksOptions;
-  readonly #peers = new Map<NodeId, Report & { readonly until: Millis }>();
-  #own: Report = notFull;
+  readonly #peers = new Map<NodeId, DiskState & { readonly until: Millis }>();
+  #own: DiskState = notFull;
   /** Bytes written to the journal when the disk became full, or null while it has space. */
   #fullAt: number | null = null;
   #wasFull = false;
@@ -100,16 +88,10 @@ export class FullDisks {
     if (this.#fullAt !== null && this.#own.room !== "over" && this.#isOver()) this.#poll();
   }
 
-  /** Returns false if the message is not a report. */
-  onSeek(from: NodeId, { replica }: Seek): boolean {
-    const match = reportPattern.exec(replica);
-    if (match === null) return false;
-    const room = match[1] as Report["room"];
-    const stopped = match[2] === "" ? [] : match[2]!.split(",").map(Number);
+  onAdvisory(from: NodeId, { room, stopped }: AdvisoryOn<"disk">): void {
     if (room === "room") this.#peers.delete(from);
     else this.#peers.set(from, { room, stopped, until: this.#options.clock.now().mono + reportMs });
     if (!this.isAny) this.#poll();
-    return true;
   }
 
   /** Returns the other nodes that replicate all of these groups and still follow them. */
@@ -181,7 +163,7 @@ export class FullDisks {
       const others = this.#options.view().peers.filter(({ isIndirect }) => !isIndirect).map(({ node }) =>
         node
       );
-      if (others.length > 0) send(others, { kind: "seek", request: 0, replica: `disk:${room}:${stopped}` });
+      if (others.length > 0) send(others, { kind: "advisory", topic: "disk", room, stopped });
     }
     this.isAny = full || this.#peers.size > 0;
     this.leftBehind = new Set(stopped.filter((group) => this.isLeftBehind(group)));

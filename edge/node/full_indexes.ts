@@ -2,15 +2,13 @@
  * Tracks which key indexes have used up their share of the memory budget, on this node and its peers. Every replica
  * must apply what is ordered, so a full node tells the other replicas of its groups to refuse new keys too.
  */
+import type { AdvisoryOn } from "../../core/advisory.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
-import type { Seek } from "../../core/message.ts";
 import { metaId, replicates, type Topology } from "../../core/topology.ts";
 import type { FullIndex, KeySpace } from "../../services/call/key_space.ts";
 import { nameOf } from "../health/status.ts";
 import type { Clock } from "../runtime.ts";
 
-/** Like the reports of full_disks.ts, which every release can decode. The number is the sender's limit, or 0 for room. */
-const reportPattern = /^keys:(\d+)$/;
 /** Reports are repeated at this interval, and expire after the next. */
 const repeatMs: Millis = 250;
 const reportMs: Millis = 2_000;
@@ -28,7 +26,7 @@ export interface FullIndexesOptions {
   readonly limitBytes: number;
   /** The size of all indexes of this node. */
   readonly usedBytes: () => number;
-  readonly send: (to: readonly NodeId[], message: Seek) => void;
+  readonly send: (to: readonly NodeId[], message: AdvisoryOn<"index">) => void;
   readonly log: (message: string) => void;
 }
 
@@ -54,15 +52,10 @@ export class FullIndexes implements KeySpace {
     this.#cancel();
   }
 
-  /** Returns false if the message is not a report. */
-  onSeek(from: NodeId, { replica }: Seek): boolean {
-    const match = reportPattern.exec(replica);
-    if (match === null) return false;
-    const limitBytes = Number(match[1]);
+  onAdvisory(from: NodeId, { limitBytes }: AdvisoryOn<"index">): void {
     if (limitBytes === 0) this.#peers.delete(from);
     else this.#peers.set(from, { limitBytes, until: this.#options.clock.now().mono + reportMs });
     if (!this.isShort) this.#poll();
-    return true;
   }
 
   fullIndexOf(id: GroupId): FullIndex | null {
@@ -113,6 +106,6 @@ export class FullIndexes implements KeySpace {
     const groups = topology.groups.filter((group) => replicates(group, self));
     const others = [...new Set(groups.flatMap(({ learners }) => learners))].filter((node) => node !== self);
     if (others.length === 0) return;
-    send(others, { kind: "seek", request: 0, replica: `keys:${this.isFull ? limitBytes : 0}` });
+    send(others, { kind: "advisory", topic: "index", limitBytes: this.isFull ? limitBytes : 0 });
   }
 }

@@ -41,7 +41,7 @@ export class NodeMemory {
       send: (to, message) => node.link?.send({ to, message }),
       log,
     });
-    node.onReports.push((from, message) => this.indexes.onSeek(from, message));
+    node.onAdvisories.push((from, one) => one.topic === "index" && this.indexes.onAdvisory(from, one));
     let noticedAt = -Infinity;
     this.guard = new MemoryGuard({
       clock,

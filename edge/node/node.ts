@@ -186,7 +186,7 @@ export class LocalNode implements LocalCarillon {
       send: (to, message) => node.link?.send({ to, message }),
       limit: (group, bytes) => this.#history.limit(group, bytes),
     });
-    node.onReports.push((_, message) => forPeers.onSeek(message));
+    node.onAdvisories.push((_, one) => one.topic === "data" && forPeers.onAdvisory(one));
     node.disks.dropHistory = () => this.#history.onDiskFull();
     this.#checkpoints = new Checkpoints({
       ...resolved,

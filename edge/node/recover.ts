@@ -9,7 +9,8 @@ import type { Journal, JournalEvents, Recovery } from "../storage/journal/journa
 import { checkMembers, membersFile, type Membership } from "../storage/journal/members.ts";
 import { openJournal } from "../storage/journal/open.ts";
 import type { Disk, Runtime } from "../runtime.ts";
-import { readHold } from "./hold_file.ts";
+import { readHold } from "./hold.ts";
+import { unconfirmedMarker } from "./markers.ts";
 
 export interface RecoverOptions {
   readonly runtime: Runtime;
@@ -80,19 +81,14 @@ function distrustsEmpty({ hasRegistry = false, topology }: RecoverOptions): bool
   return hasRegistry && topology.meta !== undefined && topology.nodes.length > 1;
 }
 
-/** An empty file. Its name ties it to one journal, in case an operator restores another into the directory. */
-export function unconfirmedFile({ journal }: Recovery): string {
-  return `unconfirmed-${journal}`;
-}
-
 /** Marks a journal before its first record, so that a restart does not make the node trust it. */
 async function isUnconfirmed(disk: Disk | null, recovery: Recovery): Promise<boolean> {
   if (disk === null) return true;
-  if ((await disk.list()).includes(unconfirmedFile(recovery))) return true;
+  if (await unconfirmedMarker.isSet(disk, recovery.journal!)) return true;
   if (recovery.records > 0) return false;
   // The successor of a quarantined journal has a new id, and inherits the mark if there was one.
-  if (recovery.lost && !(await disk.list()).some((name) => name.startsWith("unconfirmed-"))) return false;
-  await disk.replace(unconfirmedFile(recovery), new Uint8Array());
+  if (recovery.lost && (await unconfirmedMarker.numbers(disk)).length === 0) return false;
+  await unconfirmedMarker.set(disk, recovery.journal!);
   return true;
 }
 

@@ -2,7 +2,8 @@
 import type { Standing } from "../../core/context.ts";
 import { CarillonError } from "../../core/errors.ts";
 import { type GroupId, type Millis, type NodeId, origin } from "../../core/ids.ts";
-import type { Message, Seek } from "../../core/message.ts";
+import type { Advisory } from "../../core/advisory.ts";
+import type { Message } from "../../core/message.ts";
 import type { CoreNode } from "../../core/node.ts";
 import { groupById, hasGroup, metaId, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView, type PeerView } from "../../core/view.ts";
@@ -29,7 +30,8 @@ import { Host, type Outlets } from "./host.ts";
 import { HostOrderer } from "./orderer.ts";
 import { connectPeers, openPeers, type PeerOptions } from "./peers.ts";
 import { IdleCollector } from "./gc.ts";
-import { EarlyEvents, type Recovered, recoverNode, type RecoverOptions, unconfirmedFile } from "./recover.ts";
+import { unconfirmedMarker } from "./markers.ts";
+import { EarlyEvents, type Recovered, recoverNode, type RecoverOptions } from "./recover.ts";
 import { removed } from "./resolve.ts";
 import { mark } from "../../core/mark.ts";
 
@@ -95,8 +97,11 @@ export class RunningNode {
   /** Excludes the configuration group. */
   readonly view = (): NodeView => withoutFormerNodes(forUsers(this.#host.view()), this.#options.topology);
   readonly wholeView = (): NodeView => withoutGone(this.#host.view(), this.#options.topology);
-  /** Receives `seek` messages first, and returns true for those that are reports. */
-  readonly onReports: ((from: NodeId, message: Seek) => boolean)[] = [];
+  /** Each gets every advisory of a peer. */
+  readonly onAdvisories: ((from: NodeId, advisory: Advisory) => void)[] = [
+    (from, one) => one.topic === "disk" && this.disks.onAdvisory(from, one),
+    (from, one) => this.requests.onAdvisory(from, one),
+  ];
   readonly #options: StartNodeOptions;
   readonly #parts: Recovered;
   readonly #host: Host;
@@ -250,7 +255,7 @@ export class RunningNode {
       await new Promise<void>((resolve) => clock.soon(resolve));
       await durablyRejoined({ clock, core, host });
       if (host.stopped) return;
-      await disk.remove(unconfirmedFile(recovery));
+      await unconfirmedMarker.clear(disk, recovery.journal!);
     }
     host.submit({ kind: "standing", standing: "trusted" });
   }
@@ -405,19 +410,13 @@ export class RunningNode {
     return {
       gate: this.releases,
       onMessage: (from, message) => {
-        if (
-          message.kind === "seek" &&
-          (this.disks.onSeek(from, message) || this.onReports.some((one) => one(from, message)))
-        ) {
-          return;
-        }
         // A quorum does not wait for a slow disk. Dropped commands are fetched later, like lost ones.
         if (hasCommands(message) && this.#isBacklogged()) return;
         switch (message.kind) {
+          case "advisory":
+            return this.onAdvisories.forEach((listener) => listener(from, message));
           case "seek":
           case "offer":
-            if (this.requests.onMessage(from, message)) return;
-            return this.#checkpoints?.onMessage(from, message);
           case "pull":
           case "piece":
             return this.#checkpoints?.onMessage(from, message);

@@ -115,6 +115,7 @@ export const messageKinds: readonly Message["kind"][] = [
   "pull",
   "piece",
   "note",
+  "advisory",
   "enrol",
   "renew",
   "grant",
@@ -270,6 +271,19 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
         offset: u53(),
         bytes: Uint8Array.from(many(random, 9, () => random.number(8))),
       };
+    case "advisory":
+      return random.pick<Message>([
+        {
+          kind,
+          topic: "disk",
+          room: random.pick(["room", "full", "over"] as const),
+          stopped: many(random, 4, () => random.number(16)),
+        },
+        { kind, topic: "index", limitBytes: random.number(53) },
+        { kind, topic: "data", group, bytes: random.number(53) },
+        { kind, topic: "ping" },
+        { kind, topic: "pong" },
+      ]);
     case "note":
       return { kind, bytes: Uint8Array.from(many(random, 9, () => random.number(8))) };
   }

@@ -71,7 +71,7 @@ async function end(runtime: Runtime, driver: LinkDriver, self: number, delayMs: 
     { runtime, topology, identity, listen: { host: "127.0.0.1", port: 0 }, delayMs: () => delayMs },
     {
       onMessage: (from, message) => {
-        if (message.kind === "seek" || message.kind === "offer") requests.onMessage(from, message);
+        if (message.kind === "advisory") requests.onAdvisory(from, message);
       },
       onUnreachable: () => {},
       onNotice: () => {},

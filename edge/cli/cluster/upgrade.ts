@@ -1,7 +1,7 @@
 /** carillon upgrade hold and finish. */
 import { CarillonError } from "../../../core/errors.ts";
 import { currentLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
-import { holdFile } from "../../node/hold_file.ts";
+import { holdMarker } from "../../node/markers.ts";
 import { isDirectory, joinPath, makeReadable } from "../../runtime/system.ts";
 import { peek } from "../../storage/journal/superblock.ts";
 import { type Call, exits } from "../command.ts";
@@ -19,9 +19,9 @@ export async function hold(call: Call): Promise<number> {
       : `already has command level ${level}, the newest of this executable`;
     throw new CarillonError("config", `Cannot hold the upgrade: ${path} ${why}. Nothing was changed`);
   }
-  await disk.replace(holdFile(level), new Uint8Array());
+  await holdMarker.set(disk, level);
   // The node may run as another user.
-  await makeReadable(joinPath(path, holdFile(level)));
+  await makeReadable(joinPath(path, holdMarker.file(level)));
   if (output.format !== "text") await output.json({ heldLevel: level });
   else {await output.line(
       `From its next start, this node holds command level ${level}, until: carillon upgrade finish`,

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import { currentLevel, oldestLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
-import { holdFile } from "../../node/hold_file.ts";
+import { holdMarker } from "../../node/markers.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { dataPath } from "../deploy/systemd.ts";
 import { allOf } from "./lock.ts";
@@ -65,7 +65,7 @@ export async function hold(rollout: Rollout, found: Survey, release: Release | n
     throw cannotHold(`the cluster has command level ${level}; upgrade all nodes to 0.2.0 first`);
   }
   if (!rollout.begins(`holding command level ${level}`, `hold command level ${level}`)) return null;
-  const file = holdFile(level);
+  const file = holdMarker.file(level);
   const results = await allOf(
     nodes.map((node) =>
       rollout.driver.exec(

@@ -2,9 +2,8 @@
  * Peer calls and HTTP requests between nodes, over the channels of the link (docs/design/links.md). Nothing is sent to a node, not even a
  * handshake, until its link is up, which proves that it holds a member's key.
  */
+import type { Advisory } from "../../../core/advisory.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
-import type { Offer, Seek } from "../../../core/message.ts";
-import { start } from "../../../core/position.ts";
 import type { SessionOrder } from "../../../services/replica/orderer.ts";
 import { notSent } from "../../requests/failure.ts";
 import type { Outgoing } from "../../requests/send.ts";
@@ -21,8 +20,6 @@ import { type CallHandler, Responder } from "./responder.ts";
 /** How long a request waits for the link to a peer that is not suspected, as after a restart of either node. */
 const connectMs: Millis = 2_000;
 const pollMs: Millis = 5;
-/** A probe is a `seek` for this name, which no replica can have. 0.1.2 sends requests only after an offer of one byte. */
-const probeName = "requests:1";
 const probeMs: Millis = 250;
 const probesMax = 12;
 /** How long a stopping node waits for a peer to confirm that it has all responses. */
@@ -93,12 +90,9 @@ export class PeerRequests {
     return this.#sessions.get(channel)?.caller.isBusy === true;
   }
 
-  /** Returns false if the message is not about a probe. */
-  onMessage(from: NodeId, { kind, request, replica }: Seek | Offer): boolean {
-    if (replica !== probeName) return false;
-    if (kind === "offer") this.#probes.get(from)?.(true);
-    else this.#send(from, { kind: "offer", request, replica, position: start, bytes: 1 });
-    return true;
+  onAdvisory(from: NodeId, { topic }: Advisory): void {
+    if (topic === "ping") this.#send(from, "pong");
+    if (topic === "pong") this.#probes.get(from)?.(true);
   }
 
   onUnreachable(peer: NodeId): void {
@@ -197,7 +191,7 @@ export class PeerRequests {
       };
       const probe = (sent: number): void => {
         if (sent === probesMax) return settle(false);
-        this.#send(peer, { kind: "seek", request: 0, replica: probeName });
+        this.#send(peer, "ping");
         cancel = this.#options.clock.wakeAt(this.#now() + probeMs, () => probe(sent + 1));
       };
       this.#probes.set(peer, settle);
@@ -205,8 +199,8 @@ export class PeerRequests {
     });
   }
 
-  #send(peer: NodeId, message: Seek | Offer): void {
-    this.#options.link()?.send({ to: [peer], message });
+  #send(peer: NodeId, topic: "ping" | "pong"): void {
+    this.#options.link()?.send({ to: [peer], message: { kind: "advisory", topic } });
   }
 
   #pause(): Promise<void> {

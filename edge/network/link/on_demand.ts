@@ -10,6 +10,7 @@ import { isPartial } from "../../../core/topology.ts";
 import { currentLevel } from "../../../services/call/command_levels.ts";
 import type { Channel } from "./channel.ts";
 import type { Link, LinkCounts, LinkEvents, LinkOptions, PeerStats } from "./link.ts";
+import { fromLevel3, toLevel3 } from "./level_3_advisories.ts";
 import type { ReleaseGate } from "./release_gate.ts";
 
 /** Idleness is counted in checks and not in time, so that a stall of this process closes nothing. */
@@ -27,7 +28,7 @@ const pollMs: Millis = 4;
 
 export interface OnDemandEvents extends LinkEvents {
   /** Decides which messages pass. */
-  readonly gate: Pick<ReleaseGate, "maySend" | "mayReceive">;
+  readonly gate: Pick<ReleaseGate, "maySend" | "mayReceive" | "clusterLevel">;
   /** The host sends messages or requests to this peer. Called about once a second while that lasts. */
   onUse(peer: NodeId): void;
   /** Whether requests of this node are in progress on the channel. */
@@ -111,6 +112,8 @@ export class OnDemandLink implements Link {
     const { gate } = this.#events;
     const message = envelope.message.kind === "heartbeat"
       ? { ...envelope.message, level: currentLevel }
+      : envelope.message.kind === "advisory" && gate.clusterLevel < 4
+      ? toLevel3(envelope.message)
       : envelope.message;
     const to = envelope.to.filter((peer) => {
       if (!this.#isOnDemand) return gate.maySend(peer, message);
@@ -189,7 +192,7 @@ export class OnDemandLink implements Link {
   #onMessage(from: NodeId, message: Message): void {
     const open = this.#isOnDemand ? this.#wake(from) : undefined;
     if (open !== undefined) open.quiet = 0;
-    if (this.#events.gate.mayReceive(from, message)) this.#events.onMessage(from, message);
+    if (this.#events.gate.mayReceive(from, message)) this.#events.onMessage(from, fromLevel3(message));
   }
 
   /** Undefined for a node without an address. */
@@ -261,4 +264,11 @@ export class OnDemandLink implements Link {
 }
 
 /** The messages that do not pass through the core. */
-const hostKinds: ReadonlySet<Message["kind"]> = new Set(["seek", "offer", "pull", "piece", "note"]);
+const hostKinds: ReadonlySet<Message["kind"]> = new Set([
+  "seek",
+  "offer",
+  "pull",
+  "piece",
+  "note",
+  "advisory",
+]);

@@ -91,7 +91,7 @@ test("a peer that a full disk has left behind costs history only once deletions 
   for (let key = 0; key < 32; key++) await node.kv.put(`old/${key}`, value);
   await overwrite(node, 4 * mebibyte);
   const report = async (): Promise<number> => {
-    const message = { kind: "seek", request: 0, replica: `holds:1:${33 * value.length}` } as const;
+    const message = { kind: "advisory", topic: "data", group: 1, bytes: 33 * value.length } as const;
     cluster.running("n2").link!.send({ to: [1], message });
     await cluster.sleep(100);
     return Math.round((await historyOf(node)).bytes / mebibyte);

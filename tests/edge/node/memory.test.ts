@@ -1,6 +1,6 @@
 /** The memory budget: where it comes from, how it is enforced, and what a full key index refuses. */
 import { expect, test } from "bun:test";
-import type { Seek } from "../../../core/message.ts";
+import type { AdvisoryOn } from "../../../core/advisory.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { Admission } from "../../../edge/access/admission.ts";
 import { memoryFindings } from "../../../edge/cli/doctor/memory.ts";
@@ -145,12 +145,16 @@ test("a full node makes the other replicas of its groups refuse new keys, until 
     }],
   });
   let used = 0;
-  const node = (self: number, usedBytes: () => number, send: (message: Seek) => void): FullIndexes => {
+  const node = (
+    self: number,
+    usedBytes: () => number,
+    send: (message: AdvisoryOn<"index">) => void,
+  ): FullIndexes => {
     const options = { self, topology, clock, limitBytes: 100, usedBytes, log: () => {} };
     return new FullIndexes({ ...options, send: (_, message) => send(message) });
   };
   const n1 = node(1, () => 0, () => {});
-  const n2 = node(2, () => used, (message) => n1.onSeek(2, message));
+  const n2 = node(2, () => used, (message) => n1.onAdvisory(2, message));
   n2.start();
   const after = async (bytes: number, ms = 500): Promise<unknown[]> => {
     used = bytes;

@@ -1,7 +1,7 @@
 /** The binary form of votes carries what the general form does, or leaves the vote to it. */
 import { expect, test } from "bun:test";
 import { PeerCodec } from "../../../services/call/peers/codec.ts";
-import type { Message, positionOf } from "../../../services/commit/notes.ts";
+import { type Message, positionOf } from "../../../services/commit/notes.ts";
 import { decodePlainVote, encodePlainVote } from "../../../services/commit/plain_votes.ts";
 
 const stamp = 2 ** 50 + 7;
