@@ -9,6 +9,7 @@ import { open } from "../../mod.ts";
 import { freePorts } from "../harness/ports.ts";
 import { until } from "../harness/until.ts";
 import { blocksOf } from "../readme/console.ts";
+import { guides, sourceOf } from "../readme/guides.ts";
 import { Folder, root } from "./kit.ts";
 import { example, expectTypes, module, resolutions, shown, uses } from "./programs.ts";
 
@@ -96,6 +97,24 @@ describe("the types", () => {
     test(`have no error in TypeScript 7 with ${resolution}`, () =>
       expectTypes(user, join(root, "node_modules/typescript/bin/tsc"), resolution));
   }
+
+  test("fit the examples of the guides", async () => {
+    const files: string[] = [];
+    const add = (name: string, source: string): void => {
+      files.push(`${name.replaceAll("/", "-")}.ts`);
+      user.write(files.at(-1)!, `${source}export {};\n`);
+    };
+    for (const guide of guides) {
+      add(guide.path, sourceOf(guide, (specifier) => `await import(${specifier})`));
+      for (const { test, line, code } of guide.blocks) {
+        if (test === "types") add(`${guide.path}-${line}`, code);
+      }
+    }
+    const compilerOptions = { strict: true, skipLibCheck: true, noEmit: true, module: "nodenext", types: [] };
+    user.write("guides.json", JSON.stringify({ compilerOptions, files }));
+    expect(await user.run("node", join(root, "node_modules/typescript/bin/tsc"), "-p", "guides.json"))
+      .toEqual({ code: 0, stdout: "", stderr: "" });
+  });
 
   test("have no error in Deno", async () => {
     user.write("uses.ts", uses);

@@ -1,4 +1,4 @@
-/** What docs/building/command-line.md shows and what the program itself tells its user to paste is typed here, line by line. */
+/** What the guides show, and what the program itself tells its user to paste, is typed here, line by line. */
 import { afterAll, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -7,7 +7,8 @@ import { checkSafety, loadConfig } from "../../../edge/config.ts";
 import { needs } from "../../harness/prerequisite.ts";
 import { freePorts } from "../../harness/real_cluster.ts";
 import { pathWith } from "../../readme/commands.ts";
-import { blocksOf, examplesOf, Reader, runInShell } from "../../readme/console.ts";
+import { blocksOf, Reader, runInShell } from "../../readme/console.ts";
+import { guides } from "../../readme/guides.ts";
 import { fromSource, Running } from "../../harness/program.ts";
 
 const root = join(import.meta.dir, "../../..");
@@ -17,18 +18,26 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 const withCurl = needs("curl", Bun.which("curl") !== null);
 const path = (): string => pathWith(folder);
 
-test.each([["building/command-line.md", 12], ["building/history.md", 5]])(
-  "docs/%s shows what the commands print",
-  async (page, least) => {
+for (const guide of guides.filter(({ commands }) => commands.length > 0)) {
+  withCurl(`${guide.path} shows what the commands print`, async () => {
     await using node = await Running.start(["dev", "--port", "0"]);
-    const examples = examplesOf(readFileSync(join(root, "docs", page), "utf8"));
-    expect(examples.length).toBeGreaterThan(least);
-    const printed = await runInShell(examples, new Map(), { PATH: path(), CARILLON_URL: node.url });
+    const replacements = new Map([["localhost:4100", new URL(node.url).host]]);
+    const environment = { PATH: path(), CARILLON_URL: node.url };
+    const printed = await runInShell(guide.commands, replacements, environment);
     const reader = new Reader();
-    expect(examples.flatMap((example, at) => reader.compare(example, printed[at]!) ?? [])).toEqual([]);
-  },
-  60_000,
-);
+    // On a busy machine, any stream may begin with a heartbeat.
+    expect(guide.commands.flatMap((one, at) => reader.compare(one, printed[at]!.replace(/^\n/, "")) ?? []))
+      .toEqual([]);
+  }, 60_000);
+}
+
+test("the guides' commands are found", () => {
+  const count = (name: string): number => guides.find(({ path }) => path.endsWith(name))!.commands.length;
+  expect(count("command-line.md")).toBeGreaterThan(12);
+  expect(count("history.md")).toBeGreaterThan(5);
+  expect(count("first-steps.md")).toBeGreaterThan(5);
+  expect(count("transactions.md")).toBe(2);
+});
 
 test("docs/reference/configuration.md shows a file that works on each of its nodes", () => {
   const text = blocksOf(readFileSync(join(root, "docs/reference/configuration.md"), "utf8"), "toml")[0]!;
@@ -50,9 +59,9 @@ test("docs/reference/configuration.md shows a file that works on each of its nod
   }
 });
 
-test("three nodes from nothing, as docs/building/command-line.md and the README have it", async () => {
-  const page = readFileSync(join(root, "docs/building/command-line.md"), "utf8");
-  const block = blocksOf(page, "sh").find((text) => text.includes("carillon init"))!;
+test("three nodes from nothing, as docs/start/first-steps.md and the README have it", async () => {
+  const page = readFileSync(join(root, "docs/start/first-steps.md"), "utf8");
+  const block = blocksOf(page.slice(page.indexOf("## Three nodes")), "sh").join("");
   const readme = blocksOf(readFileSync(join(root, "README.md"), "utf8"), "sh").find((text) =>
     text.includes("carillon init")
   )!;
@@ -62,15 +71,8 @@ test("three nodes from nothing, as docs/building/command-line.md and the README 
   const ports = await freePorts(6);
   const documented = ["4101", "4102", "4103", "4201", "4202", "4203"];
   const typed = documented.reduce((text, port, at) => text.replaceAll(`:${port}`, `:${ports[at]}`), block);
-  // The nodes are those of the page, except that their output is kept apart and the script waits until they
-  // respond.
-  const wait = `for port in ${
-    ports.slice(0, 3).join(" ")
-  }; do until carillon status --quiet --url localhost:$port; do sleep 0.1; done; done`;
-  const script = typed.replace(" & done\n", " > $node.out 2>&1 & done\n").replace(
-    "carillon kv put",
-    `${wait} 2> /dev/null\ncarillon kv put`,
-  );
+  // The nodes are those of the page, except that their output is kept apart.
+  const script = typed.replace(" & done\n", " > $node.out 2>&1 & done\n");
   const shell = Bun.spawn(["bash", "-c", `set -e\ntrap 'kill $(jobs -p)' EXIT\n${script}`], {
     cwd: place,
     stdin: "ignore",
@@ -83,6 +85,7 @@ test("three nodes from nothing, as docs/building/command-line.md and the README 
     new Response(shell.stderr).text(),
   ]);
   expect(stderr.split("\n").filter((line) => !/private key|same on every node|^$/.test(line))).toEqual([]);
+  expect(stdout).toContain(/status reads `(.+?)`/.exec(page)![1]!);
   expect([stdout.split("\n").at(-1), await shell.exited]).toEqual(["world", 0]);
 }, 60_000);
 
