@@ -44,7 +44,7 @@ inChromium("keys, rates and latencies of groups that the serving node lacks are 
   await eventually(async () => {
     await fetch(`${demo.url}/v1/kv/iad/visits?node=iad-1`, { method: "PUT", body: "1" });
     const text = await page.text(".tables");
-    return /median:\s+[\d.]+ ms/.test(text) && /\niad\s+iad-\d\s+[1-9]/.test(text);
+    return /median:\s+≈ [\d.]+ ms/.test(text) && /\niad\s+iad-\d\s+[1-9]/.test(text);
   });
   await page.shows(".matrix", /iad-2[^]*?[\d.]+ ms/);
 }, 120_000);
