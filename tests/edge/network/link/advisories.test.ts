@@ -52,19 +52,22 @@ test("a request for a checkpoint is no advisory", () => {
   expect(fromLevel3(seek)).toBe(seek);
 });
 
-test.each([[3, "seek"], [4, "advisory"]])("at level %d, an advisory arrives as %s", async (level, form) => {
-  await using cluster = await Cluster.start(
-    withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] })),
-  );
-  await cluster.sleep(2_000);
-  const [n1, n2] = [cluster.running("n1"), cluster.running("n2")];
-  expect(n1.releases.clusterLevel).toBe(4);
-  Object.defineProperty(n1.releases, "clusterLevel", { value: level });
-  using received = spyOn(ReleaseGate.prototype, "mayReceive");
-  using handled = spyOn(n2.disks, "onAdvisory");
-  n1.link!.send({ to: [2], message: advisories.room });
-  await cluster.sleep(100);
-  expect(received.mock.calls.map(([, { kind }]) => kind).filter((kind) => /seek|advisory/.test(kind)))
-    .toEqual([form]);
-  expect(handled.mock.calls).toEqual([[1, advisories.room]]);
-});
+test.each([[3, "seek"], [4, "advisory"]] as const)(
+  "at level %d, an advisory arrives as %s",
+  async (level, form) => {
+    await using cluster = await Cluster.start(
+      withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] })),
+    );
+    await cluster.sleep(2_000);
+    const [n1, n2] = [cluster.running("n1"), cluster.running("n2")];
+    expect(n1.releases.clusterLevel).toBe(4);
+    Object.defineProperty(n1.releases, "clusterLevel", { value: level });
+    using received = spyOn(ReleaseGate.prototype, "mayReceive");
+    using handled = spyOn(n2.disks, "onAdvisory");
+    n1.link!.send({ to: [2], message: advisories.room });
+    await cluster.sleep(100);
+    expect(received.mock.calls.map(([, { kind }]) => kind).filter((kind) => /seek|advisory/.test(kind)))
+      .toEqual([form]);
+    expect(handled.mock.calls).toEqual([[1, advisories.room]]);
+  },
+);
