@@ -10,13 +10,10 @@ import type {
   GenerationOptions,
   IdempotentOptions,
   Log,
-  LogDeleted,
   LogInfo,
   LogPage,
   LogReadOptions,
-  LogSettings,
   ReadOptions,
-  Retention,
   Value,
 } from "./api.ts";
 import { replayed } from "./call/idempotency.ts";
@@ -28,43 +25,22 @@ import { parseDelay } from "./queue/times.ts";
 import { within } from "./call/ready.ts";
 import { passedByAll } from "./call/strict.ts";
 import { encodeAppend, encodeTrim, generationOf, type Homed } from "./machines/log/command.ts";
-import { deleteLog } from "./log/delete.ts";
-import { deleted, find, findToRead, type Found, notFound, orderFor, withoutConsistency } from "./log/find.ts";
+import { deleted, findToRead, type Found, orderFor } from "./log/find.ts";
 import { type Logs, unexpectedResult } from "./log/logs.ts";
 import { parseFrom, parseOffset, pastTail, resolveOffset, trimmed } from "./log/offsets.ts";
 import { dated, OneRecord } from "./log/record.ts";
-import { listedRetentions, orderRetention } from "./log/retain.ts";
+import { listedRetentions } from "./log/retain.ts";
 import { refuseLostRecords, refuseRewrittenRecords } from "./log/reused_offsets.ts";
 import { parseTimes } from "./log/arguments.ts";
 
-export class OneLog implements Omit<Log, "tail" | "consume" | "consumer"> {
+/** The others also change the catalog, or consist of other calls: see dispatch/logs/log.ts and dispatch/objects.ts. */
+export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail" | "consume" | "consumer"> {
   readonly name: string;
   readonly #logs: Logs;
 
   constructor(logs: Logs, name: string) {
     this.#logs = logs;
     this.name = name;
-  }
-
-  async create(settings?: LogSettings & CallOptions): Promise<LogInfo & { created: boolean }> {
-    return await this.#logs.create(this.name, settings);
-  }
-
-  async retain(retention: Retention | null, options?: CallOptions): Promise<LogInfo> {
-    const parsed = retention === null ? null : this.#logs.parseRetention(retention);
-    const { context } = this.#logs;
-    const rest = withoutConsistency(options);
-    const found = await find(context, this.name, rest);
-    context.replicas.log(found.home);
-    await orderRetention(context, found, parsed, false, options);
-    // If the log has been deleted in the meantime, the catalog or the log's group shows that by now.
-    const log = await find(context, this.name, rest);
-    if (context.replicas.logs.get(log.home)?.machine.isDeleted(log.name)) notFound(this.name);
-    return await this.#logs.changed(log, rest);
-  }
-
-  async delete(options?: IdempotentOptions): Promise<LogDeleted> {
-    return await deleteLog(this.#logs.context, this.name, options);
   }
 
   async info(options?: ReadOptions): Promise<LogInfo> {

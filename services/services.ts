@@ -19,15 +19,15 @@ import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
 import { ReadGate } from "./call/read_gate.ts";
 import { RestoreGate } from "./call/restore_gate.ts";
 import { Expiry } from "./kv/expiry.ts";
-import { clearKeys, discardKeys, type KeyMove, moveKeys, reclaimKeys } from "./kv/mover.ts";
-import { type RangeSize, rangeSizes } from "./kv/sizes.ts";
+import { clearKeys, discardKeys, type KeyMove, moveKeys, reclaimKeys } from "./move/keys/mover.ts";
+import { type RangeSize, rangeSizes } from "./dispatch/gather/sizes.ts";
 import type { Move } from "./machines/kv/moves.ts";
 import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./limits.ts";
 import { CatalogMove } from "./log/catalog_move.ts";
 import { linearizablePosition } from "./dispatch/gather/reads.ts";
 import type { History } from "./machines/kv/history.ts";
 import type { KeyRange } from "./machines/keys.ts";
-import { LogMover } from "./log/mover.ts";
+import { LogMover } from "./move/logs/mover.ts";
 import { applyRetention } from "./log/retain.ts";
 import type { CarillonCalls } from "./operations/carillon.ts";
 import { commands, deliveries } from "./dispatch/gather/ordered.ts";
@@ -50,6 +50,8 @@ import { Sources, type StreamContext } from "./stream/shared.ts";
 import { OutcomeQueries } from "./replica/unvoted/outcome_queries.ts";
 import { type Hold, Upgraded } from "./call/upgraded.ts";
 import { postponeQueues } from "./queue/postponement.ts";
+import type { Anywhere } from "./call/anywhere.ts";
+import { anywhereFor } from "./dispatch/anywhere.ts";
 
 export type { ReplicaStats };
 
@@ -219,6 +221,9 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     get peers() {
       return peers;
     },
+    get anywhere() {
+      return anywhere;
+    },
     requests,
     replicas,
     outages: new Outages(orderer, requests, options.after),
@@ -242,6 +247,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   };
   const kinds = kindsOf(options, context.times);
   const peers: Peers = new Peers(context, options.peers, kinds);
+  const anywhere: Anywhere = anywhereFor(context);
   const cluster = clusterKv(context);
   const upgraded = new Upgraded(orderer, cluster, options.after, options.levelHold);
   upgraded.onLevel((level) => level >= 3 && replicas.storeHistory());
@@ -250,6 +256,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   restoreGate.adopt(orderer.topology, replicas.all);
   const applications = { ...context, restoreGate };
   applications.peers = new Peers(applications, options.peers, kinds, peers);
+  applications.anywhere = anywhereFor(applications);
   const catalogMove = new CatalogMove(context);
   const ageProbes = new AgeProbes(context);
   const revisions = new RevisionRecorder(context, cluster);

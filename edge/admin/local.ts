@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { KeyRange } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { Carillon } from "../../services/api.ts";
-import type { RangeSize } from "../../services/kv/sizes.ts";
+import type { RangeSize } from "../../services/dispatch/gather/sizes.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { parseLogName } from "../../services/log/names.ts";
 import type { LogSelection } from "../../services/log/selection.ts";

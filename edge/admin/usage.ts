@@ -1,5 +1,5 @@
 /** Summarizes a node's sample of keys by range and by prefix. */
-import type { RangeSize } from "../../services/kv/sizes.ts";
+import type { RangeSize } from "../../services/dispatch/gather/sizes.ts";
 import { binaryText, namedKey } from "../../services/memory/text.ts";
 import type { PrefixUsage, PrefixWrites, UsageReport } from "./api.ts";
 

@@ -2,6 +2,7 @@
 import type { Micros, Millis } from "../../core/ids.ts";
 import type { Times } from "../../core/timekeeper.ts";
 import type { Activities } from "./activities.ts";
+import type { Anywhere } from "./anywhere.ts";
 import type { ServiceLimits } from "../limits.ts";
 import type { Freshness } from "./freshness.ts";
 import type { KeySpace } from "./key_space.ts";
@@ -25,13 +26,15 @@ export interface Context {
   readonly freshness: Freshness;
   /** Runs operations at the replicas of groups that this node lacks. */
   readonly peers: Peers;
+  /** What the services of one group use instead of `peers`. */
+  readonly anywhere: Anywhere;
   readonly lagPoll: LagPoll;
   /** Orders and decides multi-group commands. */
   readonly commit: AtomicCommit;
   readonly limits: ServiceLimits;
   readonly keySpace: KeySpace;
   readonly readGate: ReadGate;
-  /** A node has two contexts, which differ in this and `peers`. Only that of applications is ever refused. */
+  /** A node has two contexts, which differ in this, `peers` and `anywhere`. Only that of applications is ever refused. */
   readonly restoreGate: RestoreGate;
   readonly cbor: Cbor;
   /** The command level that all nodes support. */

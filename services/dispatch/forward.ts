@@ -19,8 +19,9 @@ import { consumerOperations, logOperations } from "../operations/log.ts";
 import { type Operation, optionsIn, runOn } from "../operations/operation.ts";
 import { requireRenewalChecks } from "../txn/renewals.ts";
 import { type Step, writes } from "../txn/steps.ts";
-import { Transaction } from "../txn/txn.ts";
+import { Transaction } from "./txn/txn.ts";
 import { type Call, describe, localObject, type Subject } from "./subject.ts";
+import { appendToLogs } from "./logs/append.ts";
 
 type Options = WriteOptions & { readonly waitMs?: number };
 
@@ -119,7 +120,7 @@ function operationNamed(subject: Subject, method: string): Operation {
 const appendCall = writeCall(
   "append",
   (context, { names, records }: { names: readonly string[]; records: readonly Content[] }, options) =>
-    new Logs(context).append(names, records, options),
+    appendToLogs(context, names, records, options),
 );
 
 const multicastCall = writeCall("multicast", sendMessage);

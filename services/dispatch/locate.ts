@@ -7,9 +7,8 @@ import type { Context } from "../call/context.ts";
 import { parseGroup, parseGroups } from "../call/parse.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { groupOfAdded } from "../kv/added.ts";
-import { catalogGroup, hasCatalog } from "../log/catalog_calls.ts";
+import { catalogGroup } from "../log/catalog_calls.ts";
 import { find, knownLog, withoutConsistency } from "../log/find.ts";
-import { checkNames } from "../log/logs.ts";
 import { defaultGroup } from "../log/placement.ts";
 import { parseKey } from "../machines/keys.ts";
 import { positionDigits } from "../machines/txn/ranges.ts";
@@ -18,6 +17,8 @@ import { optionsIn } from "../operations/operation.ts";
 import { partsOf } from "../txn/ranges.ts";
 import { rangeOf, type Step, stores } from "../txn/steps.ts";
 import type { Call } from "./subject.ts";
+import { hasCatalog } from "./logs/catalog.ts";
+import { checkNames } from "./logs/append.ts";
 
 /** The groups that the serving node must replicate. None if any node can serve the call, or report its error. */
 type Groups = readonly GroupId[];

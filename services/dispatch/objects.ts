@@ -9,7 +9,7 @@ import type { Context } from "../call/context.ts";
 import { Partitions, partitionsOf } from "../call/partitions.ts";
 import { passedByAll } from "../call/strict.ts";
 import { asOf, pageAsOf, positionAt } from "../kv/as_of.ts";
-import { deleteRange } from "../kv/delete_range.ts";
+import { deleteRange } from "./gather/delete_range.ts";
 import { KvEntry } from "../kv/entry.ts";
 import { gatherCount, gatherPage } from "./gather/reads.ts";
 import { revert } from "./gather/revert.ts";
@@ -26,7 +26,7 @@ import { type Invoker, Runner, runOn } from "../operations/operation.ts";
 import { consume } from "../queue/consume.ts";
 import { tail } from "./gather/tail.ts";
 import { Dispatcher } from "./dispatcher.ts";
-import { localKv } from "./subject.ts";
+import { IncrementingKv } from "./txn/increment.ts";
 
 export function dispatched(
   context: Context,
@@ -53,7 +53,7 @@ export function clusterKv(context: Context): api.Kv | null {
   const limits = { ...context.limits, valueBytesMax: clusterValueBytesMax };
   // A copy would call the context's getters before their values exist.
   const widened: Context = Object.create(context, { limits: { value: limits } });
-  return new DispatchedKv(context, partitions, new Runner(localKv(widened, partitions)));
+  return new DispatchedKv(context, partitions, new Runner(new IncrementingKv(widened, partitions)));
 }
 
 class DispatchedKv extends InvokedKv {

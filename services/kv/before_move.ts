@@ -2,13 +2,12 @@
  * Reads one key at a position before its arrival in its group. The first change after the position has the entry that it
  * replaced. If no former owner made one, the entry is the one that arrived.
  */
-import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import { hasGroup } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
+import type { KeySpan, Replaced } from "../call/anywhere.ts";
 import { executed } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
-import { peerCall } from "../call/peers/operations.ts";
 import { passed } from "../call/ready.ts";
 import type { Arrival } from "../machines/kv/arrivals.ts";
 import { compactedError } from "../machines/kv/historical_entries.ts";
@@ -23,10 +22,7 @@ interface Lookup {
   readonly after: Position;
 }
 
-/** Null if the key did not change. */
-type Replaced = { readonly entry: Stored | null } | null;
-
-const what = (): string => "read this key before its move";
+export const readingBeforeMove = (): string => "read this key before its move";
 
 /** Like `readAt`. Renewals between the position and the move are not undone. */
 export function readAcrossMoves(
@@ -61,26 +57,20 @@ async function replacedBefore(
   if (group === null || !hasGroup(context.orderer.topology, group)) {
     throw compactedError(lookup.after, until, true);
   }
-  const calling = { what, options, avoidsLag: true };
-  return await context.peers.call(replacedCall, [group], { ...lookup, group, until }, calling);
+  return await context.anywhere.replaced({ ...lookup, group, until }, options);
 }
 
-const replacedCall = peerCall(
-  "replaced",
-  async (
-    context,
-    { group, key, after, until }: Lookup & { readonly group: GroupId; readonly until: Position },
-    options,
-  ): Promise<Replaced> => {
-    const { replica, machine } = context.replicas.kv(group);
-    await passed(context, replica, until, options, what);
-    await executed(context, replica, keyClaim(key), until, options, what);
-    const arrival = firstArrival(machine, { key, after });
-    if (arrival !== undefined && comparePositions(arrival.at, until) < 0) {
-      const earlier = await replacedBefore(context, arrival, { key, after }, options);
-      return earlier ?? await replacedCall.run(context, { group, key, after: arrival.at, until }, options);
-    }
-    const entry = await machine.replaced(key, after, until);
-    return entry === undefined ? null : { entry };
-  },
-);
+/** Runs at a replica of the former group, which may itself have received the key from another. */
+export async function replacedIn(context: Context, span: KeySpan, options: CallOptions): Promise<Replaced> {
+  const { group, key, after, until } = span;
+  const { replica, machine } = context.replicas.kv(group);
+  await passed(context, replica, until, options, readingBeforeMove);
+  await executed(context, replica, keyClaim(key), until, options, readingBeforeMove);
+  const arrival = firstArrival(machine, span);
+  if (arrival !== undefined && comparePositions(arrival.at, until) < 0) {
+    const earlier = await replacedBefore(context, arrival, { key, after }, options);
+    return earlier ?? await replacedIn(context, { ...span, after: arrival.at }, options);
+  }
+  const entry = await machine.replaced(key, after, until);
+  return entry === undefined ? null : { entry };
+}

@@ -6,7 +6,6 @@ import type {
   DeleteResult,
   Entry,
   IdempotentOptions,
-  Incremented,
   Key,
   Kv,
   KvReadOptions,
@@ -14,7 +13,6 @@ import type {
   ReadOptions,
   Refused,
   RenewResult,
-  Txn,
   Value,
   Version,
   WriteOptions,
@@ -61,22 +59,21 @@ import { checkTtl } from "./ttl.ts";
 import type { Reply } from "../machines/machine.ts";
 import { checkTimed, unixMs } from "../call/time.ts";
 import type { GroupId, Micros } from "../../core/ids.ts";
-import { assert } from "../../core/assert.ts";
 import { deadlineAfter } from "../machines/kv/deadlines.ts";
 
-/** The others span groups or consist of other calls: see dispatch/objects.ts. */
-type OnOneKey = Omit<Kv, "getMany" | "deleteRange" | "revert" | "lock" | "scan" | "list" | "count" | "watch">;
+/** The others span groups or consist of other calls: see dispatch/objects.ts and dispatch/txn/increment.ts. */
+type OnOneKey = Omit<
+  Kv,
+  "getMany" | "increment" | "deleteRange" | "revert" | "lock" | "scan" | "list" | "count" | "watch"
+>;
 
 export class KvStore implements OnOneKey {
   readonly #context: Context;
   readonly #partitions: Partitions;
-  readonly #newTxn: (what: () => string) => Txn;
 
-  /** `newTxn` starts the transaction behind `increment`. It is passed in because transactions build on this folder. */
-  constructor(context: Context, partitions: Partitions, newTxn: (what: () => string) => Txn) {
+  constructor(context: Context, partitions: Partitions) {
     this.#context = context;
     this.#partitions = partitions;
-    this.#newTxn = newTxn;
   }
 
   async get(key: Key, options?: KvReadOptions): Promise<Entry | null> {
@@ -138,17 +135,6 @@ export class KvStore implements OnOneKey {
       ...expiryOf(this.#context, reply.position, ttl),
       ...replayed(reply),
     };
-  }
-
-  async increment(key: Key, by?: number | bigint, options?: LastingOptions): Promise<Incremented> {
-    const what = (): string => `increment ${quoted(this.#key(key))}`;
-    const txn: Txn = this.#newTxn(what);
-    const result = await txn.increment(key, by, options).commit(options);
-    assert(result.ok, "Cannot fail a check: an increment has none");
-    const outcome = result.results[0];
-    assert(outcome?.kind === "number", "Cannot return an increment: its result is no number");
-    const { kind: _, ...counted } = outcome;
-    return { ...counted, version: result.position, ...replayed(result) };
   }
 
   async renew(key: Key, version: Version, ttlMs: number, options?: CallOptions): Promise<RenewResult> {
@@ -310,7 +296,7 @@ function condition(options: WriteOptions | undefined): Condition {
   return version === undefined ? "always" : version === null ? "absent" : parseAfter(version);
 }
 
-function quoted(key: string): string {
+export function quoted(key: string): string {
   return JSON.stringify(binaryText(key));
 }
 

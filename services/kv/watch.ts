@@ -45,15 +45,16 @@ export interface Watched extends StallOptions {
   readonly onEnd?: (position: Position) => void;
   /** The groups have just confirmed `after` as their current position. */
   readonly isCurrent?: boolean;
-  /**
-   * Returns null for a group that is read on this node, which is the default. `passed`: it has been read here so far, up
-   * to this position.
-   */
-  readonly remote?: (
-    group: GroupId,
-    merger: Merger<KeyChange>,
-    passed?: Position,
-  ) => GroupSource<KeyChange> | null;
+  /** Without it, all groups are read on this node. */
+  readonly sources?: OtherSources;
+}
+
+/** Where the caller has a group read, if not on this node. */
+export interface OtherSources {
+  /** Returns null for a group that is read on this node. `passed`: it has been read here so far, up to this position. */
+  open(group: GroupId, merger: Merger<KeyChange>, passed?: Position): GroupSource<KeyChange> | null;
+  /** Whether the group should no longer be read on this node. */
+  avoids(group: GroupId): boolean;
 }
 
 /** Streams the changes in this node's replica of one group. Without `owned`, it need not own the keys. */
@@ -109,7 +110,7 @@ export class Changes {
   /** `feed` takes from this, and stops it. */
   open(feed: Feed<Change>): void {
     const [context, merger] = [this.#context, this.#merger];
-    const { keys, owned, after, until, isCurrent = false, remote } = this.#watched;
+    const { keys, owned, after, until, isCurrent = false, sources } = this.#watched;
     this.#feed = feed;
     feed.guard(() => {
       if (feed.hasEnded) return;
@@ -117,7 +118,7 @@ export class Changes {
       if (!isCurrent) this.#cancelHistoryCheck = followHistory(context, after, (error) => feed.fail(error));
       for (const group of owned.keys()) {
         if (feed.hasEnded) return;
-        let source = remote?.(group, merger) ?? null;
+        let source = sources?.open(group, merger) ?? null;
         if (source === null) {
           const hosted = context.replicas.kv(group);
           // The group may have evicted the position, since it has only the changes after the arrival.
@@ -133,8 +134,8 @@ export class Changes {
         merger.sources.push(source);
       }
       context.remaps.add(this.#checkOwners);
-      if (remote !== undefined && this.#local.length > 0 && !feed.hasEnded) {
-        this.#cancelLagPoll = context.lagPoll.listen(feed.guard(() => this.#leaveLagging()));
+      if (sources !== undefined && this.#local.length > 0 && !feed.hasEnded) {
+        this.#cancelLagPoll = context.lagPoll.listen(feed.guard(() => this.#leaveLagging(sources)));
       }
       if (this.#watched.onStalled !== undefined) this.#pollForStall();
       this.#checkOwners();
@@ -227,20 +228,20 @@ export class Changes {
   }
 
   /** Continues at another node for each lagging replica that has nothing left to emit. */
-  #leaveLagging(): void {
-    const { after, remote } = this.#watched;
-    const { peers, upgraded } = this.#context;
+  #leaveLagging(sources: OtherSources): void {
+    const { after } = this.#watched;
+    const { upgraded } = this.#context;
     const merger = this.#merger;
     for (const local of [...this.#local]) {
       if (this.#feed!.hasEnded || this.#hasMoved) return;
       // The replica may have passed changes of another group, so only the emitted position is safe to continue from.
       if (this.#isBetweenOwners(local) || this.#hasArrivals(local.hosted)) {
-        if (peers.lags(local.group) && upgraded.reached(3)) this.interrupt();
+        if (sources.avoids(local.group) && upgraded.reached(3)) this.interrupt();
         continue;
       }
       if (local.head !== null || local.isLost) continue;
       this.#refuseLost(local.hosted.machine);
-      const source = remote!(local.group, merger, latest(after, local.passed));
+      const source = sources.open(local.group, merger, latest(after, local.passed));
       if (source === null) continue;
       local.stop();
       this.#local.splice(this.#local.indexOf(local), 1);

@@ -12,8 +12,9 @@ import { ready } from "../call/ready.ts";
 import { catalogService } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import { checkStrict, passedByAll } from "../call/strict.ts";
-import type { Catalog, Moved } from "../machines/log/catalog.ts";
+import { type Catalog, encodeRemove, type Moved, type RemoveResult } from "../machines/log/catalog.ts";
 import { copyCatalog } from "./catalog_move.ts";
+import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
 
 /**
  * Whether this node knows that the first group's catalog is sealed. From then on, each log's group stores its
@@ -26,11 +27,6 @@ export function hasLeftFirstGroup({ replicas }: Context): boolean {
 /** Until the catalog has moved to the configuration group, only the replicas of the first group can look up logs. */
 export function catalogGroup({ replicas: { catalogs, firstGroup } }: Context): GroupId | undefined {
   return catalogs.get(metaId)?.machine.hasMoved ? undefined : firstGroup;
-}
-
-export function hasCatalog(context: Context): boolean {
-  const group = catalogGroup(context);
-  return group === undefined || context.peers.has(group);
 }
 
 /** Returns the catalog once it may serve a read of this consistency. */
@@ -80,6 +76,17 @@ export async function orderInCatalog<R extends { readonly kind: string }>(
   const position = context.replicas.position();
   await passedByAll(context, position, "applied", what, options);
   return { ...reply, position } as Done;
+}
+
+/** Removes a log that its group has deleted from the catalog. */
+export async function removeFromCatalog(
+  context: Context,
+  { name }: Pick<Homed, "name">,
+  what: () => string,
+  options: IdempotentOptions | undefined,
+): Promise<Position> {
+  const bytes = encodeRemove(plainName(name), generationOf(name));
+  return (await orderInCatalog<RemoveResult>(context, { bytes, what, options })).position;
 }
 
 /** Returns a position at which a session read sees both this node's current catalog and `other`. */

@@ -7,9 +7,6 @@ import { hasGroup, isOpen, metaId, nextGroupOf } from "../../core/topology.ts";
 import type { CallOptions, GenerationOptions, IdempotentOptions, ReadOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { carrying, effectsOf } from "../call/effects.ts";
-import { order } from "../call/order.ts";
-import { orderAt } from "../call/order_at.ts";
-import { peerCall } from "../call/peers/operations.ts";
 import { polled } from "../call/polled.ts";
 import { readable } from "../call/blocked.ts";
 import { logClaim } from "../machines/parking/claims.ts";
@@ -35,7 +32,8 @@ export async function find(context: Context, name: string, options: ReadOptions 
   return await listed(context, name, options) ?? notFound(name);
 }
 
-function listed(
+/** Like `find`, but undefined for an unknown name. */
+export function listed(
   context: Context,
   name: string,
   options: ReadOptions | undefined,
@@ -58,7 +56,8 @@ export function knownLog(
   return (own?.hasMoved ? own : catalogs.get(firstGroup)?.machine)?.find(name);
 }
 
-async function lookUp(
+/** Like `listed`, but always waits until the catalog may serve a read of this consistency. */
+export async function lookUp(
   context: Context,
   name: string,
   options: ReadOptions | undefined,
@@ -85,7 +84,7 @@ export function isLost(
   return true;
 }
 
-function finding(name: string): () => string {
+export function finding(name: string): () => string {
   return () => `find log "${name}"`;
 }
 
@@ -127,65 +126,16 @@ export async function findAgain(
   return found === undefined || found.name === predecessor.name ? notFound(name) : found;
 }
 
-/**
- * For a log that its group has refused as moved. Waits until the catalog lists it anew or the move is cancelled, and
- * returns what the name refers to then. Throws `timeout`.
- */
-export async function relocated(
-  context: Context,
-  log: Homed,
-  options: CallOptions | undefined,
-): Promise<Homed | undefined> {
-  const name = plainName(log.name);
-  if (context.peers.has(log.home)) await moveEnded(context, log, options);
-  else if (!isListedAnew(context, log) && await refusalAt(context, log, options) !== null) {
-    return await lookUp(context, name, options);
-  }
-  return await listed(context, name, options);
-}
-
-function moveEnded(context: Context, log: Homed, options: CallOptions | undefined): Promise<void> {
+/** Waits until the catalog lists the log anew, or this node's replica has it back. */
+export function moveEnded(context: Context, log: Homed, options: CallOptions | undefined): Promise<void> {
   const what = (): string => `use log "${plainName(log.name)}", which is moving to another group`;
   const isBack = (): boolean => context.replicas.logs.get(log.home)?.machine.isElsewhere(log.name) !== true;
   return polled(context, what, options, () => isBack() || isListedAnew(context, log));
 }
 
-function isListedAnew(context: Context, { name, moved }: Homed): boolean {
+export function isListedAnew(context: Context, { name, moved }: Homed): boolean {
   const now = knownLog(context, plainName(name));
   return now?.name !== name || (now.moved?.count ?? 0) > (moved?.count ?? 0);
-}
-
-/** Waits for a move that is in its last steps. */
-const refusalCall = peerCall("log.refusal", async (context, log: Homed, options): Promise<Refusal | null> => {
-  const { replica, machine } = context.replicas.log(log.home);
-  await ready(context, replica, options, finding(plainName(log.name)));
-  if (machine.isElsewhere(log.name)) await moveEnded(context, log, options);
-  return machine.refusal(log.name);
-});
-
-function refusalAt(context: Context, log: Homed, options: CallOptions | undefined): Promise<Refusal | null> {
-  return context.peers.call(refusalCall, [log.home], log, { what: finding(plainName(log.name)), options });
-}
-
-/**
- * For a command with several parts, whose result does not name the log that was refused. Returns the log, or what its
- * name refers to after a deletion or move. Throws `not-found`.
- */
-export async function checked(
-  context: Context,
-  log: Homed,
-  options: CallOptions | undefined,
-): Promise<Homed> {
-  const name = plainName(log.name);
-  if (isListedAnew(context, log)) return await find(context, name, options);
-  const isLocal = context.peers.has(log.home) || !context.peers.isReady;
-  const refusal = isLocal
-    ? context.replicas.log(log.home).machine.refusal(log.name)
-    : await refusalAt(context, log, options);
-  if (refusal === null) return log;
-  if (refusal.kind === "gone") return await findAgain(context, log, options);
-  return await (isLocal ? relocated(context, log, options) : lookUp(context, name, options)) ??
-    notFound(name);
 }
 
 /** Finds the log that a call is about. */
@@ -213,7 +163,7 @@ async function successor(
     if (generation !== undefined) throw deleted(name);
     return await findAgain(context, log, options);
   }
-  const next = await relocated(context, log, withoutConsistency(options));
+  const next = await context.anywhere.relocated(log, withoutConsistency(options));
   if (generation !== undefined && next?.name !== log.name) throw deleted(name);
   return next ?? notFound(name);
 }
@@ -288,18 +238,11 @@ export function orderIn<R extends { readonly kind: string } = LogResult>(
   log: Homed,
   { service = logService, encode, what, options }: LogCommand,
 ): Promise<Reply<Exclude<R, BadRequest>>> {
-  const { peers, replicas } = context;
-  const { home: group } = log;
   const bytes = encode(log);
   const identity = log.moved === undefined || options?.idempotencyKey === undefined
     ? bytes
     : encode(asCreated(log));
-  if (peers.isNeeded && !peers.has(group) && peers.isReady) {
-    const step = { service, group, bytes, what: what(), ...identity !== bytes && { identity } };
-    return orderAt<R>(context, step, true, options);
-  }
-  replicas.log(group);
-  return order<R>(context, { service, group, bytes, identity, what, options });
+  return context.anywhere.orderForLog<R>({ service, group: log.home, bytes, identity, what, options });
 }
 
 function isRefusal(result: { readonly kind: string }): result is Refusal {

@@ -1,18 +1,12 @@
 /** Tells the readers of a log when a recovery or a restore has given their offsets to other records. */
 import type { GroupId } from "../../core/ids.ts";
-import { comparePositions, type Position } from "../../core/position.ts";
+import { comparePositions } from "../../core/position.ts";
 import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { factsCall } from "../call/facts.ts";
 import { parseAfter } from "../call/parse.ts";
 import { lostError } from "../machines/kv/losses.ts";
 import { plainName } from "../machines/log/command.ts";
 import type { Found } from "./find.ts";
-
-const lossAtCall = factsCall(
-  "losses.at",
-  ({ replicas }, group, position: Position) => replicas.kv(group).machine.losses.between(position) ?? null,
-);
 
 /** Throws `compacted` if a reader at this position may have seen records whose offsets a recovery has given to others. */
 export function refuseLostRecords({ replicas }: Context, home: GroupId, name: string, after: Version): void {
@@ -25,7 +19,7 @@ export function refuseLostRecords({ replicas }: Context, home: GroupId, name: st
  * The position alone does not tell then: the reader's last record must also have been written after it.
  */
 export function refuseRewrittenRecords(
-  { replicas, orderer, peers, upgraded }: Context,
+  { replicas, orderer, anywhere, upgraded }: Context,
   log: Found,
   from: number,
   after: Version,
@@ -47,7 +41,7 @@ export function refuseRewrittenRecords(
       // A reader that has never met a group must not depend on it.
       const former = recovered.filter(({ id }) => id === position.group || id === last?.position.group);
       for (const { id: group } of former) {
-        const loss = await peers.call(lossAtCall, [group], { group, args: position }, { what, options });
+        const loss = await anywhere.lossAt(group, position, what, options);
         if (loss !== null) throw lostError(what(), loss);
       }
     },

@@ -2,6 +2,7 @@
  * Reads a log at this node's replica as it grows. Nothing is buffered for a slow reader: it reads from the machine at its
  * own pace, and gets `trimmed` if the log is trimmed past its offset.
  */
+import type { GroupId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
 import type { LogRecord, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
@@ -16,20 +17,25 @@ import { refuseLostRecords } from "./reused_offsets.ts";
 /** The size of a page, which is held until the reader has taken it. */
 export const tailPage = { limit: 64, bytes: 64 << 10 } as const;
 
+export interface TailReader {
+  /** Whether these groups are to be read on this node now. */
+  readsHere(groups: readonly GroupId[]): boolean;
+  /** Called inside `apply`, and while a replica lags. */
+  readonly changed: () => void;
+}
+
 export class LocalTail {
   readonly stop: () => void;
   readonly #context: Context;
   readonly #log: Found;
+  readonly #reader: TailReader;
 
-  /**
-   * Null unless this node has a usable replica of the log, in the history that has the reader's position `after`. `changed`
-   * is called inside `apply`, and while a replica lags.
-   */
+  /** Null unless this node has a usable replica of the log, in the history that has the reader's position `after`. */
   static open(
     context: Context,
     name: string,
     { generation, after }: { readonly generation: number; readonly after: Version },
-    changed: () => void,
+    reader: TailReader,
   ): LocalTail | null {
     const log = knownLog(context, name);
     const hosted = log && context.replicas.logs.get(log.home);
@@ -37,15 +43,17 @@ export class LocalTail {
     const { replica, machine } = hosted;
     if (formatPosition(replica.applied) < after || replica.gaps.has(parseAfter(after))) return null;
     refuseLostRecords(context, log.home, name, after);
-    const isUsable = replica.groups.every((group) => context.peers.serves(group)) &&
+    const isUsable = reader.readsHere(replica.groups) &&
       replica.withheld === null &&
       !context.orderer.isUnreliable(log.home) && hasArrived(context, log) && !machine.isElsewhere(log.name);
-    return isUsable ? new LocalTail(context, { ...log, ...hosted }, changed) : null;
+    return isUsable ? new LocalTail(context, { ...log, ...hosted }, reader) : null;
   }
 
-  private constructor(context: Context, log: Found, changed: () => void) {
+  private constructor(context: Context, log: Found, reader: TailReader) {
+    const { changed } = reader;
     this.#context = context;
     this.#log = log;
+    this.#reader = reader;
     const stops = [log.machine.watch(log.name, changed), context.lagPoll.listen(changed)];
     this.stop = () => stops.forEach((stop) => stop());
   }
@@ -59,9 +67,7 @@ export class LocalTail {
   read(from: number): LogRecord[] | Promise<LogRecord[]> | null {
     const { name, replica, machine } = this.#log;
     if (machine.isDeleted(name)) throw deleted(plainName(name));
-    if (machine.isElsewhere(name) || replica.groups.some((group) => this.#context.peers.lags(group))) {
-      return null;
-    }
+    if (machine.isElsewhere(name) || !this.#reader.readsHere(replica.groups)) return null;
     const { first, next } = machine.extent(name);
     // Another replica has served the last page.
     if (from > next) return null;

@@ -6,16 +6,7 @@ import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
 import { followingRedirects } from "../call/peers/redirects.ts";
-import { removeFromCatalog } from "../log/delete.ts";
-import {
-  checked,
-  find,
-  findToRead,
-  type Found,
-  knownLog,
-  orderAnywhere,
-  withoutConsistency,
-} from "../log/find.ts";
+import { find, findToRead, type Found, knownLog, orderAnywhere, withoutConsistency } from "../log/find.ts";
 import type { Logs } from "../log/logs.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
@@ -27,6 +18,7 @@ import { deadLettersOf, type Disposition, encodeSettle } from "../machines/queue
 import { failureOf, type JobId } from "./job.ts";
 import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
+import { removeFromCatalog } from "../log/catalog_calls.ts";
 
 /** A consumer and its log, as users name them. */
 export interface ConsumerRef {
@@ -173,7 +165,7 @@ async function createDeadLetters(
 /** False if the log has been deleted or has moved. The catalog then shows that. */
 async function exists(context: Context, log: Homed, options: CallOptions | undefined): Promise<boolean> {
   try {
-    const { name, home } = await checked(context, log, options);
+    const { name, home } = await context.anywhere.checked(log, options);
     return name === log.name && home === log.home;
   } catch (error) {
     if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;

@@ -18,7 +18,6 @@ import type { History } from "../machines/kv/history.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
-import { Transaction } from "../txn/txn.ts";
 import { type Attachment, EtcdKey } from "./etcd.ts";
 import { hasDeadline, lastDeadline } from "./expiry.ts";
 import { hold, release } from "./holds.ts";
@@ -213,7 +212,7 @@ async function differenceOf(
   });
   if (lockEntry.test(key)) return skip("lock");
   const partitions = partitionsOf(context.orderer.topology);
-  const kv = new KvStore(context, partitions, (what) => new Transaction(context, partitions, what));
+  const kv = new KvStore(context, partitions);
   const load = (key: string, at: Version): Promise<Entry | null> =>
     kv.get(binaryBytes(key), { ...options, at });
   const isEtcd = key.startsWith(keysPrefix);

@@ -1,5 +1,5 @@
 /**
- * The proposer's side of a check with `unrenewedSince` (docs/design/transactions.md). A renewal keeps the entry's version, and only a
+ * A check with `unrenewedSince` (docs/design/transactions.md). A renewal keeps the entry's version, and only a
  * replica's history knows when it happened. So one replica checks up to its own position, and the command checks from there.
  */
 import type { GroupId } from "../../core/ids.ts";
@@ -7,15 +7,11 @@ import { comparePositions, formatPosition, latest, type Position } from "../../c
 import type { CallOptions } from "../api.ts";
 import { executed } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
-import { peerCall } from "../call/peers/operations.ts";
 import { ready } from "../call/ready.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
-import type { Operation } from "../machines/txn/command.ts";
 import { deadlineSum, impossibleSum } from "../machines/txn/ranges.ts";
 import { type Step, what } from "./steps.ts";
-
-type RangeCheck = Operation & { readonly kind: "unchanged" };
 
 interface Asked {
   readonly group: GroupId;
@@ -35,35 +31,18 @@ export function requireRenewalChecks(
   return upgraded.check(() => "check for renewals", options, 4);
 }
 
-/** A check that is certain to fail is still ordered: the idempotency key may show an earlier commit. */
-export async function withDeadlines(
+/** The sum of the range's deadlines at this node's replica, or one that fails the check if an entry may have been renewed. */
+export async function unrenewedDeadlines(
   context: Context,
-  check: RangeCheck,
-  unrenewedSince: Position | undefined,
-  { signal, timeoutMs }: CallOptions = {},
-): Promise<RangeCheck> {
-  if (unrenewedSince === undefined) return check;
-  const { group, key: from, to, since } = check;
-  const asked = { group, range: { from, to }, unrenewedSince, after: latest(since, unrenewedSince) };
-  const options = { ...signal && { signal }, ...timeoutMs && { timeoutMs } };
-  const deadlines = await context.peers.call(deadlinesCall, [group], asked, {
-    what,
-    options,
-    avoidsLag: true,
-  });
-  return { ...check, deadlines };
+  { group, range, unrenewedSince, after }: Asked,
+  options: CallOptions,
+): Promise<number> {
+  const { replica, machine } = context.replicas.kv(group);
+  await ready(context, replica, { ...options, consistency: "session", after: formatPosition(after) }, what);
+  await executed(context, replica, rangeClaim(range), after, options, what);
+  const { history } = machine;
+  const knownFrom = latest(history.renewals.oldest, history.movedInAt(range.from, range.to));
+  let mayBeRenewed = comparePositions(knownFrom, unrenewedSince) > 0;
+  history.renewals.each(unrenewedSince, range, () => mayBeRenewed = true);
+  return mayBeRenewed ? impossibleSum : deadlineSum(machine, range);
 }
-
-const deadlinesCall = peerCall(
-  "txn.deadlines",
-  async (context, { group, range, unrenewedSince, after }: Asked, options): Promise<number> => {
-    const { replica, machine } = context.replicas.kv(group);
-    await ready(context, replica, { ...options, consistency: "session", after: formatPosition(after) }, what);
-    await executed(context, replica, rangeClaim(range), after, options, what);
-    const { history } = machine;
-    const knownFrom = latest(history.renewals.oldest, history.movedInAt(range.from, range.to));
-    let mayBeRenewed = comparePositions(knownFrom, unrenewedSince) > 0;
-    history.renewals.each(unrenewedSince, range, () => mayBeRenewed = true);
-    return mayBeRenewed ? impossibleSum : deadlineSum(machine, range);
-  },
-);

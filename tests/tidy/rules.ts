@@ -1,7 +1,7 @@
 /** The invariants of ARCHITECTURE.md about the source, as functions from the tree to violations. */
 import { marks } from "./marks.ts";
 import { eachSource, lineAt, resolve, type Source, type Tree, type Violation } from "./sources.ts";
-import { edgeOrder, importCycles, mutualFolders } from "./structure.ts";
+import { edgeOrder, importCycles, localServices, mutualFolders } from "./structure.ts";
 import { ports, sleeps, suites } from "./testing.ts";
 
 /**
@@ -358,6 +358,7 @@ export function links({ pages, paths, sources }: Tree): Violation[] {
 export const rules: Readonly<Record<string, (tree: Tree) => Violation[]>> = {
   "every import goes the way the layers go": imports,
   "every import in edge goes down its layers": edgeOrder,
+  "the services of one group do not ask where data is": localServices,
   "only edge/runtime names a runtime": runtimeNames,
   "core and services are pure": purity,
   "nodes and clients are given their time and randomness": givenTime,

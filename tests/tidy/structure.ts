@@ -1,6 +1,6 @@
 /** Rules about the product's import graph. */
 import { dirname } from "node:path/posix";
-import type { Source, Tree, Violation } from "./sources.ts";
+import { eachSource, lineAt, type Source, type Tree, type Violation } from "./sources.ts";
 
 const isProduct = ({ path }: Source): boolean => /^(core|services|edge)\//.test(path);
 
@@ -26,6 +26,26 @@ export function edgeOrder({ sources }: Tree): Violation[] {
         sentence: `Cannot import edge/${edgeLayers[other]}: it is above edge/${edgeLayers[own]}`,
       };
     });
+  });
+}
+
+/** The services that serve one group, on this node. */
+const oneGroup = /^services\/(kv\/|log\/|log\.ts|txn\/)/;
+
+/** The modules that choose a node, or call one. redirects.ts only has the errors with which a group refuses a call. */
+const routing = /^services\/(dispatch\/|move\/|call\/(peers\/(?!redirects)|order_at|facts))/;
+
+/** They neither ask whether a group is on this node, nor call a peer. */
+export function localServices({ sources }: Tree): Violation[] {
+  return eachSource(sources, ({ path, text, code, imports }, complain) => {
+    if (!oneGroup.test(path)) return;
+    const advice = "services/dispatch decides where a call runs; move this there, or use `context.anywhere`";
+    for (const { target, line } of imports) {
+      if (routing.test(target)) complain(line, `Cannot import ${target} here: ${advice}`);
+    }
+    for (const match of code.matchAll(/\b(peers|learns|followingRedirects)\b/g)) {
+      complain(lineAt(text, match.index), `Cannot use ${match[0]} here: ${advice}`);
+    }
   });
 }
 

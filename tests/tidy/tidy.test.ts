@@ -117,6 +117,27 @@ describe("tidy finds", () => {
     ]);
   });
 
+  test("a service of one group that asks where data is", () => {
+    const lines = [
+      "/** A, whose comment may name peers. */",
+      'import { peerCall } from "../call/peers/operations.ts";',
+      'import { gatherCount } from "../dispatch/gather/reads.ts";',
+      'import { keysMoving } from "../call/peers/redirects.ts";',
+      "export const isHere = context.peers.has(group);",
+      "export const isLearned = learns(orderer, group);",
+    ];
+    const text = `${lines.join("\n")}\n`;
+    for (const path of ["services/kv/a.ts", "services/log/a.ts", "services/txn/a.ts"]) {
+      expect(found({ [path]: text }).map((sentence) => sentence.split(" here: ")[0])).toEqual([
+        `${path}:2: Cannot import services/call/peers/operations.ts`,
+        `${path}:3: Cannot import services/dispatch/gather/reads.ts`,
+        `${path}:5: Cannot use peers`,
+        `${path}:6: Cannot use learns`,
+      ]);
+    }
+    expect(found({ "services/dispatch/a.ts": text })).toEqual([]);
+  });
+
   test("an import that goes up", () => {
     expect(found({ "core/a.ts": '/** A. */\nimport { b } from "../services/b.ts";\n' })).toEqual([
       'core/a.ts:2: Cannot import "../services/b.ts" in core/: it may only import core/',

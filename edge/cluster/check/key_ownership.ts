@@ -9,7 +9,7 @@ import {
   mergeKeys,
   ownKeys,
   settleMoves,
-} from "../../../services/kv/holdings.ts";
+} from "../../../services/move/keys/holdings.ts";
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import { binaryText } from "../../../services/memory/text.ts";
 import { type ClusterDocument, type KeyMove, movesOf } from "../document.ts";

@@ -7,7 +7,7 @@ import {
   type KeyHoldings,
   type KeySource,
   occupiedCall,
-} from "../../../services/kv/holdings.ts";
+} from "../../../services/move/keys/holdings.ts";
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import type { Arrival } from "../../../services/machines/kv/arrivals.ts";
 import type { MovingKeys } from "../../../services/machines/kv/moves.ts";

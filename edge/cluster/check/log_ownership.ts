@@ -4,7 +4,7 @@ import { groupName, metaId } from "../../../core/topology.ts";
 import { overtaken } from "../../../services/call/move_steps.ts";
 import { orderAt } from "../../../services/call/order_at.ts";
 import { catalogGroup } from "../../../services/log/catalog_calls.ts";
-import { assignLog, duplicateLog, lastBatchCall, recordCall } from "../../../services/log/holdings.ts";
+import { assignLog, duplicateLog, lastBatchCall, recordCall } from "../../../services/move/logs/holdings.ts";
 import { catalogService, logService } from "../../../services/machines/command.ts";
 import {
   type CatalogResult,

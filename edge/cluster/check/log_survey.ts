@@ -4,7 +4,12 @@ import { metaId } from "../../../core/topology.ts";
 import type { FactsCall } from "../../../services/call/facts.ts";
 import { closedSuccessor } from "../../../services/call/restoring.ts";
 import { catalogGroup } from "../../../services/log/catalog_calls.ts";
-import { catalogCall, type HeldLog, heldLogsCall, logsPerPage } from "../../../services/log/holdings.ts";
+import {
+  catalogCall,
+  type HeldLog,
+  heldLogsCall,
+  logsPerPage,
+} from "../../../services/move/logs/holdings.ts";
 import type { CatalogEntry } from "../../../services/machines/log/catalog_items.ts";
 import { generationOf, plainName, storedName } from "../../../services/machines/log/command.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";

@@ -5,7 +5,7 @@
 import type { Log, LogPage, LogRecord, TailOptions, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseFrom } from "../../log/offsets.ts";
-import { LocalTail, tailPage } from "../../log/tail.ts";
+import { LocalTail, tailPage, type TailReader } from "../../log/tail.ts";
 import { Feed } from "../../stream/feed.ts";
 import { persistently } from "./persistently.ts";
 
@@ -46,12 +46,15 @@ export function tail(
     [next, generation, position] = [read.next - read.records.length, read.generation!, read.position];
     return read.records;
   };
-  // The read is deferred until `apply` returns.
-  const changed = (): void => {
-    if (feed.hasPendingRead) Promise.resolve().then(() => feed.wake());
+  const reader: TailReader = {
+    readsHere: (groups) => groups.every((group) => context.peers.serves(group)),
+    // The read is deferred until `apply` returns.
+    changed: () => {
+      if (feed.hasPendingRead) Promise.resolve().then(() => feed.wake());
+    },
   };
   const readNext = (): void => {
-    local ??= LocalTail.open(context, log.name, { generation, after: position }, changed);
+    local ??= LocalTail.open(context, log.name, { generation, after: position }, reader);
     const records = local?.read(next) ?? null;
     if (records !== null) return records instanceof Promise ? waitFor(records) : turn(records);
     if (local !== null && local.position > position) position = local.position;

@@ -21,7 +21,7 @@ import { type Trail, trailOf } from "../../call/peers/trail.ts";
 import { KvEntry } from "../../kv/entry.ts";
 import { checkOwner } from "../../kv/owner.ts";
 import type { KeyChange } from "../../kv/local_changes.ts";
-import { Changes, isMoved, type Watched, watchGroup } from "../../kv/watch.ts";
+import { Changes, isMoved, type OtherSources, watchGroup } from "../../kv/watch.ts";
 import { type KeyRange, parseRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { groupedBy } from "../../memory/grouped.ts";
@@ -132,7 +132,7 @@ class Watcher {
       trail: owned.size === 1 ? this.#trail : undefined,
       repeatsCaughtUp: true,
     };
-    const remote: Watched["remote"] = (group, merger, passed) => {
+    const open: OtherSources["open"] = (group, merger, passed) => {
       if (isReadHere(context, group)) return null;
       const args = { keys, owned: owned.get(group)!, readsEntries: isCurrent };
       const from = passed && { after: boundary(context, formatPosition(passed)) };
@@ -150,7 +150,7 @@ class Watcher {
       until: former?.until,
       onEnd: (emitted) => void this.#followMove(emitted).catch(this.#fail),
       isCurrent,
-      remote,
+      sources: { open, avoids: (group) => context.peers.lags(group) },
       onStalled,
       readsEntries: isCurrent,
     });

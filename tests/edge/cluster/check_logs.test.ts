@@ -1,7 +1,7 @@
 /** A recovery brings groups and the catalog into line if they have missed the move, creation or deletion of a log. */
 import { expect, test } from "bun:test";
 import { start } from "../../../core/position.ts";
-import { assignLog } from "../../../services/log/holdings.ts";
+import { assignLog } from "../../../services/move/logs/holdings.ts";
 import { headerBytes, logMoveService } from "../../../services/machines/command.ts";
 import { encodeCopy } from "../../../services/machines/log/catalog.ts";
 import { opClear, opHandOver, opOwn, opReclaim } from "../../../services/machines/log/move_command.ts";

@@ -2,8 +2,7 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
-import { hasLeftFirstGroup, orderInCatalog } from "../../../services/log/catalog_calls.ts";
-import { removeFromCatalog } from "../../../services/log/delete.ts";
+import { hasLeftFirstGroup, orderInCatalog, removeFromCatalog } from "../../../services/log/catalog_calls.ts";
 import { find, orderIn } from "../../../services/log/find.ts";
 import { encodeCreate } from "../../../services/machines/log/catalog.ts";
 import { encodeDeleteLog, type Homed } from "../../../services/machines/log/command.ts";

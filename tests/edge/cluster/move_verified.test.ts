@@ -2,7 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { documentKey } from "../../../edge/cluster/document.ts";
 import { IdempotencyCopier } from "../../../services/call/idempotency_copier.ts";
-import { Copies } from "../../../services/kv/copies.ts";
+import { Copies } from "../../../services/move/keys/copies.ts";
 import { type Copy, Moves } from "../../../services/machines/kv/moves.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { LogMoves } from "../../../services/machines/log/moves.ts";

@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { CarillonWithAdmin } from "../../../mod.ts";
-import { logsPerBatch } from "../../../services/log/mover.ts";
+import { logsPerBatch } from "../../../services/move/logs/mover.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 import { elapse, until } from "../../harness/until.ts";

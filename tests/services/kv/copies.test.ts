@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { start } from "../../../core/position.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { Copies } from "../../../services/kv/copies.ts";
+import { Copies } from "../../../services/move/keys/copies.ts";
 import { defaultServiceLimits as limits } from "../../../services/limits.ts";
 import type { Copy } from "../../../services/machines/kv/moves.ts";
 import { settled } from "../../harness/sequencer.ts";

@@ -3,7 +3,7 @@ import { afterEach, expect, test } from "bun:test";
 import { type KeyRange, replaceTopology } from "../../../core/topology.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
-import type { KeyMove } from "../../../services/kv/mover.ts";
+import type { KeyMove } from "../../../services/move/keys/mover.ts";
 import {
   clearedPerCommand,
   encodeAdopt,

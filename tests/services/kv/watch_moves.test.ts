@@ -5,7 +5,7 @@ import { replaceTopology } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document.ts";
 import { switchKeys } from "../../../edge/cluster/keys.ts";
 import type { Change, Watch } from "../../../services/api.ts";
-import type { KeyMove } from "../../../services/kv/mover.ts";
+import type { KeyMove } from "../../../services/move/keys/mover.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 import { Arrivals, arrivalsMax } from "../../../services/machines/kv/arrivals.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";

@@ -1,6 +1,6 @@
 /** A cluster in which the test plays the reconciler, and can stop the driver of a log move before any of its commands. */
 import { formatPosition } from "../../../core/position.ts";
-import type { LogMoveTask } from "../../../services/log/mover.ts";
+import type { LogMoveTask } from "../../../services/move/logs/mover.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 import type { Services } from "../../../services/services.ts";
 import { settled } from "../../harness/sequencer.ts";

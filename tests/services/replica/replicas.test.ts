@@ -5,7 +5,6 @@ import { commandPosition } from "../../../core/position.ts";
 import { Prng } from "../../../core/prng.ts";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
 import { backupStream } from "../../../services/backup/source.ts";
-import { Logs } from "../../../services/log/logs.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import {
   catalogService,
@@ -19,6 +18,7 @@ import { createServices } from "../../../services/services.ts";
 import { settled } from "../../harness/sequencer.ts";
 import { servicesCluster, twoGroups } from "../../harness/services_cluster.ts";
 import { load } from "../../harness/services_load.ts";
+import { appendToLogs } from "../../../services/dispatch/logs/append.ts";
 
 test("replicas that received the same commands have the same state, however they arrived", async () => {
   for (const seed of [1, 2, 3]) {
@@ -167,7 +167,7 @@ test.each(["before", "after"])(
     const { machine } = node.context.replicas.catalog();
     const entry = { ...machine.find("a")!, ...when === "before" && { home: 9 } };
     using _ = spyOn(machine, "find").mockReturnValueOnce(entry);
-    const appending = new Logs(node.context).append(["a"], ["record"], undefined);
+    const appending = appendToLogs(node.context, ["a"], ["record"], undefined);
     entry.home = 9;
     expect(await appending).toMatchObject([{ log: "a", first: 0 }]);
   },

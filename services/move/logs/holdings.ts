@@ -1,18 +1,18 @@
 /** What a group and the catalog know about each log, and the steps that correct it after a loss of history. */
-import { CarillonError } from "../../core/errors.ts";
-import { describeHold } from "../call/upgraded.ts";
-import type { GroupId } from "../../core/ids.ts";
-import { formatPosition, start } from "../../core/position.ts";
-import type { Context } from "../call/context.ts";
-import { factsCall } from "../call/facts.ts";
-import { orderStep } from "../call/move_steps.ts";
-import { order } from "../call/order.ts";
-import { logMoveService, logService } from "../machines/command.ts";
-import type { CatalogEntry } from "../machines/log/catalog_items.ts";
-import { encodeAppend } from "../machines/log/command.ts";
-import { encodeStep, type MovingLog, opAssign } from "../machines/log/move_command.ts";
-import type { Holding } from "../machines/log/moves.ts";
-import { readCatalog } from "./catalog_calls.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { describeHold } from "../../call/upgraded.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { formatPosition, start } from "../../../core/position.ts";
+import type { Context } from "../../call/context.ts";
+import { factsCall } from "../../call/facts.ts";
+import { orderStep } from "../../call/move_steps.ts";
+import { order } from "../../call/order.ts";
+import { logMoveService, logService } from "../../machines/command.ts";
+import type { CatalogEntry } from "../../machines/log/catalog_items.ts";
+import { encodeAppend } from "../../machines/log/command.ts";
+import { encodeStep, type MovingLog, opAssign } from "../../machines/log/move_command.ts";
+import type { Holding } from "../../machines/log/moves.ts";
+import { readCatalog } from "../../log/catalog_calls.ts";
 
 export const logsPerPage = 5_000;
 const recordsPerCopy = 1_000;

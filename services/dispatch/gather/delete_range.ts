@@ -1,23 +1,18 @@
 /** `kv.deleteRange`: one command per group, or several if the range has many entries. */
-import { CarillonError, restated } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
-import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
-import { metaId } from "../../core/topology.ts";
-import type { CallOptions, DeletedRange, RangeDeleted } from "../api.ts";
-import type { Context } from "../call/context.ts";
-import { order } from "../call/order.ts";
-import { type Partitions, partitionsOf } from "../call/partitions.ts";
-import { peerCall } from "../call/peers/operations.ts";
-import { followingRedirects, keysMoving } from "../call/peers/redirects.ts";
-import { trailOf } from "../call/peers/trail.ts";
-import { kvService } from "../machines/command.ts";
-import { encodeErase } from "../machines/kv/command.ts";
-import { type KeyRange, parseErased } from "../machines/keys.ts";
-import type { KvResult } from "../machines/kv/outcome.ts";
-import { checkOwner } from "./owner.ts";
-import { remapped } from "./remapped.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
+import { metaId } from "../../../core/topology.ts";
+import type { CallOptions, DeletedRange, RangeDeleted } from "../../api.ts";
+import type { Context } from "../../call/context.ts";
+import { type Partitions, partitionsOf } from "../../call/partitions.ts";
+import { peerCall } from "../../call/peers/operations.ts";
+import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
+import { trailOf } from "../../call/peers/trail.ts";
+import { type KeyRange, parseErased } from "../../machines/keys.ts";
+import { checkOwner } from "../../kv/owner.ts";
+import { deletingRange as what, erase } from "../../kv/erase.ts";
 
-const what = (): string => "delete a range of keys";
 const notPassed = `Cannot ${what()} strictly: not every group has passed its position in time`;
 
 export async function deleteRange(
@@ -96,20 +91,3 @@ const eraseCall = peerCall(
     return step;
   },
 );
-
-/** Orders one command. Returns null, once the topology shows it, if some of the keys have left the group. */
-async function erase(
-  context: Context,
-  partitions: Partitions,
-  group: GroupId,
-  ranges: readonly KeyRange[],
-  options: CallOptions | undefined,
-): Promise<{ readonly count: number; readonly more: boolean; readonly position: Position } | null> {
-  const { moves } = context.replicas.kv(group).machine;
-  const command = { service: kvService, group, bytes: encodeErase(ranges), what, options };
-  const { result, position } = await order<KvResult>(context, command);
-  if (result.kind === "erased") return { count: result.count, more: result.more, position };
-  const key = ranges.map((range) => moves.leftOf(range)).find((key) => key !== null) ?? ranges[0]!.from;
-  await remapped(context, partitions, { key, group, what, options });
-  return null;
-}

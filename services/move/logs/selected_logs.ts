@@ -1,13 +1,14 @@
 /** Looks up the logs of a selection in the catalog. */
-import type { GroupId } from "../../core/ids.ts";
-import type { CallOptions } from "../api.ts";
-import type { Context } from "../call/context.ts";
-import { peerCall } from "../call/peers/operations.ts";
-import { prefixEnd } from "../machines/keys.ts";
-import type { Homed } from "../machines/log/command.ts";
-import { catalogGroup, hasCatalog, readCatalog } from "./catalog_calls.ts";
-import { defaultFailures } from "./names.ts";
-import type { LogSelection } from "./selection.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import type { CallOptions } from "../../api.ts";
+import type { Context } from "../../call/context.ts";
+import { peerCall } from "../../call/peers/operations.ts";
+import { prefixEnd } from "../../machines/keys.ts";
+import type { Homed } from "../../machines/log/command.ts";
+import { catalogGroup, readCatalog } from "../../log/catalog_calls.ts";
+import { defaultFailures } from "../../log/names.ts";
+import type { LogSelection } from "../../log/selection.ts";
+import { hasCatalog } from "../../dispatch/logs/catalog.ts";
 
 interface Filter {
   readonly group?: GroupId | undefined;

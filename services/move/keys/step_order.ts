@@ -2,13 +2,13 @@
  * Keeps the positions of a move's steps in the order in which they were taken. A backup reads both groups at one position,
  * and would lose or repeat the keys if it saw a later step without an earlier one.
  */
-import type { GroupId } from "../../core/ids.ts";
-import type { Position } from "../../core/position.ts";
-import { hasGroup } from "../../core/topology.ts";
-import type { Context } from "../call/context.ts";
-import { peerCall } from "../call/peers/operations.ts";
-import { passed, ready } from "../call/ready.ts";
-import { learns } from "../replica/replicas.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import type { Position } from "../../../core/position.ts";
+import { hasGroup } from "../../../core/topology.ts";
+import type { Context } from "../../call/context.ts";
+import { peerCall } from "../../call/peers/operations.ts";
+import { passed, ready } from "../../call/ready.ts";
+import { learns } from "../../replica/replicas.ts";
 
 const what = (): string => "move keys";
 

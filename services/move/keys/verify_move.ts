@@ -1,13 +1,13 @@
 /** Compares the entries of a moving range in its source and its target, by count and hash (docs/design/placement.md). */
-import type { GroupId } from "../../core/ids.ts";
-import { readable } from "../call/blocked.ts";
-import type { Context } from "../call/context.ts";
-import { checkNotCancelled, MoveMismatch, overtaken, pause } from "../call/move_steps.ts";
-import { peerCall } from "../call/peers/operations.ts";
-import { ready } from "../call/ready.ts";
-import type { Move } from "../machines/kv/moves.ts";
-import type { RangeDigest } from "../machines/kv/range_digests.ts";
-import { rangeClaim } from "../machines/parking/claims.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { readable } from "../../call/blocked.ts";
+import type { Context } from "../../call/context.ts";
+import { checkNotCancelled, MoveMismatch, overtaken, pause } from "../../call/move_steps.ts";
+import { peerCall } from "../../call/peers/operations.ts";
+import { ready } from "../../call/ready.ts";
+import type { Move } from "../../machines/kv/moves.ts";
+import type { RangeDigest } from "../../machines/kv/range_digests.ts";
+import { rangeClaim } from "../../machines/parking/claims.ts";
 
 /** Fewer keys are hashed in one go after the hand-over. */
 const preparedKeysMin = 4_096;

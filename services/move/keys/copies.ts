@@ -1,7 +1,7 @@
 /** Sends copies of entries to the target group of a move, preserving the order of each key's changes. */
-import type { Context } from "../call/context.ts";
-import { StepPipeline } from "../call/step_pipeline.ts";
-import type { Copy } from "../machines/kv/moves.ts";
+import type { Context } from "../../call/context.ts";
+import { StepPipeline } from "../../call/step_pipeline.ts";
+import type { Copy } from "../../machines/kv/moves.ts";
 
 /** Enough to share the target's syncs. */
 const inFlightMin = 64;

@@ -1,30 +1,30 @@
 /** Commits a transaction: finds the groups of its steps, and orders it in all of them at one position. */
-import { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
-import { formatPosition, type Position, start } from "../../core/position.ts";
-import { groupById, groupsReaching } from "../../core/topology.ts";
-import type { Entry, IdempotentOptions, TxnOutcome, TxnResult, Version } from "../api.ts";
-import type { Context } from "../call/context.ts";
-import { replayed } from "../call/idempotency.ts";
-import { KvEntry } from "../kv/entry.ts";
-import { groupOfAdded } from "../kv/added.ts";
-import type { Stored } from "../machines/kv/outcome.ts";
-import { checked, find, withoutConsistency } from "../log/find.ts";
-import type { Homed } from "../machines/log/command.ts";
-import { binaryBytes, binaryString } from "../memory/bytes.ts";
-import { binaryText } from "../memory/text.ts";
-import { awaitMove, firstMoved, load, loadAnywhere } from "./lookups.ts";
-import { learns } from "../replica/replicas.ts";
-import { countSince, partsOf } from "./ranges.ts";
-import { requireRenewalChecks, withDeadlines } from "./renewals.ts";
-import { distinctFailures, distinctResults } from "./replay.ts";
-import type { Content } from "../memory/content.ts";
-import { refuseNewKey } from "../call/new_keys.ts";
-import { orderParts } from "../call/order.ts";
-import type { Partitions } from "../call/partitions.ts";
-import { within } from "../call/ready.ts";
-import { txnService } from "../machines/command.ts";
-import { encodeTxn, groupsOf, type Known, type Operation } from "../machines/txn/command.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { formatPosition, type Position, start } from "../../../core/position.ts";
+import { groupById, groupsReaching } from "../../../core/topology.ts";
+import type { Entry, IdempotentOptions, TxnOutcome, TxnResult, Version } from "../../api.ts";
+import type { Context } from "../../call/context.ts";
+import { replayed } from "../../call/idempotency.ts";
+import { KvEntry } from "../../kv/entry.ts";
+import { groupOfAdded } from "../../kv/added.ts";
+import type { Stored } from "../../machines/kv/outcome.ts";
+import { find, withoutConsistency } from "../../log/find.ts";
+import type { Homed } from "../../machines/log/command.ts";
+import { binaryBytes, binaryString } from "../../memory/bytes.ts";
+import { binaryText } from "../../memory/text.ts";
+import { awaitMove, firstMoved, loadAnywhere } from "./lookups.ts";
+import { learns } from "../../replica/replicas.ts";
+import { partsOf } from "../../txn/ranges.ts";
+import { requireRenewalChecks } from "../../txn/renewals.ts";
+import { distinctFailures, distinctResults } from "../../txn/replay.ts";
+import type { Content } from "../../memory/content.ts";
+import { refuseNewKey } from "../../call/new_keys.ts";
+import { orderParts } from "../../call/order.ts";
+import type { Partitions } from "../../call/partitions.ts";
+import { within } from "../../call/ready.ts";
+import { txnService } from "../../machines/command.ts";
+import { encodeTxn, groupsOf, type Known, type Operation } from "../../machines/txn/command.ts";
 import {
   committed,
   forgotten,
@@ -34,15 +34,28 @@ import {
   readsTooMuch,
   rounded,
   unfit,
-} from "./errors.ts";
-import type { Done, TxnResult as Applied } from "../machines/txn/machine.ts";
-import { isSafe, parseExact } from "../machines/txn/numbers.ts";
+} from "../../txn/errors.ts";
+import type { Done, TxnResult as Applied } from "../../machines/txn/machine.ts";
+import { isSafe, parseExact } from "../../machines/txn/numbers.ts";
 import { isSameType, placeEtcd, splitEtcd } from "./etcd.ts";
-import { headOf, type KnownHead, rules } from "../machines/txn/updates.ts";
-import { isCheck, isComputed, rangeOf, reads, setsKey, type Step, Steps, what, writes } from "./steps.ts";
-import type { Reply } from "../machines/machine.ts";
-import type { Failed } from "../machines/txn/decision.ts";
-import { checkTimed, unixMs } from "../call/time.ts";
+import { headOf, type KnownHead, rules } from "../../machines/txn/updates.ts";
+import {
+  isCheck,
+  isComputed,
+  rangeOf,
+  reads,
+  setsKey,
+  type Step,
+  Steps,
+  what,
+  writes,
+} from "../../txn/steps.ts";
+import type { Reply } from "../../machines/machine.ts";
+import type { Failed } from "../../machines/txn/decision.ts";
+import { checkTimed, unixMs } from "../../call/time.ts";
+import { load } from "../../txn/load.ts";
+import { countSince, withDeadlines } from "./range_checks.ts";
+import { checked } from "../logs/relocation.ts";
 
 /** A version that no entry has. */
 const never: Position = start;

@@ -1,14 +1,15 @@
 /** Adds to a step of the etcd adapter what the replicas cannot know by themselves. */
-import { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
-import type { CallOptions } from "../api.ts";
-import type { Context } from "../call/context.ts";
-import { originAfterLosses } from "../losses/revisions.ts";
-import { keysPrefix, stamped, unstamped } from "../machines/kv/etcd_layout.ts";
-import type { Operation } from "../machines/txn/command.ts";
-import { readsHead } from "../machines/txn/etcd_action.ts";
-import { load, loadAnywhere } from "./lookups.ts";
-import type { Step } from "./steps.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import type { CallOptions } from "../../api.ts";
+import type { Context } from "../../call/context.ts";
+import { originAfterLosses } from "../../losses/revisions.ts";
+import { keysPrefix, stamped, unstamped } from "../../machines/kv/etcd_layout.ts";
+import type { Operation } from "../../machines/txn/command.ts";
+import { readsHead } from "../../machines/txn/etcd_action.ts";
+import { loadAnywhere } from "./lookups.ts";
+import type { Step } from "../../txn/steps.ts";
+import { load } from "../../txn/load.ts";
 
 export async function placeEtcd(
   context: Context,

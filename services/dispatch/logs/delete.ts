@@ -2,25 +2,26 @@
  * Deletes a log: first in its group, ordered with its appends, and then in the catalog. If that is
  * interrupted, the log already appears deleted, and the next `create` finishes the cleanup.
  */
-import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
-import type { IdempotentOptions, LogDeleted } from "../api.ts";
-import type { Context } from "../call/context.ts";
-import { parseIdempotencyKey, replayed } from "../call/idempotency.ts";
-import { order } from "../call/order.ts";
-import { ready } from "../call/ready.ts";
-import { catalogService } from "../machines/command.ts";
-import type { BadRequest, Reply } from "../machines/machine.ts";
+import { comparePositions, formatPosition, start } from "../../../core/position.ts";
+import type { IdempotentOptions, LogDeleted } from "../../api.ts";
+import type { Context } from "../../call/context.ts";
+import { parseIdempotencyKey, replayed } from "../../call/idempotency.ts";
+import { order } from "../../call/order.ts";
+import { ready } from "../../call/ready.ts";
+import { catalogService } from "../../machines/command.ts";
+import type { BadRequest, Reply } from "../../machines/machine.ts";
+import { encodeWhich, type Moved, type WhichResult } from "../../machines/log/catalog.ts";
 import {
-  encodeRemove,
-  encodeWhich,
-  type Moved,
-  type RemoveResult,
-  type WhichResult,
-} from "../machines/log/catalog.ts";
-import { catalogPosition, hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
-import { encodeDeleteLog, generationOf, type Homed, plainName, storedName } from "../machines/log/command.ts";
-import { isLost, knownLog, orderIn, relocated, withoutConsistency } from "./find.ts";
-import type { LogResult } from "../machines/log/outcome.ts";
+  catalogPosition,
+  hasLeftFirstGroup,
+  orderInCatalog,
+  readCatalog,
+  removeFromCatalog,
+} from "../../log/catalog_calls.ts";
+import { encodeDeleteLog, type Homed, storedName } from "../../machines/log/command.ts";
+import { isLost, knownLog, orderIn, withoutConsistency } from "../../log/find.ts";
+import type { LogResult } from "../../machines/log/outcome.ts";
+import { relocated } from "./relocation.ts";
 
 export async function deleteLog(
   context: Context,
@@ -49,17 +50,6 @@ export async function deleteLog(
     position: formatPosition(comparePositions(removed, position) > 0 ? removed : position),
     ...wasReplayed,
   };
-}
-
-/** Removes a log that its group has deleted from the catalog. */
-export async function removeFromCatalog(
-  context: Context,
-  { name }: Pick<Homed, "name">,
-  what: () => string,
-  options: IdempotentOptions | undefined,
-): Promise<Position> {
-  const bytes = encodeRemove(plainName(name), generationOf(name));
-  return (await orderInCatalog<RemoveResult>(context, { bytes, what, options })).position;
 }
 
 /** Resolves the log to delete. With an idempotency key, every retry resolves to the same generation. */

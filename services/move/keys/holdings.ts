@@ -1,15 +1,15 @@
 /** What a group knows about the keys that it holds, and the steps that correct it after a loss of history. */
-import type { GroupId } from "../../core/ids.ts";
-import { comparePositions, type Position, start } from "../../core/position.ts";
-import type { Context } from "../call/context.ts";
-import { factsCall } from "../call/facts.ts";
-import { IdempotencyCopier } from "../call/idempotency_copier.ts";
-import { orderStep, overtaken } from "../call/move_steps.ts";
-import { kvService } from "../machines/command.ts";
-import { amongKeys } from "../machines/idempotency/scope.ts";
-import type { KeyRange } from "../machines/keys.ts";
-import type { Arrival } from "../machines/kv/arrivals.ts";
-import { counterKey } from "../machines/kv/etcd_layout.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { comparePositions, type Position, start } from "../../../core/position.ts";
+import type { Context } from "../../call/context.ts";
+import { factsCall } from "../../call/facts.ts";
+import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
+import { orderStep, overtaken } from "../../call/move_steps.ts";
+import { kvService } from "../../machines/command.ts";
+import { amongKeys } from "../../machines/idempotency/scope.ts";
+import type { KeyRange } from "../../machines/keys.ts";
+import type { Arrival } from "../../machines/kv/arrivals.ts";
+import { counterKey } from "../../machines/kv/etcd_layout.ts";
 import {
   type Copy,
   encodeAdopt,
@@ -27,7 +27,7 @@ import {
   opOwn,
   opRemember,
   opRememberScoped,
-} from "../machines/kv/moves.ts";
+} from "../../machines/kv/moves.ts";
 import { Copies } from "./copies.ts";
 import { orderAfter } from "./step_order.ts";
 

@@ -2,15 +2,15 @@
  * Compares a batch of moving logs in its source and its target, by count and hash (docs/design/placement.md). Records never change, so
  * most are compared while the logs are in use.
  */
-import type { GroupId } from "../../core/ids.ts";
-import type { Context } from "../call/context.ts";
-import { checkNotCancelled, MoveMismatch, overtaken, pause } from "../call/move_steps.ts";
-import { peerCall } from "../call/peers/operations.ts";
-import { ready } from "../call/ready.ts";
-import { plainName } from "../machines/log/command.ts";
-import type { MovingLog } from "../machines/log/move_command.ts";
-import type { Extent } from "../machines/log/outcome.ts";
-import { Hash } from "../memory/hash.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import type { Context } from "../../call/context.ts";
+import { checkNotCancelled, MoveMismatch, overtaken, pause } from "../../call/move_steps.ts";
+import { peerCall } from "../../call/peers/operations.ts";
+import { ready } from "../../call/ready.ts";
+import { plainName } from "../../machines/log/command.ts";
+import type { MovingLog } from "../../machines/log/move_command.ts";
+import type { Extent } from "../../machines/log/outcome.ts";
+import { Hash } from "../../memory/hash.ts";
 
 const recordsPerPage = 1_000;
 /** Bytes that are hashed between two pauses, and for one call. */

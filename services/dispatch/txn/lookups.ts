@@ -1,54 +1,22 @@
 /** What a transaction reads before or between its attempts, from this node's replica or from another node's. */
-import type { GroupId } from "../../core/ids.ts";
-import type { CallOptions } from "../api.ts";
-import { readable } from "../call/blocked.ts";
-import type { Context } from "../call/context.ts";
-import type { Partitions } from "../call/partitions.ts";
-import { peerCall } from "../call/peers/operations.ts";
-import { ready, within } from "../call/ready.ts";
-import { remapped } from "../kv/remapped.ts";
-import { withoutConsistency } from "../log/find.ts";
-import type { KeyRange } from "../machines/keys.ts";
-import type { Stored } from "../machines/kv/outcome.ts";
-import { keyClaim } from "../machines/parking/claims.ts";
-import type { Operation } from "../machines/txn/command.ts";
-import { addedRange, movedKey } from "../machines/txn/ranges.ts";
-import { what as committing } from "./steps.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import type { CallOptions } from "../../api.ts";
+import type { Context } from "../../call/context.ts";
+import type { Partitions } from "../../call/partitions.ts";
+import { peerCall } from "../../call/peers/operations.ts";
+import { ready } from "../../call/ready.ts";
+import { remapped } from "../../kv/remapped.ts";
+import { withoutConsistency } from "../../log/find.ts";
+import type { KeyRange } from "../../machines/keys.ts";
+import type { Operation } from "../../machines/txn/command.ts";
+import { addedRange, movedKey } from "../../machines/txn/ranges.ts";
+import { what as committing } from "../../txn/steps.ts";
+import { loadCurrent, type Loaded, type Placed, type Wanted } from "../../txn/load.ts";
 
-/** The most that a content type adds to a stored value. */
-const typeBytesMax = 257;
 /** How often another node is asked whether keys have returned to its group. */
 const pollMs = 100;
 
-interface Placed {
-  readonly group: GroupId;
-  readonly key: string;
-}
-
-/** A value far above `bytesMax` is not loaded: 1 000 steps could name 1 GiB. */
-interface Wanted extends Placed {
-  readonly bytesMax: number;
-}
-
-type Loaded = Stored | "large" | null;
-
-/** Reads the entry as this node's replica has it now. */
-export async function load(
-  context: Context,
-  { group, key, bytesMax }: Wanted,
-  what: () => string,
-  options: CallOptions | undefined,
-): Promise<Loaded> {
-  const { machine } = context.replicas.kv(group);
-  if (bytesMax !== Infinity) {
-    const [found] = machine.sizes({ from: key, to: `${key}\0` }, 1);
-    if (found !== undefined && found[1] > bytesMax + typeBytesMax) return "large";
-  }
-  const entry = machine.read(key);
-  return entry instanceof Promise ? await within(context, what, withoutConsistency(options), entry) : entry;
-}
-
-/** A linearizable read of the entry. */
+/** Like `loadCurrent`, for a group that may have no replica here. */
 export function loadAnywhere(
   context: Context,
   wanted: Wanted,
@@ -59,18 +27,6 @@ export function loadAnywhere(
   return context.peers.serves(wanted.group)
     ? loadCurrent(context, wanted, what, rest)
     : context.peers.call(loadCall, [wanted.group], wanted, { what, options: rest, avoidsLag: true });
-}
-
-async function loadCurrent(
-  context: Context,
-  wanted: Wanted,
-  what: () => string,
-  options: CallOptions | undefined,
-): Promise<Loaded> {
-  const { replica } = context.replicas.kv(wanted.group);
-  await ready(context, replica, options, what);
-  await readable(context, replica, keyClaim(wanted.key), options, what);
-  return await load(context, wanted, what, options);
 }
 
 const loadCall = peerCall(

@@ -3,29 +3,28 @@
  * the records while clients use the logs, and blocks them only for the last records and the state of the queues. A
  * restarted move continues where the copy ends.
  */
-import { assert } from "../../core/assert.ts";
-import type { GroupId } from "../../core/ids.ts";
-import { mark } from "../../core/mark.ts";
-import { comparePositions, type Position, start } from "../../core/position.ts";
-import type { Context } from "../call/context.ts";
-import { IdempotencyCopier } from "../call/idempotency_copier.ts";
-import { checkNotCancelled, executedHere, orderStep, overtaken } from "../call/move_steps.ts";
-import { passed } from "../call/ready.ts";
-import { StepPipeline } from "../call/step_pipeline.ts";
-import { logMoveService } from "../machines/command.ts";
-import { amongLogs } from "../machines/idempotency/scope.ts";
-import { plainName } from "../machines/log/command.ts";
-import type { Reply } from "../machines/machine.ts";
-import { encodeRehome } from "../machines/log/catalog.ts";
-import * as command from "../machines/log/move_command.ts";
-import type { LogMoveResult } from "../machines/log/moves.ts";
-import type { Extent } from "../machines/log/outcome.ts";
-import { tombstoneOffset } from "../machines/log/tombstone.ts";
-import { logClaim } from "../machines/parking/claims.ts";
-import { orderInCatalog } from "./catalog_calls.ts";
-import { removeFromCatalog } from "./delete.ts";
+import { assert } from "../../../core/assert.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
+import { comparePositions, type Position, start } from "../../../core/position.ts";
+import type { Context } from "../../call/context.ts";
+import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
+import { checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/move_steps.ts";
+import { passed } from "../../call/ready.ts";
+import { StepPipeline } from "../../call/step_pipeline.ts";
+import { logMoveService } from "../../machines/command.ts";
+import { amongLogs } from "../../machines/idempotency/scope.ts";
+import { plainName } from "../../machines/log/command.ts";
+import type { Reply } from "../../machines/machine.ts";
+import { encodeRehome } from "../../machines/log/catalog.ts";
+import * as command from "../../machines/log/move_command.ts";
+import type { LogMoveResult } from "../../machines/log/moves.ts";
+import type { Extent } from "../../machines/log/outcome.ts";
+import { tombstoneOffset } from "../../machines/log/tombstone.ts";
+import { logClaim } from "../../machines/parking/claims.ts";
+import { orderInCatalog, removeFromCatalog } from "../../log/catalog_calls.ts";
 import { selectedLogs } from "./selected_logs.ts";
-import type { LogSelection } from "./selection.ts";
+import type { LogSelection } from "../../log/selection.ts";
 import { LogVerifier, notArrived } from "./verify_move.ts";
 
 /** Bounds the size of a step, and the work while clients wait. */

@@ -3,26 +3,26 @@
  * entries, then follows their changes, and blocks writers only for the final catch-up. A restarted move
  * copies only what still differs. It runs at a replica of the source, which need not replicate the target.
  */
-import { assert } from "../../core/assert.ts";
-import { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
-import { mark } from "../../core/mark.ts";
-import { comparePositions, parsePosition, type Position } from "../../core/position.ts";
-import type { Context } from "../call/context.ts";
-import { binaryString } from "../memory/bytes.ts";
-import { beforeRetry, checkNotCancelled, executedHere, orderStep, overtaken } from "../call/move_steps.ts";
-import { peerCall } from "../call/peers/operations.ts";
-import { ready } from "../call/ready.ts";
-import { executed, readable } from "../call/blocked.ts";
-import { contains, type KeyRange, overlap, within } from "../machines/keys.ts";
-import { amongKeys } from "../machines/idempotency/scope.ts";
-import { rangeClaim } from "../machines/parking/claims.ts";
-import { kvService } from "../machines/command.ts";
-import { mayLack } from "./arrived.ts";
+import { assert } from "../../../core/assert.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
+import { comparePositions, parsePosition, type Position } from "../../../core/position.ts";
+import type { Context } from "../../call/context.ts";
+import { binaryString } from "../../memory/bytes.ts";
+import { beforeRetry, checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/move_steps.ts";
+import { peerCall } from "../../call/peers/operations.ts";
+import { ready } from "../../call/ready.ts";
+import { executed, readable } from "../../call/blocked.ts";
+import { contains, type KeyRange, overlap, within } from "../../machines/keys.ts";
+import { amongKeys } from "../../machines/idempotency/scope.ts";
+import { rangeClaim } from "../../machines/parking/claims.ts";
+import { kvService } from "../../machines/command.ts";
+import { mayLack } from "../../kv/arrived.ts";
 import { Copies } from "./copies.ts";
-import type { Deadlines, DeadlinesView } from "../machines/kv/deadlines.ts";
-import { KvEntry } from "./entry.ts";
-import type { KvMachine } from "../machines/kv/machine.ts";
+import type { Deadlines, DeadlinesView } from "../../machines/kv/deadlines.ts";
+import { KvEntry } from "../../kv/entry.ts";
+import type { KvMachine } from "../../machines/kv/machine.ts";
 import {
   type Copy,
   encodeAdopt,
@@ -41,13 +41,13 @@ import {
   opRemember,
   opRememberScoped,
   opYield,
-} from "../machines/kv/moves.ts";
-import type { Stored } from "../machines/kv/outcome.ts";
-import { keepAliveRanges } from "../machines/kv/renewals.ts";
-import { IdempotencyCopier } from "../call/idempotency_copier.ts";
+} from "../../machines/kv/moves.ts";
+import type { Stored } from "../../machines/kv/outcome.ts";
+import { keepAliveRanges } from "../../machines/kv/renewals.ts";
+import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
 import { orderAfter } from "./step_order.ts";
 import { checkArrived, KeyVerifier } from "./verify_move.ts";
-import { watchGroup } from "./watch.ts";
+import { watchGroup } from "../../kv/watch.ts";
 
 /** The number of keys compared at a time. */
 const pageKeys = 1_000;

@@ -1,0 +1,52 @@
+/**
+ * The steps of a call that may need a second group, because a key or a log has moved. The services of one group ask for
+ * them here, and dispatch/anywhere.ts decides where they run.
+ */
+import type { GroupId } from "../../core/ids.ts";
+import type { Position } from "../../core/position.ts";
+import type { CallOptions, IdempotentOptions } from "../api.ts";
+import type { Loss } from "../machines/kv/losses.ts";
+import type { Stored } from "../machines/kv/outcome.ts";
+import type { Homed } from "../machines/log/command.ts";
+import type { BadRequest, Reply } from "../machines/machine.ts";
+
+export interface Anywhere {
+  /** The entry that the key's first change in a former group replaced. */
+  replaced(span: KeySpan, options: CallOptions): Promise<Replaced>;
+  /** Orders a command in a log's group. It must be idempotent if this node lacks that group. */
+  orderForLog<R extends { readonly kind: string }>(
+    command: HomeCommand,
+  ): Promise<Reply<Exclude<R, BadRequest>>>;
+  /**
+   * For a log that its group has refused as moved. Waits until the catalog lists it anew or the move is cancelled, and
+   * returns what the name refers to then. Throws `timeout`.
+   */
+  relocated(log: Homed, options: CallOptions | undefined): Promise<Homed | undefined>;
+  /**
+   * For a command with several parts, whose result does not name the log that was refused. Returns the log, or what its
+   * name refers to after a deletion or move. Throws `not-found`.
+   */
+  checked(log: Homed, options: CallOptions | undefined): Promise<Homed>;
+  /** The group's loss of history that covers the position, if any. */
+  lossAt(group: GroupId, position: Position, what: () => string, options: CallOptions): Promise<Loss | null>;
+}
+
+/** The changes that one group made to a key between two positions. */
+export interface KeySpan {
+  readonly group: GroupId;
+  readonly key: string;
+  readonly after: Position;
+  readonly until: Position;
+}
+
+/** Null if the key did not change. */
+export type Replaced = { readonly entry: Stored | null } | null;
+
+export interface HomeCommand {
+  readonly service: number;
+  readonly group: GroupId;
+  readonly bytes: Uint8Array;
+  readonly identity: Uint8Array;
+  readonly what: () => string;
+  readonly options: IdempotentOptions | undefined;
+}
