@@ -68,6 +68,19 @@ interface Scope {
   renewed?: Promise<string | null>;
 }
 
+/** What decides whether a request may be sent again. */
+interface Sending {
+  readonly isWrite: boolean;
+  readonly isKeyed: boolean;
+}
+
+/** One attempt of a request. */
+interface Attempt {
+  readonly node: Node;
+  /** Where an error in the response comes from. */
+  source: Source;
+}
+
 export class Transport {
   /** Must be closed before the transport. */
   readonly activities: Activities = new CallersActivities(warnOnce, () => this.#needsContext);
@@ -195,12 +208,13 @@ export class Transport {
       (call.waitMs === undefined ? 0 : checkDuration(call.waitMs, "waitMs"));
     const deadline = new Deadline(this.clock, call.signal, this.#closing, timeoutMs);
     try {
-      return await this.#exchange(call, deadline, attempts, async (answer, node) => {
+      return await this.#exchange(sendingOf(call), deadline, attempts, async (attempt) => {
+        const answer = await this.#ask(attempt, call, deadline);
         const bytes = await answer.bytes();
         if (answer.status >= 300 && !call.expected?.includes(answer.status)) {
           throw failureOf(answer, bytes, writes(call));
         }
-        if (answer.header("carillon-position") === null) throw foreign(node.url, writes(call));
+        if (answer.header("carillon-position") === null) throw foreign(attempt.node.url, writes(call));
         if (answer.status < 300 && writes(call)) effectsOf(call)?.add();
         return { status: answer.status, bytes, header: (name) => answer.header(name) };
       });
@@ -217,9 +231,10 @@ export class Transport {
   async #open(call: Call): Promise<Answer> {
     const deadline = new Deadline(this.clock, call.signal, this.#closing, timeoutOf(call));
     try {
-      const { answer, node } = await this.#exchange(call, deadline, null, async (answer, node) => {
+      const { answer, node } = await this.#exchange(sendingOf(call), deadline, null, async (attempt) => {
+        const answer = await this.#ask(attempt, call, deadline);
         if (answer.status >= 300) throw failureOf(answer, await answer.bytes(), writes(call));
-        return { answer, node };
+        return { answer, node: attempt.node };
       });
       deadline.disarm();
       return { ...answer, chunks: () => this.#chunks(answer, deadline, node) };
@@ -246,37 +261,27 @@ export class Transport {
       ...(write ? { body: new Uint8Array(await request.arrayBuffer()) } : {}),
     };
     this.#nearest?.poll();
-    const held = this.#scheduler?.flush(request.signal);
-    if (held !== undefined) await held;
-    const nodes = this.#nodes;
-    const attempts = new Attempts(nodes, this.#throttle, nodes.current, false, Infinity);
-    for (;;) {
-      const { node } = attempts;
-      const sentAt = this.clock.mono();
-      let sent = false;
-      try {
-        if (write && !nodes.isTrusted(node)) {
-          const deadline = new Deadline(this.clock, request.signal, this.#closing, defaultTimeoutMs);
-          await this.#probe(node, deadline).finally(() => deadline.clear());
-        }
-        sent = write;
+    // Only the caller limits the request. The timeout is that of a probe.
+    const deadline = new Deadline(this.clock, request.signal, this.#closing, defaultTimeoutMs);
+    deadline.disarm();
+    let { url } = this.#nodes.current;
+    try {
+      return await this.#exchange({ isWrite: write, isKeyed: false }, deadline, null, async ({ node }) => {
+        url = node.url;
         const response = await passUntil(
           request.signal,
           this.#closing,
-          (signal) => this.#pass(`${node.url}${pathname}${search}`, { ...outgoing, signal }),
+          (signal) => this.#pass(`${url}${pathname}${search}`, { ...outgoing, signal }),
         );
-        nodes.responded(node);
+        this.#nodes.responded(node);
         return response;
-      } catch (error) {
-        const unknown = sent && !neverSent(error);
-        if (this.closed) throw closed(unknown ? "unknown" : "none");
-        const failure = !sent && error instanceof CarillonError
-          ? error
-          : unreachable(node.url, error, unknown);
-        const next = request.signal.aborted ? failure : attempts.failed(failure, "connection", sentAt);
-        if (next instanceof CarillonError) throw next;
-        if (next > 0) await this.pause(next, request.signal);
-      }
+      });
+    } catch (error) {
+      // `fetch` reports an aborted request like a broken connection.
+      if (!(error instanceof CarillonError) || error.code !== "cancelled") throw error;
+      throw unreachable(url, error.cause, error.outcome === "unknown");
+    } finally {
+      deadline.clear();
     }
   }
 
@@ -325,32 +330,27 @@ export class Transport {
 
   /** Tries the nodes in turn. `earlier`: the attempts that the call has had in batches; null if it bypasses the scheduler. */
   async #exchange<T>(
-    call: Call,
+    { isWrite, isKeyed }: Sending,
     deadline: Deadline,
     earlier: Attempts | null,
-    read: (answer: Answer, node: Node) => Promise<T>,
+    send: (attempt: Attempt) => Promise<T>,
   ): Promise<T> {
     const held = earlier === null ? this.#scheduler?.flush(deadline.signal) : undefined;
     if (held !== undefined) await held;
     const nodes = this.#nodes;
-    const write = writes(call);
-    const keyed = call.idempotencyKey !== undefined;
     const attempts = earlier ??
-      new Attempts(nodes, this.#throttle, nodes.current, keyed, this.clock.mono() + deadline.ms);
+      new Attempts(nodes, this.#throttle, nodes.current, isKeyed, this.clock.mono() + deadline.ms);
     for (;;) {
       const { node } = attempts;
       const before = this.#ended(deadline, node, attempts.mayHaveApplied);
       if (before !== null) throw before;
       const sentAt = this.clock.mono();
       let sent = false;
-      let source: Source = "node";
+      const attempt: Attempt = { node, source: "node" };
       try {
-        if (write && !keyed && !nodes.isTrusted(node)) await this.#probe(node, deadline);
-        sent = write;
-        const answer = await this.#ask(node, call, deadline);
-        nodes.responded(node);
-        if (answer.header("carillon-via") !== null) source = "cluster";
-        const result = await read(answer, node);
+        if (isWrite && !isKeyed && !nodes.isTrusted(node)) await this.#probe(node, deadline);
+        sent = isWrite;
+        const result = await send(attempt);
         attempts.succeeded();
         return result;
       } catch (error) {
@@ -362,7 +362,7 @@ export class Transport {
         }
         if (ended !== null) throw attempts.ended(ended);
         const next = error instanceof CarillonError
-          ? attempts.failed(error, source, sentAt)
+          ? attempts.failed(error, attempt.source, sentAt)
           : attempts.failed(unreachable(node.url, error, unknown), "connection", sentAt);
         if (next instanceof CarillonError) throw next;
         if (next > 0) await sleep(this.clock.after, next, deadline.signal);
@@ -371,8 +371,8 @@ export class Transport {
   }
 
   /** If the request can fail over, this node gets only a share of the timeout, in case it hangs. */
-  async #ask(node: Node, call: Call, deadline: Deadline): Promise<Answer> {
-    const { url } = node;
+  async #ask(attempt: Attempt, call: Call, deadline: Deadline): Promise<Answer> {
+    const { node, node: { url } } = attempt;
     const { method, path, body, idempotencyKey, timeoutMs = defaultTimeoutMs, waitMs = 0 } = call;
     const nodes = !writes(call) || idempotencyKey !== undefined ? this.#nodes.all.length : 1;
     const share = nodes === 1 ? null : new Share(deadline, nodes, waitMs);
@@ -387,12 +387,15 @@ export class Transport {
     const { signal, ms } = share ?? deadline;
     const cancelPing = this.#pingBefore(node, ms, waitMs);
     try {
-      return await this.#sendFor(call)(`${url}${path}`, {
+      const answer = await this.#sendFor(call)(`${url}${path}`, {
         method,
         headers,
         signal,
         ...(body === undefined ? {} : { body }),
       });
+      this.#nodes.responded(node);
+      if (answer.header("carillon-via") !== null) attempt.source = "cluster";
+      return answer;
     } catch (error) {
       if (!share?.over) throw error;
       const outcome = !writes(call) || neverSent(error) ? "none" : "unknown";
@@ -473,6 +476,10 @@ export class Transport {
         return null;
     }
   }
+}
+
+function sendingOf(call: Call): Sending {
+  return { isWrite: writes(call), isKeyed: call.idempotencyKey !== undefined };
 }
 
 /** A node refuses such a path too, but URL normalization would turn it into another key's path first. */
