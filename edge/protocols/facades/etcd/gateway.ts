@@ -69,8 +69,9 @@ export class GatewayWire implements Wire {
     }
     const result = { ...toJson(withoutLast(type), message) as Values, [field.name]: [] };
     outbox.add(utf8.encode(JSON.stringify({ result }).slice(0, -"]}}".length)));
-    shared.forEach((item, at) => {
-      outbox.add(item.json ??= utf8.encode(JSON.stringify(toJson(field, item))));
+    const encodeEvent = (event: unknown): Uint8Array => utf8.encode(JSON.stringify(toJson(field, event)));
+    shared.forEach((event, at) => {
+      outbox.add(event.encoded("json", encodeEvent));
       outbox.add(at + 1 < shared.length ? comma : endOfList);
     });
     return outbox.written;

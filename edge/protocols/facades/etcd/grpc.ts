@@ -119,12 +119,11 @@ export class GrpcWire implements Wire {
     this.#respond();
     const outbox = this.#outbox ??= new Outbox(this.#exchange);
     const shared = sharedIn(type, message), { name } = lastField(type);
+    const encodeEvent = (event: unknown): Uint8Array => encode(type, { [name]: [event] } as never);
     let sharedBytes = 0;
-    for (const item of shared) {
-      sharedBytes += (item.protobuf ??= encode(type, { [name]: [item] } as never)).length;
-    }
+    for (const event of shared) sharedBytes += event.encoded("protobuf", encodeEvent).length;
     outbox.add(frame(shared.length === 0 ? type : withoutLast(type), message, sharedBytes));
-    for (const item of shared) outbox.add(item.protobuf!);
+    for (const event of shared) outbox.add(event.encoded("protobuf", encodeEvent));
     return outbox.written;
   }
 

@@ -1,24 +1,19 @@
 /** What a stream sends: messages that share encoded parts with other streams, and are written together. */
 import type { Exchange } from "../../../runtime/serve_rpc.ts";
 import { joined } from "../../../util/text.ts";
+import { SharedEvent } from "../../shared_event.ts";
 import type { Field, Type } from "../protobuf.ts";
 
-/** An item that many messages have in their last field, which is a list. Each kind of wire encodes it once. */
-export class Shared {
-  protobuf: Uint8Array | null = null;
-  json: Uint8Array | null = null;
-}
-
-const none: readonly Shared[] = [];
+const none: readonly SharedEvent[] = [];
 
 export function lastField(type: Type<unknown>): Field {
   return type.fields!().at(-1)!;
 }
 
-/** Empty unless the message's last field is a list of `Shared`. */
-export function sharedIn(type: Type<unknown>, message: unknown): readonly Shared[] {
+/** Empty unless the message's last field is a list of `SharedEvent`. */
+export function sharedIn(type: Type<unknown>, message: unknown): readonly SharedEvent[] {
   const last = (message as Record<string, unknown>)[lastField(type).name];
-  return Array.isArray(last) && last[0] instanceof Shared ? last : none;
+  return Array.isArray(last) && last[0] instanceof SharedEvent ? last : none;
 }
 
 const shortened = new WeakMap<Type<unknown>, Type<unknown>>();

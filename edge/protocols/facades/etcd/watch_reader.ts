@@ -2,13 +2,13 @@
 import type { Change, Version, Watch } from "../../../../services/api.ts";
 import { sleep } from "../../../../services/call/activities.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
+import { SharedEvent } from "../../shared_event.ts";
 import type { Encodable } from "../protobuf.ts";
 import { whenAvailable } from "../waiting.ts";
 import type { Facade } from "./call.ts";
 import { hasCode } from "./errors.ts";
 import { boundsOf, isCreation, keysPrefix, type StoredRange } from "./layout.ts";
 import type * as m from "./messages.ts";
-import { Shared } from "./outbox.ts";
 import { followedKeys, justBefore, type Revisions } from "./revisions.ts";
 
 /** A position, and the revision that the store had there. */
@@ -35,7 +35,7 @@ export const eventTypes = { put: 0, deletion: 1 } as const;
 /** What an event costs in memory, besides its keys and values. */
 const eventBytes = 256;
 
-export class Event extends Shared {
+export class Event extends SharedEvent {
   /** The stored key, as a binary string. */
   readonly key: string;
   readonly type: number;

@@ -94,7 +94,7 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
     // An item with an id has the key's last change at that position, whichever range is watched.
     if (server.changes.users < 2 || id === null || change.kind === "caught-up") return item();
     const { keyBytes } = change.kind === "put" ? change.entry : change;
-    return server.changes.get(`${format} ${id} ${binaryString(keyBytes)}`, item);
+    return server.changes.get(`${id} ${binaryString(keyBytes)}`, format, item);
   };
   // A piece costs more than a small change does, so it has all changes that are ready.
   const pieceOf = (first: Change, changes: Watch): Uint8Array => {

@@ -17,8 +17,8 @@ test("a change is encoded once for each format, and each watch still gets its ow
   const { get } = SharedItems.prototype;
   let encoded = 0;
   const spy = spyOn(SharedItems.prototype, "get").mockImplementation(
-    function (this: SharedItems, name, encode) {
-      return get.call(this, name, () => (encoded++, encode()));
+    function (this: SharedItems, name, format, encode) {
+      return get.call(this, name, format, () => (encoded++, encode()));
     },
   );
   try {
