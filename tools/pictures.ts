@@ -66,7 +66,7 @@ await page.shows(".matrix", /ms[^]*ms[^]*ms[^]*ms[^]*ms[^]*ms/);
 await write(demo.url, 15_000);
 await take(page, "health");
 
-await page.look({ ...view, height: 360 });
+await page.look({ ...view, height: 380 });
 await page.show("#/cluster");
 await page.shows(".facts", "Singapore");
 await take(page, "cluster");
