@@ -4,9 +4,6 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { format } from "node:util";
-import * as client from "../../client.ts";
-import * as library from "../../mod.ts";
-import * as server from "../../server.ts";
 import { Running } from "../harness/program.ts";
 import { Simulation } from "../harness/simulation/simulation.ts";
 import { Reader } from "./console.ts";
@@ -16,11 +13,10 @@ const root = join(import.meta.dir, "../..");
 const folder = mkdtempSync(join(tmpdir(), "carillon-guides-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-const modules = {
-  "@carillon/carillon": library,
-  "@carillon/carillon/client": client,
-  "@carillon/carillon/server": server,
-};
+/** The package's entry points, by the names that users import. They are loaded now, since that takes real time. */
+const modules: Record<string, unknown> = {};
+const { name, exports } = JSON.parse(readFileSync(join(root, "deno.json"), "utf8"));
+for (const path in exports) modules[name + path.slice(1)] = await import(join(root, exports[path]));
 
 for (const guide of guides.filter(({ program }) => program.length > 0)) {
   test(`${guide.path} prints what its comments show`, async () => {
