@@ -84,12 +84,14 @@ async function useEverything(db: CarillonWithAdmin, id: string): Promise<void> {
     await useGroups(db, id, [group]);
   }
   await useGroups(db, id, ["a", "b"]);
-  expect((await db.kv.scan()).entries).toHaveLength(4);
-  expect((await db.kv.count()).count).toBe(4);
+  // From level 3 on, the etcd adapter keeps its revision counter above this range.
+  const range = { end: "c" };
+  expect((await db.kv.scan(range)).entries).toHaveLength(4);
+  expect((await db.kv.count(range)).count).toBe(4);
   expect((await db.logs()).map(({ name }) => name)).toEqual([`a-${id}`, `b-${id}`]);
   const backup = Buffer.concat(await Array.fromAsync(db.admin.backup()));
   expect(["a", "b"].filter((group) => !backup.includes(`${group}/${id}/2`))).toEqual([]);
-  expect((await db.kv.deleteRange({ everything: true })).deleted).toBe(4);
+  expect((await db.kv.deleteRange(range)).deleted).toBe(4);
   for (const group of ["a", "b"]) expect((await db.log(`${group}-${id}`).delete()).existed).toBe(true);
 }
 
