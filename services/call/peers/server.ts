@@ -5,7 +5,9 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { formatPosition } from "../../../core/position.ts";
+import { hasGroup } from "../../../core/topology.ts";
 import { PhaseTimer, withTimer } from "../../phases.ts";
+import { unreachableGroup } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { prolongedOutage } from "../outages.ts";
 import type { PeerCodec } from "./codec.ts";
@@ -128,6 +130,9 @@ export class PeerServer {
   #checkServes(groups: readonly GroupId[]): void {
     const { requests, peers, orderer } = this.#context;
     if (requests.closed) throw closing();
+    // The caller may have adopted a group before this node, or may not yet know of its removal.
+    const absent = groups.find((group) => !hasGroup(orderer.topology, group));
+    if (absent !== undefined) throw unreachableGroup(orderer, absent);
     const group = groups.find((group) => peers.lags(group));
     if (group !== undefined) throw orderer.isLeftBehind(group) ? leftBehind() : lagging();
   }

@@ -5,6 +5,7 @@ import { commandPosition } from "../../../core/position.ts";
 import { Prng } from "../../../core/prng.ts";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
 import { backupStream } from "../../../services/backup/source.ts";
+import { PeerServer } from "../../../services/call/peers/server.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import {
   catalogService,
@@ -170,5 +171,23 @@ test.each(["before", "after"])(
     const appending = appendToLogs(node.context, ["a"], ["record"], undefined);
     entry.home = 9;
     expect(await appending).toMatchObject([{ log: "a", first: 0 }]);
+  },
+);
+
+test.each(["changes", "commands", "messages"])(
+  "so is a peer's stream of %s in an unknown group",
+  async (name) => {
+    const { context } = servicesCluster({ nodes: 3, topology: twoGroups }).services[0]!;
+    const codec = { encode: encodeCbor, decode: decodeCbor };
+    const keys = { from: "", to: null };
+    const args = { group: 9, addressed: [9], keys, owned: [keys] };
+    const request = encodeCbor({ kind: "open", name, args, stream: "1", groups: [9] });
+    const replies = new PeerServer(context, codec as never, undefined).serve(
+      request,
+      new AbortController().signal,
+    );
+    expect((await Array.fromAsync(replies)).map(decodeCbor)).toMatchObject([{
+      error: { code: "joining", retryable: true },
+    }]);
   },
 );
