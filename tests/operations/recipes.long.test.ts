@@ -16,7 +16,8 @@ import { type Example, examplesOf, Reader, runInShell } from "../readme/console.
 const folder = mkdtempSync(join(tmpdir(), "carillon-operations-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-const read = (name: string): string => readFileSync(join(import.meta.dir, `../../docs/operating/${name}.md`), "utf8");
+const read = (name: string): string =>
+  readFileSync(join(import.meta.dir, `../../docs/operating/${name}.md`), "utf8");
 const page = read("cluster-changes") + read("manual-recovery");
 const nodes = ["fra-1", "iad-1", "sin-1", "fra-2"] as const;
 

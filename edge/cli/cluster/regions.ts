@@ -3,7 +3,14 @@ import type { CarillonWithAdmin, ClusterConfig, GlobalConfig, RegionConfig } fro
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { contains } from "../../cluster/ranges.ts";
 import { defaultPrefix } from "../../cluster/regions/policy.ts";
-import { ownedText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
+import {
+  keysText,
+  ownedText,
+  readText,
+  storedText,
+  survivesText,
+  writeText,
+} from "../../cluster/regions/text.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -141,14 +148,16 @@ function policyKept(name: string, verb: string): Judge {
 async function showRegions({ output }: Call, config: ClusterConfig): Promise<void> {
   const { regions = [], nodes, global } = config;
   type Cell = string | number | null;
-  // Scripts count columns, so the newest is their last.
+  // Scripts count columns, so the newest is their last. They also keep the text for the keys.
   const ordered = <T>(before: readonly T[], read: T, after: readonly T[]): T[] =>
     output.human ? [...before, read, ...after] : [...before, ...after, read];
   const row = (first: readonly Cell[], placed: RegionConfig | GlobalConfig): Cell[] =>
     ordered([...first, writeText(placed)], readText(placed, regions.length), [
       survivesText(placed),
       storedText(placed, regions.length),
-      ownedText(config, placed.keys, "home" in placed ? undefined : placed.name),
+      output.human
+        ? ownedText(config, placed.keys, "home" in placed ? undefined : placed.name)
+        : keysText(placed.keys),
     ]);
   const rows = regions.map((region) =>
     row([region.name, region.nodes.length, region.groups.join(" ") || null, policyText(region)], region)

@@ -262,7 +262,7 @@ describe("a running cluster", () => {
     expect(await run("regions set sin --local-reads home")).toContain("reads are local in sin");
     const rows = (await run("regions ls")).split("\n").filter((row) => row.includes("\t"));
     expect(rows.map((row) => row.split("\t").at(-2))).toEqual([
-      "fra/* and everything else",
+      expect.stringMatching(/^\d key ranges$/),
       "iad/*",
       "sin/*",
     ]);
