@@ -67,6 +67,12 @@ class Founder {
         echoHeldMs: 0,
         nextInMs: 10,
         hurry: false,
+        reading: {
+          trust: "confirmed",
+          wall: this.#now * 1_000,
+          time: this.#now * 1_000,
+          steady: this.#now * 1_000,
+        },
         probes: [],
         beats: [{ group: 1, voting: false, ...nothing, ...says }],
       },

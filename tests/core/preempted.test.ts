@@ -45,6 +45,7 @@ test("its proposals wait for the next coordinator", () => {
       echoHeldMs: 0,
       nextInMs: 10,
       hurry: false,
+      reading: { trust: "confirmed", wall: now * 1_000, time: now * 1_000, steady: now * 1_000 },
       probes: [],
       beats: [{
         group: 1,
