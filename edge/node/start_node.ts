@@ -150,7 +150,6 @@ export class RunningNode {
       send: (to, message) => this.#link?.send({ to, message }),
     });
     this.releases = new ReleaseGate({
-      self,
       topology,
       markedLevel: journal.level,
       mark: (level) => {

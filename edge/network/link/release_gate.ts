@@ -18,7 +18,6 @@ import { oldestLevel, oldestPeerLevel } from "../../../services/call/command_lev
 const silentMs: Millis = 3_000;
 
 export interface ReleaseGateOptions {
-  readonly self: NodeId;
   readonly topology: Topology & { readonly unmixedVersion?: number };
   /** The level with which the directory was marked when the node started, or 0. */
   readonly markedLevel: number;

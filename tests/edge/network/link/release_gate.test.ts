@@ -16,7 +16,6 @@ const kinds = ["heartbeat", "submit", "accept", "entries", "piece"];
 function start(markedLevel = 0, document = {}) {
   const state = { now: 0, marks: [] as number[], logged: [] as string[] };
   const gate = new ReleaseGate({
-    self: 1,
     topology: { ...parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) }), ...document },
     markedLevel,
     mark: (level) => state.marks.push(level),
