@@ -55,3 +55,24 @@ test.each(["replica", "other"])("through node %s", async (entry) => {
   expect(await names()).toEqual(["dead", "jobs", "jobs-failed", "own"]);
   expect((await node.log("dead").info()).next).toBe(2);
 });
+
+test.each(["replica", "other"])(
+  "a refusal after other jobs were settled says so (node %s)",
+  async (entry) => {
+    await using cluster = await Cluster.start(topology, { options: () => ({ token: root }) });
+    await cluster.settled();
+    const { admin, url } = cluster.node(entry);
+    const { token } = await admin.createToken("worker", {
+      grants: [{ kind: "logs", prefix: "", rights: ["consume", "append"] }],
+    });
+    await using worker = await open(url!, { token: token! });
+    const log = cluster.node("replica").log("jobs");
+    await log.create();
+    await log.appendAll(["a", "b"]);
+    const consumer = worker.log("jobs").consumer("c");
+    const [a, b] = (await consumer.take({ limit: 2 })).jobs.map(({ id }) => id);
+    const refused = await failure(consumer.settle({ done: [a!], fail: [b!], failures: "dead" }));
+    expect(refused).toMatchObject({ code: "forbidden", outcome: "unknown" });
+    expect(await consumer.info()).toMatchObject({ done: 1, leased: 1, failed: 0 });
+  },
+);
