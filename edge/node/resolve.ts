@@ -66,11 +66,18 @@ export function resolveOptions(
   // The name of a removed node may have been reused.
   const own = topology.nodes.find(({ id, name }) => saved === null ? name === self : id === saved.self);
   if (saved !== null && own === undefined) throw removed(self, options.data);
-  // A configuration without other nodes names its node after the machine.
-  if (own === undefined || configured.nodes.length > 1 && own.name !== self) {
+  if (own === undefined) {
     throw new CarillonError(
       "config",
       `Cannot open node "${self}": it is not among ${topology.nodes.map((node) => node.name).join(", ")}`,
+    );
+  }
+  // A configuration without other nodes names its node after the machine.
+  if (configured.nodes.length > 1 && own.name !== self) {
+    throw new CarillonError(
+      "config",
+      `Cannot open node "${self}": the data directory "${options.data}" belongs to node "${own.name}"; ` +
+        "correct the node's name or its directory",
     );
   }
   const origins = (options.origins ?? []).map((origin) => asOrigin(origin, "the option origins"));

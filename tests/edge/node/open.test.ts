@@ -1,5 +1,6 @@
 /** Embedded nodes: standalone and durable, as a cluster, and with invalid options. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { existsSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -97,6 +98,20 @@ test("a directory belongs to one node at a time", async () => {
   const [code, message] = await failure({ data });
   expect(code).toBe("config");
   expect(message).toContain(data);
+});
+
+test("a node that is started on another node's directory names the owner", async () => {
+  const opened = await three("swapped");
+  const data = join(directory, "swapped", "n2");
+  await opened[1]!.admin.drainNode("n1");
+  await until("the configuration is stored", () => existsSync(join(data, "cluster")));
+  await Promise.all(opened.map((node) => node.close()));
+  const nodes = ["n1", "n2", "n3"].map((name) => ({ name }));
+  expect(await failure({ data, topology: { nodes }, self: "n3" })).toEqual([
+    "config",
+    `Cannot open node "n3": the data directory "${data}" belongs to node "n2"; ` +
+    "correct the node's name or its directory",
+  ]);
 });
 
 test("invalid options are rejected with a message", async () => {
