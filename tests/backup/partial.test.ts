@@ -132,3 +132,12 @@ test("a partial backup of this release stays readable", async () => {
     missing: { ...missing, keys: [{ group: "asia", start: { key: "m" } }] },
   });
 });
+
+test("the suggested repeat of a failed backup keeps its flags", async () => {
+  await using served = await serve({ nodes: nodes.map(({ name }) => ({ name })) });
+  await served.services.kv.put("a", "a");
+  served.cluster.kill(2);
+  served.cluster.kill(3);
+  const { code, stderr } = await served.carillon(["backup", "save", "b", "--partial", "--timeout", "2m"]);
+  expect([code, stderr]).toEqual([5, expect.stringContaining("try: carillon backup save b --partial")]);
+}, 100_000);

@@ -1,5 +1,5 @@
 /** carillon backup save and inspect. */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import { isS3, regionMark } from "../../backups/destinations/location.ts";
 import {
   type BackupSection,
@@ -29,6 +29,19 @@ export interface Summary extends Head, Pick<Totals, "records"> {
 }
 
 export async function save(call: Call): Promise<number> {
+  try {
+    return await saveAnywhere(call);
+  } catch (error) {
+    if (!(error instanceof CarillonError)) throw error;
+    // The suggested command must save the same backup, with the same encryption and destination.
+    const flags = ["recipient", "endpoint"].flatMap((name) =>
+      [call.text(name) ?? call.all(name)].flat().flatMap((value) => [`--${name}`, value])
+    );
+    throw restated(error, error.message, { facts: { ...call.on("partial") && { partial: true }, flags } });
+  }
+}
+
+async function saveAnywhere(call: Call): Promise<number> {
   const path = call.operands[0]!;
   const recipients = call.all("recipient");
   if (isS3(path)) return await saveToBucket(call, path, recipients);
