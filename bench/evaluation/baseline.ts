@@ -212,10 +212,6 @@ function report({ samples, cores, ...plan }: Data): Report {
         )
       ),
     );
-  const saturated = modes.flatMap((mode) =>
-    sizes.filter((bytes) => median(of(mode, bytes, true, rate)) < median(of(mode, bytes, false, rate)))
-      .map((bytes) => `${nameOf(mode)} at ${sizeOf(bytes)} (${light(mode, bytes, busy)} %)`)
-  );
   const stalled = samples.filter(({ perSecond }) => perSecond === 0).length;
   return {
     run: `${rounds(plan.rounds, plan.measureMs)}, each after ${duration(plan.warmUpMs)} of warm-up.` +
@@ -317,12 +313,7 @@ function report({ samples, cores, ...plan }: Data): Report {
         ringByStar(false)
       } times what a star does with ten in flight, where its further hops count, and ${
         ringByStar(true)
-      } times with 1 MiB. It spares the coordinator's network interface, which is no limit on one machine.` +
-      (saturated.length === 0
-        ? ""
-        : ` In these rows, throughput is lower with 1 MiB in flight than with ten messages (CPU use with ten in parentheses): ${
-          saturated.join(", ")
-        }.`),
+      } times with 1 MiB. It spares the coordinator's network interface, which is no limit on one machine.`,
     ],
   };
 }
