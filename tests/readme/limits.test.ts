@@ -149,7 +149,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Node or group id": () => [find("core/", /id < 1 \|\| id > ([\d_]+)/)],
   "Acceptors": () => [constant("edge/", "metaAcceptorsMax")],
   "Unfinished key moves": () => [constant("edge/", "openMovesMax")],
-  "Unfinished log moves": () => [constant("edge/", "logMovesMax"), constant("services/log", "logsPerBatch")],
+  "Unfinished log moves": () => [constant("edge/", "logMovesMax"), constant("services/", "logsPerBatch")],
   "Slow requests in the log": () =>
     ["slowBurst", "slowIntervalMs", "slowRequestsMax"].map((name) => constant("edge/", name)),
   "Groups in latency metrics": () => [constant("edge/", "latencyGroupsMax")],
