@@ -47,7 +47,7 @@ export const backupCommands: readonly Command[] = [
     examples: ["backup save monday.carillon", "backup save - | gzip > monday.carillon.gz"],
     notes: [
       "A backup does not block writes. An existing file is replaced only after the new one is complete.",
-      "It is not encrypted, and holds all data and the hashes of the access tokens. Store it like a secret.",
+      "It holds all data and the hashes of the access tokens, and only --recipient encrypts it. Store it like a secret.",
     ],
     run: async (call) => (await import("../backup/save.ts")).save(call),
   },

@@ -316,7 +316,8 @@ function copied({ root }: Disk): CarillonError {
   return new CarillonError(
     "config",
     `Cannot use "${root}": it was copied or restored to this place, and the node it belongs to may still run elsewhere; ` +
-      `if the original will never start again, run: carillon journal adopt ${shellWord(root)}`,
+      `if the original will never start again, run: carillon journal adopt ${shellWord(root)}\n` +
+      "If you copied the directories of a whole stopped cluster, add --moved, or no node will vote",
   );
 }
 

@@ -170,7 +170,7 @@ test("a copied directory is rejected with a remedy, and rejoins once it is adopt
   copy.where = "2:1";
   const refused =
     'Cannot use "/test": it was copied or restored to this place, and the node it belongs to may still run elsewhere; ' +
-    "if the original will never start again, run: carillon journal adopt /test";
+    "if the original will never start again, run: carillon journal adopt /test\nIf you copied the directories of a whole stopped cluster, add --moved";
   await expect(open(copy)).rejects.toThrow(refused);
   await adoptDirectory(tools(copy), await copy.list());
   const adopted = await open(copy);
