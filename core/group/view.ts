@@ -4,7 +4,7 @@ import { nodesToStart } from "../founding.ts";
 import { type NodeId, originNode } from "../ids.ts";
 import { type Position, slotPosition, start } from "../position.ts";
 import type { GroupReport } from "../message.ts";
-import { hasRole, metaId, replicates } from "../topology.ts";
+import { metaId, replicates } from "../topology.ts";
 import type { GroupView } from "../view.ts";
 import type { Group } from "./group.ts";
 
@@ -160,7 +160,9 @@ function fullestOf(group: Group): NodeId {
 
 /** A node that has lost its roles may host the group a while longer. Its checkpoint goes, so a trimmed log is no copy. */
 function hasOnlyTail(group: Group, node: NodeId): boolean {
-  const { spec, log, context: { self } } = group;
+  const { spec, log, epochs: { wanted }, context: { self } } = group;
   const { trimmed = 0 } = (node === self ? log : group.beatOf(node)) ?? {};
-  return trimmed > 0 && !hasRole(spec, node);
+  // An empty log is in the first epoch, whose acceptors may have left the group.
+  const { acceptors } = log.last === 0 && wanted !== null ? wanted : spec;
+  return trimmed > 0 && !acceptors.includes(node) && !replicates(spec, node);
 }

@@ -6,12 +6,15 @@ import { Cluster, wipe } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 
-async function giveUpAfter(lose: (cluster: Cluster) => unknown): Promise<void> {
+async function giveUpAfter(
+  lose: (cluster: Cluster) => unknown,
+  { acceptors = ["n3"], asked = ["n1", "n2"] } = {},
+): Promise<void> {
   const topology = parseTopology({
     nodes: ["n1", "n2", "n3"].map((name) => ({ name })),
     groups: [
       { name: "wide", keys: [{ to: "m" }] },
-      { name: "own", acceptors: ["n3"], learners: ["n2", "n3"], keys: [{ from: "m" }] },
+      { name: "own", acceptors, learners: ["n2", "n3"], keys: [{ from: "m" }] },
     ],
   });
   const limits = { retainBytes: 0, retainEntries: 0, sparseIndexEvery: 2 };
@@ -33,18 +36,19 @@ async function giveUpAfter(lose: (cluster: Cluster) => unknown): Promise<void> {
     holder: 1_000,
     groups: [{ group: 2, instance: 1 }],
   });
-  expect(await cluster.carillon("n1", ["groups", "set", "own", "--learners", "n3"])).toMatchObject({
-    code: 0,
-  });
+  expect(await cluster.carillon("n1", "groups set own --acceptors n3 --learners n3".split(" ")))
+    .toMatchObject({
+      code: 0,
+    });
   await until("n2 has dropped its replica", () => cluster.at("n2").replicas.every(({ home }) => home !== 2));
   await lose(cluster);
   await cluster.sleep(5_000);
 
   const command = "recover --lose n3 --give-up own";
-  for (const node of ["n1", "n2"]) {
+  for (const node of asked) {
     expect((await cluster.carillon(node, ["recover"])).stderr).toContain(command);
   }
-  expect(await cluster.carillon("n1", command.split(" "))).toMatchObject({ code: 0 });
+  expect(await cluster.carillon(asked[0]!, command.split(" "))).toMatchObject({ code: 0 });
   expect((await cluster.node("n2").kv.put("z", "new")).ok).toBe(true);
 }
 
@@ -61,5 +65,17 @@ test(
   reaching(
     ["recovery: only a former replica has some of the log"],
     () => giveUpAfter((cluster) => cluster.kill("n3")),
+  ),
+);
+
+test(
+  "nor if the former replica was among the first acceptors, which is all that a wiped node's log knows",
+  reaching(
+    ["recovery: only a former replica has some of the log"],
+    () =>
+      giveUpAfter((cluster) => cluster.restart(["n3"], wipe), {
+        acceptors: ["n3", "n2"],
+        asked: ["n3", "n2"],
+      }),
   ),
 );
