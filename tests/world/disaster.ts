@@ -32,12 +32,15 @@ export interface Loss {
 }
 
 const pollMs: Millis = 100;
+/** A connection attempt, and the pause after one that has failed. */
+const toldWithinMs: Millis = 3_000;
 
 export class Disaster {
   readonly counts = { recoveries: 0, refusedRecoveries: 0, rejectedReturns: 0 };
   readonly loss: Loss;
   readonly #world: World;
   #hasStruck = false;
+  #returnedAt: Millis = -Infinity;
   #maySplit = false;
   /** The highest instance of the lost group that any survivor has known to be decided. */
   #decided = 0;
@@ -77,18 +80,18 @@ export class Disaster {
     return { ...identity, hasLeft };
   }
 
-  /** A lost node that returns must exit or refuse to serve. Only HTTP/2 tells it that it was removed. */
-  check(): void {
-    for (const node of this.loss.returns && this.#world.plan.link !== "udp" ? this.loss.lost : []) {
-      const served =
-        this.#world.machines.get(node)!.incarnation?.services?.replicas.filter(({ home, withheld }) =>
+  /** A lost node that returns must exit or refuse to serve, once it has had time to dial. Only HTTP/2 tells it that it was removed. */
+  async check(): Promise<void> {
+    const { loop, machines, plan } = this.#world;
+    for (const node of this.loss.returns && plan.link !== "udp" ? this.loss.lost : []) {
+      const served = (): string | undefined =>
+        machines.get(node)!.incarnation?.services?.replicas.find(({ home, withheld }) =>
           home !== metaId && withheld === null
-        ) ?? [];
-      demand(
-        served.length === 0,
-        "recovery",
-        () => `n${node} was named as lost, and serves ${served[0]!.name}`,
-      );
+        )?.name;
+      while (served() !== undefined && loop.queue.now < this.#returnedAt + toldWithinMs) {
+        await loop.run(loop.queue.now + pollMs);
+      }
+      demand(served() === undefined, "recovery", () => `n${node} was named as lost, and serves ${served()}`);
       this.counts.rejectedReturns++;
     }
   }
@@ -126,6 +129,7 @@ export class Disaster {
       await Promise.race([Promise.all(asked.map((node) => this.#recover(node))), loop.sleep(30 * pollMs)]);
     }
     for (const from of lost) for (const to of deaf) network.mend(from, to);
+    this.#returnedAt = loop.queue.now;
     for (const node of returns ? lost : []) {
       if (machines.get(node)!.incarnation === null) world.start(machines.get(node)!);
     }

@@ -206,7 +206,7 @@ export class World {
         `${Math.round(this.healedMs)} ms after healing, still waiting for ${this.work.owed().join("; ")}`,
       );
     }
-    this.disaster?.check();
+    await this.disaster?.check();
     if (!this.faults.dataLoss.mayLoseWrites) await this.#checkResponses();
     if ((this.wipes ?? this.disaster) !== null) {
       await this.#complete("a backup after the recovery", () => checkBackupMatches(this));
