@@ -107,6 +107,7 @@ export const settings: readonly Feature[] = [
       "its appends are atomic only while logs stay in place, and no node proposes them any more": [
         "log-moves",
       ],
+      "a replica waits for their outcome until a node with all their groups returns": ["region-loss"],
     },
     apply: (_, prng) => ({ unvoted: prng.pick([0.4, 1]) }),
   },
