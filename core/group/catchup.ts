@@ -228,6 +228,8 @@ export class CatchUp {
       if (fresh) this.#learnDecided(message);
     } else if (fresh && !this.#group.isFull && log.fits(known, fresh)) {
       acceptor.learn(message.promised, known, fresh);
+      // A coordinator has all decided entries, unless its quorum's disks had lost some. They have replaced its ballot's log.
+      this.#group.stepAside();
     }
   }
 }

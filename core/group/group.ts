@@ -357,7 +357,7 @@ export class Group {
     // Pending reads have counted its own answer.
     if (this.voting) this.node.epochBegan(this.id);
     this.rejoining.forget(memory);
-    this.#stepAside();
+    this.stepAside();
   }
 
   /**
@@ -366,7 +366,7 @@ export class Group {
    */
   markDiverged(): void {
     this.rejoining.forget("gone");
-    this.#stepAside();
+    this.stepAside();
     this.trimmer.forget();
     this.#beats.clear();
   }
@@ -376,10 +376,11 @@ export class Group {
     // Entries that were trimmed by agreement are in the checkpoints of a majority. Only damage matters here.
     if (!this.trimmer.isDamaged || this.shape.others.length === 0 && !this.shape.isFollower) return;
     this.rejoining.loseReplica();
-    this.#stepAside();
+    this.stepAside();
   }
 
-  #stepAside(): void {
+  /** Ends this node's ballot, if it coordinates. */
+  stepAside(): void {
     if (this.coordinator.ballot === 0) return;
     this.coordinator.stop();
     this.election.preempted();
