@@ -3,6 +3,7 @@ import { assert } from "./assert.ts";
 import type { Epoch, Quorums } from "./epoch.ts";
 import { CarillonError } from "./errors.ts";
 import type { GroupId, Micros, Millis, NodeId } from "./ids.ts";
+import { type KeyRange, normalized } from "./key_ranges.ts";
 import type { Order } from "./position.ts";
 
 export interface NodeSpec {
@@ -15,11 +16,7 @@ export interface NodeSpec {
   readonly http: string;
 }
 
-/** `from` inclusive, `to` exclusive (null: no end); UTF-8 text. */
-export interface KeyRange {
-  readonly from: string;
-  readonly to: string | null;
-}
+export type { KeyRange };
 
 /** Keys that another group had before. */
 export interface Arrival extends KeyRange {
@@ -77,7 +74,7 @@ export interface GroupSpec extends Quorums {
   readonly leadMicros: Micros;
   /** Groups that a message to this one reaches (the paper's global group); empty for an ordinary group. */
   readonly spans: readonly GroupId[];
-  /** Keys of the KV store this group orders. */
+  /** Keys of the KV store this group orders: sorted and merged. See key_ranges.ts. */
   readonly keys: readonly KeyRange[];
   /**
    * In ascending order of moves. A replica that has not reached the end of such a move lacks these
@@ -291,10 +288,7 @@ function parseGroups(input: TopologyInput, nodes: readonly NodeSpec[]): GroupSpe
     const spans = (group.spans ?? []).map((name) =>
       groupId.get(name) ?? refuse(`group "${group.name}" spans "${name}", which is not a group`)
     );
-    const keys = (group.keys ?? []).map((range): KeyRange => ({
-      from: range.from ?? "",
-      to: range.to ?? null,
-    }));
+    const keys = normalized((group.keys ?? []).map(({ from, to }) => ({ from: from ?? "", to: to ?? null })));
     if (spans.length > 0 && keys.length > 0) {
       refuse(`group "${group.name}" spans others and cannot own keys itself`);
     }

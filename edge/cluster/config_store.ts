@@ -6,11 +6,12 @@ import { CarillonError, restated } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
-import type { Kv } from "../../services/api.ts";
+import type { Entry, Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
-import { carrying, type Effects } from "../../services/call/effects.ts";
+import type { Effects } from "../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { failureLog } from "../util/failure_log.ts";
+import { ChangeQueue } from "./change_queue.ts";
 import type { Change } from "./changes.ts";
 import {
   type ClusterDocument,
@@ -23,10 +24,9 @@ import { checkRoom } from "./document_size.ts";
 import { assertChange } from "./invariants.ts";
 import { silentIn } from "./placement.ts";
 import { withAcceptorsRestored } from "./recovery.ts";
+import { Turns } from "./turns.ts";
 
 const retryMs = 500;
-/** Bounds the compare-and-set retries under concurrent changes. */
-const triesMax = 20;
 
 export interface ConfigStoreOptions {
   readonly kv: Kv;
@@ -53,6 +53,8 @@ export interface ConfigStoreOptions {
 export class ConfigStore {
   readonly #options: ConfigStoreOptions;
   readonly #closing = new AbortController();
+  readonly #turns: Turns;
+  readonly #queue: ChangeQueue;
   #document: ClusterDocument | null;
   /** The last version that was adopted completely. Adoption can fail, for example on a full disk, and is retried. */
   #adopted: number;
@@ -64,6 +66,22 @@ export class ConfigStore {
     this.#options = options;
     this.#document = options.saved;
     this.#adopted = options.saved?.version ?? 0;
+    this.#turns = new Turns(options.kv, options.after, this.#closing.signal);
+    this.#queue = new ChangeQueue({
+      turns: this.#turns,
+      read: (signal) => this.#read(signal),
+      decode: (entry) => this.#decode(entry),
+      stamp: (document) => {
+        const version = document.version + 1;
+        return { ...document, version, ...options.isUnmixed?.() && { unmixedVersion: version } };
+      },
+      write: async (document, { version }, signal) => {
+        const result = await options.kv.put(documentKey, { json: document }, { ifVersion: version, signal })
+          .catch((error) => this.#explain(error));
+        if (result.ok && document.version > (this.#written?.version ?? 0)) this.#written = document;
+        return result;
+      },
+    });
   }
 
   /** The document in effect on this node; null until the first change. */
@@ -115,8 +133,9 @@ export class ConfigStore {
 
   /**
    * Applies `make` to the newest document with compare-and-set, and calls it again after a conflict. An error from
-   * `make` refuses the change. Resolves to the new document, which this node may not have adopted yet. `lost`:
-   * permanently lost nodes. Only a recovery passes it, and may then use the space that is reserved in the document.
+   * `make` refuses the change. Resolves to the new document, which this node may not have adopted yet. Concurrent
+   * changes are committed together, so the stored document of that version may also have later ones.
+   * `lost`: permanently lost nodes. Only a recovery passes it, and may then use the space that is reserved in the document.
    */
   async change(
     make: Change,
@@ -127,42 +146,34 @@ export class ConfigStore {
       readonly signal?: AbortSignal | undefined;
     } = {},
   ): Promise<ClusterDocument> {
-    const { kv, valueBytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
-    const call = signal === undefined ? {} : { signal };
+    const { valueBytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
     // Before the first change, nodes of an earlier release may not be members of the configuration group.
     if (this.#document === null) this.#checkAllSeen(lost);
-    for (let tries = 0; tries < triesMax; tries++) {
-      const entry = await kv.get(documentKey, call).catch((error) => this.#explain(error));
-      const document = entry === null ? this.#initial(lost) : readDocument(entry.json());
-      if (document === null) {
-        throw new CarillonError(
-          "config",
-          "Cannot change the cluster: its configuration was written by a newer version; use that version",
-        );
-      }
+    const apply = (document: ClusterDocument): ClusterDocument => {
+      if (document.version === 0) this.#checkAllSeen(lost);
       const view = this.#options.view();
       const made = make(withAcceptorsRestored(document, view), silentIn(view));
       const next = this.#options.complete?.(made) ?? made;
       assertChange(document, next);
       if (lost === undefined) checkRoom(document, next, valueBytesMax);
-      if (next === document || dryRun) return next;
-      const version = document.version + 1;
-      const changed = { ...next, version, ...this.#options.isUnmixed?.() && { unmixedVersion: version } };
-      const result = await kv.put(
-        documentKey,
-        { json: changed },
-        carrying({ ...call, ifVersion: entry?.version ?? null }, effects),
-      ).catch((error) => this.#explain(error));
-      if (!result.ok) continue;
-      if (changed.version > (this.#written?.version ?? 0)) this.#written = changed;
-      return changed;
-    }
+      return next;
+    };
+    // Each change reads for itself, so that without a quorum it fails within its own timeout.
+    const entry = await this.#read(signal);
+    return dryRun ? apply(this.#decode(entry)) : await this.#queue.submit({ apply, entry, effects, signal });
+  }
+
+  #read(signal: AbortSignal | undefined): Promise<Entry | null> {
+    return this.#options.kv.get(documentKey, signal && { signal }).catch((error) => this.#explain(error));
+  }
+
+  #decode(entry: Entry | null): ClusterDocument {
+    const { topology, keys } = this.#options;
+    const document = entry === null ? initialDocument(topology, keys()) : readDocument(entry.json());
+    if (document !== null) return document;
     throw new CarillonError(
-      "overloaded",
-      "Cannot change the cluster: too many concurrent changes; try again",
-      {
-        retryable: true,
-      },
+      "config",
+      "Cannot change the cluster: its configuration was written by a newer version; use that version",
     );
   }
 
@@ -193,13 +204,16 @@ export class ConfigStore {
     const onFailure = failureLog(log, "Cannot follow the cluster's changes");
     while (!signal.aborted) {
       try {
-        for await (const change of kv.watch({ key: documentKey }, { signal })) {
+        for await (const change of kv.watch({ prefix: documentKey }, { signal })) {
           if (signal.aborted) return;
-          if (change.kind === "put") await this.#take(readDocument(change.entry.json()));
+          this.#turns.observe(change);
+          if (change.kind !== "put" || change.entry.key !== documentKey) continue;
+          await this.#take(readDocument(change.entry.json()));
         }
       } catch (error) {
         if (signal.aborted || error instanceof CarillonError && error.code === "closed") return;
         onFailure(error);
+        this.#turns.reset();
         await sleep(this.#options.after, retryMs, signal);
       }
     }
@@ -221,16 +235,6 @@ export class ConfigStore {
     } finally {
       this.#adopting = null;
     }
-  }
-
-  /**
-   * The document on which the first change builds. By then every node except the `lost` ones must take part in the
-   * configuration group.
-   */
-  #initial(lost: readonly string[] = []): ClusterDocument {
-    const { topology, keys } = this.#options;
-    this.#checkAllSeen(lost);
-    return initialDocument(topology, keys());
   }
 
   /** Throws CarillonError `joining` while another node does not take part in the configuration group. */

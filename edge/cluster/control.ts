@@ -250,11 +250,12 @@ export class ClusterControl {
       );
     }
     const { token, join } = this.#options.newToken();
-    let before: string | undefined;
+    const listed = ({ nodes }: ClusterDocument): string =>
+      nodes.find(({ name }) => name === node.name)?.keys.join() ?? "";
+    const before = listed(await this.#configStore.change((current) => current, { dryRun: true }));
     const document = await this.#configStore.change((current) => {
       // A later invitation replaces an earlier one, but not a concurrent one.
-      const listed = current.nodes.find(({ name }) => name === node.name)?.keys.join() ?? "";
-      if (listed !== (before ??= listed)) {
+      if (listed(current) !== before) {
         refuse(`${node.name} was invited by another command at the same time`, "nodes ls");
       }
       return invite({ ...node, listing: join })(current);

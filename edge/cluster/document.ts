@@ -11,6 +11,7 @@ import {
   type Topology,
 } from "../../core/topology.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
+import { normalized } from "../../core/key_ranges.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import type { FailedMove } from "./config_view.ts";
 import type { RegionalTopology } from "./regions/policy.ts";
@@ -139,7 +140,12 @@ function keysOf(keys: PublicKeys, name: string): readonly string[] {
 /** Returns null for a format that this release cannot read. */
 export function readDocument(value: unknown): ClusterDocument | null {
   const document = value as ClusterDocument | null;
-  return document?.format === format ? document : null;
+  if (document?.format !== format) return null;
+  // Earlier releases kept the ranges of a configuration file as they were listed.
+  return {
+    ...document,
+    groups: document.groups.map((group) => ({ ...group, keys: normalized(group.keys) })),
+  };
 }
 
 /** Omits a standalone node that has no keys yet, so that the keys in its key file apply. */

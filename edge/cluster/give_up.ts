@@ -6,10 +6,11 @@
 import type { GroupId, NodeId, Stamp } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import { type GroupSpec, type LostGroup, nextGroupOf } from "../../core/topology.ts";
+import { withoutRange } from "../../core/key_ranges.ts";
 import { isFirst } from "../../services/replica/replicas.ts";
 import type { Change } from "./changes.ts";
 import { type ClusterDocument, isActive, type KeyMove, type LogMove } from "./document.ts";
-import { addGroup, type NewGroup, without } from "./keys.ts";
+import { addGroup, type NewGroup } from "./keys.ts";
 import { mergedBy } from "./learners.ts";
 import { canVote, quote, refuse } from "./refusals.ts";
 import { unacknowledgedBy } from "./removal.ts";
@@ -103,7 +104,7 @@ function succeeded(document: ClusterDocument, lost: GroupSpec, ids: readonly Gro
   const leaving = (openMoves ?? []).filter((move) =>
     isActive(move) && move.stage === "committed" && move.source === lost.id && !ids.includes(move.target)
   );
-  const keys = leaving.reduce((left, move) => left.flatMap((range) => without(range, move)), lost.keys);
+  const keys = leaving.reduce(withoutRange, lost.keys);
   return {
     ...document,
     lostGroups: document.lostGroups!.map((one) =>

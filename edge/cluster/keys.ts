@@ -1,5 +1,6 @@
 /** Changes of key ownership: new groups and key moves. */
 import type { GroupId, NodeId } from "../../core/ids.ts";
+import { withoutRange, withRange } from "../../core/key_ranges.ts";
 import { type Arrival, type GroupSpec, type KeyRange, metaId, nextGroupOf } from "../../core/topology.ts";
 import type { Change } from "./changes.ts";
 import { type ClusterDocument, isActive, type KeyMove, type MoveProgress, movesOf } from "./document.ts";
@@ -287,13 +288,13 @@ export function switchKeys({ number, from, to, source, target }: KeyMove): Chang
         group.id === source
           ? {
             ...group,
-            keys: group.keys.flatMap((range) => without(range, { from, to })),
+            keys: withoutRange(group.keys, { from, to }),
             arrivals: arrivalsBut(group, { from, to }),
           }
           : group.id === target
           ? {
             ...group,
-            keys: joined([...group.keys, { from, to }]),
+            keys: withRange(group.keys, { from, to }),
             arrivals: limited([...arrivalsBut(group, { from, to }), arrival].sort((a, b) => a.move - b.move)),
           }
           : group
@@ -332,23 +333,4 @@ export function endMove({ number }: KeyMove): Change {
     const { move: _, ...rest } = document;
     return rest;
   };
-}
-
-/** What is left of `range`, if it contains `gone`; otherwise all of it. */
-export function without(range: KeyRange, gone: KeyRange): KeyRange[] {
-  if (!contains(range, gone)) return [range];
-  return [
-    ...(isBefore(range.from, gone.from) ? [{ from: range.from, to: gone.from }] : []),
-    ...(gone.to !== null && gone.to !== range.to ? [{ from: gone.to, to: range.to }] : []),
-  ];
-}
-
-/** Merges adjacent ranges. */
-function joined(ranges: readonly KeyRange[]): KeyRange[] {
-  const sorted = ranges.toSorted((a, b) => isBefore(a.from, b.from) ? -1 : 1);
-  const all: KeyRange[] = [];
-  for (const range of sorted) {
-    all.push(all.at(-1)?.to === range.from ? { from: all.pop()!.from, to: range.to } : range);
-  }
-  return all;
 }

@@ -1,11 +1,12 @@
-/** Compares key ranges whose bounds are text. */
+/** Compares key ranges whose bounds are text. To search or edit those of a group, see core/key_ranges.ts. */
+import { compareKeys } from "../../core/key_ranges.ts";
 import type { KeyRange } from "../../core/topology.ts";
 import { textBinary } from "../../services/memory/text.ts";
 
 /** Keys are ordered by their bytes. */
 export function isBefore(a: string, b: string, orEqual = false): boolean {
-  const [one, other] = [textBinary(a), textBinary(b)];
-  return one < other || orEqual && one === other;
+  const order = compareKeys(a, b);
+  return order < 0 || orEqual && order === 0;
 }
 
 /** The same range with binary strings as bounds, which `<` compares correctly. */
