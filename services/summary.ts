@@ -233,7 +233,9 @@ function keyOf(reader: Reader): NamedKey {
 }
 
 function write(kind: "put" | "add", reader: Reader, hasTtl: boolean): Summary | null {
+  const hasBounds = reader.bytes[reader.at] === kv.ifWithin;
   const key = keyOf(reader);
+  if (hasBounds) kv.readBounds(reader);
   skipType(reader);
   const bytes = reader.left - (hasTtl ? kv.ttlBytes : 0);
   if (bytes < 0) return null;

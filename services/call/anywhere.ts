@@ -5,6 +5,7 @@
 import type { GroupId } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
 import type { CallOptions, IdempotentOptions } from "../api.ts";
+import type { KeyRange } from "../machines/keys.ts";
 import type { Loss } from "../machines/kv/losses.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import type { Homed } from "../machines/log/command.ts";
@@ -13,6 +14,8 @@ import type { BadRequest, Reply } from "../machines/machine.ts";
 export interface Anywhere {
   /** The entry that the key's first change in a former group replaced. */
   replaced(span: KeySpan, options: CallOptions): Promise<Replaced>;
+  /** The position at which a group has applied an `add` with this idempotency key; null if it has not. */
+  addAttempt(attempt: AddAttempt, options: CallOptions): Promise<Position | null>;
   /** Orders a command in a log's group. It must be idempotent if this node lacks that group. */
   orderForLog<R extends { readonly kind: string }>(
     command: HomeCommand,
@@ -29,6 +32,15 @@ export interface Anywhere {
   checked(log: Homed, options: CallOptions | undefined): Promise<Homed>;
   /** The group's loss of history that covers the position, if any. */
   lossAt(group: GroupId, position: Position, what: () => string, options: CallOptions): Promise<Loss | null>;
+}
+
+export interface AddAttempt {
+  readonly group: GroupId;
+  /** The group's part of the prefix. */
+  readonly range: KeyRange;
+  /** The idempotency key. */
+  readonly key: string;
+  readonly upTo: Position;
 }
 
 /** The changes that one group made to a key between two positions. */

@@ -6,6 +6,7 @@ import { factsCall } from "../call/facts.ts";
 import { order } from "../call/order.ts";
 import { orderAt } from "../call/order_at.ts";
 import { peerCall } from "../call/peers/operations.ts";
+import { addAttemptIn, findingAttempt } from "../kv/added.ts";
 import { readingBeforeMove, replacedIn } from "../kv/before_move.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import { checked, relocated } from "./logs/relocation.ts";
@@ -18,6 +19,12 @@ export function anywhereFor(context: Context): Anywhere {
         options,
         avoidsLag: true,
       }),
+    addAttempt: (attempt, options) =>
+      context.peers.call(addAttemptCall, [attempt.group], attempt, {
+        what: findingAttempt,
+        options,
+        avoidsLag: true,
+      }),
     orderForLog: (command) => orderForLog(context, command),
     relocated: (log, options) => relocated(context, log, options),
     checked: (log, options) => checked(context, log, options),
@@ -27,6 +34,8 @@ export function anywhereFor(context: Context): Anywhere {
 }
 
 const replacedCall = peerCall("replaced", replacedIn);
+
+const addAttemptCall = peerCall("add.attempt", addAttemptIn);
 
 const lossAtCall = factsCall(
   "losses.at",

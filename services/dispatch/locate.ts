@@ -6,7 +6,7 @@ import type { Key, LogSettings, ReadOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { parseGroup, parseGroups } from "../call/parse.ts";
 import { partitionsOf } from "../call/partitions.ts";
-import { groupOfAdded } from "../kv/added.ts";
+import { routeAdd } from "../kv/added.ts";
 import { catalogGroup } from "../log/catalog_calls.ts";
 import { find, knownLog, withoutConsistency } from "../log/find.ts";
 import { defaultGroup } from "../log/placement.ts";
@@ -64,10 +64,10 @@ function groupsOf(context: Context, call: Call, named: GroupId | undefined): Gro
   switch (scope) {
     case "key":
       return [named ?? partitionsOf(topology).groupOf(parseKey(first as Key, keyBytesMax))];
-    case "prefix":
-      return [
-        named ?? groupOfAdded(partitionsOf(topology), parseKey(first as Key, keyBytesMax - positionDigits)),
-      ];
+    case "prefix": {
+      const key = parseKey(first as Key, keyBytesMax - positionDigits);
+      return [named ?? routeAdd(context, partitionsOf(topology), { key }).group];
+    }
     case "log":
       return named === undefined
         ? ofLog(context, call, (subject as { readonly log: string }).log)
@@ -84,7 +84,10 @@ function groupsOf(context: Context, call: Call, named: GroupId | undefined): Gro
     case "steps": {
       const steps = first as Step[];
       const needsCatalog = steps.some(({ kind }) => kind === "append");
-      return needsCatalog && !hasCatalog(context) ? ofCatalog(context, named) : ofSteps(context, call, steps);
+      if (needsCatalog && !hasCatalog(context)) return ofCatalog(context, named);
+      // Only an attempt shows on which side of a boundary an add belongs.
+      const isFound = named !== undefined && !needsCatalog && steps.some(({ kind }) => kind === "add");
+      return isFound ? [named] : ofSteps(context, call, steps);
     }
     default:
       return anywhere;
@@ -138,9 +141,9 @@ function ofSteps(context: Context, call: Call, steps: readonly Step[]): Groups |
   const groups: GroupId[] = [];
   for (const step of steps) {
     if (step.kind === "append") logs.push(step.key);
-    else if (!("to" in step) && step.kind !== "list" && step.kind !== "add") {
-      groups.push(partitions.groupOf(step.key));
-    } else for (const { group } of partsOf(partitions, rangeOf(step))) groups.push(group);
+    else if (step.kind === "add") groups.push(routeAdd(context, partitions, step).group);
+    else if (!("to" in step) && step.kind !== "list") groups.push(partitions.groupOf(step.key));
+    else for (const { group } of partsOf(partitions, rangeOf(step))) groups.push(group);
   }
   const ifOne = (all: Groups): Groups => all.every((group) => group === all[0]) ? all.slice(0, 1) : anywhere;
   return logs.length === 0

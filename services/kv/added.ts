@@ -1,18 +1,102 @@
-/** Finds the group for a key that ends with the position of its own write. */
-import { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
+/**
+ * Routes a key that ends with the position of its own write (docs/design/placement.md#generated-keys). The current time
+ * predicts that position. If a boundary cuts the prefix, the command carries its group's bounds, and the machine refuses
+ * a key outside them.
+ */
+import type { GroupId, Micros } from "../../core/ids.ts";
+import { firstIndex } from "../../core/key_ranges.ts";
+import { formatPosition, latest, type Position, start } from "../../core/position.ts";
+import { groupById } from "../../core/topology.ts";
+import type { CallOptions, IdempotentOptions } from "../api.ts";
+import { executed } from "../call/blocked.ts";
+import type { Context } from "../call/context.ts";
+import { parseIdempotencyKey } from "../call/idempotency.ts";
 import type { Partitions } from "../call/partitions.ts";
+import { passed } from "../call/ready.ts";
+import type { AddAttempt } from "../call/anywhere.ts";
+import { type KeyRange, within } from "../machines/keys.ts";
+import { rangeClaim } from "../machines/parking/claims.ts";
 import { addedRange } from "../machines/txn/ranges.ts";
-import { binaryText } from "../memory/text.ts";
+import { textBinary } from "../memory/text.ts";
 
-/** Every key that the position could produce must belong to the group that orders the command. Throws `no-partition`. */
-export function groupOfAdded(partitions: Partitions, prefix: string): GroupId {
-  const { from, to } = addedRange(prefix);
-  const [part, ...others] = partitions.covering(from, to);
-  if (part?.from === from && part.to === to && others.length === 0) return part.group;
-  const why = "the keys with this prefix do not all belong to one group";
-  throw new CarillonError(
-    "no-partition",
-    `Cannot add to ${JSON.stringify(binaryText(prefix))}: ${why}; use another prefix`,
+export interface Adding {
+  /** The prefix, as a binary string. */
+  readonly key: string;
+  readonly suffix?: string;
+}
+
+export interface AddRoute {
+  readonly group: GroupId;
+  /** The keys that the group may generate. Absent if it owns all of them. */
+  readonly bounds?: KeyRange;
+}
+
+/** For this long after the time has passed a boundary, a retry looks for its first attempt on the other side. */
+const lookBackMicros: Micros = 600_000_000;
+
+export const findingAttempt = (): string => "look for an earlier attempt to add this key";
+
+/** The owner of the key that a command at the position generates. Throws `no-partition`. */
+export function routeAdd(
+  context: Context,
+  partitions: Partitions,
+  { key: prefix, suffix = "" }: Adding,
+  position: Position = predicted(context),
+): AddRoute {
+  const key = prefix + formatPosition(position) + suffix;
+  const group = partitions.groupOf(key);
+  const { keys } = groupById(context.orderer.topology, group);
+  const { from, to } = keys[firstIndex(keys, ({ to }) => to === null || key < textBinary(to))]!;
+  const all = addedRange(prefix);
+  const bounds = within(all, { from: textBinary(from), to: to === null ? null : textBinary(to) });
+  return bounds.from === all.from && bounds.to === all.to ? { group } : { group, bounds };
+}
+
+/**
+ * The position of an attempt with the same idempotency key, in a group whose part of the prefix the time has just left.
+ * Returns null without a promise if there is no such group.
+ */
+export function earlierAttempt(
+  context: Context,
+  partitions: Partitions,
+  adding: Adding,
+  options: IdempotentOptions | undefined,
+): Promise<Position | undefined> | null {
+  if (options?.idempotencyKey === undefined) return null;
+  const now = predicted(context);
+  const { group, bounds } = routeAdd(context, partitions, adding, now);
+  if (bounds === undefined || !context.upgraded.reached(4)) return null;
+  const keyAt = (position: Position): string => adding.key + formatPosition(position);
+  const from = keyAt({ ...start, major: Math.max(0, now.major - lookBackMicros) });
+  if (bounds.from <= from) return null;
+  // A move after the boundary's time has brought the idempotency records along.
+  const arrival = context.replicas.kvs.get(group)?.machine.history.movedInAt(bounds.from, bounds.to);
+  if (arrival !== undefined && keyAt(arrival) >= bounds.from) return null;
+  const key = parseIdempotencyKey(options.idempotencyKey);
+  const { signal, timeoutMs } = options;
+  const limits = { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
+  const attempts = partitions.within(from, bounds.from, false).map(({ group, ...range }) =>
+    context.anywhere.addAttempt({ group, range, key, upTo: now }, limits)
   );
+  return Promise.all(attempts).then((positions) => positions.find((one) => one !== null) ?? undefined);
+}
+
+/** Runs at a replica of the group. Once that has passed `upTo`, it refuses an attempt that is still on its way. */
+export async function addAttemptIn(
+  context: Context,
+  { group, range, key, upTo }: AddAttempt,
+  options: CallOptions,
+): Promise<Position | null> {
+  const { replica } = context.replicas.kv(group);
+  await passed(context, replica, upTo, options, findingAttempt);
+  await executed(context, replica, rangeClaim(range), upTo, options, findingAttempt);
+  // A later position would evict records, which only commands may do.
+  return replica.idempotency.ofHome.find(key, start)?.position ?? null;
+}
+
+/** Timestamps may be ahead of the clock, and the merge `rr` has none. */
+function predicted({ orderer, replicas, now }: Context): Position {
+  let position = orderer.topology.order.merge === "ts" ? { ...start, major: Math.floor(now()) } : start;
+  for (const { replica } of replicas.kvs.values()) position = latest(position, replica.applied);
+  return position;
 }

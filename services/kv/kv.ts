@@ -34,8 +34,8 @@ import { kvService } from "../machines/command.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import { passedByAll } from "../call/strict.ts";
 import { parseValue } from "../call/values.ts";
-import { addedRange, positionDigits } from "../machines/txn/ranges.ts";
-import { groupOfAdded } from "./added.ts";
+import { positionDigits } from "../machines/txn/ranges.ts";
+import { earlierAttempt, routeAdd } from "./added.ts";
 import { arrived } from "./arrived.ts";
 import { parseAt, waitingFor } from "./at.ts";
 import { readAcrossMoves } from "./before_move.ts";
@@ -50,7 +50,7 @@ import {
 import { requiredVersion } from "./condition.ts";
 import { KvEntry } from "./entry.ts";
 import { OverwrittenEntry } from "./overwritten.ts";
-import { parseKey } from "../machines/keys.ts";
+import { contains, parseKey } from "../machines/keys.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import type { MoveResult } from "../machines/kv/moves.ts";
 import { remapped } from "./remapped.ts";
@@ -113,28 +113,43 @@ export class KvStore implements OnOneKey {
   }
 
   async add(prefix: Key, value: Value, options?: LastingOptions): Promise<Added> {
-    const { limits, cbor } = this.#context;
+    const context = this.#context;
+    const { limits, cbor } = context;
     const binary = parseKey(prefix, limits.keyBytesMax - positionDigits);
-    const group = groupOfAdded(this.#partitions, binary);
     const { type, bytes } = parseValue(value, cbor, limits);
     const what = (): string => `add to ${quoted(binary)}`;
-    const ttl = parseTtl(this.#context, options?.ttlMs);
-    if (this.#context.keySpace.isShort) await refuseNewKey(this.#context, group, null, what, options);
-    const reply = await this.#order(
-      addedRange(binary).from,
-      "add to",
-      encodeAdd(binary, type, bytes, ttl),
-      options,
-    );
-    const version = formatPosition(reply.position);
-    const added = binary + version;
-    return {
-      key: binaryText(added),
-      keyBytes: binaryBytes(added),
-      version,
-      ...expiryOf(this.#context, reply.position, ttl),
-      ...replayed(reply),
-    };
+    const ttl = parseTtl(context, options?.ttlMs);
+    const identity = encodeAdd(binary, type, bytes, ttl);
+    const earlier = earlierAttempt(context, this.#partitions, { key: binary }, options);
+    for (let position = earlier === null ? undefined : await earlier;;) {
+      const { group, bounds } = routeAdd(context, this.#partitions, { key: binary }, position);
+      context.replicas.kv(group);
+      if (context.keySpace.isShort) await refuseNewKey(context, group, null, what, options);
+      const command = bounds === undefined ? identity : encodeAdd(binary, type, bytes, ttl, bounds);
+      const reply = await order<KvResult>(context, {
+        service: kvService,
+        group,
+        bytes: command,
+        identity,
+        what,
+        options,
+      });
+      ({ position } = reply);
+      const version = formatPosition(position);
+      const key = binary + version;
+      if (reply.result.kind !== "moved") {
+        return {
+          key: binaryText(key),
+          keyBytes: binaryBytes(key),
+          version,
+          ...expiryOf(context, position, ttl),
+          ...replayed(reply),
+        };
+      }
+      if (bounds === undefined || contains(bounds, key)) {
+        await remapped(context, this.#partitions, { key, group, what, options });
+      }
+    }
   }
 
   async renew(key: Key, version: Version, ttlMs: number, options?: CallOptions): Promise<RenewResult> {

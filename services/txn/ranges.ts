@@ -1,9 +1,23 @@
 /** Splits the key range of a step by group. */
+import { CarillonError } from "../../core/errors.ts";
 import type { Partition, Partitions } from "../call/partitions.ts";
 import type { KeyRange } from "../machines/keys.ts";
 
-/** The parts of a range that belong to a group: at least one, even if it is empty. Throws `no-partition`. */
+/** Each takes an operation in the command, and that of a check also a call. */
+export const partsMax = 16_384;
+
+/**
+ * The parts of a range that belong to a group: at least one, even if it is empty. Throws `no-partition`, or `too-large`.
+ */
 export function partsOf(partitions: Partitions, { from, to }: KeyRange): Partition[] {
   const parts = partitions.covering(from, to);
+  if (parts.length > partsMax) {
+    throw new CarillonError(
+      "too-large",
+      `Cannot commit a transaction: one of its ranges consists of ${parts.length} placed ranges, and at most ` +
+        `${partsMax} are allowed; nothing was written, so use a narrower range`,
+      { facts: { limit: partsMax } },
+    );
+  }
   return parts.length > 0 ? parts : [{ from, to: from, group: partitions.groupOf(from) }];
 }

@@ -106,6 +106,6 @@ const movedCall = peerCall("txn.moved", async (context, { group, ranges }: Range
 
 function keysOf(operation: Operation): KeyRange {
   const { key } = operation;
-  if ("suffix" in operation) return addedRange(key);
+  if ("suffix" in operation) return operation.bounds ?? addedRange(key);
   return { from: key, to: "to" in operation ? operation.to : `${key}\0` };
 }

@@ -7,7 +7,7 @@ import type { Entry, IdempotentOptions, TxnOutcome, TxnResult, Version } from ".
 import type { Context } from "../../call/context.ts";
 import { replayed } from "../../call/idempotency.ts";
 import { KvEntry } from "../../kv/entry.ts";
-import { groupOfAdded } from "../../kv/added.ts";
+import { earlierAttempt, routeAdd } from "../../kv/added.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { find, withoutConsistency } from "../../log/find.ts";
 import type { Homed } from "../../machines/log/command.ts";
@@ -72,6 +72,8 @@ interface Attempt {
   readonly isRetry: boolean;
   /** Why a stored number cannot be used. Thrown unless the idempotency key shows that the transaction was applied. */
   refusal: CarillonError | null;
+  /** Routes the adds instead of the current time: the position of an earlier attempt, and then of this one. */
+  position: Position | undefined;
 }
 
 /** A step whose operation needs nothing but its groups. */
@@ -98,8 +100,14 @@ export class Transaction extends Steps {
     const numbersParts = options?.idempotencyKey !== undefined &&
       steps.some(({ kind }) => kind === "erase") &&
       await context.upgraded.supports(3, options);
+    const earlier = options?.idempotencyKey === undefined
+      ? []
+      : steps.flatMap((step) =>
+        step.kind === "add" && earlierAttempt(context, this.#partitions, step, options) || []
+      );
+    let position = earlier.length === 0 ? undefined : (await Promise.all(earlier)).find(Boolean);
     for (let isRetry = false;; isRetry = true) {
-      const attempt: Attempt = { options, numbersParts, isRetry, refusal: null };
+      const attempt: Attempt = { options, numbersParts, isRetry, refusal: null, position };
       // Without lookups it is proposed immediately, as a put is, so that later calls do not overtake it.
       const placed = steps.every(isPlain)
         ? steps.map((step) => this.#placePlain(step, attempt))
@@ -110,6 +118,7 @@ export class Transaction extends Steps {
       if (result !== null) return result;
       if (attempt.refusal !== null) throw attempt.refusal;
       // A key or a log has moved, or a number has changed since it was read.
+      ({ position } = attempt);
     }
   }
 
@@ -189,7 +198,7 @@ export class Transaction extends Steps {
     }
   }
 
-  #placePlain(step: PlainStep, { numbersParts }: Attempt): Operation | Operation[] {
+  #placePlain(step: PlainStep, { numbersParts, position }: Attempt): Operation | Operation[] {
     const { kind, key, number } = step;
     const partitions = this.#partitions;
     const bytesMax = this.#context.limits.pageBytesMax;
@@ -206,7 +215,7 @@ export class Transaction extends Steps {
           content: step.content,
         };
       case "add":
-        return { ...step, kind: "put", group: groupOfAdded(partitions, key) };
+        return { ...step, kind: "put", ...routeAdd(this.#context, partitions, step, position) };
       case "delete":
         return { kind, number, group: partitions.groupOf(key), key };
       case "get":
@@ -296,8 +305,9 @@ export class Transaction extends Steps {
   async #order(
     steps: readonly Step[],
     operations: readonly Operation[],
-    { options, isRetry, refusal }: Attempt,
+    attempt: Attempt,
   ): Promise<TxnResult | null> {
+    const { options, isRetry, refusal } = attempt;
     const context = this.#context;
     const groups = groupsOf(operations);
     if (groups.length === 1) context.replicas.kv(groups[0]!);
@@ -319,6 +329,7 @@ export class Transaction extends Steps {
     const byGroup = await orderParts<Applied>(context, command, groups);
     const replies = [...byGroup.values()];
     const [first] = replies;
+    attempt.position = first!.position;
     const position = formatPosition(first!.position);
     const failed: Failed[] = [];
     for (const { result } of replies) if (result.kind === "refused") failed.push(...result.failed);

@@ -6,6 +6,7 @@
  * Ops from 8 on are gated by command level (see call/command_levels.ts). Their times are in microseconds:
  *
  *   put with a time to live, and add: the same as a put · time to live u53 (add: 0 for none)
+ *   add with bounds (level 4): condition 4 · prefix · from length u16 · from · to length u16 · to · the rest of an add
  *   renew: condition 3 · … · key · time to live u53
  *   erase, and read lock: ranges u16 · each: from length u16 · from · has end u8 · to length u16 · to
  *   expire: until u53, a timestamp; absent: the command's own timestamp
@@ -46,6 +47,8 @@ export const always = 0;
 export const ifAbsent = 1;
 export const ifPresent = 2;
 export const ifAtVersion = 3;
+/** Only for an add: its key must be within the bounds that follow the prefix. */
+export const ifWithin = 4;
 
 /** The precondition of a write. A position is the version that the entry must have. */
 export type Condition = "always" | "absent" | "present" | Position;
@@ -77,30 +80,36 @@ export function encodePutFor(
   condition: Condition,
   micros: Micros,
 ): Uint8Array {
-  return encodeWithTtl(opPutFor, key, type, value, condition, micros);
+  const writer = begin(opPutFor, condition, key, typeBytes(type) + value.byteLength + ttlBytes);
+  writeType(writer, type);
+  return writer.bytes(value).u53(micros).out;
 }
 
-/** `micros` is the TTL, or null for none. */
+/** `micros` is the TTL, or null for none. `bounds` must have an end. */
 export function encodeAdd(
   prefix: string,
   type: string,
   value: Uint8Array,
   micros: Micros | null,
+  bounds?: KeyRange,
 ): Uint8Array {
-  return encodeWithTtl(opAdd, prefix, type, value, "always", micros ?? 0);
+  const more = typeBytes(type) + value.byteLength + ttlBytes;
+  const writer = begin(opAdd, "always", prefix, more + (bounds === undefined ? 0 : boundsBytes(bounds)));
+  if (bounds !== undefined) writeBounds(writer, bounds).out[headerBytes + 1] = ifWithin;
+  writeType(writer, type);
+  return writer.bytes(value).u53(micros ?? 0).out;
 }
 
-function encodeWithTtl(
-  op: number,
-  key: string,
-  type: string,
-  value: Uint8Array,
-  condition: Condition,
-  micros: Micros,
-): Uint8Array {
-  const writer = begin(op, condition, key, typeBytes(type) + value.byteLength + ttlBytes);
-  writeType(writer, type);
-  return writer.bytes(value).u53(micros).out;
+export function boundsBytes({ from, to }: KeyRange): number {
+  return 4 + from.length + to!.length;
+}
+
+export function writeBounds(writer: Writer, { from, to }: KeyRange): Writer {
+  return writer.u16(from.length).binary(from).u16(to!.length).binary(to!);
+}
+
+export function readBounds(reader: Reader): KeyRange {
+  return { from: reader.binary(reader.u16()), to: reader.binary(reader.u16()) };
 }
 
 export function encodeRenew(key: string, version: Position, micros: Micros): Uint8Array {

@@ -19,6 +19,7 @@ import {
   ifAbsent,
   ifAtVersion,
   ifPresent,
+  ifWithin,
   type KvOp,
   opAdd,
   opDelete,
@@ -28,6 +29,7 @@ import {
   opPutFor,
   opReadLock,
   opRenew,
+  readBounds,
   readRanges,
   ttlBytes,
 } from "./command.ts";
@@ -38,7 +40,7 @@ import { counterKey } from "./etcd_layout.ts";
 import { EtcdRevisions } from "./etcd_revisions.ts";
 import { History } from "./history.ts";
 import { historyItems } from "./history_snapshot.ts";
-import type { KeyRange } from "../keys.ts";
+import { contains, type KeyRange } from "../keys.ts";
 import { Losses, lostError, opAnnounce, readAnnounce } from "./losses.ts";
 import { MoveSteps } from "./move_steps.ts";
 import { type MoveOp, Moves } from "./moves.ts";
@@ -290,13 +292,14 @@ export class KvMachine implements Machine {
 
   /** Appending the position makes the key unique, and makes keys with the same prefix sort in write order. */
   #add(position: Position, reader: Reader): KvResult {
-    reader.skip(1);
+    const condition = reader.u8();
     const key = reader.binary(reader.u16()) + formatPosition(position);
+    const bounds = condition === ifWithin ? readBounds(reader) : null;
     const type = readType(reader);
     const value = reader.slice(reader.left - ttlBytes);
     const micros = reader.u53();
     if (!reader.done || key.length > longestKey) return badRequest;
-    if (this.moves.hasLeft(key)) return moved;
+    if (this.moves.hasLeft(key) || bounds !== null && !contains(bounds, key)) return moved;
     this.write(position, key, type, value, micros === 0 ? null : deadlineAfter(position, micros));
     this.publish();
     return created;

@@ -32,12 +32,18 @@
  * Level 4 extends kind 12:
  *
  *   unrenewed 17: sum of the deadlines 7 bytes
+ *
+ * and kind 11:
+ *
+ *   add with bounds 24: from (length u16 · text) · to (length u16 · text)
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
 import { positionBytes, type Reader, Writer } from "../../memory/bytes.ts";
 import { type Content, readType, typeBytes, writeType } from "../../memory/content.ts";
 import { headerBytes } from "../command.ts";
+import type { KeyRange } from "../keys.ts";
+import { boundsBytes, readBounds, writeBounds } from "../kv/command.ts";
 import { actionBytes, type EtcdAction, readAction, writeAction } from "./etcd_action.ts";
 import { headBytes, type KnownHead, readHead, type RuleName, ruleNames, writeHead } from "./updates.ts";
 
@@ -70,8 +76,15 @@ export type Operation =
       /** Their `deadlineSum`, if they must not be renewed either. */
       readonly deadlines?: number;
     }
-    /** With `suffix`, the key is only the prefix: the position and the suffix follow. */
-    | { readonly kind: "put"; readonly micros: Micros; readonly content: Content; readonly suffix?: string }
+    | {
+      readonly kind: "put";
+      readonly micros: Micros;
+      readonly content: Content;
+      /** If present, the key is only the prefix: the position and the suffix follow. */
+      readonly suffix?: string;
+      /** The group's part of the keys that this may give, if it does not own them all. */
+      readonly bounds?: KeyRange;
+    }
     /** `part` is stored with the result, so that a retry counts it once, wherever moves have copied it. */
     | { readonly kind: "erase"; readonly to: string | null; readonly part?: RangePart }
     | { readonly kind: "delete" }
@@ -123,6 +136,7 @@ const kinds = [
   "etcd",
   "unchanged",
 ] as const;
+const boundedAddCode = 24;
 const float = new DataView(new ArrayBuffer(8));
 
 /** In ascending order. */
@@ -145,12 +159,15 @@ export function encodeTxn(operations: readonly Operation[]): Uint8Array {
     if ("deadlines" in operation) writer.u53(operation.deadlines!);
     if ("bytesMax" in operation) writer.u32(operation.bytesMax!);
     if ("suffix" in operation) writer.u16(operation.suffix!.length).binary(operation.suffix!);
+    if ("bounds" in operation) writeBounds(writer, operation.bounds!);
   }
   return writer.out;
 }
 
 function extensionBytes(operation: Operation): number {
-  if ("suffix" in operation) return 2 + operation.suffix!.length;
+  if ("suffix" in operation) {
+    return 2 + operation.suffix!.length + ("bounds" in operation ? boundsBytes(operation.bounds!) : 0);
+  }
   if ("exact" in operation || "deadlines" in operation) return 7;
   return "bytesMax" in operation || "part" in operation ? 4 : 0;
 }
@@ -193,7 +210,9 @@ function contentBytes({ type, bytes }: Content): number {
 function write(writer: Writer, operation: Operation): void {
   const { kind, number, group, key } = operation;
   const index = extensionBytes(operation) === 0 ? kinds.indexOf(kind) : kinds.lastIndexOf(kind);
-  writer.u8(index + 1).u16(number).u16(group).u16(key.length).binary(key);
+  writer.u8("bounds" in operation ? boundedAddCode : index + 1).u16(number).u16(group).u16(key.length).binary(
+    key,
+  );
   switch (kind) {
     case "check":
       writer.u8(operation.version === null ? 0 : 1);
@@ -272,11 +291,12 @@ export function readTxn(reader: Reader, position?: Position): readonly Operation
   const operations: Operation[] = [];
   for (let i = 0; i < count && reader.ok; i++) {
     const code = reader.u8();
-    const operation = read(reader, kinds[code - 1]);
+    const operation = read(reader, code === boundedAddCode ? "put" : kinds[code - 1]);
     if (operation === null) return null;
-    operations.push(
-      kinds.indexOf(operation.kind) === code - 1 ? operation : extended(reader, operation, position),
-    );
+    const whole = kinds.indexOf(operation.kind) === code - 1
+      ? operation
+      : extended(reader, operation, position);
+    operations.push(code === boundedAddCode ? { ...whole, bounds: readBounds(reader) } as Operation : whole);
   }
   return reader.done && count > 0 ? operations : null;
 }

@@ -23,7 +23,7 @@ import { type Current, passesAfter } from "./certain_vote.ts";
 import { asHead, asNumber, type Computed, Counters, numberContent } from "./counters.ts";
 import { EtcdOperations } from "./etcd.ts";
 import { combine, combineRounding } from "./numbers.ts";
-import { coversRange, failedRange, movedKey } from "./ranges.ts";
+import { coversRange, failedRange, isOutOfBounds, movedKey } from "./ranges.ts";
 import { isRead, ReadBudget, readLimitOf } from "./reads.ts";
 import { claimsOf, type Counted, countedDone, draftedIn, dryRun, handled } from "./dry_run.ts";
 import { TxnItems, TxnLoader } from "./snapshot.ts";
@@ -236,7 +236,7 @@ export class TxnMachine implements Machine {
         if (refusal !== null) return refusal;
         continue;
       }
-      if (movedKey(this.kv, operation) !== null) return { kind: "moved" };
+      if (movedKey(this.kv, operation) !== null || isOutOfBounds(operation)) return { kind: "moved" };
       const changed = kind === "unchanged" ? failedRange(this.kv, operation) : null;
       if (changed !== null) failed.push(changed);
       if (kind === "number") {

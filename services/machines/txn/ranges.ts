@@ -1,6 +1,6 @@
 /** The operations of a transaction that cover a key range. */
 import { comparePositions, type Position } from "../../../core/position.ts";
-import type { KeyRange } from "../keys.ts";
+import { contains, type KeyRange } from "../keys.ts";
 import type { KvMachine } from "../kv/machine.ts";
 import type { Operation } from "./command.ts";
 import type { Failed } from "./decision.ts";
@@ -13,11 +13,16 @@ export function addedRange(prefix: string): KeyRange {
   return { from: `${prefix}0`, to: `${prefix}g` };
 }
 
+/** Whether the position has given an add a key that another group owns. */
+export function isOutOfBounds(operation: Operation): boolean {
+  return "bounds" in operation && !("suffix" in operation) && !contains(operation.bounds!, operation.key);
+}
+
 /** The first of an operation's keys that has moved to another group; null if none has. */
 export function movedKey({ moves }: KvMachine, operation: Operation): string | null {
   const { kind, key } = operation;
   if (kind === "append" || moves.isEmpty) return null;
-  if ("suffix" in operation) return moves.leftOf(addedRange(key));
+  if ("suffix" in operation) return moves.leftOf(operation.bounds ?? addedRange(key));
   if ("to" in operation) return moves.leftOf({ from: key, to: operation.to });
   return moves.hasLeft(key) ? key : null;
 }
