@@ -10,6 +10,10 @@ export type Advisory =
     | { readonly topic: "index"; readonly limitBytes: number }
     /** A full disk has left the sender behind in this group, of which it holds this much data. */
     | { readonly topic: "data"; readonly group: GroupId; readonly bytes: number }
+    /** Values that the group ordered up to the position with this major are to be erased from the receiver's journal. */
+    | { readonly topic: "erase"; readonly group: GroupId; readonly upTo: number }
+    /** The sender has noted that on its disk. */
+    | { readonly topic: "erasing"; readonly group: GroupId; readonly upTo: number }
     /** Asks for a `pong`, before a channel is opened. */
     | { readonly topic: "ping" }
     | { readonly topic: "pong" }
@@ -32,6 +36,9 @@ export function describeAdvisory(advisory: Advisory): string {
       return `advisory index limit=${advisory.limitBytes}`;
     case "data":
       return `advisory data g${advisory.group} (${advisory.bytes} bytes)`;
+    case "erase":
+    case "erasing":
+      return `advisory ${advisory.topic} g${advisory.group} up to ${advisory.upTo}`;
     case "ping":
     case "pong":
       return `advisory ${advisory.topic}`;

@@ -96,6 +96,8 @@ const keys = byOp({ ...kv, ...moves }, {
     const ranges = kv.readRanges(reader);
     return ranges === null ? null : { kind: "delete-range", ranges: ranges.map(rangeOf) };
   },
+  // It changes no entry.
+  opPurge: () => null,
   // To an observer, it is a read-only transaction.
   opReadLock: (reader) => {
     reader.skip(1);

@@ -5,11 +5,12 @@
  *   1 index: limit u53
  *   2 data:  group u16 · bytes u53
  *   3 ping, 4 pong: nothing
+ *   5 erase, 6 erasing: group u16 · up to u53 (from command level 4)
  */
 import type { Advisory, DiskState } from "../../core/advisory.ts";
 import { DecodeError, type Reader, type Writer } from "./bytes.ts";
 
-const topics: readonly Advisory["topic"][] = ["disk", "index", "data", "ping", "pong"];
+const topics: readonly Advisory["topic"][] = ["disk", "index", "data", "ping", "pong", "erase", "erasing"];
 const rooms: readonly DiskState["room"][] = ["room", "full", "over"];
 
 export function writeAdvisory(writer: Writer, advisory: Advisory): void {
@@ -27,6 +28,11 @@ export function writeAdvisory(writer: Writer, advisory: Advisory): void {
       writer.u16(advisory.group);
       writer.u53(advisory.bytes);
       return;
+    case "erase":
+    case "erasing":
+      writer.u16(advisory.group);
+      writer.u53(advisory.upTo);
+      return;
   }
 }
 
@@ -42,6 +48,9 @@ export function readAdvisory(reader: Reader): Advisory {
       return { kind, topic, limitBytes: reader.u53() };
     case "data":
       return { kind, topic, group: reader.u16(), bytes: reader.u53() };
+    case "erase":
+    case "erasing":
+      return { kind, topic, group: reader.u16(), upTo: reader.u53() };
     default:
       return { kind, topic };
   }

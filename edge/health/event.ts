@@ -314,7 +314,7 @@ export function describe(event: Happening): string {
     case "history-back":
       return `retains the history of group ${event.group} as configured again`;
     case "erased":
-      return `has erased moved values from its files, ${seconds(event.afterMs)} after the move`;
+      return `has erased moved or purged values from its files, after ${seconds(event.afterMs)}`;
     case "disk-full":
       return "refuses writes: its disk is full";
     case "space-back":

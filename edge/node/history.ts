@@ -147,7 +147,7 @@ export class HistoryKeeper {
     const isShort = keepMs !== null && topology.order.merge === "ts"
       ? history.oldest.major > this.#stampBefore(keepMs)
       : evictedBy === "shed" && clock.now().mono < this.#shedAt + cutShortMs;
-    if (!isShort || evictedBy === null || evictedBy === "bytes" || evictedBy === "erasure") return undefined;
+    if (!isShort || evictedBy === null || evictedBy === "bytes") return undefined;
     return evictedBy === "damage" ? "damage" : evictedBy === "shed" && disk !== null ? "disk" : "memory";
   }
 

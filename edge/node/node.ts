@@ -193,6 +193,7 @@ export class LocalNode implements LocalCarillon {
       node: node.checkpointing,
       replicas: this.#services.replicas,
       machines: this.#services.movingMachines,
+      advise: (to, message) => this.#services.commandLevel() >= 4 && node.link?.send({ to, message }),
       clock: runtime.clock,
       hash: (key, data) => runtime.cryptography.hmacSha256(key, data),
       crc32: runtime.crc32,
@@ -203,6 +204,9 @@ export class LocalNode implements LocalCarillon {
       limits: { ...budget.checkpoints, ...options.checkpoints },
       log: (message) => options.onNotice?.(message),
     });
+    node.onAdvisories.push((from, one) =>
+      (one.topic === "erase" || one.topic === "erasing") && this.#checkpoints.onErasureAdvisory(from, one)
+    );
     this.#services.onNewReplica((replica) => {
       this.#checkpoints.add(replica);
       this.#history.retain();

@@ -36,7 +36,7 @@ export async function countGroup(
   const executedUpTo = (): Position => replica.parking.executedUpTo(replica.applied, claim);
   // The state before a parked command may be gone, as after a checkpoint was loaded.
   const skipsParked = isLocal ||
-    isRelaxed(options) && machine.retains(executedUpTo());
+    isRelaxed(options) && machine.retains(executedUpTo(), range);
   const position = asked ?? (skipsParked ? executedUpTo() : replica.applied);
   const release = machine.history.keep(position);
   try {

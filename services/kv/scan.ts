@@ -105,7 +105,7 @@ async function readPage(
       position = replica.parking.executedUpTo(replica.applied, claim);
       // The current state includes later commands but lacks a parked one, which another group may already show.
       if (position !== replica.applied && options?.consistency !== "local") {
-        if (!machine.retains(position)) {
+        if (!machine.retains(position, rest)) {
           // The state before that command is gone, as after a checkpoint was loaded, so wait for the state after it.
           await executed(context, replica, claim, replica.applied, options, what);
           return await scanGroup(context, group, scan, options);

@@ -154,10 +154,11 @@ export class Replicas {
     for (const replica of this.all) replica.storesHistory = true;
   }
 
-  /** Like `storeHistory`, for the scopes of idempotency records and command level 4. */
+  /** Like `storeHistory`, for the scopes of idempotency records and the erased ranges, and command level 4. */
   storeScopes(): void {
     this.#storesScopes = true;
     for (const replica of this.all) replica.idempotency.storeScopes();
+    for (const { machine } of this.kvs.values()) machine.history.storesErased = true;
   }
 
   /** Creates replicas for groups that are new to this node. */
@@ -322,6 +323,7 @@ export class Replicas {
     const kv = group.spans.length === 0
       ? new KvMachine({ ...this.#limits, historyBytes: this.#historyBytes, isKeyless }, files)
       : null;
+    if (kv !== null) kv.history.storesErased = this.#storesScopes;
     kv?.losses.succeed(topology.lostGroups?.find(({ successor }) => successor === group.id));
     const log =
       group.id !== metaId && group.spans.length === 0 && reaching.every((id) => this.#replicates(id))

@@ -281,6 +281,8 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
         },
         { kind, topic: "index", limitBytes: random.number(53) },
         { kind, topic: "data", group, bytes: random.number(53) },
+        { kind, topic: "erase", group, upTo: random.number(53) },
+        { kind, topic: "erasing", group, upTo: random.number(53) },
         { kind, topic: "ping" },
         { kind, topic: "pong" },
       ]);

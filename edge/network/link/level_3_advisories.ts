@@ -9,6 +9,7 @@ import { start } from "../../../core/position.ts";
 const pingName = "requests:1";
 const diskName = /^disk:(room|full|over):([\d,]*)$/;
 const indexName = /^keys:(\d+)$/;
+const erasureName = /^(erase|erasing):(\d+):(\d+)$/;
 const dataName = /^holds:(\d+):(\d+)$/;
 
 export function toLevel3(advisory: Advisory): Seek | Offer {
@@ -20,6 +21,10 @@ export function toLevel3(advisory: Advisory): Seek | Offer {
       return seek(`keys:${advisory.limitBytes}`);
     case "data":
       return seek(`holds:${advisory.group}:${advisory.bytes}`);
+    // Its sender waits for level 4, which the link may learn slightly later.
+    case "erase":
+    case "erasing":
+      return seek(`${advisory.topic}:${advisory.group}:${advisory.upTo}`);
     case "ping":
       return seek(pingName);
     case "pong":
@@ -41,6 +46,15 @@ export function fromLevel3(message: Message): Message {
   }
   const index = indexName.exec(replica);
   if (index !== null) return { kind, topic: "index", limitBytes: Number(index[1]) };
+  const erasure = erasureName.exec(replica);
+  if (erasure !== null) {
+    return {
+      kind,
+      topic: erasure[1] as "erase" | "erasing",
+      group: Number(erasure[2]),
+      upTo: Number(erasure[3]),
+    };
+  }
   const data = dataName.exec(replica);
   return data === null ? message : { kind, topic: "data", group: Number(data[1]), bytes: Number(data[2]) };
 }

@@ -19,8 +19,8 @@ import type { Checkpointing } from "./checkpointing.ts";
 import type { Head } from "./blocks.ts";
 import { isDue, isDueAgain } from "./due.ts";
 import { Erasure } from "./erasure.ts";
+import type { LedgerOptions } from "./erasure_ledger.ts";
 import { Exchange } from "./exchange.ts";
-import type { MovingMachines } from "./leftovers.ts";
 import { type CheckpointLimits, defaultCheckpointLimits } from "./limits.ts";
 import { JournalWatch } from "./journal_watch.ts";
 import {
@@ -55,11 +55,9 @@ export interface CheckpointStats {
   readonly replicas: readonly ReplicaCheckpoint[];
 }
 
-export interface CheckpointOptions {
+export interface CheckpointOptions extends Partial<Pick<LedgerOptions, "machines" | "advise">> {
   readonly node: Checkpointing;
   readonly replicas: readonly Replica[];
-  /** Their machines, whose moved values are erased. */
-  readonly machines?: MovingMachines;
   readonly topology: Topology;
   readonly self: NodeId;
   readonly clock: Clock;
@@ -282,6 +280,10 @@ export class Checkpoints {
 
   erasure(): ErasureHealth | null {
     return this.#erasure.health();
+  }
+
+  onErasureAdvisory(...args: Parameters<Erasure["onAdvisory"]>): void {
+    this.#erasure.onAdvisory(...args);
   }
 
   /** Starts checkpointing the replica. */

@@ -1,125 +1,185 @@
 /**
- * Erases values that have moved to another group or node from this node's files (docs/design/store.md). They outlast the move
+ * Erases values that have left the region or were purged from this node's files (docs/design/store.md#erasure). They remain
  * in the history, in dead items of data files, in checkpoints and in the journal, and a quiet node would keep all of these.
  *
- * The file "erasure" records whether an erasure is due. It begins again after a restart.
+ * An erasure that is not complete begins again after a restart.
  */
-import type { Millis } from "../../../core/ids.ts";
-import type { Topology } from "../../../core/topology.ts";
+import type { Millis, NodeId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
+import { hullOf } from "../../../services/machines/kv/erased.ts";
 import type { DataFile } from "../../../services/machines/store/data_file.ts";
-import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
+import type { DataFiles } from "../../../services/machines/store/data_files.ts";
 import type { Happening } from "../../health/event.ts";
 import type { ErasureHealth } from "../../health/health.ts";
 import type { Clock } from "../../runtime.ts";
-import { describeSystemError } from "../../runtime/system_errors.ts";
 import type { DataStore } from "../data/store.ts";
-import type { Crc32 } from "../journal/frame.ts";
-import type { Checkpointing } from "./checkpointing.ts";
-import { Leftovers, type MovingMachines } from "./leftovers.ts";
+import type { Backlog, Taken } from "./backlog.ts";
+import { type ErasureAdvisory, ErasureLedger, type LedgerOptions, type Reason } from "./erasure_ledger.ts";
+import { Leftovers } from "./leftovers.ts";
 import type { CheckpointLimits } from "./limits.ts";
 import type { TrackedReplica } from "./tracked.ts";
 
-export interface ErasureOptions {
-  readonly node: Checkpointing;
-  readonly topology: Topology;
-  readonly machines: MovingMachines;
-  readonly tracked: readonly TrackedReplica[];
+export interface ErasureOptions extends LedgerOptions {
   readonly data: DataStore;
   readonly clock: Clock;
-  readonly crc32: Crc32;
   readonly limits: CheckpointLimits;
   readonly tell: (event: Happening) => void;
-  readonly log: (message: string) => void;
 }
 
-/** One erasure, for the moves that ended within a short time. */
+/** One erasure, for the moves and purges of a short time. */
 interface Round {
   readonly since: Millis;
   isOpen: boolean;
+  reason: Reason;
   waitsFor: ErasureHealth["waitsFor"];
 }
 
-const file = "erasure";
-const version = 1;
+/** What a round removes from one replica. */
+interface Part {
+  readonly tracked: TrackedReplica;
+  /** The replica's files when the round began. */
+  readonly files: DataFiles;
+  readonly keys: { readonly backlog: Backlog; readonly taken: Taken } | null;
+  readonly leftovers: Leftovers;
+}
+
+/** About as many as begin within the time limit. With more, they are stuck, and the last one stays open. */
+const roundsMax = 20;
+/** Steps of a search between two pauses. */
+const stepsPerPause = 4;
 
 export class Erasure {
   readonly #options: ErasureOptions;
-  readonly #leftovers: Leftovers;
+  readonly #ledger: ErasureLedger;
   /** Oldest first. */
   readonly #rounds: Round[] = [];
   readonly #waiting = new Set<() => void>();
-  #isDueOnDisk: boolean | null = null;
-  #saving: Promise<void> = Promise.resolve();
+  /** Since when a history keeps values that have left the region; null if none does. */
+  #heldSince: Millis | null = null;
   #isClosed = false;
 
   constructor(options: ErasureOptions) {
     this.#options = options;
-    this.#leftovers = new Leftovers(options);
+    this.#ledger = new ErasureLedger(options, (reason) => this.begin(reason));
   }
 
-  /** Call this once the replicas are restored. Earlier releases have no such file, and erased nothing. */
-  async open(): Promise<void> {
-    const { node: { disk }, crc32 } = this.#options;
-    if (disk === null) return;
-    const facts = (await disk.list()).includes(file)
-      ? readCheckedText(await disk.read(file, 0, await disk.size(file)), crc32) ?? {}
-      : null;
-    if (facts === null ? this.#leftovers.mayExist : facts["isDue"] !== false) this.begin();
+  /** Call this once the replicas are restored. */
+  open(): Promise<void> {
+    return this.#ledger.open();
   }
 
   /** Steps that still wait are abandoned. */
-  close(): Promise<void> {
+  async close(): Promise<void> {
     this.#isClosed = true;
     this.#waiting.clear();
-    return this.#saving;
+    await this.#ledger.saved;
   }
 
   /** The oldest erasure that is not complete. */
   health(): ErasureHealth | null {
-    const [round] = this.#rounds;
-    return round ? { forMs: this.#options.clock.now().mono - round.since, waitsFor: round.waitsFor } : null;
+    const round = this.#rounds.find(({ reason }) => reason !== "maybe");
+    const since = Math.min(round?.since ?? Infinity, this.#heldSince ?? Infinity);
+    if (since === Infinity) return null;
+    const waitsFor = since === this.#heldSince ? "history" : round!.waitsFor;
+    return { forMs: this.#options.clock.now().mono - since, waitsFor };
   }
 
   poll(): void {
-    void this.notice();
+    this.#ledger.collect();
+    this.#ledger.tellAcceptors();
     for (const check of [...this.#waiting]) check();
   }
 
   /** Resolves when the moves so far are noted on disk. A checkpoint waits for that, since a restart replays only what follows it. */
-  notice(): Promise<void> {
-    if (this.#leftovers.haveGrown()) this.begin();
-    return this.#saving;
+  notice(): Promise<boolean> {
+    if (this.#isClosed) return Promise.resolve(false);
+    return this.#ledger.save(() => ({
+      isDue: this.health() !== null,
+      isForced: this.#rounds.some(({ reason }) => reason === "forced"),
+    }));
+  }
+
+  onAdvisory(from: NodeId, advisory: ErasureAdvisory): void {
+    this.#ledger.onAdvisory(from, advisory, () => this.notice());
   }
 
   /** Call this when data has left the node. */
-  begin(): void {
+  begin(reason: Reason = "forced"): void {
     const { node, clock, tell } = this.#options;
-    if (node.disk === null || this.#isClosed || this.#rounds.at(-1)?.isOpen) return;
-    const round: Round = { since: clock.now().mono, isOpen: true, waitsFor: "watches" };
-    this.#rounds.push(round);
-    this.#save();
-    void this.#erase(round).then(() => {
-      this.#rounds.splice(this.#rounds.indexOf(round), 1);
-      this.#save();
-      tell({ kind: "erased", afterMs: clock.now().mono - round.since });
-    });
+    if (node.disk === null || this.#isClosed) return;
+    let round = this.#rounds.at(-1)!;
+    if (!round?.isOpen) {
+      round = { since: clock.now().mono, isOpen: true, reason: "maybe", waitsFor: "watches" };
+      this.#rounds.push(round);
+      void this.#erase(round).then((hasErased) => {
+        this.#rounds.splice(this.#rounds.indexOf(round), 1);
+        void this.notice();
+        if (hasErased) tell({ kind: "erased", afterMs: clock.now().mono - round.since });
+      }, (error) => node.crash(error));
+    }
+    if (reason === "maybe" || round.reason === "forced" || round.reason === reason) return;
+    round.reason = reason;
+    void this.notice();
   }
 
-  async #erase(round: Round): Promise<void> {
-    const { limits: { eraseAfterMs }, tracked, data } = this.#options;
-    await this.#sleep(eraseAfterMs / 5);
+  /** Resolves to false if there was nothing to erase, or if a later round has taken over. */
+  async #erase(round: Round): Promise<boolean> {
+    const { limits: { eraseAfterMs }, log } = this.#options;
+    await this.#sleep(eraseAfterMs / 3);
+    await this.#until(() => this.#rounds.length <= roundsMax);
+    this.#ledger.collect();
     round.isOpen = false;
-    const { clock } = this.#options;
-    const dropHistory = await this.#leftovers.inHistory(() =>
-      new Promise((resolve) => clock.wakeAt(clock.now().mono + 1, resolve))
-    );
+    const parts = await this.#take(round);
+    if (round.reason !== "forced") {
+      if (parts.every(({ keys }) => keys === null)) return false;
+      round.reason = "due";
+    }
+    void this.notice();
     // Watches and listeners that were interrupted by the move can still resume.
     await this.#sleep(eraseAfterMs);
+    for (await this.#remove(round, parts); await this.#remains(parts); await this.#remove(round, parts)) {
+      MARK: mark?.("erasure: its check finds values");
+      log("Cannot complete an erasure: some of its values are still in the files; starting it again");
+      await this.#sleep(eraseAfterMs);
+    }
+    // Another node's checkpoint may have brought the values back.
+    const isComplete = parts.every((part) =>
+      !this.#isGone(part) || part.keys === null && round.reason !== "forced"
+    );
+    for (const { keys } of parts) keys?.backlog.release(keys.taken, isComplete);
+    MARK: mark?.("erasure: a replica was replaced meanwhile", !isComplete);
+    if (!isComplete) this.begin(round.reason);
+    return isComplete;
+  }
+
+  async #take(round: Round): Promise<Part[]> {
+    const { tracked: all, machines: { kvs, logMoves }, data } = this.#options;
+    const parts: Part[] = [];
+    for (const tracked of [...all]) {
+      const { replica } = tracked;
+      const { files, home } = replica;
+      const backlog = kvs.get(home)?.replica === replica ? this.#ledger.backlogs.get(home) : undefined;
+      const taken = backlog && await this.#stepwise(backlog.take());
+      if (taken?.isNew || taken?.pending.some(({ cause }) => cause === "purged")) this.#ledger.owe(home);
+      const logs = logMoves.get(home);
+      const hasLogs = round.reason === "forced" && logs?.replica === replica && !logs.machine.isBlank;
+      const keys = taken?.pending.length ? { backlog: backlog!, taken } : null;
+      const leftovers = new Leftovers(data, taken?.pending ?? [], hasLogs ? logs.machine : null);
+      parts.push({ tracked, files, keys, leftovers });
+    }
+    const isHeld = [...this.#ledger.backlogs.values()].some(({ isHeld }) => isHeld);
+    this.#heldSince = isHeld ? this.#heldSince ?? round.since : null;
+    if (isHeld) this.begin("maybe");
+    return parts;
+  }
+
+  async #remove(round: Round, parts: readonly Part[]): Promise<void> {
+    const { tracked, data } = this.#options;
     round.waitsFor = "history";
-    await this.#until(dropHistory);
+    for (const part of parts) await this.#eraseHistory(part);
     const journal = this.#renewJournal();
     round.waitsFor = "data files";
-    for (const one of [...tracked]) await this.#compact(one);
+    for (const part of parts) await this.#compact(part);
     // Files that were compacted earlier, or whose replica is gone, may have leftovers too.
     let unused = this.#unused(data.ids);
     round.waitsFor = "checkpoints";
@@ -128,6 +188,32 @@ export class Erasure {
     await this.#until(() => (unused = this.#unused(unused)).length === 0);
     round.waitsFor = "checkpoints of other nodes";
     await journal;
+  }
+
+  /** Searches the histories and the data files again. */
+  async #remains(parts: readonly Part[]): Promise<boolean> {
+    for (const part of parts) {
+      if (this.#isGone(part)) continue;
+      const { keys, files, leftovers } = part;
+      const search = keys?.backlog.machine.history.retainsErased(hullOf(keys.taken.pending));
+      if (search !== undefined && await this.#stepwise(search)) return true;
+      for (const file of files.full) if (file.stored !== null && await leftovers.remainIn(file)) return true;
+    }
+    return false;
+  }
+
+  async #eraseHistory(part: Part): Promise<void> {
+    if (part.keys === null) return;
+    const { backlog: { machine: { history } }, taken: { inHistory } } = part.keys;
+    // A revert may hold them for a while.
+    await this.#until(() =>
+      this.#isGone(part) || inHistory.every(({ through }) => history.mayErase(through))
+    );
+    if (!this.#isGone(part)) await this.#stepwise(history.erase(inHistory));
+  }
+
+  #isGone({ tracked, files }: Part): boolean {
+    return tracked.replica.files !== files || !this.#options.tracked.includes(tracked);
   }
 
   /** Those of the data files that are on disk, although no replica has them. */
@@ -140,11 +226,10 @@ export class Erasure {
   }
 
   /** Rewrites the data files with leftovers. */
-  async #compact(tracked: TrackedReplica): Promise<void> {
+  async #compact(part: Part): Promise<void> {
     const { limits, log } = this.#options;
-    const { files } = tracked.replica;
-    // A checkpoint from another node begins an erasure of its own.
-    const isGone = (): boolean => tracked.replica.files !== files || !this.#options.tracked.includes(tracked);
+    const { tracked, files, leftovers } = part;
+    const isGone = (): boolean => this.#isGone(part);
     // These may copy items that were live when they were planned.
     const { jobs } = files;
     await this.#until(() => isGone() || jobs.every((job) => !files.jobs.includes(job)));
@@ -152,11 +237,11 @@ export class Erasure {
     for (const one of files.full) {
       await this.#until(() => isGone() || one.isDropped || one.stored !== null);
       if (isGone()) return;
-      if (one.stored !== null && await this.#leftovers.areIn(tracked.replica, one)) found.push(one);
+      if (one.stored !== null && await leftovers.areIn(one)) found.push(one);
     }
     for (let passes = 0; !isGone() && found.some(({ isDropped }) => !isDropped); passes++) {
       if (passes === 100) {
-        log(`Cannot erase moved values yet: replica "${tracked.replica.name}" is still compacting`);
+        log(`Cannot complete an erasure yet: replica "${tracked.replica.name}" is still compacting`);
       }
       const planned = new Set(files.jobs.flatMap((job) => job.files.map(({ file }) => file)));
       const unplanned = found.filter((one) => !one.isDropped && !planned.has(one));
@@ -209,13 +294,14 @@ export class Erasure {
     });
   }
 
-  #save(): void {
-    const { node, crc32, log } = this.#options;
-    this.#saving = this.#saving.then(async () => {
-      const isDue = this.#rounds.length > 0;
-      if (isDue === this.#isDueOnDisk) return;
-      await node.disk!.replace(file, checkedText({ version, isDue }, crc32));
-      this.#isDueOnDisk = isDue;
-    }).catch((error) => log(`Cannot update the file "${file}": ${describeSystemError(error)}`));
+  /** Lets other work run between the steps. */
+  async #stepwise<Result>(steps: Generator<void, Result>): Promise<Result> {
+    const { clock } = this.#options;
+    for (let count = 1;; count++) {
+      const step = steps.next();
+      if (step.done) return step.value;
+      if (count % stepsPerPause > 0) continue;
+      await new Promise<void>((resolve) => clock.soon(() => this.#isClosed || resolve()));
+    }
   }
 }

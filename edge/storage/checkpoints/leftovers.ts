@@ -1,110 +1,64 @@
-/** Finds what the keys and logs that have moved away have left in a node's replicas. See erasure.ts. */
-import type { GroupId } from "../../../core/ids.ts";
-import type { Position } from "../../../core/position.ts";
-import type { Topology } from "../../../core/topology.ts";
-import { partitionsOf } from "../../../services/call/partitions.ts";
+/** Finds the dead items that moved or purged data has left in the data files of one replica. See erasure.ts. */
 import { kvService, logService } from "../../../services/machines/command.ts";
+import type { KeyRange } from "../../../services/machines/keys.ts";
 import { keyOfItem } from "../../../services/machines/kv/entries.ts";
-import type { KvMachine } from "../../../services/machines/kv/machine.ts";
 import type { LogMoves } from "../../../services/machines/log/moves.ts";
 import { runOfItem } from "../../../services/machines/log/records.ts";
+import { RangeSet } from "../../../services/machines/sorted_ranges.ts";
 import type { DataFile } from "../../../services/machines/store/data_file.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
-import type { Replica } from "../../../services/replica/replica.ts";
-import type { Replicas } from "../../../services/replica/replicas.ts";
 import type { DataStore } from "../data/store.ts";
-import type { TrackedReplica } from "./tracked.ts";
 
-export type MovingMachines = Pick<Replicas, "kvs" | "logMoves">;
-
-/** Searching a full history takes about a millisecond for each range, and thousands of tenants may have left. */
-const rangesPerStep = 8;
-
-interface LeftoversOptions {
-  readonly topology: Topology;
-  readonly machines: MovingMachines;
-  readonly tracked: readonly TrackedReplica[];
-  readonly data: DataStore;
-}
+/** Bounds the memory of an erasure. Its check then looks for the first ones only. */
+const sumsMax = 1 << 18;
 
 export class Leftovers {
-  readonly #options: LeftoversOptions;
-  readonly #seen = new WeakMap<TrackedReplica, number>();
+  readonly #data: DataStore;
+  readonly #keys: RangeSet;
+  readonly #logs: LogMoves | null;
+  readonly #isEmpty: boolean;
+  /** The checksums of the items that were found. */
+  readonly #sums = new Set<number>();
+  readonly #clean = new WeakSet<DataFile>();
 
-  constructor(options: LeftoversOptions) {
-    this.#options = options;
+  /** `logs`: the records of all logs that have moved away count too. */
+  constructor(data: DataStore, keys: readonly KeyRange[], logs: LogMoves | null) {
+    this.#data = data;
+    this.#keys = new RangeSet(keys);
+    this.#logs = logs;
+    this.#isEmpty = keys.length === 0 && logs === null;
   }
 
-  get mayExist(): boolean {
-    return this.#options.tracked.some(({ replica }) => this.#hasMoved(replica));
-  }
-
-  /** Whether a move has deleted data since the last call, or another node's files have arrived with what it had left. */
-  haveGrown(): boolean {
-    let haveGrown = false;
-    for (const tracked of this.#options.tracked) {
-      if (!this.#hasMoved(tracked.replica)) continue;
-      const { kv, logs } = this.#machinesOf(tracked.replica);
-      const count = tracked.installed + (kv?.departures ?? 0) + (logs?.departures ?? 0);
-      haveGrown ||= count > (this.#seen.get(tracked) ?? 0);
-      this.#seen.set(tracked, count);
-    }
-    return haveGrown;
-  }
-
-  /** Returns a function that evicts the changes of the keys that have left by now. It returns false while some must be kept. */
-  async inHistory(pause: () => Promise<void>): Promise<() => boolean> {
-    const { kvs } = this.#options.machines;
-    let left: { group: GroupId; machine: KvMachine; through: Position }[] = [];
-    for (const [group, { machine }] of [...kvs]) {
-      for (const range of machine.moves.moving) {
-        if (range.isComing || machine.keys(range, 1).length > 0) continue;
-        left.push({ group, machine, through: machine.history.lastChangeOf(range) });
-        if (left.length % rangesPerStep === 0) await pause();
-      }
-    }
-    return () => {
-      // The history of a removed replica no longer ages, and is deleted with its files.
-      left = left.filter(({ group, machine, through }) =>
-        kvs.get(group)?.machine === machine && !machine.history.evictThrough(through)
-      );
-      return left.length === 0;
-    };
-  }
-
-  /** Whether a dead item of a file on disk belongs to another group. */
-  async areIn(replica: Replica, file: DataFile): Promise<boolean> {
-    const { topology, data } = this.#options;
-    if (file.liveBytes === file.bytes || !this.#hasMoved(replica)) return false;
+  /** The file must be on disk. */
+  async areIn(file: DataFile): Promise<boolean> {
     // Compaction repairs or reports a file that cannot be read.
-    const table = await data.table(file.stored!.id).catch(() => null);
-    if (table === null) return true;
-    const partitions = partitionsOf(topology);
-    const { logs } = this.#machinesOf(replica);
+    const sums = await this.#sumsIn(file);
+    for (const sum of sums ?? []) if (this.#sums.size < sumsMax) this.#sums.add(sum);
+    if (sums?.length === 0) this.#clean.add(file);
+    return sums?.length !== 0;
+  }
+
+  /** Whether the file has an item that `areIn` has found. A range that is in use keeps getting other dead items. */
+  async remainIn(file: DataFile): Promise<boolean> {
+    if (this.#sums.size === 0 || this.#clean.has(file)) return false;
+    return (await this.#sumsIn(file))?.some((sum) => this.#sums.has(sum)) ?? !file.isDropped;
+  }
+
+  /** Null if the file cannot be read. */
+  async #sumsIn(file: DataFile): Promise<number[] | null> {
+    if (this.#isEmpty || file.liveBytes === file.bytes) return [];
+    const table = await this.#data.table(file.stored!.id).catch(() => null);
+    if (table === null) return null;
     const reader = new Reader();
+    const sums: number[] = [];
     for (let item = 0; item < file.count; item++) {
       if (file.isLive(item) || table.ends[item] === (table.ends[item - 1] ?? 0)) continue;
       const service = table.head(item, reader).u8();
-      if (service === kvService) {
-        const key = keyOfItem(reader);
-        if (!partitions.belongsTo({ from: key, to: `${key}\0` }, replica.home)) return true;
-      }
-      if (service === logService && logs?.holding(runOfItem(reader).log)?.data === "none") return true;
+      const isLeft = service === kvService
+        ? this.#keys.has(keyOfItem(reader))
+        : service === logService && this.#logs?.holding(runOfItem(reader).log)?.data === "none";
+      if (isLeft) sums.push(table.sums[item]!);
     }
-    return false;
-  }
-
-  #hasMoved(replica: Replica): boolean {
-    const { kv, logs } = this.#machinesOf(replica);
-    return kv?.moves.isEmpty === false || logs?.isBlank === false;
-  }
-
-  #machinesOf(replica: Replica): { readonly kv: KvMachine | null; readonly logs: LogMoves | null } {
-    const { kvs, logMoves } = this.#options.machines;
-    const [kv, logs] = [kvs.get(replica.home), logMoves.get(replica.home)];
-    return {
-      kv: kv?.replica === replica ? kv.machine : null,
-      logs: logs?.replica === replica ? logs.machine : null,
-    };
+    return sums;
   }
 }

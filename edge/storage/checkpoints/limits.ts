@@ -35,7 +35,7 @@ export interface CheckpointLimits {
   readonly answerMs: Millis;
   /** Delay before retrying a failed checkpoint installation. */
   readonly retryMs: Millis;
-  /** Time after a move before its values are erased from the files. */
+  /** Time after a move or a purge before its values are erased from the files. */
   readonly eraseAfterMs: Millis;
   /** Interval between scrubs, which read every file to detect damage before it is needed. */
   readonly scrubEveryMs: Millis;

@@ -14,6 +14,7 @@ import { positionBytes, Writer } from "../../memory/bytes.ts";
 import type { KeyRange } from "../keys.ts";
 import type { DataFile } from "../store/data_file.ts";
 import { type DataFiles, itemsMax } from "../store/data_files.ts";
+import { Erased } from "./erased.ts";
 import { type Found, RecordLog } from "./record_log.ts";
 import { noAddress, placeholderKind, type Run } from "./run.ts";
 
@@ -41,6 +42,7 @@ export class Changes extends RecordLog {
   readonly files: DataFiles;
   /** What the retained records and their items take on disk. */
   bytes = 0;
+  erased = new Erased();
   /** By formatted position. */
   readonly held = new Map<string, Held>();
   /** The changes of released commands, by the number of their placeholder. */
@@ -77,6 +79,38 @@ export class Changes extends RecordLog {
     else if (run.kind(record) === placeholderKind) this.lates.delete(this.first);
     if (run.ownsWritten(record)) this.files.free(this.files.follow(run.written(record)));
     super.shift();
+  }
+
+  /** The retained changes of a run in this range that `erased` covers, for each key the oldest first. */
+  erasedIn(run: Run, range: KeyRange): number[] {
+    const records: number[] = [];
+    run.each(Math.max(this.first - run.first, 0), range, (record) => {
+      if (this.isErased(run, record)) records.push(record);
+    });
+    return records;
+  }
+
+  isErased(run: Run, record: number): boolean {
+    return !this.erased.isEmpty && run.kind(record) !== placeholderKind &&
+      this.erased.covers(run.key(record), run.position(record));
+  }
+
+  /**
+   * Frees the items of a record. Call it for the older records of a key first. A current value stays
+   * readable, so that an open watch does not fail for the write just before a purge.
+   */
+  strip(run: Run, record: number): void {
+    const { files } = this;
+    this.bytes -= this.#weight(run, record);
+    const [previous, written] = [run.previous(record), run.written(record)];
+    if (previous !== noAddress) files.free(files.follow(previous));
+    run.addresses[2 * record + 1] = noAddress;
+    if (run.ownsWritten(record)) files.free(files.follow(written));
+    // The file of a late change that no cursor can reach may be gone.
+    const isCurrent = written !== noAddress && !run.ownsWritten(record) && run.isAfter(record, this.oldest) &&
+      !files.isRetained(files.follow(written));
+    if (!isCurrent) run.dropWritten(record);
+    this.bytes += this.#weight(run, record);
   }
 
   /** Evicts loaded records that have not been accounted for. */

@@ -9,6 +9,7 @@ import {
   opDelete,
   opErase,
   opExpire,
+  opPurge,
   opPut,
   opPutFor,
   opReadLock,
@@ -25,7 +26,9 @@ export function claimsOf(position: Position, reader: Reader): readonly Claim[] {
   if (op === opExpire || op === opRemember || op === opRememberScoped || op === opCancel) return [];
   // The loss may be the reason why commands are parked.
   if (op === opAnnounce) return [];
-  if (op === opErase) return readRanges(reader)?.map((range) => rangeClaim(range, true)) ?? [];
+  if (op === opErase || op === opPurge) {
+    return readRanges(reader)?.map((range) => rangeClaim(range, true)) ?? [];
+  }
   if (op === opReadLock) return readRanges(reader)?.map((range) => rangeClaim(range)) ?? [];
   if (condition === ifAtVersion) reader.skip(positionBytes);
   const key = reader.binary(reader.u16());

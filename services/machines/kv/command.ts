@@ -8,7 +8,7 @@
  *   put with a time to live, and add: the same as a put · time to live u53 (add: 0 for none)
  *   add with bounds (level 4): condition 4 · prefix · from length u16 · from · to length u16 · to · the rest of an add
  *   renew: condition 3 · … · key · time to live u53
- *   erase, and read lock: ranges u16 · each: from length u16 · from · has end u8 · to length u16 · to
+ *   erase, purge, and read lock: ranges u16 · each: from length u16 · from · has end u8 · to length u16 · to
  *   expire: until u53, a timestamp; absent: the command's own timestamp
  */
 import type { Micros } from "../../../core/ids.ts";
@@ -36,6 +36,8 @@ export const opExpire = 12;
 /** A multi-group command that changes nothing. While it is parked, writes to its ranges wait. */
 export const opReadLock = 19;
 // 20 announces lost history: see losses.ts.
+/** Erases the old values of one range from the history. Command level 4. */
+export const opPurge = 30;
 export const ttlBytes = 7;
 
 /** The values of a module's `op…` constants. */
@@ -118,6 +120,10 @@ export function encodeRenew(key: string, version: Position, micros: Micros): Uin
 
 export function encodeErase(ranges: readonly KeyRange[]): Uint8Array {
   return encodeRanges(opErase, ranges);
+}
+
+export function encodePurge(range: KeyRange): Uint8Array {
+  return encodeRanges(opPurge, [range]);
 }
 
 export function encodeReadLock(ranges: readonly KeyRange[]): Uint8Array {

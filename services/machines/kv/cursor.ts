@@ -4,7 +4,7 @@ import { type KeyRange, overlap } from "../keys.ts";
 import type { Changes, Late } from "./changes.ts";
 import { type Found, hashOfKey } from "./record_log.ts";
 import { mayHaveKeepAlives, type Renewals } from "./renewals.ts";
-import { isLate, keepAliveKind, placeholderKind } from "./run.ts";
+import { isLate, keepAliveKind, noAddress, placeholderKind, putKind } from "./run.ts";
 
 export class Cursor implements KeyRange {
   readonly from: string;
@@ -38,6 +38,8 @@ export class Cursor implements KeyRange {
   #taken = 0;
   /** How many of these the cursor will meet again, in a history that has replaced its own. */
   #repeats = 0;
+  /** The value of the next change has been erased. */
+  #isErased = false;
 
   constructor({ from, to }: KeyRange, after: Position, changes: Changes, renewals: Renewals) {
     this.from = from;
@@ -54,11 +56,11 @@ export class Cursor implements KeyRange {
     return this.#late?.from ?? this.#at;
   }
 
-  /** Whether a change that the cursor has not passed may have been evicted. */
+  /** Whether a change that the cursor has not passed may have been evicted, or has been erased. */
   get isLost(): boolean {
     const changes = this.#changes;
-    return this.state !== "waits" && this.#at < changes.first &&
-      (this.#after === null || comparePositions(changes.oldest, this.#after) > 0);
+    return this.#isErased || this.state !== "waits" && this.#at < changes.first &&
+        (this.#after === null || comparePositions(changes.oldest, this.#after) > 0);
   }
 
   /** Moves a waiting cursor to the newest record. */
@@ -83,6 +85,10 @@ export class Cursor implements KeyRange {
       this.#pass();
       found = this.#seekChange(step);
     }
+    if (found !== null && !changes.erased.isEmpty && this.#lacksValue()) {
+      this.#isErased = true;
+      return "lost";
+    }
     if (this.#renewed === null) return found;
     const keepAlive = this.#seekKeepAlive(renewals, found ?? this.heldAt);
     if (keepAlive === null) return found;
@@ -103,6 +109,12 @@ export class Cursor implements KeyRange {
     this.#repeats = 0;
     this.item = null;
     this.#pass();
+  }
+
+  #lacksValue(): boolean {
+    const run = this.#changes.runOf(this.next);
+    const record = this.next - run.first;
+    return run.kind(record) === putKind && run.written(record) === noAddress;
   }
 
   #pass(): void {

@@ -179,7 +179,7 @@ export class HistoricalEntries {
     if (!(read instanceof Promise)) return read;
     return optional(read.catch((error) => {
       // The item was damaged, or was evicted and removed during the read.
-      const { oldest } = this.#history;
+      const oldest = this.#history.retainedAfter({ from: key, to: `${key}\0` });
       throw comparePositions(oldest, this.#at) > 0 ? compactedError(this.#at, oldest) : error;
     }));
   }
@@ -196,6 +196,18 @@ export function compactedError(at: Position, oldest: Position, hasMoved = false)
     "compacted",
     `Cannot read at position ${asked}: ${why}; retry at a newer position`,
     { facts: { oldest: first } },
+  );
+}
+
+export function erasedError(at: Position, oldest: Position): CarillonError {
+  const [asked, first] = [formatPosition(at), formatPosition(oldest)];
+  const why = `values of these keys up to ${first} were purged, or erased after a move`;
+  return new CarillonError(
+    "compacted",
+    `Cannot read at position ${asked}: ${why}; retry at a newer position`,
+    {
+      facts: { oldest: first },
+    },
   );
 }
 

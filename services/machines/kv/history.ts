@@ -11,15 +11,25 @@ import { comparePositions, formatPosition, latest, type Position, start } from "
 import { binaryBytes, binaryString, Reader } from "../../memory/bytes.ts";
 import { readType } from "../../memory/content.ts";
 import type { KeyRange } from "../keys.ts";
+import { rangeFrom } from "../sorted_ranges.ts";
 import type { DataFiles } from "../store/data_files.ts";
 import { type Arrival, Arrivals } from "./arrivals.ts";
 import { Changes, type Late } from "./changes.ts";
 import { Cursor } from "./cursor.ts";
 import { type Entries, keyAt as itemKeyAt } from "./entries.ts";
+import { type ErasedRange, hullOf } from "./erased.ts";
 import { Listeners } from "./listeners.ts";
 import { isKeepAlive, keepAliveContent, Renewals } from "./renewals.ts";
 import { Evictor, type HistoryStats, type Large, type Retention } from "./retention.ts";
-import { deadlineKind, deleteKind, isLate, keepAliveKind, putKind } from "./run.ts";
+import {
+  deadlineKind,
+  deleteKind,
+  isLate,
+  keepAliveKind,
+  noAddress,
+  placeholderKind,
+  putKind,
+} from "./run.ts";
 
 export type { Cursor };
 
@@ -39,6 +49,13 @@ export interface StoredHistory {
   readonly changes: Changes;
   readonly large: Large | null;
   readonly arrivals: Uint8Array | null;
+  readonly erased: Uint8Array | null;
+}
+
+/** Keys whose values may have to be erased from the node's files. */
+export interface Remains extends KeyRange {
+  /** `moved empty`: the range had no entries when it was handed over, but may have had some before. */
+  readonly cause: "moved" | "moved empty" | "purged";
 }
 
 interface Listener extends KeyRange {
@@ -54,6 +71,10 @@ export const quietSteps = 4;
 export class History {
   /** Cursors ignore these: they read only the changes that this group has made. */
   readonly arrivals = new Arrivals();
+  /** Whether checkpoints name the erased ranges, which 0.2.0 cannot read. If not, a restore drops the history up to them. */
+  storesErased = false;
+  /** For the node's erasure, which empties it. */
+  readonly remains: Remains[] = [];
   #changes: Changes;
   #renewals = new Renewals(start);
   readonly #evictor: Evictor;
@@ -85,10 +106,13 @@ export class History {
 
   /** For a checkpoint; not a copy. */
   get stored(): StoredHistory {
-    return { changes: this.#changes, large: this.#evictor.large, arrivals: this.arrivals.write() };
+    const changes = this.#changes;
+    changes.erased.trim(changes.oldest);
+    const erased = this.storesErased ? changes.erased.write() : null;
+    return { changes, large: this.#evictor.large, arrivals: this.arrivals.write(), erased };
   }
 
-  /** All changes after this position are retained, with the versions that they replaced. */
+  /** All changes after this position are retained, with the versions that they replaced, unless they are erased. */
   get oldest(): Position {
     return this.#changes.oldest;
   }
@@ -100,7 +124,12 @@ export class History {
 
   /** This group has all changes of these keys after this position. */
   oldestOf(from: string, to: string | null): Position {
-    return latest(this.movedInAt(from, to), this.oldest);
+    return latest(this.movedInAt(from, to), this.retainedAfter({ from, to }));
+  }
+
+  /** All changes that this group has made to these keys after this position are retained. */
+  retainedAfter(range: KeyRange): Position {
+    return latest(this.oldest, this.#changes.erased.through(range));
   }
 
   /** The position at which keys of this range last moved here from another group. */
@@ -130,23 +159,79 @@ export class History {
     return freed;
   }
 
-  /** The position of the last retained change of these keys; `start` if there is none. */
-  lastChangeOf(range: KeyRange): Position {
-    let last = start;
-    // For a single key, `each` visits only the oldest change.
-    const to = range.to === `${range.from}\0` ? `${range.to}\0` : range.to;
-    this.#changes.each(start, { from: range.from, to }, (run, record) => {
-      last = latest(last, run.position(record));
-    });
+  /** Notes that another group may own these keys soon, so that they may have to be erased here. */
+  depart({ from, to }: KeyRange, hadEntries: boolean): void {
+    this.remains.push({ from, to, cause: hadEntries ? "moved" : "moved empty" });
+  }
+
+  /** The position of the last retained change in each of these sorted ranges that has one. Yields after each run. */
+  *lastChanges<Range extends KeyRange>(ranges: readonly Range[]): Generator<void, Map<Range, Position>> {
+    const changes = this.#changes;
+    const last = new Map<Range, Position>();
+    if (ranges.length === 0) return last;
+    const hull = hullOf(ranges);
+    for (const run of [...changes.runs]) {
+      run.each(Math.max(changes.first - run.first, 0), hull, (record) => {
+        const key = run.key(record);
+        const range = ranges[rangeFrom(ranges, key)]!;
+        if (key < range.from || run.kind(record) === placeholderKind) return;
+        last.set(range, latest(run.position(record), last.get(range) ?? start));
+      });
+      yield;
+    }
     return last;
   }
 
-  /** Evicts the changes up to a position, unless they are kept by time or by `keep`. Returns whether they are gone. */
-  evictThrough(position: Position): boolean {
-    if (comparePositions(position, start) === 0) return true;
-    if (!this.#evictor.evictThrough(position)) return false;
-    this.#remindOfEviction();
-    return true;
+  /** Whether the changes up to this position are kept neither by time nor by `keep`. */
+  mayErase(through: Position): boolean {
+    return this.#evictor.mayDrop(through);
+  }
+
+  /** Frees the old values of these ranges, and of no other key. Readers are refused immediately. Yields after each run. */
+  *erase(ranges: readonly ErasedRange[]): Generator<void, void> {
+    for (const _ of this.#erase(ranges)) yield this.publish();
+  }
+
+  *#erase(ranges: readonly ErasedRange[]): Generator<void, void> {
+    if (ranges.length === 0) return;
+    const changes = this.#changes;
+    changes.erased.trim(changes.oldest);
+    for (const range of ranges) changes.erased.add(range);
+    const hull = hullOf(ranges);
+    for (const run of [...changes.runs]) {
+      if (changes !== this.#changes) return;
+      const records = changes.erasedIn(run, hull);
+      for (const record of records) changes.strip(run, record);
+      // A cursor may have found one of them already.
+      if (records.length > 0) this.#listeners.eachOverlapping([hull], this.#schedule);
+      yield;
+    }
+  }
+
+  /** Whether an erased change in this range still retains a value. Yields after each run. */
+  *retainsErased(range: KeyRange): Generator<void, boolean> {
+    const changes = this.#changes;
+    for (const run of [...changes.runs]) {
+      if (changes.erasedIn(run, range).some((record) => run.previous(record) !== noAddress)) return true;
+      yield;
+    }
+    return false;
+  }
+
+  /** Erases the values that this range has had before the current command, whatever keeps them. */
+  purge(position: Position, { from, to }: KeyRange): void {
+    const changes = this.#changes;
+    const purge = { from, to, through: position };
+    this.storesErased = true;
+    changes.erased.addPurge(purge);
+    this.remains.push({ from, to, cause: "purged" });
+    // With a record, the purge counts towards the bounds. One that was parked has its record already.
+    if (this.#late === null) this.#addPlaceholder(position);
+    for (const _ of this.#erase([purge]));
+    // Open watches must learn a position from which they can resume.
+    this.#steps += quietSteps;
+    this.#remind();
+    this.publish();
   }
 
   /** Steps assume a history as long as its bounds, so a quiet watch may no longer be able to resume from its last position. */
@@ -248,11 +333,16 @@ export class History {
   /** A command that writes these keys has been parked. */
   hold(position: Position, ranges: readonly KeyRange[]): void {
     const changes = this.#changes;
-    changes.files.announce(changes.addPlaceholder(position));
-    changes.account(changes.open!, changes.open!.count - 1);
+    this.#addPlaceholder(position);
     changes.held.set(formatPosition(position), { position, ranges, placeholder: changes.end - 1 });
     this.#listeners.eachOverlapping(ranges, this.#tell);
     this.publish();
+  }
+
+  #addPlaceholder(position: Position): void {
+    const changes = this.#changes;
+    changes.files.announce(changes.addPlaceholder(position));
+    changes.account(changes.open!, changes.open!.count - 1);
   }
 
   /** A checkpoint's parked command writes these keys. Until this is known, its placeholder stops all cursors. */
@@ -343,6 +433,7 @@ export class History {
     this.#changes = this.#attach(stored?.changes ?? new Changes(newest, files));
     this.#renewals = new Renewals(position);
     this.#touched = newest;
+    this.storesErased ||= (stored?.erased ?? null) !== null;
     this.#evictor.restart(this.#changes, stored?.large ?? null);
     this.arrivals.restore(stored?.arrivals ?? null);
     // All cursors move first, since one listener may take from the cursor of another.
@@ -364,10 +455,10 @@ export class History {
   }
 
   /**
-   * Opens a cursor for the changes after `after`, which may be in the future. Null if some of them have been evicted.
+   * Opens a cursor for the changes after `after`, which may be in the future. Null if some of them have been evicted or erased.
    */
   open(after: Position, from: string, to: string | null): Cursor | null {
-    if (comparePositions(this.oldest, after) > 0) return null;
+    if (comparePositions(this.retainedAfter({ from, to }), after) > 0) return null;
     const cursor = new Cursor({ from, to }, after, this.#changes, this.#renewals);
     cursor.step = this.#step;
     return cursor;

@@ -5,6 +5,7 @@
  *   name of the run closed last · latest position 10 bytes · open run: size u16 · records ·
  *   parked commands u32 · each: position 10 bytes ·
  *   large command: records from its first to the end u32 · its records u32 (0: none) · bytes u53 · index bytes u53 ·
+ *   (if 2^15 is added to the evicted records, from command level 4: size u32 · erased ranges, see erased.ts) ·
  *   arrivals (JSON, may be empty)
  *
  *   name: last position 10 bytes · ordinal u32
@@ -17,6 +18,7 @@ import { corrupt, type HistoryLoader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import { Changes, runMark } from "./changes.ts";
 import type { Entries } from "./entries.ts";
+import { Erased } from "./erased.ts";
 import type { StoredHistory } from "./history.ts";
 import { RetainedItems } from "./retained_items.ts";
 import {
@@ -32,24 +34,27 @@ import {
 } from "./run.ts";
 
 const nameBytes = positionBytes + 4;
+const erasedFollow = 2 ** 15;
 const noBytes = new Uint8Array(0);
 const everything = [{ from: "", to: null }];
 
-export function historyItems({ changes, large, arrivals }: StoredHistory): Items {
+export function historyItems({ changes, large, arrivals, erased }: StoredHistory): Items {
   const { runs, open, held } = changes;
   const closed = runs.filter((run) => run !== open);
   const records = open?.bytes.subarray(0, open.used) ?? noBytes;
   const moved = arrivals ?? noBytes;
   const size = positionBytes * (2 + held.size) + nameBytes * (closed.length + 1) + 34 + records.length +
-    moved.length;
+    moved.length + (erased === null ? 0 : 4 + erased.length);
   const writer = new Writer(4 + size).u32(size).position(changes.oldest);
-  writer.u16(changes.first - (runs[0]?.first ?? changes.first)).u32(closed.length);
+  const evicted = changes.first - (runs[0]?.first ?? changes.first);
+  writer.u16(erased === null ? evicted : evicted + erasedFollow).u32(closed.length);
   for (const { last, ordinal } of [...closed, changes.closed]) writer.position(last).u32(ordinal);
   writer.position(changes.last).u16(records.length).bytes(records).u32(held.size);
   for (const { position } of held.values()) writer.position(position);
   const { from, to, bytes: largeBytes, indexBytes } = large ??
     { from: changes.end, to: changes.end, bytes: 0, indexBytes: 0 };
   writer.u32(changes.end - from).u32(to - from).u53(largeBytes).u53(indexBytes);
+  if (erased !== null) writer.u32(erased.length).bytes(erased);
   let bytes: Uint8Array = writer.bytes(moved).out;
   return {
     next: () => bytes.length,
@@ -70,6 +75,7 @@ interface Section {
   readonly open: Uint8Array;
   readonly held: readonly Position[];
   readonly large: Readonly<Record<"back" | "records" | "bytes" | "indexBytes", number>>;
+  readonly erased: Uint8Array | null;
   readonly arrivals: Uint8Array | null;
 }
 
@@ -97,15 +103,17 @@ export class KvHistoryLoader implements HistoryLoader {
       for (let left = reader.u32(); left > 0 && reader.ok; left--) all.push(read());
       return all;
     };
+    const [oldest, evicted] = [reader.position(), reader.u16()];
     this.#section = {
-      oldest: reader.position(),
-      evicted: reader.u16(),
+      oldest,
+      evicted: evicted % erasedFollow,
       names: list(() => readName(reader)),
       closed: readName(reader),
       last: reader.position(),
       open: reader.slice(reader.u16()),
       held: list(() => reader.position()),
       large: { back: reader.u32(), records: reader.u32(), bytes: reader.u53(), indexBytes: reader.u53() },
+      erased: evicted < erasedFollow ? null : reader.slice(reader.u32()),
       arrivals: reader.left === 0 ? null : reader.slice(reader.left),
     };
     if (!reader.done) throw corrupt("its history is invalid");
@@ -124,6 +132,7 @@ export class KvHistoryLoader implements HistoryLoader {
     if (section === null) return;
     const { files } = this.#entries;
     const changes = yield* this.#load(section);
+    if (section.erased !== null) changes.erased = Erased.read(section.erased);
     const placeholders = new Map<string, number>();
     let damagedUpTo = 0;
     for (const run of changes.runs) {
@@ -146,7 +155,7 @@ export class KvHistoryLoader implements HistoryLoader {
     const large = records === 0 || from < changes.first
       ? null
       : { from, to: from + records, ...size, unreadSince: null };
-    this.stored = { changes, large, arrivals: section.arrivals };
+    this.stored = { changes, large, arrivals: section.arrivals, erased: section.erased };
   }
 
   /** The records after the last missing run, without addresses. */
@@ -180,21 +189,24 @@ export class KvHistoryLoader implements HistoryLoader {
       const number = run.first + record;
       const at = run.start(record);
       const length = run.keyLength(record);
-      if (run.has(record, hasPrevious)) {
+      const isErased = changes.isErased(run, record);
+      if (run.has(record, hasPrevious) && !isErased) {
         const first = items.find(run.bytes, run.keyEnd(record), at + keyAt, length);
         const checksum = run.checksum(record);
         const address = items.claim(first, (one) => checksum === null || files.checksum(one) === checksum);
         run.addresses[2 * record + 1] = address;
         const writer = items.takeWriter(first);
-        if (address === noAddress) damagedUpTo = number + 1;
-        else if (writer >= 0) {
+        if (address === noAddress) {
+          // No reader needs an older late change, whose erasure may be forgotten.
+          if (comparePositions(run.position(record), changes.oldest) >= 0) damagedUpTo = number + 1;
+        } else if (writer >= 0) {
           const { addresses, first } = changes.runOf(writer);
           addresses[2 * (writer - first)] = address;
         }
       }
       changes.account(run, record);
       const kind = run.kind(record);
-      if (kind === putKind) {
+      if (kind === putKind && !isErased) {
         items.setWriter(items.find(run.bytes, at + positionAt, at + keyAt, length), number);
       }
       if (kind === placeholderKind) placeholders.set(formatPosition(run.position(record)), number);
@@ -215,7 +227,9 @@ export class KvHistoryLoader implements HistoryLoader {
     const items = this.#items;
     let damagedUpTo = 0;
     for (let record = Math.max(changes.first - run.first, 0); record < run.count; record++) {
-      if (run.kind(record) !== putKind || run.written(record) !== noAddress) continue;
+      if (
+        run.kind(record) !== putKind || run.written(record) !== noAddress || changes.isErased(run, record)
+      ) continue;
       const position = run.position(record);
       const [at, length] = [run.start(record), run.keyLength(record)];
       if (index.findBytes(run.bytes, at + keyAt, length) && index.isAt(position)) {

@@ -25,6 +25,7 @@ import {
   opDelete,
   opErase,
   opExpire,
+  opPurge,
   opPut,
   opPutFor,
   opReadLock,
@@ -40,12 +41,12 @@ import { counterKey } from "./etcd_layout.ts";
 import { EtcdRevisions } from "./etcd_revisions.ts";
 import { History } from "./history.ts";
 import { historyItems } from "./history_snapshot.ts";
-import { contains, type KeyRange } from "../keys.ts";
+import { contains, type KeyRange, overlap } from "../keys.ts";
 import { Losses, lostError, opAnnounce, readAnnounce } from "./losses.ts";
 import { MoveSteps } from "./move_steps.ts";
 import { type MoveOp, Moves } from "./moves.ts";
 import { kvOutcomes, type KvResult, type Stored } from "./outcome.ts";
-import { compactedError, HistoricalEntries } from "./historical_entries.ts";
+import { compactedError, erasedError, HistoricalEntries } from "./historical_entries.ts";
 import { KvLoader, type KvState, OldKvLoader } from "./restore.ts";
 import { KvItems } from "./snapshot.ts";
 
@@ -276,6 +277,8 @@ export class KvMachine implements Machine {
         return this.#renew(position, reader, reply);
       case opErase:
         return this.#erase(position, reader);
+      case opPurge:
+        return this.#purge(position, reader);
       case opReadLock:
         return locked;
       case opExpire:
@@ -338,6 +341,15 @@ export class KvMachine implements Machine {
     for (const { from, to } of ranges) count += this.eraseRange(position, from, to, erasedPerCommand - count);
     this.publish();
     return { kind: "erased", count, more: count === erasedPerCommand };
+  }
+
+  /** Changes no entry, so the group need not own the keys. */
+  #purge(position: Position, reader: Reader): KvResult {
+    reader.skip(1);
+    const ranges = readRanges(reader);
+    if (ranges?.length !== 1 || !overlap(ranges[0]!, ranges[0]!)) return badRequest;
+    this.history.purge(position, ranges[0]!);
+    return { kind: "erased", count: 0, more: false };
   }
 
   /**
@@ -429,6 +441,7 @@ export class KvMachine implements Machine {
   at(position: Position, { from, to }: KeyRange): HistoricalEntries {
     const oldest = this.history.oldestOf(from, to);
     this.#refuseLost(position, position, oldest);
+    this.#refuseErased(position, { from, to }, oldest);
     if (comparePositions(oldest, position) > 0) {
       throw compactedError(position, oldest, comparePositions(oldest, this.history.oldest) > 0);
     }
@@ -440,15 +453,23 @@ export class KvMachine implements Machine {
    * Null if that change created the key, undefined if there is none up to `until`. Throws `compacted`.
    */
   replaced(key: string, position: Position, until: Position): Stored | Promise<Stored> | null | undefined {
-    const { oldest } = this.history;
+    const range = { from: key, to: `${key}\0` };
+    const oldest = this.history.retainedAfter(range);
     this.#refuseLost(position, until, oldest);
+    this.#refuseErased(position, range, oldest);
     if (comparePositions(oldest, position) > 0) throw compactedError(position, oldest);
     return new HistoricalEntries(position, this.#entries, this.history).replaced(key, until);
   }
 
-  /** Whether the state at this position is neither evicted nor lost. */
-  retains(position: Position): boolean {
-    return comparePositions(this.history.oldest, position) <= 0 && !this.losses.between(position);
+  /** Whether the state of these keys at this position is neither evicted, erased nor lost. */
+  retains(position: Position, range: KeyRange): boolean {
+    return comparePositions(this.history.retainedAfter(range), position) <= 0 &&
+      !this.losses.between(position);
+  }
+
+  #refuseErased(position: Position, range: KeyRange, oldest: Position): void {
+    const through = this.history.changes.erased.through(range);
+    if (comparePositions(through, position) > 0) throw erasedError(position, oldest);
   }
 
   #refuseLost(from: Position, to: Position, oldest: Position): void {

@@ -99,6 +99,7 @@ export class MoveSteps {
       case opRememberScoped:
         return moves.check(move) ?? this.#remember(reader);
       case opYield:
+        this.#history.depart(move, entries.keys(move, 1).length > 0);
         return moves.yield(move);
       case opOwn: {
         const source = moves.sourceOf(move);
@@ -107,6 +108,7 @@ export class MoveSteps {
         return result;
       }
       case opHandOver:
+        this.#history.depart(move, entries.keys(move, 1).length > 0);
         return moves.handOver(move, source);
       default:
         return badRequest;
@@ -141,6 +143,7 @@ export class MoveSteps {
     moves.finish(move);
     if (!moves.hasCopies(move)) return taken;
     MARK: mark?.("move: the target discards its copies");
+    this.#history.depart(move, true);
     const more = this.#deleteSome(move, entries);
     if (!more) moves.dropCopies(move);
     if (!more) this.#adopted.forget(amongKeys(move));

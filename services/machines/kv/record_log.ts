@@ -193,16 +193,6 @@ export class RecordLog {
     return Math.max(run.first + low, this.first);
   }
 
-  /** The number after the last record that is not after the position. */
-  endOf(position: Position): number {
-    const first = this.firstAfter(position);
-    for (let number = this.end - 1; number >= first; number--) {
-      const run = this.runOf(number);
-      if (!run.isAfter(number - run.first, position)) return number + 1;
-    }
-    return first;
-  }
-
   /** The first change of a key after a position. */
   find(key: string, after: Position): Found | null {
     const from = this.firstAfter(after);

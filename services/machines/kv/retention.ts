@@ -12,8 +12,8 @@ export interface Retention {
   readonly after: Micros | null;
 }
 
-/** Why changes were evicted: a bound, `shed`, a data file that cannot be read, or the erasure of moved keys. */
-export type EvictedBy = "bytes" | "index" | "shed" | "damage" | "erasure";
+/** Why changes were evicted: a bound, `shed`, or a data file that cannot be read. */
+export type EvictedBy = "bytes" | "index" | "shed" | "damage";
 
 export interface HistoryStats {
   readonly bytes: number;
@@ -127,12 +127,10 @@ export class Evictor {
     return before - changes.bytes;
   }
 
-  /** See `History.evictThrough`. */
-  evictThrough(position: Position): boolean {
+  /** Whether the changes up to this position may be dropped, being kept neither by time nor by `keep`. */
+  mayDrop(position: Position): boolean {
     const kept = this.#keptAfter();
-    if (kept !== null && comparePositions(position, kept) > 0) return false;
-    this.force("erasure", this.#changes.endOf(position));
-    return true;
+    return kept === null || comparePositions(position, kept) <= 0;
   }
 
   /** `end`: the first record that stays in any case. `next`: the large command after the present one. */

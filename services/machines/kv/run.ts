@@ -246,6 +246,12 @@ export class Run implements RunName {
     (this.#owners ??= new Uint8Array(recordsMax / 8))[record >>> 3]! |= 1 << (record & 7);
   }
 
+  /** Forgets the item that the record wrote. */
+  dropWritten(record: number): void {
+    this.addresses[2 * record] = noAddress;
+    if (this.#owners !== null) this.#owners[record >>> 3]! &= ~(1 << (record & 7));
+  }
+
   get isSorted(): boolean {
     return this.#sorted !== null;
   }

@@ -269,7 +269,7 @@ export class LogMoves implements Machine {
 
   /** Frees the logs. Without a record of where they are, a node with a stale catalog would take them for empty. */
   #leave({ logs, other }: Pick<Batch, "logs" | "other">, moved: 0 | 1): void {
-    this.departures++;
+    if (logs.length > 0) this.departures++;
     const names = new Set(logs.map(({ name }) => name));
     this.#machines.adopted.forget(amongLogs((name) => names.has(name)));
     for (const { name, moves } of logs) {

@@ -1,0 +1,198 @@
+/**
+ * The key ranges of which a replica may have values that must be erased, now or later. A range that has moved within the
+ * region stays here until it leaves the region, however many moves that takes. See erasure.ts.
+ */
+import type { GroupId } from "../../../core/ids.ts";
+import { comparePositions, type Position, start } from "../../../core/position.ts";
+import type { Topology } from "../../../core/topology.ts";
+import { partitionsOf } from "../../../services/call/partitions.ts";
+import { leavesRegion } from "../../../services/call/residency.ts";
+import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
+import { type ErasedRange, hullOf } from "../../../services/machines/kv/erased.ts";
+import type { Remains } from "../../../services/machines/kv/history.ts";
+import type { KvMachine } from "../../../services/machines/kv/machine.ts";
+
+export interface Pending extends KeyRange {
+  cause: Remains["cause"];
+  /** Its last change, once it is known to have left the region. */
+  through?: Position | undefined;
+  /** An erasure is working on it. */
+  isTaken?: boolean;
+}
+
+/** The form in the file "erasure". */
+export interface StoredBacklog {
+  readonly ranges: readonly (readonly [from: string, to: string | null, cause: Remains["cause"]])[];
+  /** The number of the last move, and the major of the last purge, that `ranges` accounts for. */
+  readonly move: number;
+  readonly purge: number;
+}
+
+/** What one erasure removes from one group. */
+export interface Taken {
+  readonly pending: readonly Pending[];
+  /** Those of them that the history has yet to erase. */
+  readonly inHistory: readonly ErasedRange[];
+  /** Whether some range has just been found outside the region, even if it must be kept for now. */
+  readonly isNew: boolean;
+}
+
+const rangesPerStep = 1_000;
+
+export class Backlog {
+  readonly machine: KvMachine;
+  /** Whether the history must still keep a range that has left the region. */
+  isHeld = false;
+  /** Whether `stored` has other ranges than at its last call. */
+  isChanged = false;
+  readonly #topology: Topology;
+  readonly #group: GroupId;
+  readonly #pending = new Map<string, Pending>();
+
+  constructor(topology: Topology, group: GroupId, machine: KvMachine) {
+    this.#topology = topology;
+    this.#group = group;
+    this.machine = machine;
+  }
+
+  get isEmpty(): boolean {
+    return this.#pending.size === 0;
+  }
+
+  /** The last move and purge that the replica has applied. */
+  get applied(): Pick<StoredBacklog, "move" | "purge"> {
+    const { moves, history } = this.machine;
+    const purge = Math.max(0, ...history.changes.erased.purges.map(({ through }) => through.major));
+    return { move: moves.last, purge };
+  }
+
+  stored(): StoredBacklog {
+    this.isChanged = false;
+    const ranges = Array.from(this.#pending.values(), ({ from, to, cause }) => [from, to, cause] as const);
+    return { ranges, ...this.applied };
+  }
+
+  restore({ ranges, move, purge }: StoredBacklog): void {
+    for (const [from, to, cause] of ranges) this.add({ from, to, cause });
+    // The node has crashed right after it installed a checkpoint.
+    const { applied } = this;
+    if (applied.move > move || applied.purge > purge) this.addAll();
+  }
+
+  add({ from, to, cause }: Remains): Pending {
+    const name = nameOf({ from, to, cause });
+    const isKnown = this.#pending.get(name)?.cause === "moved";
+    const pending: Pending = { from, to, cause: isKnown ? "moved" : cause };
+    this.#pending.set(name, pending);
+    this.isChanged = true;
+    return pending;
+  }
+
+  /** For a replica that has skipped commands: adds all that has ever left it. */
+  addAll(): void {
+    const { moves, history } = this.machine;
+    for (const range of moves.moving) if (!range.isComing) this.add({ ...range, cause: "moved" });
+    for (const range of history.changes.erased.purges) this.add({ ...range, cause: "purged" });
+  }
+
+  /** Whether an erasure is certain to follow. */
+  isDue(range: Remains): boolean {
+    return range.cause === "purged" ||
+      range.cause === "moved" && this.#partsOf(range).some(({ group }) => this.#isOutside(group));
+  }
+
+  /** Takes the ranges that can be erased now. Yields between short steps. */
+  *take(): Generator<void, Taken> {
+    yield* this.#dropEmpty();
+    const { history } = this.machine;
+    const pending: Pending[] = [];
+    const left: Pending[] = [];
+    let steps = 0;
+    const outside = new Set(this.#topology.groups.map(({ id }) => id).filter((id) => this.#isOutside(id)));
+    for (const one of [...this.#pending.values()]) {
+      if (++steps % rangesPerStep === 0) yield;
+      if (one.isTaken || !this.#has(one)) continue;
+      if (one.cause === "purged") pending.push(one);
+      else if (one.cause === "moved") { for (const part of this.#gone(one, outside)) left.push(part); }
+    }
+    const found = left.filter(({ through }) => through === undefined);
+    for (const [one, through] of yield* this.#lastChanges(found)) one.through = through;
+    const erasable = left.filter(({ through }) => history.mayErase(through!));
+    this.isHeld = erasable.length < left.length;
+    const taken = [...pending, ...erasable];
+    for (const one of taken) one.isTaken = true;
+    const inHistory = erasable.map(({ from, to, through }) => ({ from, to, through: through! }))
+      .filter(({ through }) => comparePositions(through, start) > 0);
+    return { pending: taken, inHistory, isNew: found.length > 0 };
+  }
+
+  /** Ends what `take` has begun. */
+  release({ pending }: Taken, isErased: boolean): void {
+    for (const one of pending) {
+      one.isTaken = false;
+      if (isErased) this.#remove(one);
+    }
+  }
+
+  /** A range without entries never had any, if the history is complete and has no change of it. */
+  *#dropEmpty(): Generator<void, void> {
+    const empty = [...this.#pending.values()].filter(({ cause }) => cause === "moved empty");
+    for (const [one, last] of yield* this.#lastChanges(empty)) {
+      const isBlank = [last, this.machine.history.oldest].every((at) => comparePositions(at, start) === 0);
+      if (isBlank) this.#remove(one);
+      else one.cause = "moved";
+    }
+  }
+
+  /** The parts of a range that have left the region and are cleared. It is split into its parts if there are any. */
+  #gone(range: Pending, outside: ReadonlySet<GroupId>): readonly Pending[] {
+    const { machine } = this;
+    const parts = this.#partsOf(range);
+    const isGone = parts.map((part) =>
+      outside.has(part.group) && !machine.moves.areComing(part) && machine.keys(part, 1).length === 0
+    );
+    if (!isGone.includes(true)) {
+      range.through = undefined;
+      return [];
+    }
+    if (parts.length === 1) return [range];
+    this.#remove(range);
+    return parts.map(({ from, to }) => this.add({ from, to, cause: "moved" })).filter((_, at) => isGone[at]);
+  }
+
+  /** `start` for a range without changes. Ranges that overlap get the same result. */
+  *#lastChanges(ranges: readonly Pending[]): Generator<void, [Pending, Position][]> {
+    const joined: (KeyRange & { readonly members: Pending[] })[] = [];
+    for (const range of ranges.toSorted((a, b) => a.from < b.from ? -1 : a.from > b.from ? 1 : 0)) {
+      const last = joined.at(-1);
+      if (last === undefined || !overlap(last, range)) {
+        joined.push({ from: range.from, to: range.to, members: [range] });
+      } else Object.assign(last, hullOf([last, range])).members.push(range);
+    }
+    const changes = yield* this.machine.history.lastChanges(joined);
+    return joined.flatMap((range) =>
+      range.members.map((one): [Pending, Position] => [one, changes.get(range) ?? start])
+    );
+  }
+
+  #partsOf({ from, to }: KeyRange): readonly (KeyRange & { readonly group: GroupId })[] {
+    return partitionsOf(this.#topology).within(from, to, false);
+  }
+
+  #isOutside(owner: GroupId): boolean {
+    return owner !== this.#group && leavesRegion(this.#topology, this.#group, owner);
+  }
+
+  /** False once the same range has been added again. */
+  #has(pending: Pending): boolean {
+    return this.#pending.get(nameOf(pending)) === pending;
+  }
+
+  #remove(pending: Pending): void {
+    if (this.#has(pending)) this.isChanged = this.#pending.delete(nameOf(pending));
+  }
+}
+
+function nameOf({ from, to, cause }: Remains): string {
+  return JSON.stringify([from, to, cause === "purged"]);
+}

@@ -1,0 +1,233 @@
+/**
+ * What a node has yet to erase, and the file "erasure", which records it. An acceptor without a replica cannot know that its
+ * journal has such values, so the replicas tell it, until it has recorded that too. See erasure.ts.
+ */
+import type { AdvisoryOn } from "../../../core/advisory.ts";
+import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { hasRole, replicates, type Topology } from "../../../core/topology.ts";
+import type { Replicas } from "../../../services/replica/replicas.ts";
+import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
+import { describeSystemError } from "../../runtime/system_errors.ts";
+import type { Crc32 } from "../journal/frame.ts";
+import { Backlog, type StoredBacklog } from "./backlog.ts";
+import type { Checkpointing } from "./checkpointing.ts";
+import type { TrackedReplica } from "./tracked.ts";
+
+export type MovingMachines = Pick<Replicas, "kvs" | "logMoves">;
+export type ErasureAdvisory = AdvisoryOn<"erase" | "erasing">;
+
+export interface LedgerOptions {
+  readonly node: Checkpointing;
+  readonly topology: Topology;
+  readonly self: NodeId;
+  readonly machines: MovingMachines;
+  readonly tracked: readonly TrackedReplica[];
+  readonly crc32: Crc32;
+  /** May lose the advisory. */
+  readonly advise?: (to: NodeId, advisory: ErasureAdvisory) => void;
+  readonly log: (message: string) => void;
+}
+
+/**
+ * Why an erasure begins. `maybe`: a backlog may have ranges that are due. `due`: it has. `forced`: there is data to erase that
+ * no backlog names, such as that of logs, or of a group without a replica here.
+ */
+export type Reason = "maybe" | "due" | "forced";
+
+/** 0.2.0 has only `isDue`. */
+interface Facts {
+  readonly isDue?: boolean;
+  readonly isForced?: boolean;
+  readonly backlogs?: Readonly<Record<GroupId, StoredBacklog>>;
+  readonly owed?: readonly (readonly [GroupId, number])[];
+  readonly asked?: readonly (readonly [GroupId, number])[];
+}
+
+const file = "erasure";
+const version = 1;
+/** A poll examines only the latest departures, to report an erasure early. The others wait for the erasure's own search. */
+const recentMax = 16;
+
+export class ErasureLedger {
+  readonly backlogs = new Map<GroupId, Backlog>();
+  readonly #options: LedgerOptions;
+  readonly #begin: (reason: Reason) => void;
+  /** The counters of each replica at the last poll. */
+  readonly #seen = new WeakMap<TrackedReplica, { installed: number; keys: number; logs: number }>();
+  #recent: (() => boolean)[] = [];
+  #topology: Pick<Topology, "groups" | "nodes">;
+  /** By group, the `upTo` that its acceptors must be told, and the one that this node has been told. */
+  #owed = new Map<GroupId, number>();
+  #asked = new Map<GroupId, number>();
+  /** The `upTo` that each acceptor has acknowledged, by group and node. */
+  readonly #acknowledged = new Map<string, number>();
+  /** What the file has, except for the ranges. Null after a failure. */
+  #summary: string | null;
+  #saving: Promise<boolean> = Promise.resolve(true);
+
+  constructor(options: LedgerOptions, begin: (reason: Reason) => void) {
+    this.#options = options;
+    this.#begin = begin;
+    this.#topology = { groups: options.topology.groups, nodes: options.topology.nodes };
+    this.#summary = JSON.stringify(this.#facts({ isDue: false, isForced: false }));
+  }
+
+  /** Call this once the replicas are restored. Releases before 0.2.0 have no such file, and erased nothing. */
+  async open(): Promise<void> {
+    const { node: { disk }, crc32, machines } = this.#options;
+    if (disk === null) return;
+    const facts: Facts | null = (await disk.list()).includes(file)
+      ? readCheckedText(await disk.read(file, 0, await disk.size(file)), crc32) ?? { isDue: true }
+      : null;
+    if (facts !== null) this.#summary = null;
+    this.#owed = new Map(facts?.owed);
+    this.#asked = new Map(facts?.asked);
+    this.#follow();
+    for (const [group, backlog] of this.backlogs) {
+      const { machine } = backlog;
+      if (facts?.backlogs !== undefined) {
+        backlog.restore(facts.backlogs[group] ?? { ranges: [], move: 0, purge: 0 });
+      } else if (facts?.isDue !== false) backlog.addAll();
+      else {
+        // 0.2.0 has erased every range that it has cleared.
+        const uncleared = machine.moves.moving.filter((range) =>
+          !range.isComing && machine.keys(range, 1).length > 0
+        );
+        for (const range of uncleared) backlog.add({ ...range, cause: "moved" });
+      }
+      if (!backlog.isEmpty) this.#begin(facts?.isDue === false ? "maybe" : "due");
+    }
+    const hasLogs = [...machines.logMoves.values()].some(({ machine }) => !machine.isBlank);
+    if (facts === null ? hasLogs : facts.isForced ?? facts.isDue) this.#begin("forced");
+  }
+
+  /** Begins an erasure if there may be something new to erase. */
+  collect(): void {
+    const { topology, machines, tracked, self } = this.#options;
+    this.#follow();
+    for (const one of tracked) this.#collectFrom(one);
+    const before = this.#topology;
+    if (topology.groups === before.groups && topology.nodes === before.nodes) return;
+    this.#topology = { groups: topology.groups, nodes: topology.nodes };
+    if ([...this.backlogs.values()].some(({ isEmpty }) => !isEmpty)) this.#begin("maybe");
+    this.#checkRecent();
+    // No replica will tell a former acceptor that its values have moved.
+    const hasLeft = before.groups.some((group) =>
+      group.acceptors.includes(self) && !machines.kvs.has(group.id) &&
+      !topology.groups.some((now) => now.id === group.id && hasRole(now, self))
+    );
+    if (hasLeft) this.#begin("forced");
+  }
+
+  #collectFrom(tracked: TrackedReplica): void {
+    const { replica, installed } = tracked;
+    const { kvs, logMoves } = this.#options.machines;
+    const [kv, logs] = [kvs.get(replica.home), logMoves.get(replica.home)];
+    const seen = this.#seen.get(tracked) ?? { installed: 0, keys: 0, logs: 0 };
+    this.#seen.set(tracked, seen);
+    const isInstalled = installed > seen.installed;
+    seen.installed = installed;
+    if (logs?.replica === replica) {
+      if (logs.machine.departures > seen.logs || isInstalled && !logs.machine.isBlank) {
+        this.owe(replica.home);
+        this.#begin("forced");
+      }
+      seen.logs = logs.machine.departures;
+    }
+    if (kv?.replica !== replica) return;
+    const backlog = this.backlogs.get(replica.home)!;
+    const added = kv.machine.history.remains.splice(0);
+    if (isInstalled) backlog.addAll();
+    for (const range of added) backlog.add(range);
+    if (!backlog.isEmpty && (isInstalled || added.length > 0 || kv.machine.departures > seen.keys)) {
+      this.#begin(added.some(({ cause }) => cause === "purged") ? "due" : "maybe");
+      const moved = added.filter(({ cause }) => cause === "moved").slice(-recentMax);
+      this.#recent = [...this.#recent, ...moved.map((range) => () => backlog.isDue(range))].slice(-recentMax);
+      this.#checkRecent();
+    }
+    seen.keys = kv.machine.departures;
+  }
+
+  #checkRecent(): void {
+    if (!this.#recent.some((isDue) => isDue())) return;
+    this.#recent = [];
+    this.#begin("due");
+  }
+
+  /** Keeps one backlog for each store of this node. */
+  #follow(): void {
+    const { topology, machines: { kvs } } = this.#options;
+    for (const [group, { machine }] of this.backlogs) {
+      if (kvs.get(group)?.machine !== machine) this.backlogs.delete(group);
+    }
+    for (const [group, { machine }] of kvs) {
+      if (!this.backlogs.has(group)) this.backlogs.set(group, new Backlog(topology, group, machine));
+    }
+  }
+
+  /** The group's acceptors must erase what it has ordered so far. */
+  owe(group: GroupId): void {
+    const majors = this.#options.tracked.filter(({ replica }) => replica.home === group)
+      .map(({ replica }) => replica.applied.major);
+    this.#owed.set(group, Math.max(this.#owed.get(group) ?? 0, ...majors));
+  }
+
+  tellAcceptors(): void {
+    const { topology, node, advise } = this.#options;
+    for (const [group, upTo] of this.#owed) {
+      const spec = topology.groups.find(({ id }) => id === group);
+      if (spec === undefined) this.#owed.delete(group);
+      for (const acceptor of spec?.acceptors ?? []) {
+        if (replicates(spec!, acceptor) || (this.#acknowledged.get(`${group} ${acceptor}`) ?? 0) >= upTo) {
+          continue;
+        }
+        if (node.isReachable(acceptor)) advise?.(acceptor, { kind: "advisory", topic: "erase", group, upTo });
+      }
+    }
+  }
+
+  /** `save` resolves to whether the file is up to date. */
+  onAdvisory(from: NodeId, { topic, group, upTo }: ErasureAdvisory, save: () => Promise<boolean>): void {
+    if (topic === "erasing") return void this.#acknowledged.set(`${group} ${from}`, upTo);
+    if (upTo > (this.#asked.get(group) ?? 0)) {
+      this.#asked.set(group, upTo);
+      this.#begin("forced");
+    }
+    void save().then((isSaved) =>
+      isSaved && this.#options.advise?.(from, { kind: "advisory", topic: "erasing", group, upTo })
+    );
+  }
+
+  /** Resolves when the last `save` has ended. */
+  get saved(): Promise<unknown> {
+    return this.#saving;
+  }
+
+  /** Writes the file if it is outdated. Resolves to false if that has failed. */
+  save(erasures: () => Pick<Facts, "isDue" | "isForced">): Promise<boolean> {
+    const { node: { disk }, crc32, log } = this.#options;
+    return this.#saving = this.#saving.then(async () => {
+      if (disk === null) return true;
+      // The file must not name a move whose range it lacks.
+      this.collect();
+      const facts = this.#facts(erasures());
+      const all = [...this.backlogs].map(([group, backlog]) => ({ group, backlog, ...backlog.applied }))
+        .filter(({ backlog, move, purge }) => move + purge > 0 || backlog.isChanged || !backlog.isEmpty);
+      const summary = JSON.stringify(facts) +
+        all.map(({ group, move, purge }) => [group, move, purge]).join(" ");
+      if (summary === this.#summary && all.every(({ backlog }) => !backlog.isChanged)) return true;
+      this.#summary = null;
+      const backlogs = Object.fromEntries(all.map(({ group, backlog }) => [group, backlog.stored()]));
+      await disk.replace(file, checkedText({ version, ...facts, backlogs }, crc32));
+      this.#summary = summary;
+      return true;
+    }).catch((error) => {
+      log(`Cannot update the file "${file}": ${describeSystemError(error)}`);
+      return false;
+    });
+  }
+
+  #facts(erasures: Pick<Facts, "isDue" | "isForced">): Facts {
+    return { ...erasures, owed: [...this.#owed], asked: [...this.#asked] };
+  }
+}
