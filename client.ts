@@ -20,6 +20,7 @@ import type { CarillonWithAdmin } from "./edge/admin/api.ts";
 import { type ClientOptions, connect } from "./edge/client.ts";
 import { checkConnectOptions } from "./edge/client/option_warnings.ts";
 import { checked } from "./edge/library/warnings.ts";
+import type { Placement } from "./services/api.ts";
 
 export type {
   Admin,
@@ -61,6 +62,7 @@ export type {
   ListOptions,
   LogMoveStatus,
   MovedLogs,
+  MoveJobStatus,
   MoveRange,
   MoveStatus,
   NewGlobal,
@@ -113,6 +115,7 @@ export type {
   From,
   GroupStatus,
   HistoryStatus,
+  Home,
   IdempotentOptions,
   Incremented,
   Job,
@@ -122,6 +125,8 @@ export type {
   KvReadOptions,
   LastingOptions,
   LeasedJob,
+  Located,
+  LocateOptions,
   Lock,
   LockOptions,
   Log,
@@ -136,6 +141,9 @@ export type {
   Moment,
   Multicasted,
   Page,
+  Placed,
+  Placement,
+  PlaceOptions,
   RangeDeleted,
   ReadOptions,
   Refused,
@@ -174,7 +182,7 @@ export { version } from "./edge/version.ts";
 export function open(
   urls: string | readonly string[],
   options: ClientOptions = {},
-): Promise<CarillonWithAdmin> {
+): Promise<CarillonWithAdmin & Placement> {
   checkConnectOptions(options);
   return new Promise((resolve) => resolve(checked(connect(urls, options))));
 }

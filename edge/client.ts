@@ -13,6 +13,7 @@ import type {
   DeliveryEvent,
   IdempotentOptions,
   Multicasted,
+  Placement,
   Value,
 } from "../services/api.ts";
 import { checkDuration } from "../services/call/duration.ts";
@@ -35,6 +36,7 @@ import {
 import { clientKv } from "./client/kv.ts";
 import { laneOfAll } from "./client/lanes.ts";
 import { appendToSeveral, ClientLog, listLogs } from "./client/log.ts";
+import { remotePlacement } from "./client/placement.ts";
 import { callOf, send } from "./client/request.ts";
 import { parseToken, type TokenFunction } from "./client/token.ts";
 import { Transport } from "./client/transport.ts";
@@ -101,7 +103,7 @@ export function connect(
   options: ClientOptions = {},
   pass?: Pass,
   path: Path = {},
-): CarillonWithAdmin {
+): CarillonWithAdmin & Placement {
   const bases = (typeof urls === "string" ? [urls] : urls).map(baseOf);
   if (bases.length === 0) throw new CarillonError("config", "Cannot connect: no URL is given");
   if (options.ca !== undefined) {
@@ -121,7 +123,7 @@ export function connect(
   });
 }
 
-class RemoteCarillon extends TrackedSession implements CarillonWithAdmin {
+class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placement {
   readonly admin: Admin;
   readonly #transport: Transport;
   readonly #onClose: (() => Promise<void>) | undefined;
@@ -199,6 +201,9 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin {
     textOf(document, "cluster");
     return document as unknown as ClusterStatus;
   }
+
+  readonly place: Placement["place"] = (...given) => remotePlacement(this.#transport).place(...given);
+  readonly locate: Placement["locate"] = (...given) => remotePlacement(this.#transport).locate(...given);
 
   /** Sends a request to a node, whatever host its URL names. */
   readonly fetch = (request: Request): Promise<Response> => this.#transport.forward(request);

@@ -1,4 +1,5 @@
 /** `open` starts an embedded node or connects over HTTP. Both have the same interface. */
+import type { Placement } from "../services/api.ts";
 import type { CarillonWithAdmin } from "./admin/api.ts";
 import { type ClientOptions, connect } from "./client.ts";
 import { checkConnectOptions } from "./client/option_warnings.ts";
@@ -17,19 +18,22 @@ export type { LocalCarillon, NodeOptions, PublicKeys } from "./node/options.ts";
 /**
  * Connects to running nodes; nothing is sent before the first call. Throws CarillonError `config` for an invalid URL.
  */
-export function open(urls: string | readonly string[], options?: ClientOptions): Promise<CarillonWithAdmin>;
+export function open(
+  urls: string | readonly string[],
+  options?: ClientOptions,
+): Promise<CarillonWithAdmin & Placement>;
 /**
  * Starts a node in this process. Resolves once it listens; a standalone node, or one with `readyWithinMs`, also waits
  * until it is ready. Throws CarillonError `config` for an unusable topology, directory or address, `corrupt` for a
  * damaged journal, and `joining` if it is not ready in time.
  */
-export function open(options?: NodeOptions): Promise<LocalCarillon>;
+export function open(options?: NodeOptions): Promise<LocalCarillon & Placement>;
 export async function open(
   ...given: [
     target?: string | readonly string[] | NodeOptions | undefined,
     options?: ClientOptions | undefined,
   ]
-): Promise<CarillonWithAdmin | LocalCarillon> {
+): Promise<(CarillonWithAdmin | LocalCarillon) & Placement> {
   const [target = {}, options = {}] = given;
   if (typeof target === "string" || Array.isArray(target)) {
     checkConnectOptions(options);
@@ -57,7 +61,7 @@ export async function open(
     changeKeys: (keys) => node.changeKeys(keys),
     changeTokens: (tokens, credentials) => node.changeTokens(tokens, credentials),
     tell: (event) => node.tell(event),
-  } satisfies LocalCarillon;
+  } satisfies LocalCarillon & Placement;
 }
 
 /** Matches loopback URLs in the form that `connect` normalizes them to. Each request is checked. */
@@ -72,7 +76,7 @@ export async function connectFromHere(
     readonly waitsForRate?: boolean;
     readonly headers?: Outgoing["headers"] | undefined;
   } = {},
-): Promise<CarillonWithAdmin> {
+): Promise<CarillonWithAdmin & Placement> {
   // `connect` refuses a CA, which is right if the caller's own `send` would ignore it.
   const { ca, ...options } = given;
   if (ca !== undefined && options.send !== undefined) return connect(urls, given);

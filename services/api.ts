@@ -15,6 +15,7 @@ import type { ClusterStatus } from "./api/status.ts";
 export type * from "./api/common.ts";
 export type * from "./api/kv.ts";
 export type * from "./api/log.ts";
+export type * from "./api/placement.ts";
 export type * from "./api/queue.ts";
 export type * from "./api/revert.ts";
 export type * from "./api/status.ts";

@@ -2,6 +2,7 @@
 import type { AdminService, DescribedEvent } from "../admin/api.ts";
 import { audited, auditedRequest } from "../admin/audited.ts";
 import { type AdminSources, localAdmin } from "../admin/local.ts";
+import { localPlacement } from "../admin/placement.ts";
 import { type Caller, identityOf } from "./caller.ts";
 import { type Allows, visibleBlocked, visibleEvent, visibleLogs } from "./filters.ts";
 import type { Policy } from "./policy.ts";
@@ -9,7 +10,7 @@ import type { Backend } from "./service.ts";
 
 /** Returns a function that caches the backend of each caller. */
 export function callerBackends(
-  data: Omit<Backend, "admin">,
+  data: Omit<Backend, "admin" | "place" | "locate">,
   sources: AdminSources,
   policy: Policy,
 ): (caller: Caller) => Backend {
@@ -21,6 +22,7 @@ export function callerBackends(
     let admin: AdminService | undefined;
     return {
       ...data,
+      ...localPlacement(sources, identity),
       backup: (options) =>
         sources.audit.record(
           auditedRequest(identity, "backup", "", {

@@ -27,7 +27,9 @@ import {
   toBackUp,
   toIdentify,
   toInspectAccess,
+  toLocate,
   toObserve,
+  toPlace,
   toReadCommands,
   toReadRanges,
   toRevoke,
@@ -152,6 +154,15 @@ export class GuardedService implements Service {
       [],
       (backend) => backend.linearizablePosition(...args),
     );
+  }
+
+  place(...args: ArgsOf<Service, "place">): ResultOf<Service, "place"> {
+    const run = (backend: Backend, given: readonly unknown[]) => backend.place(...given as typeof args);
+    return this.#pipeline.call(() => toPlace(args[0]), args, run, 2);
+  }
+
+  locate(...args: ArgsOf<Service, "locate">): ResultOf<Service, "locate"> {
+    return this.#pipeline.call(() => toLocate(args[0]), [], (backend) => backend.locate(...args));
   }
 
   backup(...args: ArgsOf<Service, "backup">): ResultOf<Service, "backup"> {

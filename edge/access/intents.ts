@@ -106,6 +106,16 @@ export function toReadRanges(ranges: readonly KeyRange[]): Intent {
   return { needs: ranges.map((range) => keysNeed(range, false)), kind: "read" };
 }
 
+export function toPlace(prefix: string): Intent {
+  const { from, to } = parseRange({ prefix }, anyLength);
+  return { needs: [{ resource: "keys", right: "place", from, to }], kind: "write", waits: true };
+}
+
+export function toLocate(prefix: string): Intent {
+  const { from, to } = parseRange({ prefix }, anyLength);
+  return { needs: [{ resource: "keys", right: "locate", from, to }], kind: "read" };
+}
+
 function stepNeed(step: Step): Need {
   const { kind, key } = step;
   switch (kind) {

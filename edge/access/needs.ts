@@ -9,7 +9,8 @@ export type Need =
   /** `from ≤ key < to` in binary strings, one character per byte; `to` is null for no end. One key `k` is `[k, k\0)`. */
   | {
     readonly resource: "keys";
-    readonly right: "read" | "write";
+    /** Every right on keys includes `locate`. */
+    readonly right: "read" | "write" | "place" | "locate";
     readonly from: string;
     readonly to: string | null;
   }
@@ -25,11 +26,12 @@ export type LogRight = "read" | "append" | "consume" | "manage";
 export function forbidden(need: Need, credential: string): CarillonError {
   const isInternal = need.resource === "keys" && need.from.startsWith("etcd/") && touchesInternal(need);
   const hint = isInternal ? ". Grants on etcd's leases and compaction hold only on the etcd port" : "";
+  const right = need.right === "locate" ? "read" : need.right;
   return new CarillonError(
     "forbidden",
-    `Cannot serve this request: the caller lacks the right "${need.right}" on ${resourceOf(need)}; ` +
+    `Cannot serve this request: the caller lacks the right "${right}" on ${resourceOf(need)}; ` +
       `it is not among the grants of credential "${credential}"${hint}`,
-    { facts: { resource: need.resource, right: need.right, credential } },
+    { facts: { resource: need.resource, right, credential } },
   );
 }
 

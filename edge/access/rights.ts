@@ -19,6 +19,8 @@ export class Rights {
   readonly #observes: boolean;
   readonly #readable: readonly KeyRange[];
   readonly #writable: readonly KeyRange[];
+  readonly #placeable: readonly KeyRange[];
+  readonly #locatable: readonly KeyRange[];
 
   constructor(grants: readonly Grant[], atAdapter = false) {
     this.atAdapter = atAdapter;
@@ -27,7 +29,9 @@ export class Rights {
     this.isAdmin = onCluster.includes("admin");
     this.#observes = onCluster.includes("observe");
     const onKeys = grants.filter((grant) => grant.kind === "keys");
-    this.#readable = rangesOf(onKeys);
+    this.#locatable = rangesOf(onKeys);
+    this.#placeable = rangesOf(onKeys.filter(({ rights }) => rights.includes("place")));
+    this.#readable = rangesOf(onKeys.filter(({ rights }) => rights.some((right) => right !== "place")));
     this.#writable = rangesOf(onKeys.filter(({ rights }) => rights.includes("write")));
     this.needsAdapter = !atAdapter && !this.isAdmin &&
       [this.#readable, this.#writable].some((ranges) =>
@@ -39,6 +43,8 @@ export class Rights {
     if (this.isAdmin) return true;
     switch (need.resource) {
       case "keys": {
+        if (need.right === "place") return covers(this.#placeable, need);
+        if (need.right === "locate") return covers(this.#locatable, need);
         const ranges = need.right === "write" ? this.#writable : this.#readable;
         return covers(ranges, need) &&
           (!this.needsAdapter || !touchesInternal(need) || covers(ranges, governedKeys));

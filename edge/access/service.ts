@@ -1,5 +1,5 @@
 /** The one interface that protocol adapters call. Every method is authorized and admitted before it runs. */
-import type { Carillon, Kv, Log } from "../../services/api.ts";
+import type { Carillon, Kv, Log, Placement } from "../../services/api.ts";
 import type { BackupOptions } from "../../services/backup/backup.ts";
 import type { Services } from "../../services/services.ts";
 import type { UpdatingTxn } from "../../services/txn/steps.ts";
@@ -23,6 +23,7 @@ export interface Service extends ServiceCalls {
 export interface ServiceCalls
   extends
     Pick<Carillon, "logs" | "append" | "multicast" | "deliveries" | "status">,
+    Placement,
     Pick<Services, "commands" | "linearizablePosition"> {
   backup(options?: BackupOptions): Promise<BackupFile>;
   /** This node's figures, for metrics. */

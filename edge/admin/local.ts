@@ -11,7 +11,7 @@ import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
 import { unclearArgument } from "../../services/machines/destructive.ts";
 import { type Change, drainNode, removeNode, replaceNode, setGroup } from "../cluster/changes.ts";
 import type { ClusterControl } from "../cluster/control.ts";
-import { cancelMoves, mergeKeys, splitKeys, startMove } from "../cluster/keys.ts";
+import { cancelMoves, mergeKeys, splitKeys } from "../cluster/keys.ts";
 import { cancelLogMoves } from "../cluster/log_moves.ts";
 import { prefixRange } from "../cluster/prefixes.ts";
 import { setRegion } from "../cluster/regions/changes.ts";
@@ -115,7 +115,9 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
 
     async moveKeys(group, range, options) {
       const { from, to } = boundsOf(range);
-      if (range.prefix === undefined) return await change(startMove(from, to, group), options);
+      if (range.prefix === undefined) {
+        return await control(options).moveKeys({ from, to }, group, isDry(options));
+      }
       return await control(options).movePrefix(range.prefix, group, isDry(options));
     },
     async cancelMoves(group, range, options) {

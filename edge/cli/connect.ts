@@ -1,6 +1,7 @@
 /** Connects a command to the node at `--url`, CARILLON_URL or localhost, in that order. */
 import { CarillonError, restated } from "../../core/errors.ts";
 import type { Value } from "../../services/api.ts";
+import type { Placement } from "../../services/api.ts";
 import type { CarillonWithAdmin } from "../admin/api.ts";
 import { isLoopback } from "../config/read.ts";
 import { connectFromHere } from "../open.ts";
@@ -40,7 +41,7 @@ export function tokenOf(call: Call): string | undefined {
 /** Gives `work` a client, and closes the client afterwards, also after an error. */
 export async function withNode<T>(
   call: Call,
-  work: (carillon: CarillonWithAdmin) => Promise<T>,
+  work: (carillon: CarillonWithAdmin & Placement) => Promise<T>,
   urls: readonly string[] = urlsOf(call),
   headers?: Outgoing["headers"],
 ): Promise<T> {
@@ -62,7 +63,7 @@ export async function withNode<T>(
 /** Like `withNode`, with a client that may use data that is closed for a restore. */
 export function withRestoringNode<T>(
   call: Call,
-  work: (carillon: CarillonWithAdmin) => Promise<T>,
+  work: (carillon: CarillonWithAdmin & Placement) => Promise<T>,
 ): Promise<T> {
   return withNode(call, work, urlsOf(call), { [restoreHeader]: "1" });
 }

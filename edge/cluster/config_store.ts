@@ -155,12 +155,17 @@ export class ConfigStore {
       const made = make(withAcceptorsRestored(document, view), silentIn(view));
       const next = this.#options.complete?.(made) ?? made;
       assertChange(document, next);
-      if (lost === undefined) checkRoom(document, next, valueBytesMax);
+      if (lost === undefined) checkRoom(document, made, valueBytesMax);
       return next;
     };
     // Each change reads for itself, so that without a quorum it fails within its own timeout.
     const entry = await this.#read(signal);
     return dryRun ? apply(this.#decode(entry)) : await this.#queue.submit({ apply, entry, effects, signal });
+  }
+
+  /** The stored document, by a linearizable read. Before the first change, that of the configuration files. */
+  async current(signal?: AbortSignal): Promise<ClusterDocument> {
+    return this.#decode(await this.#read(signal));
   }
 
   #read(signal: AbortSignal | undefined): Promise<Entry | null> {

@@ -110,12 +110,30 @@ const progress = {
     "After `moved` and `cancelled`, only the cleanup is left.",
   ),
   cancellable: flag,
+  job: maybe(count, "The `number` of the job that has started it."),
   blockedBy: about(texts, "Groups without a quorum that its next step needs."),
   description: about(text, "One sentence. It is also in `pending`, unless it describes a blocked cleanup."),
 };
 
+const endsHistory = maybe(flag, "Present if the keys leave a region, so that their history ends.");
+
 export type MoveStatus = Static<typeof MoveStatus>;
-export const MoveStatus = object({ number: count, ...keyRange.entries, ...progress });
+export const MoveStatus = object({ number: count, ...keyRange.entries, ...progress, endsHistory });
+
+export type MoveJobStatus = Static<typeof MoveJobStatus>;
+export const MoveJobStatus = object({
+  number: count,
+  ...keyRange.entries,
+  source: maybe(text, "Present if it takes only the keys of this group."),
+  target: text,
+  ranges: about(count, "The ranges that it moves."),
+  moved: about(count, "Those that the target has received."),
+  endsHistory,
+  description: about(
+    text,
+    "One sentence. It is also in `pending`, unless that of its only move says the same.",
+  ),
+}, "It moves any number of ranges, a few at a time, and then their logs.");
 
 export type LogMoveStatus = Static<typeof LogMoveStatus>;
 export const LogMoveStatus = object(
@@ -146,6 +164,7 @@ export const ClusterConfig = object({
   ),
   moves: maybe(list(MoveStatus), "Unfinished key moves, oldest first."),
   logMoves: maybe(list(LogMoveStatus), "Unfinished log moves, oldest first."),
+  moveJobs: maybe(list(MoveJobStatus), "Unfinished jobs, oldest first. Absent if there are none."),
   failedMoves: maybe(
     list(FailedMove),
     "The latest moves that were cancelled because their copy differed, oldest first.",

@@ -2,7 +2,14 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { lapsesMs } from "../../core/roster.ts";
-import { allGroups, groupById, groupName, metaId, newcomersOf, type Topology } from "../../core/topology.ts";
+import {
+  allGroups,
+  groupById,
+  groupName,
+  type KeyRange,
+  metaId,
+  type Topology,
+} from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { CallOptions } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
@@ -15,26 +22,25 @@ import type { ClusterCheck } from "./check/check.ts";
 import type { CheckReport, RecoveryResult, RepairReport } from "./check/report.ts";
 import type { ClusterConfig, Emptied, QuorumLoss } from "./config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
-import { addGroup, keepingTogether, type NewGroup, startMove } from "./keys.ts";
-import { followKeys, startLogMoves } from "./log_moves.ts";
-import { isPending, logMoveStatuses, moveStatuses } from "./move_status.ts";
-import { removeGroup, unacknowledgedBy } from "./removal.ts";
-import { pendingLosses } from "./give_up.ts";
+import { addGroup, keepingTogether, type NewGroup } from "./keys.ts";
+import { startLogMoves } from "./log_moves.ts";
+import { startAtOnce, startJob, type StartMoves } from "./move_jobs.ts";
+import { jobStatuses, logMoveStatuses, moveStatuses, pendingMoves } from "./move_status.ts";
+import { removeGroup } from "./removal.ts";
 import { formatInvitation } from "./invitation.ts";
 import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./refusals.ts";
 import { addGroups, type NamedGroup } from "./spanning.ts";
-import { silentIn } from "./placement.ts";
+import { pendingChanges } from "./pending.ts";
+import type { PrefixPlacer } from "./prefix_placer.ts";
 import { prefixRange } from "./prefixes.ts";
 import type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval } from "./regions/arguments.ts";
 import { addRegion, removeRegion } from "./regions/changes.ts";
 import { addGlobal, removeGlobal } from "./regions/global.ts";
 import { checkingLeases } from "./regions/leases.ts";
-import { defaultPrefix, isGlobal, titleOf } from "./regions/policy.ts";
-import { placed } from "./regions/roles.ts";
+import { defaultPrefix } from "./regions/policy.ts";
 import { configOf } from "./config_of.ts";
 import { checkCanClose, close, closedGroups, closing, keepingClosed, open } from "./restoring.ts";
 import type { RestoreSteps } from "./restore_steps.ts";
-import { hasSettled } from "./voters.ts";
 import {
   checkNamed,
   checkSilent,
@@ -80,6 +86,7 @@ export interface ControlOptions {
   readonly logsIn: (group: string) => Promise<readonly string[]>;
   /** The groups that have some of these logs. If absent, there are no logs. */
   readonly homesOf?: (selection: LogSelection) => Promise<readonly GroupId[]>;
+  readonly placer?: PrefixPlacer | undefined;
   readonly restores: RestoreSteps;
   readonly announceRestore?: (options: CallOptions, replaces: boolean) => Promise<boolean>;
   readonly finishUpgrade?: (lost: readonly string[], options: CallOptions) => Promise<number>;
@@ -115,6 +122,11 @@ export class ClusterControl {
       : this.#configOf(document);
   }
 
+  /** Undefined if the cluster has no configuration group. */
+  get placer(): PrefixPlacer | undefined {
+    return this.#options.placer;
+  }
+
   /** Whether an operator has drained this node. */
   get isDrained(): boolean {
     const { configStore, self } = this.#options;
@@ -140,11 +152,14 @@ export class ClusterControl {
     return this.#configOf(document);
   }
 
+  moveKeys({ from, to }: KeyRange, target: string, dryRun: boolean): Promise<ClusterConfig> {
+    return this.change(this.#start({ from, to, target }), dryRun);
+  }
+
   /** Moves the keys and the logs that begin with a prefix. */
   async movePrefix(prefix: string, target: string, dryRun: boolean): Promise<ClusterConfig> {
-    const { from, to } = prefixRange(prefix);
-    const follow = await this.#following(prefix, target);
-    return await this.change((document) => follow(startMove(from, to, target)(document)), dryRun);
+    const logs = { prefix, homes: await this.#options.homesOf?.({ prefix }) ?? [] };
+    return await this.change(this.#start({ ...prefixRange(prefix), target, logs }), dryRun);
   }
 
   /** `source`: only the logs in this group. */
@@ -166,9 +181,8 @@ export class ClusterControl {
     }, dryRun);
   }
 
-  /** Returns the change that lets logs follow the keys with this prefix, once their move has been started. */
-  async #following(prefix: string, target: string): Promise<Change> {
-    return followKeys(prefix, await this.#options.homesOf?.({ prefix }) ?? [], target);
+  get #start(): StartMoves {
+    return (this.#options.commandLevel?.() ?? currentLevel) >= 4 ? startJob : startAtOnce;
   }
 
   /** Adds a group. It has no keys yet. */
@@ -183,29 +197,24 @@ export class ClusterControl {
 
   /** Gives a region a policy, a group and a key prefix. */
   async addRegion(name: string, region: NewRegion, dryRun: boolean): Promise<ClusterConfig> {
-    const follow = await this.#following(region.prefix ?? defaultPrefix(name), name);
-    const add = addRegion(name, region, this.#incarnations);
-    return await this.change((document, down) => {
-      const next = add(document, down);
-      return next === document ? document : follow(next);
-    }, dryRun);
+    const homes = await this.#options.homesOf?.({ prefix: region.prefix ?? defaultPrefix(name) }) ?? [];
+    return await this.change(addRegion(name, region, this.#incarnations, homes, this.#start), dryRun);
   }
 
   async removeRegion(name: string, removal: RegionRemoval, dryRun: boolean): Promise<ClusterConfig> {
     const needsHome = removal.to === undefined && !removal.keepGroup;
     const homes = needsHome ? await this.#options.homesOf?.({ prefix: "" }) : [];
-    return await this.change(removeRegion(name, removal, homes), dryRun);
+    return await this.change(removeRegion(name, removal, homes, this.#start), dryRun);
   }
 
   /** Makes the keys and logs with a prefix global. */
   async addGlobal(prefix: string, global: NewGlobal, dryRun: boolean): Promise<ClusterConfig> {
     const homes = await this.#options.homesOf?.({ prefix }) ?? [];
-    return await this.change(addGlobal(prefix, global, homes, this.#incarnations), dryRun);
+    return await this.change(addGlobal(prefix, global, homes, this.#incarnations, this.#start), dryRun);
   }
 
-  async removeGlobal(prefix: string, removal: GlobalRemoval, dryRun: boolean): Promise<ClusterConfig> {
-    const homes = await this.#options.homesOf?.({ prefix }) ?? [];
-    return await this.change(removeGlobal(prefix, removal, homes), dryRun);
+  removeGlobal(prefix: string, removal: GlobalRemoval, dryRun: boolean): Promise<ClusterConfig> {
+    return this.change(removeGlobal(prefix, removal, this.#start), dryRun);
   }
 
   /** Returns a function from a key, as a binary string, to the name of its group; null if it has none. */
@@ -500,92 +509,12 @@ export class ClusterControl {
   #configOf(document: ClusterDocument): ClusterConfig {
     const moves = moveStatuses(document, this.#options.view());
     const logMoves = logMoveStatuses(document, this.#options.view());
-    const moving = [...moves, ...logMoves].filter(isPending).map(({ description }) => description);
-    return { ...configOf(document), moves, logMoves, pending: [...this.#pending(document), ...moving] };
-  }
-
-  #pending(document: ClusterDocument): string[] {
-    const view = this.#options.view();
-    const seen = new Map(everyGroup(view).map((group) => [group.group, group]));
-    const names = new Map(document.nodes.map(({ id, name }) => [id, name]));
-    const groups = allGroups(document).flatMap((group) => {
-      if (hasSettled(group, view)) return [];
-      const { id, name, acceptors } = group;
-      const { missing = [] } = seen.get(id) ?? {};
-      const whose = id === metaId ? `the configuration group ${name}` : `group ${name}`;
-      const list = (some: readonly NodeId[]): string =>
-        some.map((node) => names.get(node) ?? node).join(", ");
-      return [
-        missing.length > 0
-          ? `${whose} has no quorum to change its acceptors: ${list(missing)} cannot be reached`
-          : `${whose} waits until ${list(acceptors)} ${
-            acceptors.length === 1 ? "is online" : "are all online"
-          } and caught up`,
-      ];
-    });
-    const leaving = document.nodes.filter(({ isLeaving }) => isLeaving).map(({ name }) =>
-      `${name} leaves as soon as no group needs it`
-    );
-    const learning = document.groups.flatMap((group) => {
-      if (group.next === undefined) return [];
-      const newcomers = newcomersOf(group).map((node) => names.get(node) ?? node);
-      return [
-        newcomers.length > 0
-          ? `group ${group.name} waits until ${newcomers.join(", ")} ${
-            newcomers.length === 1 ? "has" : "have"
-          } caught up`
-          : `group ${group.name} waits until a majority of its new learners have checkpointed it`,
-      ];
-    });
-    const closing = document.groups.flatMap(({ name, closed }) => {
-      if (closed === undefined) return [];
-      const left = unacknowledgedBy(document, closed).map((node) => node.name);
-      return [
-        `group ${name} is removed as soon as ${
-          left.length === 0
-            ? "it is no longer in use"
-            : `${left.join(", ")} ${left.length === 1 ? "has" : "have"} acknowledged the change`
-        }`,
-      ];
-    });
-    const down = silentIn(view);
-    const regions = (document.regions ?? []).flatMap((policy) => {
-      if (policy.successor !== undefined) {
-        return [
-          `${isGlobal(policy) ? "the group for " : ""}${
-            titleOf(policy)
-          } is removed as soon as its keys and logs have moved`,
-        ];
-      }
-      const isPlaced = document.groups.includes(placed(document, policy, down));
-      return isPlaced ? [] : [`${titleOf(policy)} is adapting its group to the nodes that have changed`];
-    });
-    return [
-      ...regions,
-      ...groups,
-      ...learning,
-      ...closing,
-      ...pendingLosses(document),
-      ...leaving,
-      ...this.#draining(document),
-    ];
-  }
-
-  /** Drained nodes that still coordinate a group which another acceptor could take over. */
-  #draining({ nodes, groups }: ClusterDocument): string[] {
-    const view = this.#options.view();
-    const [seen, { peers }] = [everyGroup(view), view];
-    const drained = nodes.filter(({ isDrained }) => isDrained);
-    const unable = new Set([
-      ...drained.map(({ id }) => id),
-      ...peers.filter(({ suspected }) => suspected).map(({ node }) => node),
-    ]);
-    return drained.flatMap((node) => {
-      const led = new Set(
-        seen.filter(({ coordinator }) => coordinator === node.id).map(({ group }) => group),
-      );
-      return groups.filter(({ id, acceptors }) => led.has(id) && acceptors.some((one) => !unable.has(one)))
-        .map(({ name }) => `${node.name} is handing over group ${name}`);
-    });
+    const moveJobs = jobStatuses(document);
+    const moving = { moves, logMoves, ...moveJobs.length > 0 && { moveJobs } };
+    return {
+      ...configOf(document),
+      ...moving,
+      pending: [...pendingChanges(document, this.#options.view()), ...pendingMoves(moving)],
+    };
   }
 }

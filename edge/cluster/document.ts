@@ -46,6 +46,8 @@ export interface MoveProgress {
    * will, and the source has yet to reclaim them. `reclaimed`: the target has yet to discard its copies.
    */
   readonly stage?: "copying" | "committed" | "cancelled" | "reclaimed";
+  /** The id of the job that has started it. */
+  readonly job?: number;
 }
 
 export interface KeyMove extends KeyRange, MoveProgress {
@@ -62,6 +64,24 @@ export interface LogMove extends MoveProgress {
   readonly withKeys?: true;
   /** It has been cancelled, so no other batch follows. */
   readonly isLast?: true;
+}
+
+/** Moves the keys of its range that are not in the target yet, in key order; see move_jobs.ts. */
+export interface MoveJob extends KeyRange {
+  readonly id: number;
+  readonly target: GroupId;
+  /** It takes only the keys of this group. */
+  readonly source?: GroupId;
+  /** It leaves global data where it is. */
+  readonly keepsGlobal?: true;
+  /** After the keys, it looks for logs with this prefix until all are in the target. */
+  readonly logs?: string;
+  /** The moves of the keys before this one have been started. Absent once all have. */
+  readonly next?: string;
+  /** The moves that it has started, the source of the last one, and the ranges that it had to move at first. */
+  readonly started: number;
+  readonly lastSource?: GroupId;
+  readonly ranges: number;
 }
 
 /** Whether the move is neither complete nor cancelled. Otherwise only its cleanup is left. */
@@ -94,6 +114,9 @@ export interface ClusterDocument extends RegionalTopology {
   /** The log moves that have steps left, oldest first, and the number of their batches so far. Command level 2. */
   readonly logMoves?: readonly LogMove[];
   readonly logBatches?: number;
+  /** The unfinished jobs, oldest first, and the number of jobs so far. Command level 4. */
+  readonly moveJobs?: readonly MoveJob[];
+  readonly moveJobsStarted?: number;
   /** The latest moves that failed their verification, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
   /** The latest departures, oldest first. They distinguish a repeated `nodes replace` from a conflicting one. */
@@ -107,11 +130,11 @@ export function movesOf({ move, openMoves = [] }: ClusterDocument): readonly Key
   return move === undefined ? openMoves : [move, ...openMoves];
 }
 
-/** Whether a key or log move has steps left that involve the group. */
+/** Whether a move or a job has steps left that involve the group. */
 export function isMoving(document: ClusterDocument, id: GroupId): boolean {
-  return [...movesOf(document), ...document.logMoves ?? []].some(({ source, target }) =>
-    source === id || target === id
-  );
+  return [...movesOf(document), ...document.logMoves ?? [], ...document.moveJobs ?? []].some((
+    { source, target },
+  ) => source === id || target === id);
 }
 
 /** Replaces the group with the same id. Returns the same document if it has this group already. */

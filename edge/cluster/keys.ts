@@ -1,9 +1,16 @@
 /** Changes of key ownership: new groups and key moves. */
 import type { GroupId, NodeId } from "../../core/ids.ts";
-import { withoutRange, withRange } from "../../core/key_ranges.ts";
+import { covers, indexFrom, overlapsAny, rangeAt, withoutRange, withRange } from "../../core/key_ranges.ts";
 import { type Arrival, type GroupSpec, type KeyRange, metaId, nextGroupOf } from "../../core/topology.ts";
 import type { Change } from "./changes.ts";
-import { type ClusterDocument, isActive, type KeyMove, type MoveProgress, movesOf } from "./document.ts";
+import {
+  type ClusterDocument,
+  isActive,
+  type KeyMove,
+  type MoveJob,
+  type MoveProgress,
+  movesOf,
+} from "./document.ts";
 import { isSame, learnersNamed, learnersOf } from "./learners.ts";
 import { cancelled, follows } from "./log_moves.ts";
 import { contains, isBefore, overlap } from "./ranges.ts";
@@ -11,7 +18,7 @@ import { checkCanVote, groupNamed, namesOf, nodeNamed, quote, quoted, refuse } f
 
 const nameRule = /^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$/;
 const moveInProgress = "other keys are still moving; retry when that move is complete";
-const openMovesMax = 256;
+export const openMovesMax = 256;
 
 export interface NewGroup {
   readonly acceptors: readonly string[];
@@ -89,10 +96,11 @@ export function addGroup(
 export function keepingTogether(keys: KeyRange, why: string, change: Change): Change {
   return (document, down) => {
     const changed = change(document, down);
-    const owners = document.groups.filter((group) => group.keys.some((range) => overlap(range, keys)));
-    const split = movesOf(changed).find((move) =>
-      move.number > (document.moves ?? 0) && overlap(move, keys) && !contains(move, keys)
-    );
+    const owners = document.groups.filter((group) => overlapsAny(group.keys, keys));
+    const split = [
+      ...movesOf(changed).filter(({ number }) => number > (document.moves ?? 0)),
+      ...(changed.moveJobs ?? []).filter(({ id }) => id > (document.moveJobsStarted ?? 0)),
+    ].find((move) => overlap(move, keys) && !contains(move, keys));
     if (split === undefined || owners.length > 1) return changed;
     refuse(
       `${rangeText(keys)} must stay in one group, ${why}`,
@@ -104,18 +112,8 @@ export function keepingTogether(keys: KeyRange, why: string, change: Change): Ch
 /** Starts moving the range [`from`, `to`), which must belong to one group. */
 export function startMove(from: string, to: string | null, targetName: string): Change {
   return (document) => {
-    if (document.order.merge !== "ts") {
-      refuse(
-        'keys can move only with cluster.merge = "ts", whose versions keep increasing across groups',
-        "keys ls",
-      );
-    }
-    checkRange(from, to);
-    const target = groupNamed(document, targetName);
-    if (target.spans.length > 0) {
-      refuse(`group ${targetName} spans others, and cannot own keys`, "groups ls");
-    }
-    const source = document.groups.find(({ keys }) => keys.some((range) => contains(range, { from, to })));
+    const target = checkMovable(document, { from, to }, targetName);
+    const source = document.groups.find(({ keys }) => covers(keys, { from, to }));
     if (source === undefined) {
       refuse("these keys belong to several groups; move the range of each group separately", "keys ls");
     }
@@ -127,14 +125,7 @@ export function startMove(from: string, to: string | null, targetName: string): 
     if (isRepeated) return document;
     const overlapping = moves.filter((move) => overlap(move, wanted));
     const active = overlapping.find(isActive);
-    if (active !== undefined) {
-      refuse(
-        `${rangeText(active)} are still moving to group ${nameOf(document, active.target)}`,
-        active.stage === "copying"
-          ? keysCommand("cancel", nameOf(document, active.target), active)
-          : "keys ls",
-      );
-    }
+    if (active !== undefined) refuseMoving(document, active);
     if (source.id === target.id) return document;
     // A group finishes all steps of one move before it starts another move of the same keys.
     const busy = overlapping.flatMap(groupsLeft).find((group) => group === source.id || group === target.id);
@@ -149,13 +140,46 @@ export function startMove(from: string, to: string | null, targetName: string): 
     if (moves.length >= openMovesMax) {
       refuse(`${openMovesMax} moves are not finished yet, which is the limit`, "keys ls");
     }
-    const number = (document.moves ?? 0) + 1;
-    const move: KeyMove = { number, ...wanted, stage: "copying" };
-    return { ...document, moves: number, openMoves: [...document.openMoves ?? [], move] };
+    return withNewMove(document, wanted);
   };
 }
 
-/** Cancels the moves to this group that overlap the range, if there are any, and the logs that would follow them. */
+/** Returns the target, unless no keys could move there. */
+export function checkMovable(
+  document: ClusterDocument,
+  { from, to }: KeyRange,
+  targetName: string,
+): GroupSpec {
+  if (document.order.merge !== "ts") {
+    refuse(
+      'keys can move only with cluster.merge = "ts", whose versions keep increasing across groups',
+      "keys ls",
+    );
+  }
+  checkRange(from, to);
+  const target = groupNamed(document, targetName);
+  if (target.spans.length > 0) refuse(`group ${targetName} spans others, and cannot own keys`, "groups ls");
+  return target;
+}
+
+export function refuseMoving(document: ClusterDocument, move: KeyMove): never {
+  const target = nameOf(document, move.target);
+  refuse(
+    `${rangeText(move)} are still moving to group ${target}`,
+    move.stage === "copying" ? keysCommand("cancel", target, move) : "keys ls",
+  );
+}
+
+export function withNewMove(document: ClusterDocument, wanted: Omit<KeyMove, "number">): ClusterDocument {
+  const number = (document.moves ?? 0) + 1;
+  const move: KeyMove = { number, ...wanted, stage: "copying" };
+  return { ...document, moves: number, openMoves: [...document.openMoves ?? [], move] };
+}
+
+/**
+ * Cancels the moves and jobs to this group that overlap the range, if there are any, and the logs that would follow them.
+ * What a job has finished copying stays there.
+ */
 export function cancelMoves(from: string, to: string | null, targetName: string): Change {
   return (document) => {
     checkRange(from, to);
@@ -164,6 +188,15 @@ export function cancelMoves(from: string, to: string | null, targetName: string)
       move.target === target.id && overlap(move, { from, to })
     );
     const cancellable = moves.filter((move) => move.stage === "copying");
+    const isMeant = ({ id, source, next, ...job }: MoveJob): boolean => {
+      if (job.target !== target.id || !overlap(job, { from, to })) return false;
+      // A job with one range is cancelled like its move.
+      if (next === undefined) return job.ranges > 1 && cancellable.some((move) => move.job === id);
+      return source === undefined || moves.some((move) => move.job === id) ||
+        document.groups.some((group) => group.id === source && overlapsAny(group.keys, { from, to }));
+    };
+    const jobs = (document.moveJobs ?? []).filter(isMeant).map(({ id }) => id);
+    if (jobs.length > 0) return withCancelled(document, cancellable, jobs);
     const late = moves.find((move) => isActive(move) && move.stage !== "copying");
     if (late !== undefined) {
       const why = late.stage === undefined
@@ -184,10 +217,23 @@ export function cancelMoves(from: string, to: string | null, targetName: string)
   };
 }
 
-/** Cancels moves that are still copying, and the logs that would follow them. */
-export function withCancelled(document: ClusterDocument, moves: readonly KeyMove[]): ClusterDocument {
-  const withoutLogs = cancelled(document, (logs) => moves.some((move) => follows(logs, move)));
-  return moves.reduce((next, move) => withMove(next, { ...move, stage: "cancelled" }), withoutLogs);
+/** Cancels moves that are still copying, their jobs and the further `jobs`, and the logs that would follow them. */
+export function withCancelled(
+  document: ClusterDocument,
+  moves: readonly KeyMove[],
+  jobs: readonly number[] = [],
+): ClusterDocument {
+  const ended = new Set<number | undefined>([...jobs, ...moves.flatMap(({ job }) => job ?? [])]);
+  const all = movesOf(document).filter((move) =>
+    moves.includes(move) || move.stage === "copying" && ended.has(move.job)
+  );
+  const rest = cancelled(
+    ended.size === 0
+      ? document
+      : { ...document, moveJobs: document.moveJobs!.filter(({ id }) => !ended.has(id)) },
+    (logs) => ended.has(logs.job) || all.some((move) => follows(logs, move)),
+  );
+  return all.reduce((next, move) => withMove(next, { ...move, stage: "cancelled" }), rest);
 }
 
 /** Advances the move to `stage` if it is still in the preceding one. */
@@ -206,7 +252,7 @@ export function groupsNeeded(move: MoveProgress): readonly GroupId[] {
 }
 
 /** The groups in which the move has steps left. */
-function groupsLeft(move: KeyMove): readonly GroupId[] {
+export function groupsLeft(move: KeyMove): readonly GroupId[] {
   return move.stage === "cancelled" ? [move.source, move.target] : groupsNeeded(move);
 }
 
@@ -250,9 +296,7 @@ export function rangeText({ from, to }: KeyRange): string {
 /** Splits the range that contains `key`: the keys from there to its end move to another group. */
 export function splitKeys(key: string, targetName: string): Change {
   return (document) => {
-    const range = document.groups.flatMap(({ keys }) => keys).find((one) =>
-      contains(one, { from: key, to: `${key}\0` })
-    );
+    const range = document.groups.flatMap(({ keys }) => rangeAt(keys, key) ?? [])[0];
     if (range === undefined) refuse(`no group owns the key ${quote(key)}`, "keys ls");
     return startMove(key, range.to, targetName)(document);
   };
@@ -262,7 +306,7 @@ export function splitKeys(key: string, targetName: string): Change {
 export function mergeKeys(key: string): Change {
   return (document) => {
     const { groups } = document;
-    const range = groups.flatMap(({ keys }) => keys).find(({ from }) => from === key);
+    const range = groups.flatMap(({ keys }) => rangeAt(keys, key) ?? []).find(({ from }) => from === key);
     if (range === undefined) {
       // A boundary that a move in progress will create is not listed yet.
       if (movesOf(document).some((move) => isActive(move) && (move.from === key || move.to === key))) {
@@ -270,7 +314,7 @@ export function mergeKeys(key: string): Change {
       }
       return document;
     }
-    const before = groups.find(({ keys }) => keys.some(({ to }) => to === key));
+    const before = groups.find(({ keys }) => keys[indexFrom(keys, key) - 1]?.to === key);
     if (before === undefined) refuse(`no group owns the keys just before ${quote(key)}`, "keys ls");
     return startMove(key, range.to, before.name)(document);
   };

@@ -12,8 +12,11 @@ import { overlap } from "./ranges.ts";
 import { groupNamed, quote, quoted, refuse } from "./refusals.ts";
 
 const logMovesMax = 256;
+
 /** No log begins with any other prefix. */
-const logPrefix = /^[\w./-]{0,128}$/;
+export function isLogPrefix(prefix: string): boolean {
+  return /^[\w./-]{0,128}$/.test(prefix);
+}
 
 /** Starts a move from each source, which is a group that has some of the logs. Needs command level 2. */
 export function startLogMoves(
@@ -21,18 +24,20 @@ export function startLogMoves(
   sources: readonly GroupId[],
   targetName: string,
   withKeys = false,
+  job?: number,
 ): Change {
   return (document) => {
     const target = groupNamed(document, targetName);
     const others = document.groups.filter(({ id }) => sources.includes(id) && id !== target.id);
-    return others.reduce((next, source) => started(next, selection, source, target, withKeys), document);
+    const origin = { ...withKeys && { withKeys }, ...job !== undefined && { job } };
+    return others.reduce((next, source) => started(next, selection, source, target, origin), document);
   };
 }
 
 /** Lets the logs with a prefix follow its keys. `homes`: the groups that have such logs now. */
 export function followKeys(prefix: string, homes: readonly GroupId[], targetName: string): Change {
   return (document) => {
-    if (!logPrefix.test(prefix)) return document;
+    if (!isLogPrefix(prefix)) return document;
     const target = groupNamed(document, targetName);
     // Until the keys have moved, new logs are created in their source.
     const sources = movesOf(document)
@@ -43,12 +48,37 @@ export function followKeys(prefix: string, homes: readonly GroupId[], targetName
   };
 }
 
+export function canMoveLogs(document: ClusterDocument, source: GroupId, target: GroupId): boolean {
+  return document.groups.some(({ id, restoring }) => id === source && restoring === undefined) &&
+    !isSpanned(document, source) && !isSpanned(document, target);
+}
+
+/** Whether other moves have to end before these logs, which are in `homes`, can move to the target and stay there. */
+export function logsMustWait(
+  { logMoves = [] }: ClusterDocument,
+  selection: LogSelection,
+  homes: readonly GroupId[],
+  target: GroupId,
+): boolean {
+  const sources = homes.filter((home) => home !== target);
+  return sources.length > 0 && logMoves.length + sources.length > logMovesMax ||
+    logMoves.some((move) =>
+      (continues(move) || isActive(move)) && homes.some((home) => competes(move, selection, home, target))
+    );
+}
+
+/** Two such moves could pass logs back and forth for ever. */
+function competes(move: LogMove, selection: LogSelection, source: GroupId, target: GroupId): boolean {
+  return (move.source === source || move.source === target || move.target === source) &&
+    move.target !== target && selectionsOverlap(move.selection, selection);
+}
+
 function started(
   document: ClusterDocument,
   selection: LogSelection,
   source: GroupSpec,
   target: GroupSpec,
-  withKeys: boolean,
+  origin: Pick<LogMove, "withKeys" | "job">,
 ): ClusterDocument {
   if (document.order.merge !== "ts") {
     refuse(
@@ -66,9 +96,7 @@ function started(
     if (move.source === source.id && move.target === target.id) {
       if (JSON.stringify(move.selection) === JSON.stringify(selection)) return document;
     }
-    // Two moves could otherwise pass logs back and forth for ever.
-    const competes = move.source === source.id || move.source === target.id || move.target === source.id;
-    if (competes && move.target !== target.id && selectionsOverlap(move.selection, selection)) {
+    if (competes(move, selection, source.id, target.id)) {
       const other = groupName(document, move.target);
       refuse(
         `${logsText(move.selection)} are still moving to group ${other}`,
@@ -87,7 +115,7 @@ function started(
     source: source.id,
     target: target.id,
     stage: "copying",
-    ...withKeys && { withKeys },
+    ...origin,
   };
   return { ...document, logBatches: number, logMoves: [...logMoves, move] };
 }
@@ -147,11 +175,13 @@ export function batchIn({ logMoves }: ClusterDocument, number: number): LogMove 
 
 /** Whether the move has not begun, because it follows keys that are still moving. */
 export function waitsForKeys(document: ClusterDocument, move: LogMove): boolean {
-  return move.stage === "copying" && !move.isOver &&
-    movesOf(document).some((keys) => isActive(keys) && follows(move, keys));
+  if (move.stage !== "copying" || move.isOver) return false;
+  return movesOf(document).some((keys) => isActive(keys) && follows(move, keys)) ||
+    (document.moveJobs ?? []).some(({ id, next }) => id === move.job && next !== undefined);
 }
 
-export function follows({ withKeys, selection, target }: LogMove, keys: KeyMove): boolean {
+export function follows({ withKeys, selection, target, job }: LogMove, keys: KeyMove): boolean {
+  if (job !== undefined) return job === keys.job;
   return withKeys === true && "prefix" in selection && target === keys.target &&
     overlap(keys, prefixRange(selection.prefix));
 }

@@ -12,6 +12,7 @@ import { mark } from "../../core/mark.ts";
 import { metaId } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import { MoveMismatch } from "../../services/call/move_steps.ts";
+import type { LogSelection } from "../../services/log/selection.ts";
 import { textBinary } from "../../services/memory/text.ts";
 import type { Services } from "../../services/services.ts";
 import type { Change } from "./changes.ts";
@@ -21,12 +22,14 @@ import {
   isActive,
   type KeyMove,
   type LogMove,
+  type MoveJob,
   type MoveProgress,
   movesOf,
 } from "./document.ts";
 import { advanceMove, endMove, groupsNeeded, moveIn, switchKeys } from "./keys.ts";
 import { advanceBatch, batchIn, endBatch, waitsForKeys } from "./log_moves.ts";
 import { failBatch, failMove } from "./move_failures.ts";
+import { jobsAtLogs, settleLogs } from "./move_jobs.ts";
 
 export interface MoveDriverOptions {
   readonly configStore: ConfigStore;
@@ -37,6 +40,8 @@ export interface MoveDriverOptions {
     Services,
     "moveKeys" | "clearKeys" | "reclaimKeys" | "discardKeys" | "logMover"
   >;
+  /** The groups that have some of these logs. */
+  readonly homesOf?: (selection: LogSelection) => Promise<readonly GroupId[]>;
   /** Returns an unpredictable number from 1 to 2^32 - 1. */
   readonly newAttempt: () => number;
   readonly log: (sentence: string) => void;
@@ -76,7 +81,7 @@ export class MoveDriver {
   /** Stops the copies of moves that have ended. Returns whether any move has steps left. */
   review(document: ClusterDocument): boolean {
     for (const [copying, isWanted] of this.#copying) if (!isWanted(document)) copying.abort();
-    return movesOf(document).length + (document.logMoves?.length ?? 0) > 0;
+    return hasSteps(document);
   }
 
   /**
@@ -84,28 +89,52 @@ export class MoveDriver {
    * include the groups, so that a cancel does not wait for a step that hangs in a lost group.
    */
   *tasks(document: ClusterDocument): Generator<readonly [name: string, run: () => Promise<void>]> {
+    if (!hasSteps(document)) return;
+    const view = this.#options.view();
+    const chosen = new Map<string, boolean>();
+    const drives = (needed: readonly GroupId[]): boolean => {
+      const key = needed.join();
+      if (!chosen.has(key)) chosen.set(key, this.#drives(document, view, needed));
+      return chosen.get(key)!;
+    };
+    // A stage that this node has just ended is not repeated while it has yet to adopt its own change.
+    const newest = this.#options.configStore.newest ?? document;
+    const [keyStages, logStages] = [movesOf(newest), newest.logMoves ?? []].map((all) =>
+      new Set(all.map(stageOf))
+    );
     for (const move of movesOf(document)) {
       const needed = groupsNeeded(move);
-      if (!this.#drives(document, needed)) continue;
+      if (!drives(needed) || !keyStages!.has(stageOf(move))) continue;
       yield [`move ${move.number} in ${needed}`, () => this.#drive(document, this.#keySteps(document, move))];
     }
     for (const move of document.logMoves ?? []) {
       const needed = groupsNeeded(move);
-      if (waitsForKeys(document, move) || !this.#drives(document, needed)) continue;
+      if (!drives(needed) || !logStages!.has(stageOf(move)) || waitsForKeys(document, move)) continue;
       yield [
         `log move ${move.number} in ${needed}`,
         () => this.#drive(document, this.#logSteps(document, move)),
       ];
     }
+    for (const job of jobsAtLogs(newest)) {
+      // The node that cleans up after its keys commits both changes together.
+      const near = [job.lastSource ?? job.target, metaId].find((id) => coordinatorIn(view, id) !== 0);
+      if (near !== undefined && drives([near])) yield [`job ${job.id}`, () => this.#findLogs(job)];
+    }
+  }
+
+  async #findLogs(job: MoveJob): Promise<void> {
+    const { configStore, homesOf } = this.#options;
+    const homes = await homesOf?.({ prefix: job.logs! }) ?? [];
+    MARK: mark?.("job: has listed its logs");
+    await configStore.change(settleLogs(job, homes));
   }
 
   /**
    * One node is chosen, because two would duplicate the work. It has a replica of the first group, so that the data
    * reaches no third node, and if possible of the second.
    */
-  #drives(document: ClusterDocument, needed: readonly GroupId[]): boolean {
+  #drives(document: ClusterDocument, view: NodeView, needed: readonly GroupId[]): boolean {
     const { self } = this.#options;
-    const view = this.#options.view();
     // Without the configuration group, a move could hand its data over but not commit.
     if (coordinatorIn(view, metaId) === 0) return false;
     const [first] = needed as [GroupId];
@@ -127,9 +156,10 @@ export class MoveDriver {
       const outcome = await this.#copy(steps);
       if (outcome === "cancelled") return;
       if (outcome === "moved") {
-        document = await configStore.change(steps.advance("moved"));
+        await configStore.change(steps.advance("moved"));
         MARK: mark?.("move: the configuration names the new owner");
-        if (!steps.find(document)?.isOver) return;
+        // The cleanup needs only the source, and is a task of its own.
+        return;
       }
     }
     if (move.stage === "reclaimed") await steps.discard();
@@ -232,6 +262,14 @@ export class MoveDriver {
     };
     return steps;
   }
+}
+
+function hasSteps(document: ClusterDocument): boolean {
+  return movesOf(document).length + (document.logMoves?.length ?? 0) + (document.moveJobs?.length ?? 0) > 0;
+}
+
+function stageOf({ number, stage, isOver }: MoveProgress): string {
+  return `${number} ${isOver ? "over" : stage}`;
 }
 
 export function coordinatorIn({ groups }: NodeView, id: GroupId): NodeId {

@@ -2,10 +2,12 @@
 import type { GroupId } from "../../core/ids.ts";
 import { groupName } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
-import type { LogMoveStatus, MoveStatus } from "./config_view.ts";
-import { type ClusterDocument, type MoveProgress, movesOf } from "./document.ts";
+import { leavesRegion } from "../../services/call/residency.ts";
+import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveStatus } from "./config_view.ts";
+import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "./document.ts";
 import { groupsNeeded, keysCommand, rangeText } from "./keys.ts";
 import { cancelCommand, logsText, waitsForKeys } from "./log_moves.ts";
+import { sourcesLeft } from "./move_jobs.ts";
 
 export function moveStatuses(document: ClusterDocument, view: NodeView): MoveStatus[] {
   return movesOf(document).map((move) => {
@@ -13,8 +15,58 @@ export function moveStatuses(document: ClusterDocument, view: NodeView): MoveSta
     const cancel = move.stage === "copying"
       ? keysCommand("cancel", groupName(document, move.target), move)
       : null;
-    return { number, from, to, ...statusOf(document, view, move, rangeText(move), cancel) };
+    const endsHistory = isActive(move) && leavesRegion(document, move.source, move.target);
+    const status = statusOf(document, view, move, rangeText(move), cancel);
+    return { number, from, to, ...status, ...endsHistory && { endsHistory } };
   });
+}
+
+export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
+  const active = movesOf(document).filter(isActive);
+  return (document.moveJobs ?? []).map((job) => {
+    const { id, from, to, next, started, logs } = job;
+    const moving = active.filter((move) => move.job === id);
+    const target = groupName(document, job.target);
+    const source = job.source === undefined ? undefined : groupName(document, job.source);
+    // Other moves may have split or merged its ranges since it began.
+    const ranges = next === undefined ? started : Math.max(job.ranges, started + 1);
+    const moved = started - moving.length;
+    const endsHistory = [
+      ...moving.map((move) => move.source),
+      ...sourcesLeft(document, job).map(({ id }) => id),
+    ]
+      .some((group) => leavesRegion(document, group, job.target));
+    const keys = `${rangeText(job)}${source === undefined ? "" : ` in group ${source}`}`;
+    const description = moved === ranges
+      ? `${logsText({ prefix: logs ?? from })} are following their keys to group ${target}`
+      : `${keys} ${
+        moving.length > 0 ? "are moving" : "wait for other moves, and will then move"
+      } to group ${target}: ` +
+        `${moved} of ${ranges} ${ranges === 1 ? "range has" : "ranges have"} moved`;
+    return {
+      number: id,
+      from,
+      to,
+      ...source !== undefined && { source },
+      target,
+      ranges,
+      moved,
+      ...endsHistory && { endsHistory },
+      description,
+    };
+  });
+}
+
+/** The sentences of the moves and jobs that are worth waiting for. */
+export function pendingMoves(
+  { moves = [], logMoves = [], moveJobs = [] }: Pick<ClusterConfig, "moves" | "logMoves" | "moveJobs">,
+): string[] {
+  const all = [...moves, ...logMoves];
+  const busy = new Set(all.filter(({ state }) => state === "moving").map(({ job }) => job));
+  const jobs = moveJobs.filter(({ number, ranges, moved }) =>
+    !busy.has(number) || ranges > 1 && moved < ranges
+  );
+  return [...jobs, ...all.filter(isPending)].map(({ description }) => description);
 }
 
 export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogMoveStatus[] {
@@ -53,7 +105,8 @@ function statusOf(
     ...blockedBy.map((name) => `group ${name} has no quorum`),
     ...blockedBy.length > 0 && cancel !== null ? [`to cancel: carillon ${cancel}`] : [],
   ].join("; ");
-  return { source, target, state, cancellable: cancel !== null, blockedBy, description };
+  const job = move.job !== undefined && { job: move.job };
+  return { source, target, state, cancellable: cancel !== null, ...job, blockedBy, description };
 }
 
 /** A cleanup that is blocked by a group without a quorum is not worth waiting for. */

@@ -56,6 +56,8 @@ export class Reconciler {
   /** The lost groups whose loss this node has announced. */
   readonly #announced = new Set<GroupId>();
   readonly #moves: MoveDriver;
+  /** The tasks of moves that have been started since the last poll. */
+  readonly #tried = new Set<string>();
   /** The better acceptors that the latest polls have found, and how many polls agreed. */
   #planned = { voters: "", polls: 0 };
   readonly #onFailure = failureLog(
@@ -81,6 +83,7 @@ export class Reconciler {
     const { configStore: { document }, self, after } = this.#options;
     if (document === null) return;
     const hasMoves = this.#moves.review(document);
+    if (hasMoves && !this.#closing.signal.aborted) this.#driveMoves(document);
     this.#sampleLater(document);
     const own = document.nodes.find(({ id }) => id === self);
     const isBusy = document.nodes.some(({ isLeaving }) => isLeaving) || hasMoves ||
@@ -94,6 +97,15 @@ export class Reconciler {
       // The next poll retries whatever fails.
       void this.#act().catch(this.#onFailure).finally(() => this.wake());
     });
+  }
+
+  /** A new stage begins immediately. Only a poll repeats one, so that a failing step does not run with every change. */
+  #driveMoves(document: ClusterDocument): void {
+    for (const [name, run] of this.#moves.tasks(document)) {
+      if (this.#tried.has(name)) continue;
+      this.#tried.add(name);
+      this.#begin(name, run);
+    }
   }
 
   #sampleLater(document: ClusterDocument): void {
@@ -164,7 +176,8 @@ export class Reconciler {
     for (const lost of document.lostGroups ?? []) {
       if (lost.fenced !== undefined) this.#begin(`give up ${lost.id}`, () => this.#giveUp(document, lost));
     }
-    for (const [name, run] of this.#moves.tasks(document)) this.#begin(name, run);
+    this.#tried.clear();
+    this.#driveMoves(document);
     this.#begin("spread", () => this.#spread(document));
     this.#begin("regions", () => this.#keeper.poll(document));
     const leads = groups.some(({ group, coordinates }) => group === metaId && coordinates !== 0);

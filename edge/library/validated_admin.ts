@@ -52,7 +52,7 @@ export function checkValue(schema: Schema, value: unknown, parameter: string): v
 }
 
 /** Reports an unknown field first, because it may be the misspelling of one that is missing. */
-function checkArgument(schema: Schema, value: unknown, parameter: string): void {
+export function checkArgument(schema: Schema, value: unknown, parameter: string): void {
   const entries = entriesOf(schema);
   if (entries === undefined || value === undefined && isOptional(schema)) {
     return checkValue(schema, value, parameter);

@@ -39,13 +39,15 @@ const status: Signature = { label: "status", method: "status", parameters: [], o
 const transact: Signature = { label: "transact", method: "transact", parameters: ["other"], options: call };
 const commit: Signature = { ...carillonOperations.commit, label: "txn.commit", parameters: [] };
 
-export function checked(carillon: CarillonWithAdmin): CarillonWithAdmin {
+export function checked(carillon: CarillonWithAdmin & api.Placement): CarillonWithAdmin & api.Placement {
   const checker = new Checker(carillon, null);
   return {
     ...checkedSession(carillon),
     session: (token) => checkedSession(carillon.session(token)),
     deliveries: (...args) => checker.invoke(carillonOperations.deliveries, args),
     status: (...args) => checkedCall(carillon, status, args),
+    place: (...args) => carillon.place(...args),
+    locate: (...args) => carillon.locate(...args),
     admin: checkedAdmin(carillon.admin),
     fetch: carillon.fetch,
     close: () => carillon.close(),

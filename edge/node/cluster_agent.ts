@@ -1,9 +1,13 @@
 /** Keeps a node in step with the cluster's stored configuration, and lets operators change that configuration. */
 import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
 import { replaceTopology } from "../../core/topology.ts";
+import type { ReadOptions } from "../../services/api.ts";
 import { closedSuccessor } from "../../services/call/restoring.ts";
+import type { LogSelection } from "../../services/log/selection.ts";
 import { announceRestore } from "../../services/losses/announce.ts";
 import { plainName } from "../../services/machines/log/command.ts";
+import { logHomes } from "../../services/move/logs/selected_logs.ts";
 import type { Services } from "../../services/services.ts";
 import { ClusterCheck } from "../cluster/check/check.ts";
 import { save } from "../cluster/config_file.ts";
@@ -11,6 +15,8 @@ import { ConfigStore } from "../cluster/config_store.ts";
 import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, publicKeysOf } from "../cluster/document.ts";
 import { announcementOf } from "../cluster/losses.ts";
+import { advanceJobs } from "../cluster/move_jobs.ts";
+import { PrefixPlacer } from "../cluster/prefix_placer.ts";
 import { Reconciler } from "../cluster/reconciler.ts";
 import { isListing } from "../cluster/refusals.ts";
 import { withLeaseHolders } from "../cluster/regions/leases.ts";
@@ -52,6 +58,7 @@ export class ClusterAgent {
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
   readonly #reconciler: Reconciler | null;
+  readonly #placer: PrefixPlacer | undefined;
   readonly #diskRegistry: DiskRegistry | null;
   readonly #leftReplicas: LeftReplicas;
   #keys: PublicKeys;
@@ -72,6 +79,10 @@ export class ClusterAgent {
       if (group === undefined) return [];
       return (await services.logMover.list({ prefix: "" }, { group })).map((log) => plainName(log.name));
     };
+    const homesOf = async (selection: LogSelection, options?: ReadOptions): Promise<readonly GroupId[]> =>
+      (await logHomes(services.context, selection, options)).filter((home) =>
+        closedSuccessor(topology, home) === undefined
+      );
     this.#configStore = kv === null ? null : new ConfigStore({
       kv,
       topology,
@@ -80,7 +91,7 @@ export class ClusterAgent {
       keys: () => this.#keys,
       view,
       isUnmixed: () => node.releases.clusterLevel > 0,
-      complete: (next) => withLeaseHolders(next, services.commandLevel()),
+      complete: (next) => advanceJobs(withLeaseHolders(next, services.commandLevel())),
       adopt: (next) => this.#adopt(next),
       after,
       log,
@@ -109,9 +120,17 @@ export class ClusterAgent {
       services,
       makeCheckpoints: () => checkpoints.makeAll(),
       logsIn,
+      homesOf,
       newAttempt: () => runtime.entropy() || 1,
       after,
       log,
+    });
+    this.#placer = this.#configStore === null ? undefined : new PrefixPlacer({
+      configStore: this.#configStore,
+      topology,
+      homesOf,
+      hasJobs: (options) => services.context.upgraded.supports(4, options),
+      after,
     });
     this.control = new ClusterControl({
       check: new ClusterCheck({ services, configStore: this.#configStore, topology, view, log }),
@@ -134,12 +153,8 @@ export class ClusterAgent {
           throw error;
         }),
       servesEtcd: options.servesEtcd,
-      homesOf: async (
-        selection,
-      ) =>
-        [...new Set((await services.logMover.list(selection)).map(({ home }) => home))].filter((home) =>
-          closedSuccessor(topology, home) === undefined
-        ),
+      homesOf,
+      placer: this.#placer,
       newToken: () => {
         const validMs = inviteMs - Math.round(node.orderer.timekeeping.times().error / 1_000);
         const { token, listing } = newToken(runtime, runtime.clock.unixMs() + validMs);
@@ -164,6 +179,7 @@ export class ClusterAgent {
   async close(): Promise<void> {
     this.#leftReplicas.close();
     this.#reconciler?.close();
+    this.#placer?.close();
     this.#diskRegistry?.close();
     await this.#configStore?.close();
   }
@@ -244,6 +260,7 @@ export class ClusterAgent {
     await identity?.change({ ...this.#keys, ...publicKeysOf(document) });
     node.connect();
     await keep();
+    this.#placer?.onAdopted(document);
     this.#leftReplicas.linger();
     this.#diskRegistry?.start();
     this.#reconciler?.wake();

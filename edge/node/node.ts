@@ -1,7 +1,7 @@
 /** A complete node in this process: starts its components, serves clients, and shuts down in the right order. */
 import { CarillonError } from "../../core/errors.ts";
 import { metaId } from "../../core/topology.ts";
-import type { Carillon, ClusterStatus, DeliveryEvent } from "../../services/api.ts";
+import type { Carillon, ClusterStatus, DeliveryEvent, Placement } from "../../services/api.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import type { Services } from "../../services/services.ts";
 import { Access, type AccessOptions } from "../access/access.ts";
@@ -14,6 +14,7 @@ import { Tokens } from "../access/tokens.ts";
 import type { Admin } from "../admin/api.ts";
 import { audited } from "../admin/audited.ts";
 import { localAdmin } from "../admin/local.ts";
+import { localPlacement } from "../admin/placement.ts";
 import { inProcessAdmin } from "../client/admin.ts";
 import type { ClusterDocument } from "../cluster/document.ts";
 import { formatAddress, isLoopback } from "../config/read.ts";
@@ -24,6 +25,7 @@ import { clusterMs, type NodeHealth } from "../health/health.ts";
 import { Observer } from "../health/observer.ts";
 import { clusterStatus, nameOf } from "../health/status.ts";
 import { embeddedAdmin } from "../library/embedded_admin.ts";
+import { checkedPlacement } from "../library/placement.ts";
 import { TrackedSession } from "../library/sessions.ts";
 import { keyText } from "../network/link/keys/key.ts";
 import { type App, createApp } from "../protocols/http/app.ts";
@@ -74,7 +76,7 @@ export interface Parts extends ResolvedOptions {
   readonly backups: NodeBackups | null;
 }
 
-export class LocalNode implements LocalCarillon {
+export class LocalNode implements LocalCarillon, Placement {
   readonly #options: NodeOptions;
   readonly #resolved: Parts;
   readonly #clock: Runtime["clock"];
@@ -292,6 +294,14 @@ export class LocalNode implements LocalCarillon {
       this.#nowMs,
       this.#clock,
     );
+  }
+
+  readonly place: Placement["place"] = (...args) => this.#placement.place(...args);
+  readonly locate: Placement["locate"] = (...args) => this.#placement.locate(...args);
+
+  get #placement(): Placement {
+    const root = { name: rootName, grants: adminGrants };
+    return checkedPlacement(localPlacement({ cluster: this.#agent.control, audit: this.#audit }, root));
   }
 
   get url(): string | null {

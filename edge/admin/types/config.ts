@@ -111,9 +111,31 @@ export interface MoveStatus {
   /** After `moved` and `cancelled`, only the cleanup is left. */
   readonly state: "moving" | "moved" | "cancelled";
   readonly cancellable: boolean;
+  /** The `number` of the job that has started it. */
+  readonly job?: number;
   /** Groups without a quorum that its next step needs. */
   readonly blockedBy: readonly string[];
   /** One sentence. It is also in `pending`, unless it describes a blocked cleanup. */
+  readonly description: string;
+  /** Present if the keys leave a region, so that their history ends. */
+  readonly endsHistory?: boolean;
+}
+
+/** It moves any number of ranges, a few at a time, and then their logs. */
+export interface MoveJobStatus {
+  readonly number: number;
+  readonly from: string;
+  readonly to: string | null;
+  /** Present if it takes only the keys of this group. */
+  readonly source?: string;
+  readonly target: string;
+  /** The ranges that it moves. */
+  readonly ranges: number;
+  /** Those that the target has received. */
+  readonly moved: number;
+  /** Present if the keys leave a region, so that their history ends. */
+  readonly endsHistory?: boolean;
+  /** One sentence. It is also in `pending`, unless that of its only move says the same. */
   readonly description: string;
 }
 
@@ -127,6 +149,8 @@ export interface LogMoveStatus {
   /** After `moved` and `cancelled`, only the cleanup is left. */
   readonly state: "moving" | "moved" | "cancelled";
   readonly cancellable: boolean;
+  /** The `number` of the job that has started it. */
+  readonly job?: number;
   /** Groups without a quorum that its next step needs. */
   readonly blockedBy: readonly string[];
   /** One sentence. It is also in `pending`, unless it describes a blocked cleanup. */
@@ -157,6 +181,8 @@ export interface ClusterConfig {
   readonly moves?: readonly MoveStatus[];
   /** Unfinished log moves, oldest first. */
   readonly logMoves?: readonly LogMoveStatus[];
+  /** Unfinished jobs, oldest first. Absent if there are none. */
+  readonly moveJobs?: readonly MoveJobStatus[];
   /** The latest moves that were cancelled because their copy differed, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
   /** Every region that has a node or a policy. Absent in responses of earlier releases. */
@@ -218,6 +244,7 @@ export interface ConfigTypes {
   RegionConfig: RegionConfig;
   GlobalConfig: GlobalConfig;
   MoveStatus: MoveStatus;
+  MoveJobStatus: MoveJobStatus;
   LogMoveStatus: LogMoveStatus;
   FailedMove: FailedMove;
   ClusterConfig: ClusterConfig;

@@ -6,6 +6,7 @@ import type {
   GlobalConfig,
   GroupConfig,
   LogMoveStatus,
+  MoveJobStatus,
   MoveStatus,
   NodeConfig,
   QuorumLoss,
@@ -31,6 +32,8 @@ export interface InviteResult {
   readonly moves?: readonly MoveStatus[];
   /** Unfinished log moves, oldest first. */
   readonly logMoves?: readonly LogMoveStatus[];
+  /** Unfinished jobs, oldest first. Absent if there are none. */
+  readonly moveJobs?: readonly MoveJobStatus[];
   /** The latest moves that were cancelled because their copy differed, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
   /** Every region that has a node or a policy. Absent in responses of earlier releases. */
@@ -302,6 +305,8 @@ export interface RecoveryResult {
   readonly moves?: readonly MoveStatus[];
   /** Unfinished log moves, oldest first. */
   readonly logMoves?: readonly LogMoveStatus[];
+  /** Unfinished jobs, oldest first. Absent if there are none. */
+  readonly moveJobs?: readonly MoveJobStatus[];
   /** The latest moves that were cancelled because their copy differed, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
   /** Every region that has a node or a policy. Absent in responses of earlier releases. */

@@ -1,12 +1,12 @@
 /** Adds, changes and removes the policies of regions. Like all changes, these are safe to repeat. */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { covers, overlapsAny } from "../../../core/key_ranges.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import type { Change } from "../changes.ts";
 import { type ClusterDocument, isMoving, withGroupReplaced } from "../document.ts";
-import { addGroup, startMove } from "../keys.ts";
-import { contains } from "../ranges.ts";
+import { addGroup } from "../keys.ts";
 import { checkLearnersMutable, learnersOf } from "../learners.ts";
-import { startLogMoves } from "../log_moves.ts";
+import { startAtOnce, type StartMoves } from "../move_jobs.ts";
 import { prefixRange } from "../prefixes.ts";
 import { canVote, groupNamed, isInvited, namesOf, quote, quoted, refuse } from "../refusals.ts";
 import { removeGroup } from "../removal.ts";
@@ -24,14 +24,20 @@ import {
 import { placed, situationOf, withRoles } from "./roles.ts";
 import type { NewRegion, RegionRemoval, RegionUpdate } from "./arguments.ts";
 
-/** `incarnations`: the current incarnation of each reachable node. */
-export function addRegion(name: string, given: NewRegion, incarnations: ReadonlyMap<NodeId, number>): Change {
+/** `incarnations`: the current incarnation of each reachable node. `homes`: the groups that have logs with its prefix. */
+export function addRegion(
+  name: string,
+  given: NewRegion,
+  incarnations: ReadonlyMap<NodeId, number>,
+  homes?: readonly GroupId[],
+  start: StartMoves = startAtOnce,
+): Change {
   return (document, down = []) => {
     if (name === globalPolicy.name) refuse(`a region cannot be called ${quote(name)}`, "global add --help");
     const known = document.regions?.find((policy) => policy.name === name);
     if (known !== undefined) {
       checkSame(document, known, given);
-      return given.prefix === undefined ? document : withPrefix(document, known, given.prefix);
+      return given.prefix === undefined ? document : withPrefix(document, known, given.prefix, homes, start);
     }
     const wanted = updated({ name, ...defaultPolicy }, given, "add");
     checkHome(document, name);
@@ -42,7 +48,7 @@ export function addRegion(name: string, given: NewRegion, incarnations: Readonly
     const regions = [...(document.regions ?? []).filter(({ group }) => group !== policy.group), policy];
     const declared = { ...grown, regions };
     const next = adopted === undefined ? declared : withPolicy(declared, policy, down);
-    return withPrefix(next, policy, given.prefix ?? defaultPrefix(name));
+    return withPrefix(next, policy, given.prefix ?? defaultPrefix(name), homes, start);
   };
 }
 
@@ -62,6 +68,7 @@ export function removeRegion(
   name: string,
   { to, keepGroup = false }: RegionRemoval,
   withLogs: readonly GroupId[] = [],
+  start: StartMoves = startAtOnce,
 ): Change {
   return (document) => {
     const policy = document.regions?.find((one) => one.name === name);
@@ -103,10 +110,8 @@ export function removeRegion(
       refuse(`region ${quote(to!)} is being removed`, "regions ls");
     }
     const leaving = { ...document, regions: replaced(document, { ...policy, successor: target.id }) };
-    return group.keys.reduce<ClusterDocument>(
-      (next, range) => startMove(range.from, range.to, target.name)(next),
-      startLogMoves({ prefix: "" }, [group.id], target.name, true)(leaving),
-    );
+    const logs = { prefix: "", homes: [group.id] };
+    return start({ from: "", to: null, source: group.id, target: target.name, logs })(leaving);
   };
 }
 
@@ -186,12 +191,23 @@ function groupToAdopt(
   return group;
 }
 
-export function withPrefix(document: ClusterDocument, policy: RegionPolicy, prefix: string): ClusterDocument {
-  const { name, keys } = groupOf(document, policy);
+/** Moves the keys with a prefix to the policy's group, and the logs if their `homes` are given. */
+export function withPrefix(
+  document: ClusterDocument,
+  policy: RegionPolicy,
+  prefix: string,
+  homes: readonly GroupId[] | undefined,
+  start: StartMoves,
+): ClusterDocument {
+  const { id, name, keys } = groupOf(document, policy);
   const range = prefixRange(prefix);
-  return keys.some((owned) => contains(owned, range))
-    ? document
-    : startMove(range.from, range.to, name)(document);
+  const hasLogs = homes?.every((home) => home === id) ?? true;
+  if (covers(keys, range) && hasLogs) return document;
+  // Global data stays global when a region gets the keys around it, but not if it gets just those.
+  const global = document.groups.find((group) => group.id === document.regions?.find(isGlobal)?.group);
+  const keepsGlobal = global !== undefined && overlapsAny(global.keys, range) && !covers(global.keys, range);
+  const logs = homes && { prefix, homes };
+  return start({ ...range, target: name, logs, ...keepsGlobal && { keepsGlobal } })(document);
 }
 
 function checkHome({ nodes }: ClusterDocument, name: string): void {

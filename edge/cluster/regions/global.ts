@@ -6,11 +6,10 @@ import type { GroupId, NodeId } from "../../../core/ids.ts";
 import type { GroupSpec, KeyRange } from "../../../core/topology.ts";
 import type { Change } from "../changes.ts";
 import { type ClusterDocument, isMoving } from "../document.ts";
-import { startMove } from "../keys.ts";
 import { checkLearnersMutable } from "../learners.ts";
-import { followKeys } from "../log_moves.ts";
+import { startAtOnce, type StartMoves } from "../move_jobs.ts";
 import { prefixRange } from "../prefixes.ts";
-import { contains, overlap } from "../ranges.ts";
+import { allWithin, contains, overlap } from "../ranges.ts";
 import { groupNamed, quote, quoted, refuse } from "../refusals.ts";
 import type { GlobalRemoval, NewGlobal } from "./arguments.ts";
 import { groupOf, removeRegion, withGroup, withPolicy, withPrefix } from "./changes.ts";
@@ -22,6 +21,7 @@ export function addGlobal(
   { group: named }: NewGlobal,
   homes: readonly GroupId[],
   incarnations: ReadonlyMap<NodeId, number>,
+  start: StartMoves = startAtOnce,
 ): Change {
   return (document, down = []) => {
     const declared = document.regions?.some(isGlobal)
@@ -33,15 +33,15 @@ export function addGlobal(
     if (named !== undefined && groupNamed(declared, named) !== group) {
       refuse(`global data is already in group ${quote(group.name)}`, `global add ${quoted(prefix)}`);
     }
-    return followKeys(prefix, homes, group.name)(withPrefix(declared, policy, prefix));
+    return withPrefix(declared, policy, prefix, homes, start);
   };
 }
 
-/** `homes`: the groups that have logs with the prefix. The last prefix takes the group with it. */
+/** The last prefix takes the group with it. */
 export function removeGlobal(
   prefix: string,
   { to, keepGroup = false }: GlobalRemoval,
-  homes: readonly GroupId[],
+  start: StartMoves = startAtOnce,
 ): Change {
   return (document) => {
     const policy = document.regions?.find(isGlobal);
@@ -59,9 +59,7 @@ export function removeGlobal(
     if (!isLast && !group.keys.some((owned) => overlap(owned, range))) return document;
     if (isLast && policy.successor !== undefined && to === undefined) return document;
     // Only parts of the prefix may be global.
-    const parts = group.keys.flatMap((owned) =>
-      contains(owned, range) ? range : contains(range, owned) ? owned : []
-    );
+    const parts = allWithin(group.keys, range);
     const [target, ...more] = to === undefined
       ? new Set((parts.length > 0 ? parts : [range]).map((part) => homeOf(document, group, part)))
       : [groupNamed(document, to)];
@@ -74,9 +72,9 @@ export function removeGlobal(
     if (target === undefined || target === group) {
       refuse("the keys and logs need another group to move to", "global remove --keep-group");
     }
-    if (isLast) return removeRegion(policy.name, { to: target.name })(document);
-    const moving = parts.reduce((next, { from, to }) => startMove(from, to, target.name)(next), document);
-    return followKeys(prefix, homes.filter((home) => home === group.id), target.name)(moving);
+    if (isLast) return removeRegion(policy.name, { to: target.name }, [], start)(document);
+    const logs = { prefix, homes: [group.id] };
+    return start({ ...range, source: group.id, target: target.name, logs })(document);
   };
 }
 

@@ -13,6 +13,7 @@ import { importRoutes } from "./routes/import.ts";
 import { kvRoutes } from "./routes/kv.ts";
 import { logRoutes } from "./routes/log.ts";
 import { messageRoutes } from "./routes/multicast.ts";
+import { placementRoutes } from "./routes/placement.ts";
 import { queueRoutes } from "./routes/queue.ts";
 import { txnRoutes } from "./routes/txn.ts";
 import { watchRoutes } from "./routes/watch.ts";
@@ -32,6 +33,7 @@ export const families: readonly Family[] = [
     description: "Atomic multicast, and the total order of commands.",
     routes: messageRoutes,
   },
+  { name: "Placement", description: "The home region of a prefix.", routes: placementRoutes },
   {
     name: "Cluster",
     description: "Membership, regions, groups and key ranges.",

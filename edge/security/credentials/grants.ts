@@ -5,7 +5,7 @@ import { fields, invalid, listUpTo, shown, textUpTo } from "./fields.ts";
 
 /** The rights of each kind of grant. `write` and `consume` include `read`; `admin` includes every other right. */
 export const rightsByKind = {
-  keys: ["read", "write"],
+  keys: ["read", "write", "place"],
   logs: ["read", "append", "consume", "manage"],
   groups: ["send", "listen"],
   cluster: ["observe", "admin"],
@@ -51,6 +51,9 @@ export const Grant: Schema<Grant> = refined(
   (grant) => {
     const rights = rightsOf(grant.kind, grant.rights);
     checkNames(grant.kind, grant.name, grant.prefix);
+    if (grant.name !== undefined && rights.includes("place")) {
+      reject("the right place needs a prefix, as in 'tenant/*=place'");
+    }
     return { ...grant, rights } as Grant;
   },
 );

@@ -1,6 +1,6 @@
 /** Looks up the logs of a selection in the catalog. */
 import type { GroupId } from "../../../core/ids.ts";
-import type { CallOptions } from "../../api.ts";
+import type { ReadOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { prefixEnd } from "../../machines/keys.ts";
@@ -25,10 +25,20 @@ export function selectedLogs(
   context: Context,
   selection: LogSelection,
   filter: Filter = {},
+  options?: ReadOptions,
 ): Promise<readonly Homed[]> {
   const args = { ...filter, selection };
-  if (hasCatalog(context)) return select(context, args);
+  if (hasCatalog(context)) return select(context, args, options);
   return context.peers.call(selectCall, [catalogGroup(context)!], args, { what });
+}
+
+/** The groups that have some of these logs. */
+export async function logHomes(
+  context: Context,
+  selection: LogSelection,
+  options?: ReadOptions,
+): Promise<readonly GroupId[]> {
+  return [...new Set((await selectedLogs(context, selection, {}, options)).map(({ home }) => home))];
 }
 
 const selectCall = peerCall("log.select", select);
@@ -36,7 +46,7 @@ const selectCall = peerCall("log.select", select);
 async function select(
   context: Context,
   { selection, group, limit = Infinity }: Filter & { readonly selection: LogSelection },
-  options?: CallOptions,
+  options?: ReadOptions,
 ): Promise<readonly Homed[]> {
   const catalog = await readCatalog(context, options, what);
   const names = new Set<string>();

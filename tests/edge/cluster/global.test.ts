@@ -64,7 +64,7 @@ const up = ({ nodes }: ClusterDocument) => new Map(nodes.map(({ id }) => [id, 1]
 
 const adds = (prefix: string, group?: string): Change => (document) =>
   addGlobal(prefix, { group }, [], up(document))(document);
-const removes = (prefix: string, removal: GlobalRemoval = {}): Change => removeGlobal(prefix, removal, []);
+const removes = (prefix: string, removal: GlobalRemoval = {}): Change => removeGlobal(prefix, removal);
 const joins = (name: string): Change => (document) =>
   announce(document.nextNode, { keys: ["ck1_x"] })(
     invite({ name, region: name.split("-")[0], listing: "cj1_x" })(document),

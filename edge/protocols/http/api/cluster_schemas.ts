@@ -86,7 +86,22 @@ const dataLoss = object({
   isRestored: maybe(flag, "A restore has covered the given-up group, or the loss was accepted."),
 });
 
+const home = { region: text, group: text };
+
 export const clusterSchemas = {
+  Placed: object({
+    prefix: text,
+    ...home,
+    from: list(object(home), "Where its keys and logs were. Empty if nothing had to move."),
+    endsHistory: about(flag, "Keys leave a region, so reads and reverts cannot reach before the move."),
+  }),
+  Located: object({
+    prefix: text,
+    region: orNull(text, "Null unless all of its `homes` are in one region."),
+    homes: list(object(home), "The groups that have its keys or logs, except that for global data."),
+    hasGlobalData: flag,
+    movingTo: orNull(text, "The region to which the latest unfinished move takes some of it."),
+  }),
   NewGroups: object({ groups: NewGroups }),
   Group,
   Groups: object({ groups: list(Group), position }),

@@ -1,0 +1,310 @@
+/**
+ * A job moves any number of key ranges to one group, and then their logs. It starts a few ordinary moves at a time, in the
+ * changes that end earlier ones, so it has no state outside the configuration (docs/design/placement.md#jobs).
+ */
+import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
+import { overlapsAny } from "../../core/key_ranges.ts";
+import { mark } from "../../core/mark.ts";
+import { groupName, type GroupSpec, type KeyRange } from "../../core/topology.ts";
+import type { Change } from "./changes.ts";
+import { type ClusterDocument, isActive, type MoveJob, movesOf } from "./document.ts";
+import {
+  checkMovable,
+  groupsLeft,
+  keysCommand,
+  openMovesMax,
+  rangeText,
+  refuseMoving,
+  startMove,
+  withNewMove,
+} from "./keys.ts";
+import { canMoveLogs, followKeys, isLogPrefix, logsMustWait, startLogMoves } from "./log_moves.ts";
+import { allWithin, countWithin, firstWithin, isBefore, overlap } from "./ranges.ts";
+import { quote, refuse } from "./refusals.ts";
+import { isGlobal } from "./regions/policy.ts";
+
+/** Includes those that are being cleaned up. */
+export const movesPerJob = 16;
+export const moveJobsMax = 1_024;
+/** The jobs that may wait for the same keys. The holder of one prefix must not fill the whole queue that way. */
+const queuedMax = 8;
+
+export interface MoveRequest extends KeyRange, Pick<MoveJob, "source" | "keepsGlobal"> {
+  /** A group, or its region. */
+  readonly target: string;
+  /** The logs that follow the keys, and the groups that have some of them now. */
+  readonly logs?: { readonly prefix: string; readonly homes: readonly GroupId[] } | undefined;
+}
+
+/** Refuses keys that are moving to another group. */
+export type StartMoves = (request: MoveRequest) => Change;
+
+/** Needs command level 4. */
+export const startJob: StartMoves = (request) => (document) => {
+  const wanted = jobOf(document, request);
+  const move = movesOf(document).find((one) =>
+    isActive(one) && one.target !== wanted.target && overlap(one, wanted) &&
+    [one.source, one.target].includes(wanted.source ?? one.source)
+  );
+  if (move !== undefined) refuseMoving(document, move);
+  const rival = document.moveJobs?.find((one) =>
+    one.target !== wanted.target && hasYetToStart(document, one, wanted)
+  );
+  if (rival !== undefined) {
+    const group = groupName(document, rival.target);
+    refuse(`some of these keys are still moving to group ${group}`, keysCommand("cancel", group, request));
+  }
+  const next = withJob(document, wanted, request);
+  const { logs, source, target } = request;
+  if (next === document || logs === undefined || !isLogPrefix(logs.prefix)) return next;
+  // Known logs are announced immediately, so that a move that cannot take them is refused.
+  const homes = source === undefined ? logs.homes.filter(isSourceOf(next, wanted)) : [source];
+  return startLogMoves({ prefix: logs.prefix }, homes, target, true, wanted.id)(next);
+};
+
+/** Like `startJob`, but the job waits until earlier moves of its keys are complete. */
+export function queueJob(request: MoveRequest): Change {
+  return (document) => withJob(document, jobOf(document, request), request);
+}
+
+/** For a cluster with nodes of an earlier release, which would not continue a job. */
+export const startAtOnce: StartMoves = (request) => (document) => {
+  const { source, target, logs } = request;
+  const job = jobOf(document, request);
+  const isSource = isSourceOf(document, job);
+  const moving = document.groups.filter(({ id }) => isSource(id) || id === job.target && source === undefined)
+    .flatMap(({ keys }) => allWithin(keys, request))
+    .reduce((next, { from, to }) => startMove(from, to, target)(next), document);
+  if (logs === undefined || !isLogPrefix(logs.prefix)) return moving;
+  return source === undefined
+    ? followKeys(logs.prefix, logs.homes.filter(isSource), target)(moving)
+    : startLogMoves({ prefix: logs.prefix }, [source], target, true)(moving);
+};
+
+/** The job that does what `request` asks for, unless a later one will undo it. */
+export function jobFor(document: ClusterDocument, request: MoveRequest): MoveJob | undefined {
+  const target = checkMovable(document, request, request.target).id;
+  const job = document.moveJobs?.findLast((one) =>
+    one.target === target ? one.from === request.from && one.to === request.to : precedes(one, request)
+  );
+  const isSame = job?.target === target && job.source === request.source &&
+    job.keepsGlobal === request.keepsGlobal && job.logs === logsOf(request);
+  return isSame ? job : undefined;
+}
+
+/** Starts the moves that can start, and ends the jobs that are complete or cancelled. Part of every change. */
+export function advanceJobs(document: ClusterDocument): ClusterDocument {
+  const { moveJobs = [], groups } = document;
+  if (moveJobs.length === 0) return document;
+  const progress = progressOfJobs(document);
+  const exists = (id: GroupId): boolean => groups.some((group) => group.id === id);
+  let next = document;
+  const left: MoveJob[] = [];
+  for (let job of moveJobs) {
+    const { open = 0, isCancelled, hasLostLogs, isBusy } = progress.get(job.id) ?? {};
+    if (isCancelled || !exists(job.target) || !exists(job.source ?? job.target)) {
+      MARK: mark?.("job: cancelled");
+      continue;
+    }
+    if (hasLostLogs && job.logs !== undefined) job = without(job, "logs");
+    const { started } = job;
+    if (job.next !== undefined) [next, job] = advanced(next, job, left, open);
+    MARK: mark?.("job: starts further moves", started > 0 && job.started > started);
+    if (job.next !== undefined || job.logs !== undefined || isBusy || job.started > started) left.push(job);
+  }
+  const isSame = left.length === moveJobs.length && left.every((job, index) => job === moveJobs[index]);
+  return isSame ? next : { ...next, moveJobs: left };
+}
+
+/** The jobs whose keys have moved, and which have to look for logs that are still elsewhere. */
+export function jobsAtLogs(document: ClusterDocument): readonly MoveJob[] {
+  const progress = progressOfJobs(document);
+  return (document.moveJobs ?? []).filter(({ id, next }) => next === undefined && !progress.get(id)?.isBusy)
+    .filter(({ logs }) => logs !== undefined);
+}
+
+/** Moves the job's logs, or ends it if none is left. `homes`: the groups that had some after its keys had moved. */
+export function settleLogs({ id }: MoveJob, homes: readonly GroupId[]): Change {
+  return (document) => {
+    const job = jobsAtLogs(document).find((one) => one.id === id);
+    if (job === undefined) return document;
+    const selection = { prefix: job.logs! };
+    const sources = homes.filter(isSourceOf(document, job)).filter((home) =>
+      canMoveLogs(document, home, job.target)
+    );
+    if (logsMustWait(document, selection, homes, job.target)) return document;
+    if (sources.length === 0) {
+      return { ...document, moveJobs: document.moveJobs!.filter((one) => one !== job) };
+    }
+    MARK: mark?.("job: has found logs");
+    return startLogMoves(selection, sources, groupName(document, job.target), true, id)(document);
+  };
+}
+
+/** The groups that have keys or logs for this request to move. */
+export function sourcesOf(document: ClusterDocument, request: MoveRequest): readonly GroupSpec[] {
+  const isSource = isSourceOf(document, {
+    ...request,
+    target: checkMovable(document, request, request.target).id,
+  });
+  return document.groups.filter(({ id, keys }) =>
+    isSource(id) && (overlapsAny(keys, request) || request.logs?.homes.includes(id))
+  );
+}
+
+/** The groups that have keys which the job has yet to start moving. */
+export function sourcesLeft(document: ClusterDocument, job: MoveJob): readonly GroupSpec[] {
+  const { next: from, to } = job;
+  const isSource = isSourceOf(document, job);
+  if (from === undefined) return [];
+  return document.groups.filter(({ id, keys }) => isSource(id) && overlapsAny(keys, { from, to }));
+}
+
+function hasYetToStart(document: ClusterDocument, job: MoveJob, range: KeyRange): boolean {
+  if (job.next === undefined || !overlap({ from: job.next, to: job.to }, range)) return false;
+  return sourcesLeft(document, job).some(({ keys }) => overlapsAny(keys, range));
+}
+
+/** Validates the request. The job is not in the document yet. */
+function jobOf(document: ClusterDocument, request: MoveRequest): MoveJob {
+  const { from, to, source, keepsGlobal } = request;
+  const target = checkMovable(document, request, request.target).id;
+  const sources = sourcesOf(document, request);
+  const closed = sources.find(({ restoring }) => restoring !== undefined);
+  if (closed !== undefined) {
+    refuse(`group ${quote(closed.name)} is closed for a restore, so restore or open it first`, "doctor");
+  }
+  if (source === undefined && document.groups.every(({ keys }) => !overlapsAny(keys, request))) {
+    refuse(`no group owns ${rangeText(request)}`, "keys ls");
+  }
+  const logs = logsOf(request);
+  return {
+    id: (document.moveJobsStarted ?? 0) + 1,
+    from,
+    to,
+    target,
+    ...source !== undefined && { source },
+    ...keepsGlobal && { keepsGlobal },
+    ...logs !== undefined && { logs },
+    next: from,
+    started: 0,
+    ranges: sources.reduce((sum, { keys }) => sum + countWithin(keys, request), 0),
+  };
+}
+
+/** The one log move of a job with a `source` lists that group's logs itself. */
+function logsOf({ logs, source }: MoveRequest): string | undefined {
+  return logs !== undefined && source === undefined && isLogPrefix(logs.prefix) ? logs.prefix : undefined;
+}
+
+function withJob(document: ClusterDocument, job: MoveJob, request: MoveRequest): ClusterDocument {
+  if (jobFor(document, request) !== undefined) return document;
+  const { moveJobs = [] } = document;
+  const earlier = moveJobs.filter((one) => precedes(one, job));
+  const isDone = sourcesOf(document, request).length === 0 &&
+    earlier.every((one) => one.target === job.target) &&
+    !movesOf(document).some((move) => isActive(move) && overlap(move, job)) &&
+    (job.logs === undefined ||
+      !logsMustWait(document, { prefix: job.logs }, request.logs!.homes, job.target));
+  if (isDone && (job.source === undefined || request.logs === undefined)) return document;
+  if (moveJobs.length >= moveJobsMax || earlier.length >= queuedMax && job.ranges <= 1) {
+    const why = moveJobs.length >= moveJobsMax
+      ? `${moveJobsMax} moves are in progress or waiting`
+      : `${queuedMax} earlier moves of these keys are in progress or waiting`;
+    throw new CarillonError(
+      "overloaded",
+      `Cannot start the move: ${why}, which is the limit. Nothing was changed; try again`,
+      { retryable: true, retryAfterMs: 1_000 },
+    );
+  }
+  const [next, begun] = advanced(document, job, moveJobs, 0);
+  return { ...next, moveJobsStarted: job.id, moveJobs: [...moveJobs, begun] };
+}
+
+/** `earlier`: the jobs before this one. `open`: its moves that have steps left. */
+function advanced(
+  document: ClusterDocument,
+  job: MoveJob,
+  earlier: readonly MoveJob[],
+  open: number,
+): [ClusterDocument, MoveJob] {
+  const hasRoom = (): boolean => open < movesPerJob && movesOf(document).length < openMovesMax;
+  if (!hasRoom() || earlier.some((one) => one.target !== job.target && precedes(one, job))) {
+    MARK: mark?.("job: waits for an earlier one", hasRoom());
+    return [document, job];
+  }
+  for (; job.next !== undefined && hasRoom(); open++) {
+    const rest = { from: job.next, to: job.to };
+    const [first] = sourcesLeft(document, job).map((source) => ({
+      ...firstWithin(source.keys, rest)!,
+      source,
+    }))
+      .sort((a, b) => isBefore(a.from, b.from) ? -1 : 1);
+    // The keys before the next part belong to the target, and must not be on their way out.
+    const passed = job.source === undefined ? { from: rest.from, to: first ? first.to : rest.to } : first;
+    if (movesOf(document).some((move) => passed && isActive(move) && overlap(move, passed))) break;
+    if (first === undefined) return [document, without(job, "next")];
+    const { from, to, source } = first;
+    // A group finishes all steps of one move before it starts another move of the same keys.
+    const isCleaning = movesOf(document).some((move) =>
+      overlap(move, first) && groupsLeft(move).some((id) => id === source.id || id === job.target)
+    );
+    MARK: mark?.("job: waits for a cleanup", isCleaning);
+    if (isCleaning || source.restoring !== undefined) break;
+    document = withNewMove(document, { from, to, source: source.id, target: job.target, job: job.id });
+    job = { ...job, started: job.started + 1, lastSource: source.id };
+    job = to === job.to ? without(job, "next") : { ...job, next: to! };
+  }
+  return [document, job];
+}
+
+/** Whether later jobs for these keys wait for this one. One that empties a group takes what is still there. */
+function precedes(job: MoveJob, range: KeyRange): boolean {
+  return job.source === undefined && overlap(job, range);
+}
+
+function isSourceOf(
+  { regions }: ClusterDocument,
+  { source, target, keepsGlobal }: Pick<MoveJob, "source" | "target" | "keepsGlobal">,
+): (group: GroupId) => boolean {
+  const kept = keepsGlobal && regions?.find(isGlobal)?.group;
+  return (group) => group !== target && group !== kept && group === (source ?? group);
+}
+
+interface Progress {
+  /** Its key moves that have steps left. */
+  open: number;
+  /** Keys or logs are still moving. */
+  isBusy: boolean;
+  isCancelled: boolean;
+  /** One of its log moves was cancelled. */
+  hasLostLogs: boolean;
+}
+
+/** By job. Those without open moves are absent. */
+export function progressOfJobs(document: ClusterDocument): ReadonlyMap<number, Readonly<Progress>> {
+  const all = new Map<number, Progress>();
+  const of = (job: number): Progress => {
+    if (!all.has(job)) all.set(job, { open: 0, isBusy: false, isCancelled: false, hasLostLogs: false });
+    return all.get(job)!;
+  };
+  for (const move of movesOf(document)) {
+    if (move.job === undefined) continue;
+    const progress = of(move.job);
+    progress.open++;
+    if (isActive(move)) progress.isBusy = true;
+    else if (!move.isOver) progress.isCancelled = true;
+  }
+  for (const move of document.logMoves ?? []) {
+    if (move.job === undefined) continue;
+    if (move.isLast) of(move.job).hasLostLogs = true;
+    if (!move.isLast || isActive(move)) of(move.job).isBusy = true;
+  }
+  return all;
+}
+
+function without(job: MoveJob, field: "next" | "logs"): MoveJob {
+  const { [field]: _, ...rest } = job;
+  return rest;
+}

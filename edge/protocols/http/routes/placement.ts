@@ -1,0 +1,71 @@
+/** The routes that choose and report the home region of a prefix. Every node serves them itself. */
+import { carrying } from "../../../../services/call/effects.ts";
+import { guarded } from "../api/failures.ts";
+import * as parameter from "../api/parameters.ts";
+import { route, type Routes } from "../route.ts";
+import { admittedOf } from "../sessions.ts";
+
+/** An empty value counts as missing. */
+function required(name: string, description: string, example: string) {
+  const missing = `Cannot serve this request: the parameter "${name}" is missing`;
+  const parsed = parameter.parsed(parameter.plain(description, example), (text) => text || undefined);
+  return { ...parsed, required: true, missing } as typeof parsed & { required: true; missing: string };
+}
+
+const prefix = required("prefix", "The prefix of the keys and logs.", "tenant/42/");
+
+export const placementRoutes: Routes = {
+  "GET /v1/placement": route({
+    id: "locate",
+    summary: "Find the region of a prefix",
+    details: "It needs any right on the keys with the prefix.",
+    query: {
+      prefix,
+      local: parameter.flag("Returns what the node knows, which needs no quorum and may be stale."),
+    },
+    answers: { 200: { description: "Where its keys and logs are served.", body: { json: "Located" } } },
+    errors: [...guarded, "closed", "timeout", "too-large"],
+    curl: 'curl "localhost:4100/v1/placement?prefix=tenant/42/"',
+    async serve(call) {
+      const { prefix, local } = call.given;
+      return call.answer(await call.service.locate(prefix!, { local }));
+    },
+  }),
+  "PUT /v1/placement": route({
+    id: "place",
+    summary: "Move a prefix to a region",
+    details:
+      "It responds when the keys and logs are served there, and needs the right `place` on the keys. It is safe to repeat. " +
+      "After a `timeout` with `isMoving`, the move continues.",
+    query: {
+      prefix,
+      region: required("region", "A region, or a group.", "main"),
+      wait: parameter.filling(
+        "timeoutMs",
+        parameter.duration("How long to wait for the move; 30 s by default.", "5s", 1, "60s"),
+      ),
+      "dry-run": parameter.filling("dryRun", parameter.flag("Returns the result without moving anything.")),
+      "keep-history": parameter.filling(
+        "keepHistory",
+        parameter.flag("Refuses a move that would end the history of keys."),
+      ),
+    },
+    answers: { 200: { description: "Its home, and where it was.", body: { json: "Placed" } } },
+    errors: [
+      ...guarded,
+      "unsupported-type",
+      "draining",
+      "closed",
+      "timeout",
+      "disk-full",
+      "too-large",
+      "exists-differently",
+    ],
+    curl: 'curl -X PUT "localhost:4100/v1/placement?prefix=tenant/42/&region=main"',
+    async serve(call) {
+      const { prefix, region, ...given } = call.given;
+      const options = carrying({ ...given, signal: call.linger() }, admittedOf(call.request)?.effects);
+      return call.answer(await call.service.place(prefix!, region!, options));
+    },
+  }),
+};

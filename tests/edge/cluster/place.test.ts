@@ -1,0 +1,156 @@
+/** `place` and `locate` in a cluster of three regions, embedded and over HTTP. */
+import { expect, test } from "bun:test";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
+import { until } from "../../harness/until.ts";
+import { nodesIn } from "./regional.ts";
+
+const topology = withMeta(parseCluster({
+  nodes: nodesIn({ fra: 1, iad: 1, sin: 1 }),
+  regions: [{ name: "fra" }, { name: "iad" }, { name: "sin" }],
+}));
+const [fra, iad, sin] = ["fra", "iad", "sin"].map((name) => ({ region: name, group: name }));
+
+async function start(): Promise<Cluster> {
+  const cluster = await Cluster.start(topology);
+  await cluster.settled();
+  return cluster;
+}
+
+const failure = (call: Promise<unknown>) => call.then(() => null, (error) => error);
+
+for (const flavour of ["embedded", "client"]) {
+  const handle = async (cluster: Cluster) => flavour === "client" ? await cluster.client(2) : cluster.node(2);
+
+  test(`${flavour}: place takes keys and logs along, is safe to repeat, and works right after a move`, async () => {
+    await using cluster = await start();
+    const carillon = await handle(cluster);
+    await carillon.kv.put("t/42/name", "Ada");
+    await carillon.log("t/42/events").create();
+    await carillon.log("t/42/events").append("first");
+    const placed = { prefix: "t/42/", ...sin, from: [fra], endsHistory: true };
+    expect(await carillon.place("t/42/", "sin", { dryRun: true })).toEqual(placed);
+    expect((await carillon.locate("t/42/")).region).toBe("fra");
+    expect(await carillon.place("t/42/", "sin")).toEqual(placed);
+    expect(await cluster.node(1).locate("t/42/"))
+      .toEqual({ prefix: "t/42/", region: "sin", homes: [sin], hasGlobalData: false, movingTo: null });
+    expect(await carillon.place("t/42/", "sin")).toEqual({ ...placed, from: [], endsHistory: false });
+    expect(await carillon.locate("t/", { local: true })).toMatchObject({ region: null, homes: [fra, sin] });
+    for (const region of ["fra", "sin", "iad"]) await carillon.place("t/42/", region);
+    expect((await carillon.logs()).map(({ name, group }) => [name, group])).toEqual([["t/42/events", "iad"]]);
+    expect((await carillon.log("t/42/events").read()).records.map((record) => record.text())).toEqual([
+      "first",
+    ]);
+    expect((await carillon.kv.get("t/42/name"))?.text()).toBe("Ada");
+    const { records } = await carillon.admin.audit();
+    expect(records.map(({ action, target, details }) => `${action} ${target} ${details}`))
+      .toEqual(["iad", "sin", "fra", "sin"].map((region) => `place t/42/ region=${region}`));
+  });
+
+  test(`${flavour}: a timeout says that the move continues, and a cancellation ends the wait`, async () => {
+    await using cluster = await start();
+    const carillon = await handle(cluster);
+    await carillon.place("t/1/", "iad");
+    const heal = cluster.partition([3]);
+    expect(await failure(carillon.place("t/2/", "sin", { timeoutMs: 3_000 }))).toMatchObject({
+      code: "timeout",
+      outcome: "unknown",
+      retryable: true,
+      message:
+        'Cannot place "t/2/" in "sin" within 3000 ms. The move continues; repeat the call to wait for it',
+    });
+    expect(await carillon.locate("t/2/")).toMatchObject({ region: "fra", movingTo: "sin" });
+    const cancelled = failure(carillon.place("t/2/", "sin"));
+    const other = carillon.place("t/3/", "sin");
+    await cluster.sleep(500);
+    await carillon.admin.cancelMoves("sin", { prefix: "t/2/" });
+    expect(await cancelled).toMatchObject({
+      code: "exists-differently",
+      message: expect.stringContaining("the move was cancelled, or another one has followed it"),
+    });
+    heal();
+    expect(await other).toMatchObject(sin!);
+  });
+
+  test(`${flavour}: bad arguments are refused, and nothing moves`, async () => {
+    await using cluster = await start();
+    const carillon = await handle(cluster);
+    const messages = [];
+    for (
+      const call of [
+        () => carillon.place("", "sin"),
+        () => carillon.place(undefined as never, "sin"),
+        () => carillon.place("t/\ud800", "sin"),
+        () => carillon.place("t/", "syd"),
+        () => carillon.place("t/", "sin", { dryrun: true } as never),
+        () => carillon.place("t/", "sin", { keepHistory: true }),
+        () => carillon.place("etcd/k", "sin"),
+      ]
+    ) {
+      const { code, outcome, message } = await failure(call());
+      expect([code, outcome]).toEqual(["bad-request", "none"]);
+      messages.push(message);
+    }
+    expect(messages.slice(3)).toEqual([
+      'Cannot place "t/" in "syd": "syd" cannot be the home of a prefix; the choices are fra, iad, sin. Nothing was changed; try: carillon regions ls',
+      expect.stringContaining('did you mean "dryRun"'),
+      expect.stringContaining("would end their history"),
+      expect.stringContaining("must stay in one group"),
+    ]);
+    expect((await carillon.admin.config()).version).toBe(0);
+  });
+}
+
+test(
+  "calls for one prefix take turns, and the last one decides",
+  reaching(["job: waits for an earlier one"], async () => {
+    await using cluster = await start();
+    const carillon = cluster.node(1);
+    await carillon.log("t/1/events").create();
+    const heal = cluster.partition([3]);
+    const calls = [];
+    for (const region of ["sin", "iad", "fra"]) {
+      calls.push(carillon.place("t/1/", region));
+      await until("it is queued", async () => (await carillon.locate("t/1/")).movingTo === region);
+    }
+    heal();
+    const placed = await Promise.all(calls);
+    expect(placed.map(({ region }) => region)).toEqual(["sin", "iad", "fra"]);
+    expect((await carillon.locate("t/1/")).homes).toEqual([fra!]);
+  }),
+);
+
+test("a prefix that is cut moves as a whole, and its global part stays global", async () => {
+  await using cluster = await start();
+  const carillon = cluster.node(1);
+  await carillon.place("t/1/a/", "iad");
+  await carillon.admin.addGlobal("t/1/public/");
+  await until("it is global", async () => (await carillon.admin.config()).pending.length === 0);
+  await carillon.log("t/1/public/news").create();
+  expect((await carillon.place("t/1/", "sin")).from).toEqual([fra!, iad!]);
+  expect(await carillon.locate("t/1/")).toMatchObject({ region: "sin", hasGlobalData: true });
+  expect((await carillon.admin.config()).global!.keys).toEqual([{ from: "t/1/public/", to: "t/1/public0" }]);
+  expect((await carillon.logs())[0]!.group).toBe("global");
+  expect((await failure(carillon.place("t/1/public/", "sin"))).message).toContain(
+    "only an operator can undo",
+  );
+  expect((await failure(carillon.place("t/2/", "global"))).message).toContain("cannot be the home");
+});
+
+test("a tenant without logs starts no log move, but one that is created during the move follows", async () => {
+  await using cluster = await start();
+  const carillon = cluster.node(2);
+  await carillon.place("t/1/", "sin");
+  expect(cluster.node(2).components.topology).not.toHaveProperty("logBatches");
+  const paused = cluster.pauseAt("move: about to hand over");
+  const placing = carillon.place("t/2/", "sin");
+  const { resume } = await paused;
+  const creating = carillon.log("t/2/late").create();
+  await cluster.sleep(100);
+  resume();
+  await creating;
+  await placing;
+  expect((await carillon.logs()).map(({ group }) => group)).toEqual(["sin"]);
+});
