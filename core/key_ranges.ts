@@ -146,3 +146,28 @@ export function differenceOf(before: readonly KeyRange[], after: readonly KeyRan
   }
   return { removed: removed.concat(before.slice(i)), added: added.concat(after.slice(j)) };
 }
+
+/** The inverse of `differenceOf`. A removed range is identified by its `from`. */
+export function withDifference<T extends KeyRange>(
+  ranges: readonly T[],
+  { removed, added }: { readonly removed: readonly KeyRange[]; readonly added: readonly T[] },
+): readonly T[] {
+  if (removed.length + added.length === 0) return ranges;
+  if (ranges.length === 0) return added;
+  const indexOf = ({ from }: KeyRange): number =>
+    firstIndex(ranges, (one) => compareKeys(one.from, from) >= 0);
+  // The sort is stable, so at one index the additions come first, in their order.
+  const splices = [
+    ...added.map((range) => ({ at: indexOf(range), range })),
+    ...removed.map((range) => ({ at: indexOf(range), range: null })),
+  ].sort((a, b) => a.at - b.at);
+  const pieces: T[][] = [];
+  let next = 0;
+  for (const { at, range } of splices) {
+    pieces.push(ranges.slice(next, at), range === null ? [] : [range]);
+    next = range === null ? at + 1 : at;
+  }
+  pieces.push(ranges.slice(next));
+  // `concat` is much faster, but the number of arguments is limited.
+  return pieces.length < 10_000 ? ([] as T[]).concat(...pieces) : pieces.flat();
+}

@@ -66,6 +66,8 @@ export interface ServiceLimits {
    */
   readonly parkedCommands: number;
   readonly parkedBytes: number;
+  /** The key ranges in the document of the cluster's configuration. Any more are stored apart from it. */
+  readonly inlineRangeBytes: number;
   /** Once a group retains this many commit decisions, it is told which of them it may discard. */
   readonly commitsKept: number;
   /** A stream reports a stalled merge after this long, and again at this interval. */
@@ -100,6 +102,7 @@ export const defaultServiceLimits: ServiceLimits = {
   idempotencyKeys: 100_000,
   parkedCommands: 10_000,
   parkedBytes: 64 << 20,
+  inlineRangeBytes: 2 << 10,
   commitsKept: 256,
   stalledMs: 1_000,
 };

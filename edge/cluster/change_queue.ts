@@ -3,8 +3,9 @@
  * the result of the one before, and is refused or cancelled by itself. See docs/design/placement.md.
  */
 import { CarillonError } from "../../core/errors.ts";
-import type { Entry, WriteResult } from "../../services/api.ts";
+import type { Entry } from "../../services/api.ts";
 import type { Effects } from "../../services/call/effects.ts";
+import { type Base, withoutEffect, type Written } from "./config_entries.ts";
 import type { ClusterDocument } from "./document.ts";
 import type { Turns } from "./turns.ts";
 
@@ -25,16 +26,10 @@ export interface Request {
 export interface ChangeQueueOptions {
   readonly turns: Turns;
   readonly read: (signal: AbortSignal) => Promise<Entry | null>;
-  readonly decode: (entry: Entry | null) => ClusterDocument;
+  readonly load: (entry: Entry | null, signal: AbortSignal) => Promise<Base>;
   /** Adds the next version to a document. */
   readonly stamp: (document: ClusterDocument) => ClusterDocument;
-  readonly write: (document: ClusterDocument, base: Base, signal: AbortSignal) => Promise<WriteResult>;
-}
-
-/** A stored document, and the version of its entry; null before the first change. */
-export interface Base {
-  readonly document: ClusterDocument;
-  readonly version: string | null;
+  readonly write: (document: ClusterDocument, base: Base, signal: AbortSignal) => Promise<Written>;
 }
 
 interface Waiter extends Request {
@@ -87,11 +82,7 @@ export class ChangeQueue {
   }
 
   async #run(): Promise<void> {
-    const { turns, read, decode } = this.#options;
-    const baseOf = (entry: Entry | null): Base => ({
-      document: decode(entry),
-      version: entry?.version ?? null,
-    });
+    const { turns, read, load } = this.#options;
     this.#isRunning = true;
     // Reads that end in the same tick share the first write.
     await Promise.resolve();
@@ -103,24 +94,26 @@ export class ChangeQueue {
       try {
         if (conflicts >= conflictsMax || turns.isTaken) {
           // A node that has to wait joins the queue too, or the claims of others could keep it waiting.
-          await turns.claim(signal);
+          await turns.claim(signal).catch(withoutEffect);
           await turns.wait();
-          base = baseOf(await read(signal));
+          base = await load(await read(signal), signal);
           batch = [...this.#waiters];
         }
         // A waiter's read may be newer than what this loop has seen. Those of a retry are not.
         const newest = batch.filter(({ tries }) => tries === 0).map(({ entry }) => entry)
           .reduce((a, b) => (b?.version ?? "") > (a?.version ?? "") ? b : a, null);
-        if (base === null || (newest?.version ?? "") > (base.version ?? "")) base = baseOf(newest);
+        if (base === null || (newest?.version ?? "") > (base.version ?? "")) {
+          base = await load(newest, signal);
+        }
         const outcome = await this.#commit(batch, base, signal);
         if ("current" in outcome) {
           conflicts++;
-          base = baseOf(outcome.current);
+          base = await load(outcome.current, signal);
           continue;
         }
         base = outcome;
       } catch (error) {
-        if (!signal.aborted) { for (const waiter of batch) waiter.reject(withoutEffect(error)); }
+        if (!signal.aborted) { for (const waiter of batch) waiter.reject(error); }
       }
       conflicts = 0;
       turns.release();
@@ -129,12 +122,7 @@ export class ChangeQueue {
     this.#isRunning = false;
   }
 
-  /** Returns the stored document afterwards, or the entry that another node has written first. */
-  async #commit(
-    batch: readonly Waiter[],
-    base: Base,
-    signal: AbortSignal,
-  ): Promise<Base | { readonly current: Entry | null }> {
+  async #commit(batch: readonly Waiter[], base: Base, signal: AbortSignal): Promise<Written> {
     const { stamp, write } = this.#options;
     const results = new Map<Waiter, Result>();
     const sent: Waiter[] = [];
@@ -162,25 +150,24 @@ export class ChangeQueue {
         waiter.effects?.remove();
       }
     };
-    const changed = stamp(document);
-    let written: WriteResult;
+    let written: Written;
     try {
-      written = await write(changed, base, signal);
+      written = await write(stamp(document), base, signal);
     } catch (error) {
-      if (error instanceof CarillonError && error.outcome === "none") withdraw();
+      if (!(error instanceof CarillonError) || error.outcome === "none") withdraw();
       for (const waiter of sent) waiter.reject(error);
       // The others have changed nothing, and need a document that is known to be stored.
       return this.#waiters.size === 0 ? base : { current: await this.#options.read(signal) };
     }
-    if (!written.ok) {
+    if ("current" in written) {
       withdraw();
       return written;
     }
     for (const [waiter, result] of results) {
       if ("error" in result) waiter.reject(result.error);
-      else waiter.resolve(result.document === document ? changed : stamp(result.document));
+      else waiter.resolve(result.document === document ? written.document : stamp(result.document));
     }
-    return { document: changed, version: written.version };
+    return written;
   }
 }
 
@@ -190,13 +177,6 @@ function attempt({ apply }: Request, document: ClusterDocument): Result {
   } catch (error) {
     return { error };
   }
-}
-
-/** A claim that may have been written is no change of the configuration. */
-function withoutEffect(error: unknown): unknown {
-  if (!(error instanceof CarillonError) || error.outcome === "none") return error;
-  const message = "Cannot change the cluster: the configuration group did not respond. Nothing was changed";
-  return new CarillonError(error.code, `${message}; try: carillon doctor`, { retryable: true, cause: error });
 }
 
 function contended(): CarillonError {

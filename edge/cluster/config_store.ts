@@ -6,23 +6,19 @@ import { CarillonError, restated } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
-import type { Entry, Kv } from "../../services/api.ts";
+import type { CallOptions, Entry, Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
 import type { Effects } from "../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { failureLog } from "../util/failure_log.ts";
 import { ChangeQueue } from "./change_queue.ts";
 import type { Change } from "./changes.ts";
-import {
-  type ClusterDocument,
-  documentKey,
-  initialDocument,
-  type PublicKeys,
-  readDocument,
-} from "./document.ts";
+import { type Base, ConfigEntries, type Written } from "./config_entries.ts";
+import { type ClusterDocument, documentKey, initialDocument, type PublicKeys } from "./document.ts";
 import { checkRoom } from "./document_size.ts";
 import { assertChange } from "./invariants.ts";
 import { silentIn } from "./placement.ts";
+import { outlineOf, type Stored } from "./range_layers.ts";
 import { withAcceptorsRestored } from "./recovery.ts";
 import { Turns } from "./turns.ts";
 
@@ -30,10 +26,17 @@ const retryMs = 500;
 
 export interface ConfigStoreOptions {
   readonly kv: Kv;
+  /** For storing the key ranges apart from the document. Without it, they stay in the document. */
+  readonly layers?: {
+    /** Whether all nodes can read them. May be a false negative. */
+    readonly isSupported: () => boolean;
+    /** See `pack`. */
+    readonly inlineBytes: number;
+  };
   /** The topology that the node currently runs with. */
   readonly topology: Topology;
   /** The document that this node had when it last stopped. */
-  readonly saved: ClusterDocument | null;
+  readonly saved: Stored | null;
   /** The node keys in the configuration file. */
   readonly keys: () => PublicKeys;
   /** Includes the configuration group. */
@@ -45,7 +48,7 @@ export interface ConfigStoreOptions {
   /** The node's limit for values. See `checkRoom`. */
   readonly valueBytesMax?: number;
   /** Applies the document to this node. */
-  readonly adopt: (document: ClusterDocument) => Promise<void>;
+  readonly adopt: (document: ClusterDocument, stored: Stored) => Promise<void>;
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly log: (sentence: string) => void;
 }
@@ -55,54 +58,69 @@ export class ConfigStore {
   readonly #closing = new AbortController();
   readonly #turns: Turns;
   readonly #queue: ChangeQueue;
-  #document: ClusterDocument | null;
+  readonly #entries: ConfigEntries;
+  #stored: Stored | null;
   /** The last version that was adopted completely. Adoption can fail, for example on a full disk, and is retried. */
   #adopted: number;
   #adopting: Promise<void> | null = null;
   /** This node's last write. The watch may deliver it late, for example during a back-off. */
-  #written: ClusterDocument | null = null;
+  #written: Stored | null = null;
 
   constructor(options: ConfigStoreOptions) {
     this.#options = options;
-    this.#document = options.saved;
-    this.#adopted = options.saved?.version ?? 0;
+    this.#stored = options.saved;
+    this.#adopted = options.saved?.document.version ?? 0;
+    const { kv, layers } = options;
+    this.#entries = new ConfigEntries({
+      kv,
+      closing: this.#closing.signal,
+      inlineBytes: ({ ranges }) =>
+        ranges !== undefined || layers?.isSupported() ? layers!.inlineBytes : Infinity,
+      adopted: () => this.#stored,
+    });
     this.#turns = new Turns(options.kv, options.after, this.#closing.signal);
     this.#queue = new ChangeQueue({
       turns: this.#turns,
       read: (signal) => this.#read(signal),
-      decode: (entry) => this.#decode(entry),
+      load: (entry, signal) => this.#load(entry, { signal }),
       stamp: (document) => {
         const version = document.version + 1;
         return { ...document, version, ...options.isUnmixed?.() && { unmixedVersion: version } };
       },
-      write: async (document, { version }, signal) => {
-        const result = await options.kv.put(documentKey, { json: document }, { ifVersion: version, signal })
-          .catch((error) => this.#explain(error));
-        if (result.ok && document.version > (this.#written?.version ?? 0)) this.#written = document;
-        return result;
-      },
+      write: (document, base, signal) => this.#write(document, base, { signal }),
     });
   }
 
   /** The document in effect on this node; null until the first change. */
   get document(): ClusterDocument | null {
-    return this.#document;
+    return this.#stored?.document ?? null;
+  }
+
+  /** That document, and how it is stored. */
+  get stored(): Stored | null {
+    return this.#stored;
   }
 
   /** Whether that document has also been adopted completely, so that the next start will find it. */
   get isAdopted(): boolean {
-    return this.#adopted === this.#document?.version;
+    return this.#adopted === this.document?.version;
   }
 
   /** Whether a change that does nothing else would complete that document. */
   get isIncomplete(): boolean {
-    const document = this.#document;
+    const document = this.document;
     return document !== null && (this.#options.complete?.(document) ?? document) !== document;
   }
 
   /** The newest known document. It includes changes made through this node, so callers read their own writes. */
   get newest(): ClusterDocument | null {
-    return (this.#written?.version ?? 0) > (this.#document?.version ?? 0) ? this.#written : this.#document;
+    return this.#newest?.document ?? null;
+  }
+
+  get #newest(): Stored | null {
+    return (this.#written?.document.version ?? 0) > (this.document?.version ?? 0)
+      ? this.#written
+      : this.#stored;
   }
 
   /**
@@ -112,12 +130,12 @@ export class ConfigStore {
   async catchUp(self: NodeId, consistency: "local" | "linearizable"): Promise<boolean> {
     const entry = await this.#options.kv.get(documentKey, { consistency, signal: this.#closing.signal });
     if (entry === null) return true;
-    const document = readDocument(entry.json());
+    const document = outlineOf(entry.json());
     if (!document?.nodes.some(({ id }) => id === self)) return false;
     // The log may be fetched only in part, and an early document would cut this node off from the rest of it.
     const peers = this.#options.topology.nodes.filter(({ id }) => id !== self).map(({ id }) => id);
     if (peers.length > 0 && !document.nodes.some(({ id }) => peers.includes(id))) return false;
-    await this.#take(document);
+    await this.#take(entry);
     return true;
   }
 
@@ -146,36 +164,57 @@ export class ConfigStore {
       readonly signal?: AbortSignal | undefined;
     } = {},
   ): Promise<ClusterDocument> {
-    const { valueBytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
+    const { layers, valueBytesMax: bytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
     // Before the first change, nodes of an earlier release may not be members of the configuration group.
-    if (this.#document === null) this.#checkAllSeen(lost);
+    if (this.document === null) this.#checkAllSeen(lost);
     const apply = (document: ClusterDocument): ClusterDocument => {
       if (document.version === 0) this.#checkAllSeen(lost);
       const view = this.#options.view();
       const made = make(withAcceptorsRestored(document, view), silentIn(view));
       const next = this.#options.complete?.(made) ?? made;
       assertChange(document, next);
-      if (lost === undefined) checkRoom(document, made, valueBytesMax);
+      const boundsSize = this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null);
+      if (lost === undefined) checkRoom(document, made, { bytesMax, boundsSize });
       return next;
     };
     // Each change reads for itself, so that without a quorum it fails within its own timeout.
     const entry = await this.#read(signal);
-    return dryRun ? apply(this.#decode(entry)) : await this.#queue.submit({ apply, entry, effects, signal });
+    if (dryRun) return apply((await this.#load(entry, signal ? { signal } : {})).document);
+    return await this.#queue.submit({ apply, entry, effects, signal });
+  }
+
+  /** Reads the stored document with a quorum. Before the first change, it is that of the configuration files. */
+  async read(options: CallOptions): Promise<Base> {
+    return await this.#load(await this.#options.kv.get(documentKey, options), options);
+  }
+
+  /** Stores the document as it is, with its version, unless `base` has been replaced. Only a repair may do that. */
+  async overwrite(document: ClusterDocument, base: Base, options: CallOptions): Promise<boolean> {
+    return !("current" in await this.#write(document, base, options));
+  }
+
+  async #write(document: ClusterDocument, base: Base, options: CallOptions): Promise<Written> {
+    const written = await this.#entries.write(document, base, options).catch((error) => this.#explain(error));
+    if (!("current" in written) && document.version > (this.#written?.document.version ?? 0)) {
+      this.#written = written;
+    }
+    return written;
   }
 
   /** The stored document, by a linearizable read. Before the first change, that of the configuration files. */
   async current(signal?: AbortSignal): Promise<ClusterDocument> {
-    return this.#decode(await this.#read(signal));
+    return (await this.#load(await this.#read(signal), signal ? { signal } : {})).document;
   }
 
   #read(signal: AbortSignal | undefined): Promise<Entry | null> {
     return this.#options.kv.get(documentKey, signal && { signal }).catch((error) => this.#explain(error));
   }
 
-  #decode(entry: Entry | null): ClusterDocument {
+  async #load(entry: Entry | null, options: CallOptions): Promise<Base> {
     const { topology, keys } = this.#options;
-    const document = entry === null ? initialDocument(topology, keys()) : readDocument(entry.json());
-    if (document !== null) return document;
+    if (entry === null) return { document: initialDocument(topology, keys()), version: null };
+    const base = await this.#entries.load(entry, options);
+    if (base !== null) return base;
     throw new CarillonError(
       "config",
       "Cannot change the cluster: its configuration was written by a newer version; use that version",
@@ -213,7 +252,7 @@ export class ConfigStore {
           if (signal.aborted) return;
           this.#turns.observe(change);
           if (change.kind !== "put" || change.entry.key !== documentKey) continue;
-          await this.#take(readDocument(change.entry.json()));
+          await this.#take(change.entry);
         }
       } catch (error) {
         if (signal.aborted || error instanceof CarillonError && error.code === "closed") return;
@@ -224,16 +263,20 @@ export class ConfigStore {
     }
   }
 
-  async #take(document: ClusterDocument | null): Promise<void> {
-    if (document === null) {
+  async #take(entry: Entry): Promise<void> {
+    // A node that replays the log passes many versions that it has adopted.
+    if ((outlineOf(entry.json())?.version ?? Infinity) <= this.#adopted) return;
+    const stored = await this.#entries.load(entry, { signal: this.#closing.signal });
+    if (stored === null) {
       this.#options.log("The cluster configuration has a newer format: upgrade this node to see its changes");
       return;
     }
+    const { document } = stored;
     while (this.#adopting !== null) await Promise.allSettled([this.#adopting]);
     if (this.#closing.signal.aborted) return;
-    if (document.version <= this.#adopted || document.version < (this.#document?.version ?? 0)) return;
-    this.#document = document;
-    this.#adopting = this.#options.adopt(document);
+    if (document.version <= this.#adopted || document.version < (this.document?.version ?? 0)) return;
+    this.#stored = stored;
+    this.#adopting = this.#options.adopt(document, stored);
     try {
       await this.#adopting;
       this.#adopted = document.version;

@@ -14,7 +14,7 @@ import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { CallOptions } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
-import { Partitions } from "../../services/call/partitions.ts";
+import { partitionsOf } from "../../services/call/partitions.ts";
 import { etcdKeys } from "../../services/machines/kv/etcd_layout.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
@@ -220,7 +220,7 @@ export class ClusterControl {
   /** Returns a function from a key, as a binary string, to the name of its group; null if it has none. */
   groupsOfKeys(): (key: string) => string | null {
     const { topology } = this.#options;
-    const partitions = new Partitions(topology);
+    const partitions = partitionsOf(topology);
     return (key) => {
       const [part] = partitions.within(key, `${key}\0`, false);
       return part === undefined ? null : groupName(topology, part.group);

@@ -3,10 +3,10 @@
  * earlier, so a violation is a bug. It is caught before the document is written, since every node would adopt it.
  */
 import { assert } from "../../core/assert.ts";
+import { compareKeys, differenceOf, indexFrom, overlapsAny } from "../../core/key_ranges.ts";
 import { allGroups, type GroupSpec, nextGroupOf } from "../../core/topology.ts";
-import { RangeSet } from "../../services/machines/sorted_ranges.ts";
 import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "./document.ts";
-import { binaryRange, overlap } from "./ranges.ts";
+import { overlap } from "./ranges.ts";
 
 /** Checks only what has changed, so that a flaw in a stored document does not prevent its repair. */
 export function assertChange(before: ClusterDocument, after: ClusterDocument): void {
@@ -22,7 +22,7 @@ export function assertChange(before: ClusterDocument, after: ClusterDocument): v
     const old = groups.get(group.id);
     if (old === undefined) holds(group.id >= nextGroupOf(before), "a group id would be reused");
     if (group !== old) assertQuorums(old, group);
-    if (group.keys !== old?.keys && group !== after.meta) assertOnlyOwner(after, group);
+    if (group.keys !== old?.keys && group !== after.meta) assertRanges(after, old, group);
   }
   assertStages(movesOf(before), movesOf(after));
   assertStages(before.logMoves ?? [], after.logMoves ?? []);
@@ -41,20 +41,29 @@ function assertQuorums(old: GroupSpec | undefined, { name, acceptors, q1, q2, ep
   holds(epochs > 0 || epochs === 0 && isSame, `group ${name} would change its quorums without a newer epoch`);
 }
 
-function assertOnlyOwner({ groups }: ClusterDocument, group: GroupSpec): void {
-  const others = new RangeSet(groups.flatMap((other) => other === group ? [] : other.keys.map(binaryRange)));
-  holds(
-    group.keys.every((range) => !others.overlaps(binaryRange(range))),
-    `group ${group.name} would share keys with another`,
-  );
+function assertRanges({ groups }: ClusterDocument, old: GroupSpec | undefined, group: GroupSpec): void {
+  const { name, keys } = group;
+  for (const range of differenceOf(old?.keys ?? [], keys).added) {
+    holds(
+      groups.every((other) => other === group || !overlapsAny(other.keys, range)),
+      `group ${name} would share keys with another`,
+    );
+    const at = indexFrom(keys, range.from);
+    const [left, right] = [keys[at - 1], keys[at + 1]];
+    const isApart = (left === undefined || left.to !== null && compareKeys(left.to, range.from) < 0) &&
+      (right === undefined || range.to !== null && compareKeys(range.to, right.from) < 0);
+    holds(keys[at] === range && isApart, `the key ranges of group ${name} would not be sorted and merged`);
+  }
 }
 
 /** A move's stages never go back. Only a lost group can get a committed move cancelled. */
 function assertStages(before: readonly MoveProgress[], after: readonly MoveProgress[]): void {
   const stages = ["copying", "committed", "cancelled", "reclaimed"];
+  if (before === after) return;
+  const olds = new Map(before.map((move) => [move.number, move]));
   for (const { number, stage = "committed", isOver, source, target } of after) {
     holds(!isOver || stage === "committed", `move ${number} would be over without a commit`);
-    const old = before.find((move) => move.number === number);
+    const old = olds.get(number);
     if (old?.stage === undefined) continue;
     holds(
       stages.indexOf(stage) >= stages.indexOf(old.stage) && (isOver || !old.isOver),

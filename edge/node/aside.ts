@@ -14,7 +14,8 @@ import { asidePrefix, timedName } from "../storage/journal/quarantine.ts";
 import { segmentName, segmentNumbers } from "../storage/journal/segments.ts";
 
 /** Never changed in place. Keys are left out, so that the copy cannot be started as a second node by accident. */
-const sharedFiles = /^(data-[0-9a-f]+|checkpoint-.*(?<!\.part)|unconfirmed-\d+|members|cluster|takeover)$/;
+const sharedFiles =
+  /^(data-[0-9a-f]+|checkpoint-.*(?<!\.part)|unconfirmed-\d+|members|cluster|cluster-\d+-[0-9a-f]{8}|takeover)$/;
 /** After a failure, because an attempt may copy the whole journal. */
 const retryMs = 10_000;
 /** While there are copies, to notice their deletion. */

@@ -10,13 +10,14 @@ import { plainName } from "../../services/machines/log/command.ts";
 import { logHomes } from "../../services/move/logs/selected_logs.ts";
 import type { Services } from "../../services/services.ts";
 import { ClusterCheck } from "../cluster/check/check.ts";
-import { save } from "../cluster/config_file.ts";
+import { ConfigFile } from "../cluster/config_file.ts";
 import { ConfigStore } from "../cluster/config_store.ts";
 import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, publicKeysOf } from "../cluster/document.ts";
 import { announcementOf } from "../cluster/losses.ts";
 import { advanceJobs } from "../cluster/move_jobs.ts";
 import { PrefixPlacer } from "../cluster/prefix_placer.ts";
+import type { Stored } from "../cluster/range_layers.ts";
 import { Reconciler } from "../cluster/reconciler.ts";
 import { isListing } from "../cluster/refusals.ts";
 import { withLeaseHolders } from "../cluster/regions/leases.ts";
@@ -61,14 +62,17 @@ export class ClusterAgent {
   readonly #placer: PrefixPlacer | undefined;
   readonly #diskRegistry: DiskRegistry | null;
   readonly #leftReplicas: LeftReplicas;
+  readonly #file: ConfigFile | null;
   #keys: PublicKeys;
 
   constructor(options: ClusterAgentOptions) {
-    const { resolved: { topology, self, document }, identity, node, services, checkpoints, log } = options;
+    const { resolved: { topology, self, saved }, identity, node, services, checkpoints, log } = options;
     const { runtime } = options;
     const kv = services.cluster;
     this.#options = options;
     this.#keys = options.keys;
+    const { disk } = node.checkpointing;
+    this.#file = disk && new ConfigFile(disk, runtime.crc32);
     const view = node.wholeView;
     const after = (ms: number, callback: () => void): () => void =>
       runtime.clock.wakeAt(runtime.clock.now().mono + ms, callback);
@@ -86,13 +90,17 @@ export class ClusterAgent {
     this.#configStore = kv === null ? null : new ConfigStore({
       kv,
       topology,
-      saved: document,
+      saved,
+      layers: {
+        isSupported: () => services.commandLevel() >= 4,
+        inlineBytes: services.context.limits.inlineRangeBytes,
+      },
       valueBytesMax: services.context.limits.valueBytesMax,
       keys: () => this.#keys,
       view,
       isUnmixed: () => node.releases.clusterLevel > 0,
       complete: (next) => advanceJobs(withLeaseHolders(next, services.commandLevel())),
-      adopt: (next) => this.#adopt(next),
+      adopt: (_, stored) => this.#adopt(stored),
       after,
       log,
     });
@@ -242,12 +250,11 @@ export class ClusterAgent {
   }
 
   /** Applies a new cluster configuration to all components, and persists it for the next start. */
-  async #adopt(document: ClusterDocument): Promise<void> {
-    const { resolved: { topology, self }, identity, node, services, runtime, onRemoved } = this.#options;
+  async #adopt(stored: Stored): Promise<void> {
+    const { resolved: { topology, self }, identity, node, services, onRemoved } = this.#options;
+    const { document } = stored;
     const { disk } = node.checkpointing;
-    const keep = async (): Promise<void> => {
-      if (disk !== null) await save(disk, { document, self }, runtime.crc32);
-    };
+    const keep = async (): Promise<void> => await this.#file?.save({ ...stored, self });
     if (document.nodes.every(({ id }) => id !== self)) {
       await keep();
       return onRemoved(removed(nameOf(topology.nodes)(self), disk?.root));

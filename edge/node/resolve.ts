@@ -22,6 +22,8 @@ export interface ResolvedOptions {
   readonly topology: Topology;
   /** The cluster configuration stored by the node's previous run, or null if the local configuration still applies. */
   readonly document: ClusterDocument | null;
+  /** That configuration, and how it is stored. */
+  readonly saved: Saved | null;
   readonly self: NodeId;
   /** This node's entry in the local configuration, which is published to the cluster. */
   readonly advertised: NodeInfo;
@@ -90,6 +92,7 @@ export function resolveOptions(
     durability,
     topology: { ...topology },
     document,
+    saved,
     self: own.id,
     advertised: advertisedOf(configured, own),
     origins,

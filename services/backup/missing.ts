@@ -5,7 +5,7 @@ import { plainName } from "../machines/log/command.ts";
 import { type NamedKey, namedKey } from "../memory/text.ts";
 import { keysOf, logOf } from "../machines/parking/claims.ts";
 import { RangeSet } from "../machines/sorted_ranges.ts";
-import { Partitions } from "../call/partitions.ts";
+import { partitionsOf } from "../call/partitions.ts";
 import { type Cut, writtenBy } from "./parked.ts";
 import type { GroupView } from "./view.ts";
 
@@ -65,7 +65,7 @@ export function missingKeys(
   );
   if (isWhole) return [];
   const omitted = new Map(views.map((view) => [view, new RangeSet(copies.get(view)!)]));
-  return new Partitions(topology).within("", null, false).flatMap((partition) => {
+  return partitionsOf(topology).within("", null, false).flatMap((partition) => {
     const group = topology.groups.find(({ id }) => id === partition.group)!.name;
     const view = views.find((one) => one.group === group);
     if (view !== undefined && !omitted.get(view)!.overlaps(partition)) return [];

@@ -3,7 +3,7 @@ import { formatPosition, type Position } from "../../core/position.ts";
 import { groupName, type Topology } from "../../core/topology.ts";
 import type { Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { Partitions } from "../call/partitions.ts";
+import { partitionsOf } from "../call/partitions.ts";
 import { KvEntry } from "../kv/entry.ts";
 import { contains } from "../machines/keys.ts";
 import type { BackedUpEntry, Backup, Part } from "./backup.ts";
@@ -42,7 +42,7 @@ export class Taken implements Backup {
     const omitted = isPart && lack !== null
       ? new Map(views.map((view) => [view, view.keys.moving.filter(({ isComing }) => isComing)]))
       : copies;
-    const partitions = new Partitions(topology);
+    const partitions = partitionsOf(topology);
     const staleIn = (view: GroupView): readonly MovingEntries[] =>
       view.keys.unassigned.filter((range) =>
         isOwnedElsewhere(

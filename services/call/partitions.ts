@@ -1,6 +1,7 @@
 /** Maps keys to groups, using the sorted key ranges of the current topology. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { differenceOf, firstIndex, withDifference } from "../../core/key_ranges.ts";
 import type { KeyRange, Topology } from "../../core/topology.ts";
 import { overlap } from "../machines/keys.ts";
 import { rangeFrom } from "../machines/sorted_ranges.ts";
@@ -28,14 +29,14 @@ export class Partitions {
   constructor(topology: Topology) {
     this.#topology = topology;
     this.#groups = topology.groups;
-    this.#known = rangesOf(topology);
+    this.#known = updated([], [], topology.groups);
   }
 
   /** Ascending, without overlap; there may be gaps. */
   get #ranges(): readonly Partition[] {
     const { groups } = this.#topology;
     if (groups !== this.#groups) {
-      this.#known = rangesOf(this.#topology);
+      this.#known = updated(this.#known, this.#groups, groups);
       this.#groups = groups;
     }
     return this.#known;
@@ -108,31 +109,46 @@ export function partitionsOf(topology: Topology): Partitions {
   return partitions;
 }
 
-function rangesOf(topology: Topology): Partition[] {
-  const ranges = topology.groups.flatMap((group) =>
-    group.keys.map(({ from, to }): Partition => ({
-      from: textBinary(from),
-      to: to === null ? null : textBinary(to),
-      group: group.id,
-    }))
-  );
-  ranges.sort((a, b) => a.from < b.from ? -1 : a.from > b.from ? 1 : 0);
-  ranges.forEach((range, index) => {
-    const next = ranges[index + 1];
-    const shown = JSON.stringify(binaryText(range.from));
-    if (range.to !== null && range.to <= range.from) {
-      throw new CarillonError(
-        "config",
-        `Cannot use this topology: the key range from ${shown} ends before it begins`,
-      );
+/** Applies the difference between two versions of the groups. */
+function updated(
+  known: readonly Partition[],
+  before: Topology["groups"],
+  after: Topology["groups"],
+): readonly Partition[] {
+  const [olds, news] = [before, after].map((groups) => new Map(groups.map(({ id, keys }) => [id, keys])));
+  const removed: Partition[] = [];
+  const added: Partition[] = [];
+  for (const group of new Set([...olds!.keys(), ...news!.keys()])) {
+    const difference = differenceOf(olds!.get(group) ?? [], news!.get(group) ?? []);
+    for (const range of difference.removed) removed.push(partitionOf(range, group));
+    for (const range of difference.added) added.push(partitionOf(range, group));
+  }
+  added.sort((a, b) => a.from < b.from ? -1 : a.from > b.from ? 1 : 0);
+  const ranges = withDifference(known, { removed, added });
+  if (known.length === 0) ranges.forEach((range, at) => check(range, ranges[at + 1]));
+  else {
+    for (const { from } of added) {
+      const at = firstIndex(ranges, (range) => range.from >= from);
+      if (at > 0) check(ranges[at - 1]!, ranges[at]);
+      check(ranges[at]!, ranges[at + 1]);
     }
-    if (next !== undefined && (range.to === null || next.from < range.to)) {
-      const other = JSON.stringify(binaryText(next.from));
-      throw new CarillonError(
-        "config",
-        `Cannot use this topology: the key ranges from ${shown} and from ${other} overlap`,
-      );
-    }
-  });
+  }
   return ranges;
+}
+
+function partitionOf({ from, to }: KeyRange, group: GroupId): Partition {
+  return { from: textBinary(from), to: to === null ? null : textBinary(to), group };
+}
+
+function check(range: Partition, next: Partition | undefined): void {
+  const refuse = (what: string): never => {
+    throw new CarillonError("config", `Cannot use this topology: ${what}`);
+  };
+  const shown = ({ from }: Partition): string => JSON.stringify(binaryText(from));
+  if (range.to !== null && range.to <= range.from) {
+    refuse(`the key range from ${shown(range)} ends before it begins`);
+  }
+  if (next !== undefined && (range.to === null || next.from < range.to)) {
+    refuse(`the key ranges from ${shown(range)} and from ${shown(next)} overlap`);
+  }
 }

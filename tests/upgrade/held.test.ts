@@ -1,30 +1,17 @@
 /** A held upgrade on whole nodes. They begin with the hold, as if all had just been upgraded. */
 import { expect, test } from "bun:test";
-import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
-import type { Runtime } from "../../edge/runtime.ts";
 import { Cluster } from "../harness/cluster.ts";
+import { heldAtLevel3, holdFile as file } from "../harness/held.ts";
 import { reaching } from "../harness/marks.ts";
 import { until } from "../harness/until.ts";
 
-const file = "hold-level-3";
-
-/** Only the first directory that is opened gets the file. */
 async function held(names: readonly string[]): Promise<Cluster> {
-  let isPlaced = false;
-  const runtime = (own: Runtime): Runtime => ({
-    ...own,
-    async openDisk(path) {
-      const disk = await own.openDisk(path);
-      if (!isPlaced) writeFileSync(join(path, file), "");
-      isPlaced = true;
-      return disk;
-    },
-  });
   const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })) }));
-  const cluster = await Cluster.start(topology, { durability: "sync", runtime });
+  const cluster = await Cluster.start(topology, heldAtLevel3());
   await cluster.ready();
   return cluster;
 }

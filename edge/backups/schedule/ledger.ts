@@ -7,7 +7,8 @@
  *     backup/holds/CAUSE/GROUP/EPOCH         a `Hold`
  */
 import type { DataLoss, Kv } from "../../../services/api.ts";
-import { documentKey, readDocument } from "../../cluster/document.ts";
+import { documentKey } from "../../cluster/document.ts";
+import { outlineOf } from "../../cluster/range_layers.ts";
 import type { Platform } from "../../util/timer.ts";
 import type { BackupName, Manifest } from "../stored/layout.ts";
 import { isAfter, lossesIn } from "../stored/losses.ts";
@@ -89,7 +90,7 @@ export class Ledger {
     const signal = this.#signal;
     const backups = await this.#recorded("linearizable");
     const stored = await this.#kv.get(documentKey, { signal });
-    const document = stored && readDocument(stored.json());
+    const document = stored && outlineOf(stored.json());
     const holds = new Map<string, Hold>();
     for await (const entry of this.#kv.list({ prefix: holdsPrefix, signal })) {
       holds.set(entry.key, entry.json() as Hold);

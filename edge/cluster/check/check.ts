@@ -10,7 +10,7 @@ import type { CallOptions } from "../../../services/api.ts";
 import type { Effects } from "../../../services/call/effects.ts";
 import type { Services } from "../../../services/services.ts";
 import type { ConfigStore } from "../config_store.ts";
-import { type ClusterDocument, documentKey, initialDocument, movesOf, readDocument } from "../document.ts";
+import { type ClusterDocument, initialDocument, movesOf } from "../document.ts";
 import { configuration } from "./configuration.ts";
 import { finished } from "./finished.ts";
 import { type Invariant, nodeParts, type Pass, type Violation } from "./invariant.ts";
@@ -206,11 +206,8 @@ export class ClusterCheck {
   }
 
   async #document(options: CallOptions): Promise<ClusterDocument> {
-    const { services, topology } = this.#options;
-    const entry = await services.cluster?.get(documentKey, options);
-    const document = entry ? readDocument(entry.json()) : initialDocument(topology, {});
-    if (document !== null) return document;
-    throw new CarillonError("config", "Cannot check the cluster: its configuration has a newer format");
+    const { configStore, topology } = this.#options;
+    return (await configStore?.read(options))?.document ?? initialDocument(topology, {});
   }
 
   #pass(document: ClusterDocument, options: CallOptions, unchecked: Unchecked): Pass {

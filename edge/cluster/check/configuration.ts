@@ -5,8 +5,10 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { metaId } from "../../../core/topology.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
-import { type ClusterDocument, documentKey, hasLeft, readDocument } from "../document.ts";
+import { contentsOf, partOf } from "../config_entries.ts";
+import { type ClusterDocument, hasLeft } from "../document.ts";
 import { silentIn } from "../placement.ts";
+import { jsonOf, unpack } from "../range_layers.ts";
 import { removeLost } from "../recovery.ts";
 import { type Invariant, nodeParts, type Pass } from "./invariant.ts";
 
@@ -20,36 +22,45 @@ export const configuration: Invariant = {
   },
 
   async *repair(pass) {
-    const { document, services: { cluster }, options, view } = pass;
+    const { document, configStore, options, view } = pass;
     const newer = await newerDocument(pass);
     if (newer === null) return;
-    const entry = await cluster!.get(documentKey, options);
-    if ((readDocument(entry?.json() ?? null)?.version ?? 0) !== document.version) return;
+    const base = await configStore!.read(options);
+    if (base.document.version !== document.version) return;
     // An earlier recovery may have removed its lost nodes from the outdated version.
     const lost = newer.nodes.filter(({ id }) => hasLeft(document, id)).map(({ name }) => name);
-    const json = { ...removeLost(lost, view())(newer), version: newer.version + 1 };
-    const { ok } = await cluster!.put(documentKey, { json }, {
-      ...options,
-      ifVersion: entry?.version ?? null,
-    });
-    if (ok) {
+    const restored = { ...removeLost(lost, view())(newer), version: newer.version + 1 };
+    if (await configStore!.overwrite(restored, base, options)) {
       yield `The stored configuration had gone back to version ${document.version}, and continues from version ${newer.version}`;
     }
   },
 };
 
 const newerCall = peerCall("check.configuration", (context, version: number) => {
-  const document = nodeParts.get(context)?.configStore?.document ?? null;
-  return Promise.resolve(document !== null && document.version > version ? document : null);
+  const stored = nodeParts.get(context)?.configStore?.stored ?? null;
+  return Promise.resolve(stored !== null && stored.document.version > version ? jsonOf(stored) : null);
 });
 
-async function newerDocument({ document, context, options, view }: Pass): Promise<ClusterDocument | null> {
+const layerCall = peerCall("check.layer", (context, { name, part }: { name: string; part: number }) => {
+  const content = nodeParts.get(context)?.configStore?.stored?.contents?.get(name);
+  return Promise.resolve(content === undefined ? null : partOf(content, part));
+});
+
+async function newerDocument(pass: Pass): Promise<ClusterDocument | null> {
+  const { document, context, configStore, options, view } = pass;
+  const known = configStore?.stored ?? null;
   const silent = silentIn(view());
   const all = await Promise.all(
     document.nodes.filter(({ id }) => !silent.includes(id)).map(async ({ id }) => {
       try {
         const calling = { what: () => "check the configuration", options, node: id };
-        return await context.peers.call(newerCall, [], document.version, calling) ?? [];
+        const json = await context.peers.call(newerCall, [], document.version, calling);
+        const contents = await contentsOf(
+          json,
+          known,
+          (name, part) => context.peers.call(layerCall, [], { name, part }, calling),
+        );
+        return (contents && unpack(json, contents, known))?.document ?? [];
       } catch (error) {
         // The check is about groups, and this one has a quorum without the node.
         if (error instanceof CarillonError) return [];

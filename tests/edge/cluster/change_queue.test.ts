@@ -7,11 +7,12 @@ import { type ClusterDocument, withMeta } from "../../../edge/cluster/document.t
 import { CarillonError, open } from "../../../mod.ts";
 import type { Kv } from "../../../services/api.ts";
 import { Effects } from "../../../services/call/effects.ts";
+import { elapse } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
 
-const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
+const travel = (ms: number) => elapse(ms, "a call is on its way");
 const count = (document: ClusterDocument) => ({ ...document, moves: (document.moves ?? 0) + 1 });
 
 /** Each call takes `delayMs` in each direction. */
@@ -19,9 +20,9 @@ function storeOn(kv: Kv, delayMs: number, onPut = () => {}) {
   const far = new Proxy(kv, {
     get: (_, name: "put" | "watch") =>
       name === "watch" ? kv.watch.bind(kv) : async (...args: Parameters<Kv["put"]>) => {
-        await sleep(delayMs);
+        await travel(delayMs);
         if (name === "put") onPut();
-        return await kv[name](...args).finally(() => sleep(delayMs));
+        return await kv[name](...args).finally(() => travel(delayMs));
       },
   });
   const store = new ConfigStore({
@@ -42,7 +43,7 @@ test("waiting changes share a write, and a refusal, a dry run or a cancellation 
   await using node = await open({ http: false });
   await using store = storeOn(node.kv, 10);
   const first = store.change(count);
-  await sleep(5);
+  await travel(5);
   const stop = new AbortController();
   const effects = [new Effects(), new Effects(), new Effects(), new Effects()];
   const results = Promise.allSettled([
@@ -55,7 +56,7 @@ test("waiting changes share a write, and a refusal, a dry run or a cancellation 
     store.change(count, { dryRun: true }),
     store.change(count),
   ]);
-  await sleep(28);
+  await travel(28);
   stop.abort();
   expect(await first).toMatchObject({ version: 1, moves: 1 });
   expect(await results).toMatchObject([
@@ -78,7 +79,7 @@ test("a refusal that rests on a change which was not stored is decided again", a
   });
   const once = (document: ClusterDocument) => document.moves === 1 ? count(document) : expect.unreachable();
   const first = store.change(count);
-  await sleep(5);
+  await travel(5);
   const effects = new Effects();
   expect(await Promise.allSettled([first, store.change(once, { effects }), store.change(once)]))
     .toMatchObject([

@@ -5,6 +5,7 @@ import { assertChange } from "../../../edge/cluster/invariants.ts";
 import { advanceMove, startMove, switchKeys } from "../../../edge/cluster/keys.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import * as text from "../../../services/memory/text.ts";
+import { heldAtLevel3 } from "../../harness/held.ts";
 import { until } from "../../harness/until.ts";
 import { fra, iad, move, twoSites } from "./two_sites.ts";
 
@@ -22,10 +23,12 @@ test("the work of starting and of moving a tenant grows with the number of tenan
 });
 
 const serviceLimits = { valueBytesMax: 16 << 10 };
+/** The ranges are in the document until the upgrade is finished. */
+const held = () => twoSites({ serviceLimits, ...heldAtLevel3() }, undefined, 3);
 const tenant = (at: number): string => `t/${at}${"0".repeat(1_000)}/`;
 
 test("a move that would overfill the configuration is refused, and moving a tenant back makes room", async () => {
-  await using cluster = await twoSites({ serviceLimits });
+  await using cluster = await held();
   expect((await move(cluster, "iad", tenant(1))).code).toBe(0);
   expect((await move(cluster, "iad", tenant(2))).code).toBe(0);
   expect((await move(cluster, "iad", tenant(3))).stderr).toMatch(
@@ -37,7 +40,7 @@ test("a move that would overfill the configuration is refused, and moving a tena
 });
 
 test("a move that an earlier release has begun in a full configuration ends, and nodes can still be replaced", async () => {
-  await using cluster = await twoSites({ serviceLimits });
+  await using cluster = await held();
   const { kv, admin } = cluster.node(fra);
   await kv.put(tenant(3), "kept");
   for (const at of [1, 2]) await move(cluster, "iad", tenant(at));

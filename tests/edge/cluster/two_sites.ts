@@ -11,6 +11,7 @@ type Keys = NonNullable<NonNullable<TopologyInput["groups"]>[number]["keys"]>;
 export async function twoSites(
   options: ClusterOptions = {},
   iadKeys: Keys = [{ from: "z" }],
+  level = 4,
 ): Promise<Cluster> {
   const names = ["fra", "iad"];
   const groups = names.map((name, at) => ({
@@ -25,7 +26,7 @@ export async function twoSites(
   );
   await until(
     "both nodes know the command level",
-    () => names.every((name) => cluster.at(name).commandLevel() >= 4),
+    () => names.every((name) => cluster.at(name).commandLevel() >= level),
   );
   return cluster;
 }

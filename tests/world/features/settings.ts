@@ -194,6 +194,14 @@ export const settings: readonly Feature[] = [
     }),
   },
   {
+    // A run has too few key ranges to store them apart from the configuration's document otherwise.
+    name: "range-layers",
+    chance: 0.5,
+    apply: ({ serviceLimits }, prng) => ({
+      serviceLimits: { ...serviceLimits, inlineRangeBytes: prng.pick([0, 60]) },
+    }),
+  },
+  {
     name: "scrubs",
     chance: 0.03,
     apply: ({ checkpoints }) => ({ checkpoints: { ...checkpoints, scrubEveryMs: 300, lookMs: 20 } }),

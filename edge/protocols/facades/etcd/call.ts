@@ -3,7 +3,7 @@ import { CarillonError } from "../../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../../core/ids.ts";
 import { groupById, type Topology } from "../../../../core/topology.ts";
 import type { CallOptions, Entry, IdempotentOptions, Kv, Version } from "../../../../services/api.ts";
-import { Partitions } from "../../../../services/call/partitions.ts";
+import { type Partitions, partitionsOf } from "../../../../services/call/partitions.ts";
 import { etcdKeys } from "../../../../services/machines/kv/etcd_layout.ts";
 import type { UpdatingTxn } from "../../../../services/txn/steps.ts";
 import type { Access } from "../../../access/access.ts";
@@ -46,7 +46,7 @@ export class Facade {
   constructor(options: FacadeOptions) {
     this.options = options;
     this.clock = options.access.clock;
-    this.#partitions = new Partitions(options.topology);
+    this.#partitions = partitionsOf(options.topology);
     this.#clusterId = sha256(options.topology.cluster).subarray(0, 8)
       .reduce((id, byte) => id << 8n | BigInt(byte), 0n);
   }
