@@ -16,6 +16,8 @@ import type { Context, Endable } from "./call/context.ts";
 import { AgeProbes } from "./call/age_probes.ts";
 import { Freshness } from "./call/freshness.ts";
 import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
+import { MovePacer } from "./call/move_pacer.ts";
+import { type FreeBytes, Room } from "./call/room.ts";
 import { ReadGate } from "./call/read_gate.ts";
 import { RestoreGate } from "./call/restore_gate.ts";
 import { Expiry } from "./kv/expiry.ts";
@@ -78,6 +80,8 @@ export interface ServiceOptions {
   readonly levelHold?: Hold;
   /** Without it, new keys are never refused. */
   readonly keySpace?: KeySpace;
+  /** Without it, moves to this node are never refused. */
+  readonly freeBytes?: () => Promise<FreeBytes>;
   /** See `Activities`. */
   readonly warn?: (message: string) => void;
 }
@@ -232,6 +236,15 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     commit,
     limits,
     keySpace: options.keySpace ?? unlimitedKeys,
+    room: new Room(options.freeBytes, mono),
+    movePacer: new MovePacer({
+      mono,
+      after: options.after,
+      // A step of a move is a command, and at one node also a call.
+      work: () =>
+        replicas.all.reduce((sum, { commands }) => sum + commands, requests.begun) -
+        [...replicas.kvs.values()].reduce((sum, { machine }) => sum + 2 * machine.moveSteps, 0),
+    }),
     readGate: new ReadGate(limits.readBytes, options.after),
     restoreGate: new RestoreGate(),
     cbor: options,

@@ -116,6 +116,7 @@ const keys = byOp({ ...kv, ...moves }, {
   opDiscard: move,
   opRemember: move,
   opRememberScoped: move,
+  opAdoptPage: move,
   opAdopt: (reader) => {
     reader.skip(1);
     const from = reader.binary(reader.u16());

@@ -5,13 +5,13 @@
  *   copying → committed → over, and the source's copies are cleared
  *   copying → cancelled → reclaimed, and the target's copies are discarded
  *
- * A move is cancelled by an operator, or because its copy differs from the source.
+ * A move is cancelled by an operator, or because its copy differs from the source or does not fit into the target.
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import { metaId } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
-import { MoveMismatch } from "../../services/call/move_steps.ts";
+import { MoveFailure } from "../../services/call/move_steps.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { textBinary } from "../../services/memory/text.ts";
 import type { Services } from "../../services/services.ts";
@@ -54,7 +54,7 @@ interface Steps {
   advance(stage: "committed" | "moved" | "reclaimed"): Change;
   /** Copies the data, commits, and lets the target serve it. `over`: the source has nothing to move. */
   copy(signal: AbortSignal): Promise<"moved" | "over" | "cancelled">;
-  /** The change that cancels the move after a `MoveMismatch`. */
+  /** The change that cancels the move after a `MoveFailure`. */
   fail(reason: string): Change;
   clear(document: ClusterDocument): Promise<void>;
   reclaim(): Promise<void>;
@@ -176,7 +176,7 @@ export class MoveDriver {
     try {
       return await steps.copy(copying.signal);
     } catch (error) {
-      if (!(error instanceof MoveMismatch)) throw error;
+      if (!(error instanceof MoveFailure)) throw error;
       MARK: mark?.("move: the copy differs from the source");
       const { configStore, log } = this.#options;
       let isRecorded = false;

@@ -141,7 +141,7 @@ export class LocalNode implements LocalCarillon, Placement {
       node,
       log,
       resolved.serviceLimits,
-      this.#memory.indexes,
+      this.#memory,
       { admission: this.#admission, tokens: this.#tokens },
     );
     this.#session = new TrackedSession(this.#services, runtime, "node");

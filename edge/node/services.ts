@@ -1,5 +1,4 @@
 /** Creates the services of a node in this process, and runs their timers for expiry and log retention. */
-import type { KeySpace } from "../../services/call/key_space.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
 import { type Admission, admitPeer } from "../access/admission.ts";
@@ -9,6 +8,7 @@ import type { Runtime } from "../runtime.ts";
 import { failureLog } from "../util/failure_log.ts";
 import { warnOnce } from "../util/warnings.ts";
 import { coordinatorsAt, startExpiryTimer } from "./expiry.ts";
+import type { NodeMemory } from "./memory.ts";
 import type { RunningNode } from "./start_node.ts";
 
 /** Interval at which retention policies are applied. */
@@ -22,7 +22,7 @@ export function servicesOf(
   node: RunningNode,
   log: (message: string) => void,
   limits: Partial<ServiceLimits>,
-  keySpace: KeySpace,
+  memory: NodeMemory,
   { admission, tokens }: { readonly admission: Admission; readonly tokens: Tokens },
 ): Services {
   const services = createServices(node.orderer, {
@@ -33,7 +33,17 @@ export function servicesOf(
     decodeCbor,
     checksum: runtime.crc32,
     limits,
-    keySpace,
+    keySpace: memory.indexes,
+    async freeBytes() {
+      const { disk } = node.checkpointing;
+      const diskBytes = disk === null
+        ? null
+        : node.orderer.full
+        ? 0
+        : (await disk.space?.())?.freeBytes ?? Infinity;
+      const { keyBytes, keyBytesMax, residentBytes, budgetBytes } = memory.status();
+      return { index: keyBytesMax - keyBytes, memory: budgetBytes - residentBytes, disk: diskBytes };
+    },
     held: true,
     levelHold: node.levelHold,
     peers: {

@@ -7,6 +7,8 @@ import type { ServiceLimits } from "../limits.ts";
 import type { Freshness } from "./freshness.ts";
 import type { KeySpace } from "./key_space.ts";
 import type { LagPoll } from "./lag_poll.ts";
+import type { MovePacer } from "./move_pacer.ts";
+import type { Room } from "./room.ts";
 import type { ReadGate } from "./read_gate.ts";
 import type { RestoreGate } from "./restore_gate.ts";
 import type { Outages } from "./outages.ts";
@@ -33,6 +35,8 @@ export interface Context {
   readonly commit: AtomicCommit;
   readonly limits: ServiceLimits;
   readonly keySpace: KeySpace;
+  readonly room: Room;
+  readonly movePacer: MovePacer;
   readonly readGate: ReadGate;
   /** A node has two contexts, which differ in this, `peers` and `anywhere`. Only that of applications is ever refused. */
   readonly restoreGate: RestoreGate;

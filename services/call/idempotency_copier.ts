@@ -6,7 +6,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { type Position, start } from "../../core/position.ts";
 import { type KeyedRecord, keyedRecordBytes, writeKeyedRecord } from "../machines/idempotency/record.ts";
-import { narrowed, type ScopeFilter } from "../machines/idempotency/scope.ts";
+import { type DataFilter, narrowed } from "../machines/idempotency/scope.ts";
 import { ageMicrosMax } from "../machines/idempotency/table.ts";
 import { Writer } from "../memory/bytes.ts";
 import type { Context } from "./context.ts";
@@ -22,7 +22,7 @@ const pageBytes = 128 << 10;
 const stepBytes = 512 << 10;
 
 interface MovingData {
-  readonly filter: ScopeFilter;
+  readonly filter: DataFilter;
   /** Whether the step takes records with scopes. */
   readonly hasScopes: boolean;
 }
@@ -93,8 +93,9 @@ export class IdempotencyCopier {
   *#records(from: Position): Generator<KeyedRecord> {
     const { replica, machine } = this.#context.replicas.kv(this.#source);
     // Idempotency keys adopted in an earlier move are passed on too.
-    if (from === start) yield* machine.adopted;
-    yield* replica.idempotency.from(from);
+    const { filter } = this.#moving;
+    if (from === start && machine.adopted.mayHave(filter)) yield* machine.adopted;
+    yield* replica.idempotency.from(from, filter);
   }
 
   async #send(records: readonly KeyedRecord[]): Promise<void> {

@@ -63,10 +63,19 @@ export function overtaken(what: string): CarillonError {
   });
 }
 
-/** The target's copy of moving data differs from the source. */
-export class MoveMismatch extends Error {
+/** A move has to be cancelled. */
+export class MoveFailure extends Error {
   /** Completes "Cannot …: ". */
   readonly reason: string;
+
+  constructor(reason: string) {
+    super(`Cannot complete a move: ${reason}`);
+    this.reason = reason;
+  }
+}
+
+/** The target's copy of moving data differs from the source. */
+export class MoveMismatch extends MoveFailure {
   readonly #isShort: boolean;
 
   /** `items`: a plural. Without counts, only their hashes differ. */
@@ -74,8 +83,7 @@ export class MoveMismatch extends Error {
     const reason = inSource === inTarget
       ? `the copies of the ${items} differ from the originals`
       : `the number of ${items} is ${inSource} in the source, and ${inTarget} in the copy`;
-    super(`Cannot complete a move: ${reason}`);
-    this.reason = reason;
+    super(reason);
     this.#isShort = inTarget < inSource;
   }
 

@@ -98,6 +98,11 @@ export class Requests {
     return this.#waiting.size;
   }
 
+  /** The number of calls so far. */
+  get begun(): number {
+    return this.#last;
+  }
+
   get closed(): boolean {
     return this.#refuses;
   }

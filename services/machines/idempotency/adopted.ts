@@ -11,15 +11,15 @@ import type { Keyed } from "../command.ts";
 import type { State } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
-import { except, narrowed, type ScopeFilter } from "./scope.ts";
+import { type DataFilter, except, narrowed, recordsPerSummary, ScopeSummary } from "./scope.ts";
 import { ageMicrosMax } from "./table.ts";
 import type { Items } from "../snapshot.ts";
 
 const none: readonly KeyedRecord[] = [];
 
 export class AdoptedRecords implements State {
-  /** Called with what `forget` keeps, for the group's own records. */
-  onForget: (kept: ScopeFilter) => void = () => {};
+  /** Called by `forget`, for the group's own records. */
+  onForget: (data: DataFilter) => void = () => {};
   readonly #countMax: number;
   /**
    * By `nameOf`, in arrival order. Each group records its own part of a transaction, so a request has several records
@@ -29,6 +29,9 @@ export class AdoptedRecords implements State {
   /** The major of the newest record's position. */
   #newest = 0;
   #isBlank = true;
+  /** Each record is in a summary, or else among the unsummarized ones. Not replicated. */
+  #summaries: ScopeSummary[] = [];
+  #unsummarized: KeyedRecord[] = [];
 
   /** Keeps at least `countMax` requests, and at most twice as many. */
   constructor(countMax: number) {
@@ -60,20 +63,32 @@ export class AdoptedRecords implements State {
     for (const records of this.#records.values()) yield* records;
   }
 
+  /** False if no record belongs to the data. */
+  mayHave(data: DataFilter): boolean {
+    const records = this.#unsummarized;
+    while (records.length >= recordsPerSummary) {
+      this.#summaries.push(new ScopeSummary(records.splice(-recordsPerSummary)));
+    }
+    return this.#summaries.some((summary) => summary.mayHave(data)) ||
+      records.some((record) => narrowed(record, data) !== null);
+  }
+
   keep(record: KeyedRecord): void {
     this.#isBlank = false;
     if (this.has(record)) return;
     this.#newest = Math.max(this.#newest, record.position.major);
     const name = nameOf(record);
     this.#records.set(name, [...this.#records.get(name) ?? none, record]);
+    this.#unsummarized.push(record);
     // A Map finds its first entry slowly once many have been deleted.
     if (this.size > 2 * this.#countMax) this.#hold([...this.#records].slice(-this.#countMax));
   }
 
   /** Drops what the records have of data that the group has deleted because another owns it. */
-  forget(data: ScopeFilter): void {
+  forget(data: DataFilter): void {
+    this.onForget(data);
+    if (!this.mayHave(data)) return;
     const kept = except(data);
-    this.onForget(kept);
     const before = [...this];
     const after = before.map((record) => narrowed(record, kept));
     if (after.every((record, at) => record === before[at])) return;
@@ -85,7 +100,9 @@ export class AdoptedRecords implements State {
   #hold(records: readonly (readonly [string, readonly KeyedRecord[]])[]): void {
     this.#records = new Map(records);
     this.#newest = 0;
-    for (const { position } of this) this.#newest = Math.max(this.#newest, position.major);
+    this.#summaries = [];
+    this.#unsummarized = [...this];
+    for (const { position } of this.#unsummarized) this.#newest = Math.max(this.#newest, position.major);
   }
 
   snapshot(): Items {
@@ -100,8 +117,7 @@ export class AdoptedRecords implements State {
       restored.keep(record);
       return true;
     }, () => {
-      this.#records = restored.#records;
-      this.#newest = restored.#newest;
+      this.#hold([...restored.#records]);
       this.#isBlank = false;
     });
   }

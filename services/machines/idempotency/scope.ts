@@ -8,6 +8,7 @@
  * Names are those of claims: "k" and a key, or "l" and a log's stored name.
  */
 import { type KeyRange, prefixEnd } from "../keys.ts";
+import { RangeSet } from "../sorted_ranges.ts";
 import type { IdempotencyRecord } from "./record.ts";
 
 export interface ScopePart {
@@ -20,6 +21,15 @@ export interface ScopePart {
 
 /** Returns what to keep of a part: itself, a narrower one, or null. */
 export type ScopeFilter = (part: ScopePart) => ScopePart | null;
+
+/** Selects the parts that belong to some keys or logs. */
+export type DataFilter = ScopeFilter & {
+  /** It rejects all other names. */
+  readonly names: KeyRange;
+};
+
+/** So many records share a `ScopeSummary`. */
+export const recordsPerSummary = 512;
 
 /** A longer name is widened to all that begin like it, which bounds the memory of a record. */
 const nameBytesMax = 255;
@@ -111,21 +121,42 @@ function outcomeOf(parts: readonly ScopePart[], outcome: string): string {
   return JSON.stringify({ ...whole, done: whole.done.filter(({ number }) => results.has(number)) });
 }
 
-export function amongKeys(keys: KeyRange): ScopeFilter {
+export function amongKeys(keys: KeyRange): DataFilter {
   const [from, to] = [`k${keys.from}`, keys.to === null ? "l" : `k${keys.to}`];
-  return (part) => {
+  const filter: ScopeFilter = (part) => {
     if (part.from >= to || (part.to === null ? part.from < from : part.to <= from)) return null;
     if (part.to === null || part.from >= from && part.to <= to) return part;
     return { ...part, from: part.from > from ? part.from : from, to: part.to < to ? part.to : to };
   };
+  return Object.assign(filter, { names: { from, to } });
 }
 
 /** `isMeant` gets a stored name. */
-export function amongLogs(isMeant: (name: string) => boolean): ScopeFilter {
-  return (part) => part.from[0] === "l" && isMeant(part.from.slice(1)) ? part : null;
+export function amongLogs(isMeant: (name: string) => boolean): DataFilter {
+  const filter: ScopeFilter = (part) => part.from[0] === "l" && isMeant(part.from.slice(1)) ? part : null;
+  return Object.assign(filter, { names: { from: "l", to: "m" } });
 }
 
 /** Keeps the parts that `filter` does not cover completely. */
 export function except(filter: ScopeFilter): ScopeFilter {
   return (part) => filter(part) === part ? null : part;
+}
+
+/** The names in the scopes of some records, so that a move of other data can skip them all. */
+export class ScopeSummary {
+  /** Null if a record has no scope, and so may belong to any data. */
+  readonly #names: RangeSet | null;
+
+  constructor(records: readonly IdempotencyRecord[]) {
+    this.#names = records.some(({ scope }) => scope === undefined) ? null : new RangeSet(
+      records.flatMap(({ scope }) => decodeScope(scope!)).map(({ from, to }) => ({
+        from,
+        to: to ?? `${from}\0`,
+      })),
+    );
+  }
+
+  mayHave({ names }: DataFilter): boolean {
+    return this.#names?.overlaps(names) ?? true;
+  }
 }

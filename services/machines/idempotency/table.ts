@@ -11,7 +11,7 @@ import { comparePositions, type Order, type Position, start } from "../../../cor
 import type { Hash } from "../../memory/hash.ts";
 import type { Loader } from "../restore.ts";
 import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
-import { narrowed, type ScopeFilter } from "./scope.ts";
+import { type DataFilter, except, narrowed, recordsPerSummary, ScopeSummary } from "./scope.ts";
 import type { Items } from "../snapshot.ts";
 
 /** An idempotency key expires after a day, measured by the timestamps of the group's commands. */
@@ -47,6 +47,13 @@ export class IdempotencyTable {
   #oldest = 0;
   /** A reader may hold the lists, so they must be copied before an insertion. */
   #isShared = false;
+  /** The records that have been cut off the lists. */
+  #removed = 0;
+  /**
+   * Of full blocks of `recordsPerSummary` records, by the block's number since the first record. Moves make them when they need
+   * them, so that writes pay nothing.
+   */
+  #summaries = new Map<number, ScopeSummary>();
 
   constructor(limits: IdempotencyLimits) {
     this.#limits = limits;
@@ -79,11 +86,31 @@ export class IdempotencyTable {
     return isFull || now.major - position.major > ageMax ? null : "";
   }
 
-  /** The records of commands from `position` on. */
-  *from(position: Position): Generator<KeyedRecord> {
+  /** The records of commands from `position` on. With `data`, most of those that do not belong to it are skipped. */
+  *from(position: Position, data?: DataFilter): Generator<KeyedRecord> {
     const [keys, kept] = [this.#keys, this.#kept];
     this.#isShared = true;
-    for (let at = this.#firstFrom(position); at < kept.length; at++) yield { key: keys[at]!, ...kept[at]! };
+    for (const at of this.#candidates(this.#firstFrom(position), data)) {
+      yield { key: keys[at]!, ...kept[at]! };
+    }
+  }
+
+  /** Yields offsets in the present lists, even if those are replaced meanwhile. */
+  *#candidates(from: number, data: DataFilter | undefined): Generator<number> {
+    const [kept, removed] = [this.#kept, this.#removed];
+    for (let at = from; at < kept.length;) {
+      const block = Math.floor((removed + at) / recordsPerSummary);
+      const end = (block + 1) * recordsPerSummary - removed;
+      if (data !== undefined && kept === this.#kept && end <= kept.length) {
+        const summary = this.#summaries.get(block);
+        if (summary?.mayHave(data) === false) at = end;
+        // A new summary skips nothing, so that a reader that pauses after some records also pauses during this work.
+        else if (summary === undefined) {
+          this.#summaries.set(block, new ScopeSummary(kept.slice(Math.max(0, end - recordsPerSummary), end)));
+        }
+      }
+      while (at < Math.min(end, kept.length)) yield at++;
+    }
   }
 
   #firstFrom(position: Position): number {
@@ -108,25 +135,36 @@ export class IdempotencyTable {
   }
 
   #insert(key: string, record: IdempotencyRecord): void {
-    if (this.#isShared) [this.#keys, this.#kept, this.#isShared] = [[...this.#keys], [...this.#kept], false];
+    this.#unshare();
     const at = this.#firstFrom(record.position);
+    for (let block = this.#blockOf(at); block <= this.#blockOf(this.#kept.length); block++) {
+      this.#summaries.delete(block);
+    }
     this.#keys.splice(at, 0, key);
     this.#kept.splice(at, 0, record);
   }
 
-  /** Removes names from the scopes. The rest of a record is replicated state, which must not depend on them. */
-  narrow(filter: ScopeFilter): void {
+  #unshare(): void {
+    if (this.#isShared) [this.#keys, this.#kept, this.#isShared] = [[...this.#keys], [...this.#kept], false];
+  }
+
+  #blockOf(at: number): number {
+    return Math.floor((this.#removed + at) / recordsPerSummary);
+  }
+
+  /** Removes the data's names from the scopes. The rest of a record is replicated state, which must not depend on them. */
+  forget(data: DataFilter): void {
     // When the data returns, a replica of 0.2.0 would not adopt the records that it still has.
     if (!this.storesScopes) return;
-    this.#keys = this.#keys.slice(this.#oldest);
-    this.#kept = this.#kept.slice(this.#oldest).map((record, at) => {
+    const filter = except(data);
+    for (const at of [...this.#candidates(this.#oldest, data)]) {
+      const record = this.#kept[at]!;
       const left = record.scope === "" ? record : narrowed(record, filter);
-      if (left === record) return record;
-      const changed = { ...record, scope: left?.scope ?? "" };
-      this.#records.set(this.#keys[at]!, changed);
-      return changed;
-    });
-    this.#oldest = 0;
+      if (left === record) continue;
+      this.#unshare();
+      this.#records.set(this.#keys[at]!, this.#kept[at] = { ...record, scope: left?.scope ?? "" });
+      this.#summaries.delete(this.#blockOf(at));
+    }
   }
 
   /** Captures the current records. Later changes do not affect the snapshot. */
@@ -151,6 +189,7 @@ export class IdempotencyTable {
       this.#keys = [...records.keys()];
       this.#kept = [...records.values()];
       this.#oldest = 0;
+      this.#summaries.clear();
       // After a restart, the node learns the cluster's level only a moment later.
       this.storesScopes ||= this.#kept.some(({ scope }) => scope !== undefined);
     });
@@ -170,7 +209,11 @@ export class IdempotencyTable {
 
   #forget(): void {
     this.#records.delete(this.#keys[this.#oldest++]!);
+    if (this.#summaries.size > 0 && (this.#removed + this.#oldest) % recordsPerSummary === 0) {
+      this.#summaries.delete(this.#blockOf(this.#oldest - 1));
+    }
     if (this.#oldest * 2 <= this.#keys.length) return;
+    this.#removed += this.#oldest;
     this.#keys = this.#keys.slice(this.#oldest);
     this.#kept = this.#kept.slice(this.#oldest);
     this.#oldest = 0;

@@ -11,6 +11,7 @@ import { adoptedKind, idempotencyKind, type Section } from "../checkpoint.ts";
 import type { Keyed } from "../command.ts";
 import type { Outcomes } from "../machine.ts";
 import type { IdempotencyRecord, KeyedRecord } from "./record.ts";
+import type { DataFilter } from "./scope.ts";
 import { type IdempotencyLimits, IdempotencyTable } from "./table.ts";
 
 interface CommandBody {
@@ -38,7 +39,7 @@ export class IdempotencyTables {
     this.#home = home;
     this.#own = new Map(groups.map((group) => [group, new IdempotencyTable(limits)]));
     this.#adopted = adopted;
-    if (adopted !== undefined) adopted.onForget = (kept) => this.#own.forEach((table) => table.narrow(kept));
+    if (adopted !== undefined) adopted.onForget = (data) => this.#own.forEach((table) => table.forget(data));
   }
 
   /** From now on, checkpoints include the scopes. Call it once all nodes have command level 4. */
@@ -77,9 +78,9 @@ export class IdempotencyTables {
     return own === undefined || isOther ? adopted : [own, ...adopted];
   }
 
-  /** The records of commands from `position` on, from all tables. */
-  *from(position: Position): Generator<KeyedRecord> {
-    for (const table of this.#own.values()) yield* table.from(position);
+  /** The records of commands from `position` on, from all tables. See `IdempotencyTable.from`. */
+  *from(position: Position, data?: DataFilter): Generator<KeyedRecord> {
+    for (const table of this.#own.values()) yield* table.from(position, data);
   }
 
   /** A hash of the idempotency keys and their results, excluding adopted ones. */

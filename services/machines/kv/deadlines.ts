@@ -6,7 +6,7 @@ import type { Micros } from "../../../core/ids.ts";
 import { type Position, start } from "../../../core/position.ts";
 import { binaryBytes } from "../../memory/bytes.ts";
 import { Tree } from "../../memory/tree.ts";
-import { KeyIndex } from "../store/key_index.ts";
+import { indexBytesOf, KeyIndex } from "../store/key_index.ts";
 
 /** A key with its deadline. */
 export type Deadline = readonly [key: string, at: Micros];
@@ -209,6 +209,11 @@ export class DeadlinesView {
     });
     return found;
   }
+}
+
+/** What a deadline of a key of this length adds to `heldBytes`. */
+export function deadlineIndexBytes(keyLength: number): number {
+  return indexBytesOf(keyLength) + indexBytesOf(timeBytes + keyLength);
 }
 
 /** Big-endian, so that the binary strings sort like the numbers. */

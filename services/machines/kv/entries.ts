@@ -34,6 +34,8 @@ export interface KvPage {
 }
 
 export const noBytes: Uint8Array = new Uint8Array(0);
+/** Several keys must fit into a page of the index; see `checkServiceLimits`. */
+export const longestKey = 16_384;
 export const versionAt = 3;
 export const keyAt = versionAt + positionBytes;
 

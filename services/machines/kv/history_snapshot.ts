@@ -1,7 +1,7 @@
 /**
  * The checkpoint section of a history. Closed runs are in the data files, so it has only their names, and the open run.
  *
- *   size u32 · oldest position 10 bytes · evicted records of the first run u16 · runs u32 · each: name ·
+ *   a blob of: oldest position 10 bytes · evicted records of the first run u16 · runs u32 · each: name ·
  *   name of the run closed last · latest position 10 bytes · open run: size u16 · records ·
  *   parked commands u32 · each: position 10 bytes ·
  *   large command: records from its first to the end u32 · its records u32 (0: none) · bytes u53 · index bytes u53 ·
@@ -13,7 +13,8 @@
  * A run or an item that is missing does not fail the restore: the history then begins after it.
  */
 import { comparePositions, formatPosition, type Position } from "../../../core/position.ts";
-import { positionBytes, Reader, readU32, Writer } from "../../memory/bytes.ts";
+import { positionBytes, Reader, Writer } from "../../memory/bytes.ts";
+import { blobItems, BlobLoader } from "../blob.ts";
 import { corrupt, type HistoryLoader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import { Changes, runMark } from "./changes.ts";
@@ -45,7 +46,7 @@ export function historyItems({ changes, large, arrivals, erased }: StoredHistory
   const moved = arrivals ?? noBytes;
   const size = positionBytes * (2 + held.size) + nameBytes * (closed.length + 1) + 34 + records.length +
     moved.length + (erased === null ? 0 : 4 + erased.length);
-  const writer = new Writer(4 + size).u32(size).position(changes.oldest);
+  const writer = new Writer(size).position(changes.oldest);
   const evicted = changes.first - (runs[0]?.first ?? changes.first);
   writer.u16(erased === null ? evicted : evicted + erasedFollow).u32(closed.length);
   for (const { last, ordinal } of [...closed, changes.closed]) writer.position(last).u32(ordinal);
@@ -55,15 +56,7 @@ export function historyItems({ changes, large, arrivals, erased }: StoredHistory
     { from: changes.end, to: changes.end, bytes: 0, indexBytes: 0 };
   writer.u32(changes.end - from).u32(to - from).u53(largeBytes).u53(indexBytes);
   if (erased !== null) writer.u32(erased.length).bytes(erased);
-  let bytes: Uint8Array = writer.bytes(moved).out;
-  return {
-    next: () => bytes.length,
-    write(target: Writer): void {
-      target.bytes(bytes);
-      bytes = noBytes;
-    },
-    close: () => bytes = noBytes,
-  };
+  return blobItems(writer.bytes(moved).out);
 }
 
 interface Section {
@@ -83,6 +76,7 @@ export class KvHistoryLoader implements HistoryLoader {
   /** Null if the checkpoint has no history. Set by `link`. */
   stored: StoredHistory | null = null;
   readonly #entries: Entries;
+  readonly #blob = new BlobLoader();
   #section: Section | null = null;
   /** By `textOf` their names. */
   readonly #runs = new Map<string, { readonly records: Uint8Array; readonly address: number }>();
@@ -93,11 +87,13 @@ export class KvHistoryLoader implements HistoryLoader {
   }
 
   measure(bytes: Uint8Array, at: number, end: number): number {
-    return end - at < 4 ? 4 : 4 + readU32(bytes, at);
+    return this.#blob.measure(bytes, at, end);
   }
 
   take(bytes: Uint8Array, at: number, end: number): boolean {
-    const reader = new Reader().reset(bytes, at + 4, end);
+    const section = this.#blob.take(bytes, at, end);
+    if (section === null) return true;
+    const reader = new Reader().reset(section);
     const list = <T>(read: () => T): T[] => {
       const all: T[] = [];
       for (let left = reader.u32(); left > 0 && reader.ok; left--) all.push(read());

@@ -36,7 +36,7 @@ import {
 } from "./command.ts";
 import { claimsOf } from "./claims.ts";
 import { deadlineAfter, type Deadlines } from "./deadlines.ts";
-import { Entries, type KvPage, type KvRange } from "./entries.ts";
+import { Entries, type KvPage, type KvRange, longestKey } from "./entries.ts";
 import { counterKey } from "./etcd_layout.ts";
 import { EtcdRevisions } from "./etcd_revisions.ts";
 import { History } from "./history.ts";
@@ -59,8 +59,6 @@ const absent: KvResult = { kind: "deleted", existed: false };
 const moved: KvResult = { kind: "moved" };
 const locked: KvResult = { kind: "locked" };
 
-/** Several keys must fit into a page of the index; see `checkServiceLimits`. */
-const longestKey = 16_384;
 /** Bounds the deletions of one command, so that it does not block others. */
 export const erasedPerCommand = 10_000;
 export const expiredPerCommand = 500;
@@ -517,6 +515,11 @@ export class KvMachine implements Machine {
     if (this.losses.all.length > 0) hash.bytes(this.losses.write()!);
     this.adopted.addTo(hash);
     return hash.digest();
+  }
+
+  /** The number of steps of moves that this replica has applied. */
+  get moveSteps(): number {
+    return this.#steps.applied;
   }
 
   /** See `MoveSteps.departures`. */

@@ -1,5 +1,5 @@
 /** Applies the steps of a move (see moves.ts) to one group's KV machine. Watches see none of them as a change. */
-import type { GroupId } from "../../../core/ids.ts";
+import type { GroupId, Micros } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
 import { Reader, Writer } from "../../memory/bytes.ts";
@@ -8,14 +8,16 @@ import type { AdoptedRecords } from "../idempotency/adopted.ts";
 import { badRequest } from "../machine.ts";
 import { readKeyedRecord } from "../idempotency/record.ts";
 import { amongKeys } from "../idempotency/scope.ts";
+import { contains } from "../keys.ts";
 import { ttlBytes } from "./command.ts";
-import type { Entries } from "./entries.ts";
+import { type Entries, longestKey } from "./entries.ts";
 import type { History } from "./history.ts";
 import {
   clearedPerCommand,
   type Move,
   Moves,
   opAdopt,
+  opAdoptPage,
   opBegin,
   opCancel,
   opClear,
@@ -32,6 +34,17 @@ import type { KvResult } from "./outcome.ts";
 
 const taken: KvResult = { kind: "moving", more: false };
 
+const vacant: KvResult = { kind: "moving", more: false, isVacant: true };
+
+/** A copy as a command carries it. */
+interface Adopted {
+  readonly key: string;
+  readonly version: Position;
+  /** Key, type and value; null for a deletion. */
+  readonly entry: Uint8Array | null;
+  readonly deadline: Micros | null;
+}
+
 const changesOwner: readonly number[] = [opOpen, opHandOver, opOwn, opReclaim];
 
 export class MoveSteps {
@@ -39,6 +52,8 @@ export class MoveSteps {
   changedAt: Position = start;
   /** Counts the steps that have deleted keys of another group. */
   departures = 0;
+  /** Counts all steps. */
+  applied = 0;
   /** `entry` ends with the value. */
   onAdopt: (position: Position, key: string, version: Position, entry: Uint8Array) => void = () => {};
   readonly #moves: Moves;
@@ -53,8 +68,19 @@ export class MoveSteps {
   }
 
   apply(op: number, position: Position, reader: Reader, entries: Entries): KvResult {
-    const result = this.#apply(op, position, reader, entries);
-    if (changesOwner.includes(op)) this.suspend(entries);
+    this.applied++;
+    reader.skip(1);
+    const move = Moves.read(reader.binary(reader.u16()), reader);
+    if (move === null) return badRequest;
+    const result = this.#apply(
+      op,
+      op === opAdopt ? { ...move, to: `${move.from}\0` } : move,
+      position,
+      reader,
+      entries,
+    );
+    // The next search for a deadline passes the suspended entries of all moves again.
+    if (changesOwner.includes(op) && entries.keys(move, 1).length > 0) this.suspend(entries);
     return result;
   }
 
@@ -63,12 +89,7 @@ export class MoveSteps {
     deadlines.suspend((key) => this.#moves.isSuspended(key));
   }
 
-  #apply(op: number, position: Position, reader: Reader, entries: Entries): KvResult {
-    reader.skip(1);
-    const from = reader.binary(reader.u16());
-    const read = Moves.read(from, reader);
-    if (read === null) return badRequest;
-    const move = op === opAdopt ? { ...read, to: `${from}\0` } : read;
+  #apply(op: number, move: Move, position: Position, reader: Reader, entries: Entries): KvResult {
     const moves = this.#moves;
     let source: GroupId | undefined;
     if (op >= opOpen && op <= opCancel) {
@@ -90,11 +111,14 @@ export class MoveSteps {
         return moves.begin(move);
       case opOpen:
         MARK: mark?.("move: keys return to a former owner", moves.hasLeft(move.from));
-        return moves.open(move, source);
+        moves.open(move, source);
+        return entries.keys(move, 1).length === 0 ? vacant : taken;
       case opClear:
         return this.#clear(move, entries);
       case opAdopt:
-        return moves.check(move) ?? this.#adopt(from, position, reader, entries);
+        return moves.check(move) ?? this.#adopt(readCopy(move.from, reader), position, entries);
+      case opAdoptPage:
+        return moves.check(move) ?? this.#adopt(readPage(move, reader), position, entries);
       case opRemember:
       case opRememberScoped:
         return moves.check(move) ?? this.#remember(reader);
@@ -167,32 +191,23 @@ export class MoveSteps {
     return { kind: "moving", more };
   }
 
-  /**
-   * After the step: version 10 bytes · put u8 · (put: type · value · (put 2: deadline u53)). A newer local entry
-   * wins. A copy of the same version may still change the deadline.
-   */
-  #adopt(key: string, position: Position, reader: Reader, entries: Entries): KvResult {
-    const version = reader.position();
-    const kind = reader.u8();
-    const content = reader.at;
-    if (kind > 0) skipType(reader);
-    const end = reader.at + reader.left - (kind === 2 ? ttlBytes : 0);
-    if (!reader.ok || key === "" || end < reader.at) return badRequest;
+  /** Applies all copies or none. A newer local entry wins. A copy of the same version may still change the deadline. */
+  #adopt(copies: readonly Adopted[] | null, position: Position, entries: Entries): KvResult {
+    if (copies === null) return badRequest;
     // Later writes here must have later versions.
-    if (comparePositions(version, position) >= 0) return { kind: "early" };
+    if (copies.some(({ version }) => comparePositions(version, position) >= 0)) return { kind: "early" };
     const { index } = entries;
-    const exists = index.find(key);
-    const order = exists ? comparePositions(index.version, version) : -1;
-    if (order > 0 || order === 0 && kind !== 2) return taken;
-    if (exists) this.#history.drop(entries);
-    if (kind > 0) {
-      reader.rewind(content);
-      const entry = new Writer(key.length + end - content).binary(key).bytes(reader.slice(end - content)).out;
-      const deadline = kind === 2 ? reader.u53() : null;
-      entries.put(exists, version, this.#part.reset(entry), key.length, deadline);
-      this.onAdopt(position, key, version, entry);
-    } else if (exists) entries.delete();
-    this.changedAt = position;
+    for (const { key, version, entry, deadline } of copies) {
+      const exists = index.find(key);
+      const order = exists ? comparePositions(index.version, version) : -1;
+      if (order > 0 || order === 0 && deadline === null) continue;
+      if (exists) this.#history.drop(entries);
+      if (entry !== null) {
+        entries.put(exists, version, this.#part.reset(entry), key.length, deadline);
+        this.onAdopt(position, key, version, entry);
+      } else if (exists) entries.delete();
+      this.changedAt = position;
+    }
     return taken;
   }
 
@@ -213,4 +228,37 @@ export class MoveSteps {
     }
     return keys.length > clearedPerCommand;
   }
+}
+
+/** After the step: version 10 bytes · put u8 · (put: type · value · (put 2: deadline u53)). Null if it is malformed. */
+function readCopy(key: string, reader: Reader): readonly Adopted[] | null {
+  const version = reader.position();
+  const kind = reader.u8();
+  const content = reader.at;
+  if (kind > 0) skipType(reader);
+  const end = reader.at + reader.left - (kind === 2 ? ttlBytes : 0);
+  if (!reader.ok || key === "" || end < reader.at) return null;
+  if (kind === 0) return [{ key, version, entry: null, deadline: null }];
+  reader.rewind(content);
+  const entry = new Writer(key.length + end - content).binary(key).bytes(reader.slice(end - content)).out;
+  return [{ key, version, entry, deadline: kind === 2 ? reader.u53() : null }];
+}
+
+/** See `encodeAdoptPage`. Null if it is malformed. */
+function readPage(move: Move, reader: Reader): readonly Adopted[] | null {
+  const copies: Adopted[] = [];
+  while (reader.left > 0) {
+    const [version, kind, keyLength, size] = [reader.position(), reader.u8(), reader.u16(), reader.u32()];
+    const { at } = reader;
+    const key = reader.binary(keyLength);
+    if (kind > 0) skipType(reader);
+    if (kind > 2 || key === "" || key.length > longestKey || !contains(move, key) || at + size < reader.at) {
+      return null;
+    }
+    reader.skip(at + size - reader.at);
+    const deadline = kind === 2 ? reader.u53() : null;
+    if (!reader.ok) return null;
+    copies.push({ key, version, entry: kind === 0 ? null : reader.bytes.subarray(at, at + size), deadline });
+  }
+  return copies;
 }

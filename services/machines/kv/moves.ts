@@ -27,7 +27,7 @@ import { typeBytes, writeType } from "../../memory/content.ts";
 import { headerBytes } from "../command.ts";
 import { always, type OpsOf, ttlBytes } from "./command.ts";
 import { contains, type KeyRange, overlap } from "../keys.ts";
-import { RangeSet } from "../sorted_ranges.ts";
+import { type MovedRange, MovedRanges } from "./moved_ranges.ts";
 
 export const opBegin = 3;
 export const opClear = 4;
@@ -42,6 +42,8 @@ export const opDiscard = 17;
 export const opCancel = 18;
 /** `remember` for records that may have a scope. Command level 4. */
 export const opRememberScoped = 22;
+/** `adopt` for many entries. Command level 4. */
+export const opAdoptPage = 24;
 export type MoveOp = OpsOf<typeof import("./moves.ts")>;
 
 /** Bounds the deletions of one `clear`, so that it does not block other commands. */
@@ -66,8 +68,8 @@ export interface Copy {
 }
 
 export type MoveResult =
-  /** The step was applied. `more`: there is more to clear or to reclaim. */
-  | { readonly kind: "moving"; readonly more: boolean }
+  /** The step was applied. `more`: there is more to clear or to reclaim. `isVacant`: `open` has found no entries. */
+  | { readonly kind: "moving"; readonly more: boolean; readonly isVacant?: true }
   /** Another attempt has begun, or the move has been completed or cancelled. */
   | { readonly kind: "overtaken"; readonly isDone: boolean }
   /** The version is later than the target group's position. Retry shortly. */
@@ -117,11 +119,30 @@ export function encodeAdopt(
   return writer.out;
 }
 
-interface MovedRange extends KeyRange {
-  /** The move's number; absent if it used `begin` and `yield`. */
-  readonly number?: number;
-  /** Absent unless every attempt has named it: entries may have expired silently during one that did not. */
-  readonly source?: GroupId;
+/**
+ * The command that copies entries and deletions of the move's range. They are applied in order. After the step, each has:
+ *
+ *   version 10 bytes · put u8 · key length u16 · size u32 of key, type and value · key · (put: type · value) · (put 2: deadline u53)
+ */
+export function encodeAdoptPage(move: Move, copies: readonly Copy[]): Uint8Array {
+  const step = encodeStep(opAdoptPage, move);
+  const sizes = copies.map(({ key, content }) =>
+    key.length + (content === null ? 0 : typeBytes(content.type) + content.bytes.byteLength)
+  );
+  const writer = new Writer(copies.reduce(
+    (sum, { content, deadline }, at) =>
+      sum + positionBytes + 7 + sizes[at]! + (content === null || deadline === null ? 0 : ttlBytes),
+    step.byteLength,
+  )).bytes(step);
+  copies.forEach(({ key, version, content, deadline }, at) => {
+    writer.position(version).u8(content === null ? 0 : deadline === null ? 1 : 2);
+    writer.u16(key.length).u32(sizes[at]!).binary(key);
+    if (content === null) return;
+    writeType(writer, content.type);
+    writer.bytes(content.bytes);
+    if (deadline !== null) writer.u53(deadline);
+  });
+  return writer.out;
 }
 
 /** A range of which the group has entries, but which it no longer or not yet owns. */
@@ -149,80 +170,63 @@ interface State {
 
 const nothing: State = { coming: null, away: [], attempt: 0, done: 0 };
 
-/** Every write looks its key up, and thousands of tenants may have left. */
-interface AwayIndex {
-  readonly ranges: State["away"];
-  readonly all: RangeSet;
-  readonly suspended: RangeSet;
-}
-
-function indexOf(ranges: State["away"]): AwayIndex {
-  const suspended = ranges.filter(({ source }) => source !== undefined);
-  return { ranges, all: new RangeSet(ranges), suspended: new RangeSet(suspended) };
-}
-
+/** The fields are those of `State`. Every write looks its key up, and thousands of tenants may have left. */
 export class Moves {
-  #state: State = nothing;
-  #indexed: AwayIndex = indexOf(nothing.away);
-
-  get #away(): AwayIndex {
-    const { away } = this.#state;
-    return away === this.#indexed.ranges ? this.#indexed : this.#indexed = indexOf(away);
-  }
+  #coming: KeyRange | null = null;
+  #away = new MovedRanges<MovedRange>();
+  #attempt = 0;
+  #done = 0;
+  #incoming = new MovedRanges<Move & MovedRange>();
+  #finished = new MovedRanges<Omit<Move, "attempt">>();
+  #isEmpty = true;
+  /** The result of `write`, until the next change. */
+  #written: Uint8Array | null = null;
 
   /** Whether this group has handed the key over. */
   hasLeft(key: string): boolean {
-    return this.#away.all.has(key);
+    return this.#away.has(key);
   }
 
   /** Whether another group owns the key, which has moved away or is still incoming. */
   isForeign(key: string): boolean {
-    if (this.isEmpty) return false;
-    return this.#coming.some((range) => contains(range, key)) || this.hasLeft(key);
+    return this.#coming !== null && contains(this.#coming, key) || this.#incoming.has(key) ||
+      this.hasLeft(key);
   }
 
   /** Whether the key's entry must not expire here, because its owner will report that to the watches. */
   isSuspended(key: string): boolean {
-    if (this.isEmpty) return false;
-    const suspends = (range: MovedRange): boolean => range.source !== undefined && contains(range, key);
-    return this.#away.suspended.has(key) || this.#coming.some(suspends);
+    return suspends(this.#away, key) || suspends(this.#incoming, key);
   }
 
   /** The source of a move that this group has opened or handed over; null if watches cannot follow that move. */
   sourceOf({ number }: Move): GroupId | null {
-    return [...this.#coming, ...this.#state.away].find((one) => one.number === number)?.source ?? null;
+    return (this.#incoming.of(number)[0] ?? this.#away.of(number)[0])?.range.source ?? null;
   }
 
-  /** A key of the range that has moved away; null if there is none. */
+  /** The first key of the range that has moved away; null if there is none. */
   leftOf(range: KeyRange): string | null {
-    if (!this.#away.all.overlaps(range)) return null;
-    const away = this.#state.away.find((away) => overlap(away, range));
+    const away = this.#away.find(range)?.range;
     return away === undefined ? null : away.from > range.from ? away.from : range.from;
   }
 
   /** Whether part of the range is still incoming. */
   areComing(range: KeyRange): boolean {
-    return this.#coming.some((coming) => overlap(coming, range));
-  }
-
-  get #coming(): readonly MovedRange[] {
-    const { coming, incoming = [] } = this.#state;
-    return coming === null ? incoming : [coming, ...incoming];
+    return this.#coming !== null && overlap(this.#coming, range) || this.#incoming.find(range) !== undefined;
   }
 
   get isEmpty(): boolean {
-    return this.#state === nothing;
+    return this.#isEmpty;
   }
 
   /** This group has finished its part in all moves up to this number. */
   get done(): number {
-    return this.#state.done;
+    return this.#done;
   }
 
   /** The highest number of a move that this group has seen. */
   get last(): number {
-    const { done, away, incoming = [], finished = [] } = this.#state;
-    return [...away, ...incoming, ...finished].reduce((last, { number = 0 }) => Math.max(last, number), done);
+    return [this.#away, this.#incoming, this.#finished].flatMap((ranges) => [...ranges.numbers()])
+      .reduce((last, number) => Math.max(last, number), this.#done);
   }
 
   /** Null if the command is malformed. The caller has already read `from`. */
@@ -233,12 +237,13 @@ export class Moves {
     return reader.ok ? move : null;
   }
 
-  /** The ranges do not overlap. */
+  /** The ranges do not overlap. There may be one for each tenant. */
   get moving(): readonly MovingKeys[] {
-    const coming = this.#coming;
-    const away = coming.reduce(
-      (left, removed) => left.flatMap((range) => without(range, removed)),
-      this.#state.away,
+    const coming = [...this.#coming === null ? [] : [this.#coming], ...this.#incoming.list()];
+    const away = this.#away.list().flatMap((range) =>
+      this.areComing(range)
+        ? coming.reduce((left, removed) => left.flatMap((one) => without(one, removed)), [range])
+        : range
     );
     return [
       ...coming.map((range) => ({ ...range, isComing: true })),
@@ -248,107 +253,137 @@ export class Moves {
 
   /** Whether this group has finished the move, or a later one of these keys. Its steps then have no effect. */
   isOver(move: Move): boolean {
-    const { done, finished = [] } = this.#state;
-    return move.number <= done || finished.some((one) => one.number >= move.number && overlap(one, move));
+    if (move.number <= this.#done) return true;
+    return this.#finished.find(move, ({ range }) => range.number >= move.number) !== undefined;
   }
 
   /** Whether this group has finished the move of exactly these keys. */
   hasFinished({ from, to }: KeyRange, number: number): boolean {
-    const { done, finished = [] } = this.#state;
-    return number <= done ||
-      finished.some((one) => one.number === number && one.from === from && one.to === to);
+    return number <= this.#done ||
+      this.#finished.of(number).some(({ range }) => range.from === from && range.to === to);
   }
 
   begin({ from, to, attempt }: Move): MoveResult {
-    this.#state = { ...this.#state, coming: { from, to }, attempt };
-    return moving;
+    this.#coming = { from, to };
+    this.#attempt = attempt;
+    return this.#changed();
   }
 
   /** Null if the attempt is still the current one. */
   check({ number, attempt }: Move): MoveResult | null {
-    const current = this.#state.incoming?.find((one) => one.number === number) ?? this.#state;
-    return attempt === current.attempt ? null : { kind: "overtaken", isDone: false };
+    const current = this.#incoming.of(number)[0]?.range.attempt ?? this.#attempt;
+    return attempt === current ? null : { kind: "overtaken", isDone: false };
   }
 
   yield({ from, to }: Move): MoveResult {
-    const others = this.#state.away.filter((one) => one.from !== from || one.to !== to);
-    this.#state = { ...this.#state, away: [...others, { from, to }] };
-    return moving;
+    for (const one of this.#away.overlapping({ from, to })) {
+      if (one.range.from === from && one.range.to === to) this.#away.remove(one);
+    }
+    this.#away.add({ from, to });
+    return this.#changed();
   }
 
   own(move: Move): MoveResult {
     const overtaken = this.check(move);
     if (overtaken !== null) return overtaken;
-    const away = this.#state.away.flatMap((range) => without(range, move));
+    for (const one of this.#away.overlapping(move)) {
+      this.#away.remove(one);
+      for (const left of without(one.range, move)) this.#away.add(left, one.order);
+    }
     if (this.hasCopies(move)) {
-      this.#state = { ...this.#state, away };
       this.dropCopies(move);
       this.finish(move);
     } else {
-      this.#state = { ...this.#state, coming: null, away, attempt: 0 };
+      this.#coming = null;
+      this.#attempt = 0;
       this.settle(move.number);
     }
-    return moving;
+    return this.#changed();
   }
 
   open(move: Move, source: GroupId | undefined): MoveResult {
-    this.#state = { ...this.#state, incoming: withAttempt(this.#state.incoming ?? [], move, source) };
-    return moving;
+    this.#incoming.addAttempt(move, source);
+    return this.#changed();
   }
 
   handOver({ from, to, number }: Move, source: GroupId | undefined): MoveResult {
-    this.#state = { ...this.#state, away: withAttempt(this.#state.away, { from, to, number }, source) };
-    return moving;
+    this.#away.addAttempt({ from, to, number }, source);
+    return this.#changed();
   }
 
   hasHandedOver({ number }: Move): boolean {
-    return this.#state.away.some((one) => one.number === number);
+    return this.#away.of(number).length > 0;
   }
 
   /** Undoes `handOver`. */
   reclaim({ number }: Move): void {
-    this.#state = { ...this.#state, away: this.#state.away.filter((one) => one.number !== number) };
+    this.#away.removeMove(number);
+    this.#changed();
   }
 
   /** Whether this group has opened the move, and neither owns nor has discarded its keys. */
   hasCopies({ number }: Move): boolean {
-    return this.#state.incoming?.some((one) => one.number === number) ?? false;
+    return this.#incoming.of(number).length > 0;
   }
 
   dropCopies({ number }: Move): void {
-    const incoming = this.#state.incoming?.filter((one) => one.number !== number);
-    this.#state = { ...this.#state, incoming: unlessEmpty(incoming) };
+    this.#incoming.removeMove(number);
+    this.#changed();
   }
 
   /** Marks the move as over in this group. */
   finish(move: Move): void {
     if (this.isOver(move)) return;
     const { from, to, number } = move;
-    this.#state = { ...this.#state, finished: [...this.#state.finished ?? [], { from, to, number }] };
+    this.#finished.add({ from, to, number });
+    this.#changed();
     this.settle(0);
   }
 
   /** Drops the moves up to this number, and those that follow them without a gap. */
   settle(settled: number): void {
-    const { finished } = this.#state;
-    let done = Math.max(this.#state.done, settled);
-    while (finished?.some(({ number }) => number === done + 1)) done++;
-    if (done === this.#state.done) return;
-    this.#state = {
-      ...this.#state,
-      done,
-      finished: unlessEmpty(finished?.filter(({ number }) => number > done)),
-    };
+    const [before, finished] = [this.#done, this.#finished];
+    let done = Math.max(before, settled);
+    while (finished.of(done + 1).length > 0) done++;
+    if (done === before) return;
+    const candidates = done - before > finished.size
+      ? [...finished.numbers()]
+      : Array.from({ length: done - before }, (_, at) => before + 1 + at);
+    for (const number of candidates) if (number <= done) finished.removeMove(number);
+    this.#done = done;
+    this.#changed();
   }
 
-  /** For a checkpoint. Replicas compare these bytes, so the order of the fields must not depend on a restart. */
+  /** For a checkpoint. Replicas compare these bytes, so the order of fields and ranges must not depend on a restart. */
   write(): Uint8Array {
-    const { coming, away, attempt, done, incoming, finished } = this.#state;
-    return new TextEncoder().encode(JSON.stringify({ coming, away, attempt, done, incoming, finished }));
+    return this.#written ??= new TextEncoder().encode(JSON.stringify(
+      {
+        coming: this.#coming,
+        away: this.#away.list(),
+        attempt: this.#attempt,
+        done: this.#done,
+        incoming: unlessEmpty(this.#incoming.list()),
+        finished: unlessEmpty(this.#finished.list()),
+      } satisfies State,
+    ));
   }
 
   restore(bytes: Uint8Array | null): void {
-    this.#state = bytes === null ? nothing : JSON.parse(new TextDecoder().decode(bytes)) as State;
+    const state = bytes === null ? nothing : JSON.parse(new TextDecoder().decode(bytes)) as State;
+    this.#coming = state.coming;
+    this.#away = new MovedRanges(state.away);
+    this.#attempt = state.attempt;
+    this.#done = state.done;
+    this.#incoming = new MovedRanges(state.incoming);
+    this.#finished = new MovedRanges(state.finished);
+    this.#isEmpty = bytes === null;
+    this.#written = null;
+  }
+
+  #changed(): MoveResult {
+    this.#isEmpty = false;
+    this.#written = null;
+    return moving;
   }
 }
 
@@ -364,19 +399,13 @@ export function without<Range extends KeyRange>(range: Range, removed: KeyRange)
   return left;
 }
 
-/** Replaces the range of an earlier attempt of the same move. */
-function withAttempt<Range extends MovedRange>(
-  ranges: readonly Range[],
-  next: Range,
-  source: GroupId | undefined,
-): Range[] {
-  const isNamed = source !== undefined &&
-    ranges.every((one) => one.number !== next.number || one.source === source);
-  return [...ranges.filter(({ number }) => number !== next.number), isNamed ? { ...next, source } : next];
+function suspends(ranges: MovedRanges<MovedRange>, key: string): boolean {
+  return ranges.has(key) &&
+    ranges.find({ from: key, to: `${key}\0` }, ({ range }) => range.source !== undefined) !== undefined;
 }
 
-function unlessEmpty<T>(list: readonly T[] | undefined): readonly T[] | undefined {
-  return list?.length === 0 ? undefined : list;
+function unlessEmpty<T>(list: readonly T[]): readonly T[] | undefined {
+  return list.length === 0 ? undefined : list;
 }
 
 function least(a: string | null, b: string): string {

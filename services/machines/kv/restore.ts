@@ -2,6 +2,7 @@
 import { comparePositions, type Position } from "../../../core/position.ts";
 import { isAfter, positionBytes, Reader, readU32, Writer } from "../../memory/bytes.ts";
 import { skipType } from "../../memory/content.ts";
+import { BlobLoader } from "../blob.ts";
 import { corrupt, type ItemLoader, type Loader } from "../restore.ts";
 import { ttlBytes } from "./command.ts";
 import type { Entries } from "./entries.ts";
@@ -28,6 +29,7 @@ export class KvLoader implements ItemLoader {
   readonly #entries: Entries;
   readonly #put: (restored: KvState) => void;
   readonly #reader = new Reader();
+  readonly #blob = new BlobLoader();
   #totals: KvTotals | null = null;
   #moves: Uint8Array | null = null;
   #losses: readonly Loss[] = [];
@@ -47,7 +49,7 @@ export class KvLoader implements ItemLoader {
 
   measure(bytes: Uint8Array, at: number, end: number): number {
     if (this.#totals === null) return totalsBytes;
-    if (this.#lossesFollow || this.#movesFollow) return end - at < 4 ? 4 : 4 + readU32(bytes, at);
+    if (this.#lossesFollow || this.#movesFollow) return this.#blob.measure(bytes, at, end);
     if (end - at < 2) return 2;
     const key = bytes[at]! | bytes[at + 1]! << 8;
     return key === 0 ? 2 : 2 + key + ttlBytes;
@@ -68,8 +70,8 @@ export class KvLoader implements ItemLoader {
       this.#losses = readLosses(bytes.subarray(at + 4, end));
       this.#lossesFollow = false;
     } else if (this.#movesFollow) {
-      this.#moves = bytes.slice(at + 4, end);
-      this.#movesFollow = false;
+      this.#moves = this.#blob.take(bytes, at, end);
+      this.#movesFollow = this.#moves === null;
     } else {
       const key = reader.binary(reader.u16());
       if (key === "") return false;

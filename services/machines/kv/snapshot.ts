@@ -2,13 +2,14 @@
  * A KV machine's checkpoint section. Keys and values are in the data files. The section has: position of the last
  * change 10 bytes · entries u53 · bytes of their keys and values u53. The totals prove that nothing is missing.
  *
- * If keys have moved in or out, 2^52 is added to the bytes, and the move state follows: size u32 · JSON. If entries
+ * If keys have moved in or out, 2^52 is added to the bytes, and the move state follows: a blob of JSON. If entries
  * have deadlines, 2^51 is added, and the deadlines come last, in key order: key length u16 · key · deadline u53, and
  * 0 u16 at the end. If history was lost, 2^50 is added, and the losses come first: size u32 · see losses.ts.
  * Versions without these features reject such a checkpoint.
  */
 import type { Position } from "../../../core/position.ts";
 import { positionBytes, type Writer } from "../../memory/bytes.ts";
+import { blobItems } from "../blob.ts";
 import type { Items } from "../snapshot.ts";
 import { ttlBytes } from "./command.ts";
 import type { Deadline, DeadlinesView } from "./deadlines.ts";
@@ -29,7 +30,7 @@ const pageDeadlines = 1_000;
 export class KvItems implements Items {
   #totals: KvTotals | null;
   #losses: Uint8Array | null;
-  #moves: Uint8Array | null;
+  readonly #moves: Items;
   #deadlines: DeadlinesView | null;
   /** The current page, and the first key after it; `#next` is null after the last page. */
   #page: readonly Deadline[] = [];
@@ -45,14 +46,14 @@ export class KvItems implements Items {
   ) {
     this.#losses = losses;
     this.#totals = totals;
-    this.#moves = moves;
+    this.#moves = blobItems(moves);
     this.#deadlines = deadlines;
   }
 
   next(): number {
     if (this.#totals !== null) return totalsBytes;
     if (this.#losses !== null) return 4 + this.#losses.byteLength;
-    if (this.#moves !== null) return 4 + this.#moves.byteLength;
+    if (this.#moves.next() > 0) return this.#moves.next();
     if (this.#deadlines === null) return 0;
     while (this.#at === this.#page.length && this.#next !== null) {
       const { deadlines, next } = this.#deadlines.page(this.#next, pageDeadlines);
@@ -67,16 +68,15 @@ export class KvItems implements Items {
   write(writer: Writer): void {
     if (this.#totals !== null) {
       const { newest, entries, bytes } = this.#totals;
-      const follow = (this.#moves === null ? 0 : movesFollow) +
+      const follow = (this.#moves.next() === 0 ? 0 : movesFollow) +
         (this.#deadlines === null ? 0 : deadlinesFollow) + (this.#losses === null ? 0 : lossesFollow);
       writer.position(newest).u53(entries).u53(bytes + follow);
       this.#totals = null;
     } else if (this.#losses !== null) {
       writer.u32(this.#losses.byteLength).bytes(this.#losses);
       this.#losses = null;
-    } else if (this.#moves !== null) {
-      writer.u32(this.#moves.byteLength).bytes(this.#moves);
-      this.#moves = null;
+    } else if (this.#moves.next() > 0) {
+      this.#moves.write(writer);
     } else {
       const deadline = this.#page[this.#at++];
       if (deadline !== undefined) writer.u16(deadline[0].length).binary(deadline[0]).u53(deadline[1]);
@@ -90,7 +90,7 @@ export class KvItems implements Items {
   close(): void {
     this.#losses = null;
     this.#totals = null;
-    this.#moves = null;
+    this.#moves.close();
     this.#deadlines?.close();
     this.#deadlines = null;
   }

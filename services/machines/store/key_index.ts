@@ -50,6 +50,11 @@ const scratchBytes = 256;
 /** For each key: its offset, its share of the page's objects, and its item's end and checksum in the data file. */
 const overheadBytes = 18;
 
+/** What a key of this length adds to `heldBytes`. */
+export function indexBytesOf(keyLength: number): number {
+  return 1.5 * (keyLength + keyAt) + overheadBytes;
+}
+
 export class KeyIndex {
   #root: Page = newPage(0, fewKeys);
   #size = 0;

@@ -11,8 +11,6 @@ import type { KeyRange } from "../../machines/keys.ts";
 import type { Arrival } from "../../machines/kv/arrivals.ts";
 import { counterKey } from "../../machines/kv/etcd_layout.ts";
 import {
-  type Copy,
-  encodeAdopt,
   encodeConcurrentStep,
   encodeStep,
   type Move,
@@ -28,7 +26,7 @@ import {
   opRemember,
   opRememberScoped,
 } from "../../machines/kv/moves.ts";
-import { Copies } from "./copies.ts";
+import { Copies, encodeCopies } from "./copies.ts";
 import { orderAfter } from "./step_order.ts";
 
 const what = "repair the owner of keys";
@@ -114,9 +112,10 @@ const copyCall = factsCall(
     { target, after, ...move }: Move & { readonly target: GroupId; readonly after: Position },
   ): Promise<string | null> => {
     const { entries, more } = await context.replicas.kv(group).machine.scan({ ...move, ...page });
-    const send = async (copy: Copy): Promise<void> =>
-      void await step(context, target, encodeAdopt(move, copy));
-    const copies = new Copies(context, send);
+    const hasPages = await context.upgraded.supports(4);
+    const copies = new Copies(context, hasPages, async (page) => {
+      await step(context, target, encodeCopies(move, page, hasPages));
+    });
     for (const entry of entries.filter(({ version }) => comparePositions(version, after) > 0)) {
       await copies.add({
         key: entry.key,

@@ -7,7 +7,7 @@ import { assert } from "../../../core/assert.ts";
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
-import { comparePositions, parsePosition, type Position } from "../../../core/position.ts";
+import { comparePositions, latest, parsePosition, type Position } from "../../../core/position.ts";
 import type { Context } from "../../call/context.ts";
 import { binaryString } from "../../memory/bytes.ts";
 import { beforeRetry, checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/move_steps.ts";
@@ -19,13 +19,14 @@ import { amongKeys } from "../../machines/idempotency/scope.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
 import { kvService } from "../../machines/command.ts";
 import { mayLack } from "../../kv/arrived.ts";
-import { Copies } from "./copies.ts";
+import { Copies, encodeCopies } from "./copies.ts";
 import type { Deadlines, DeadlinesView } from "../../machines/kv/deadlines.ts";
 import { KvEntry } from "../../kv/entry.ts";
+import { keyAt, optional } from "../../machines/kv/entries.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";
 import {
+  clearedPerCommand,
   type Copy,
-  encodeAdopt,
   encodeConcurrentStep,
   encodeStep,
   type Move,
@@ -45,12 +46,15 @@ import {
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { keepAliveRanges } from "../../machines/kv/renewals.ts";
 import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
+import { needOf, RoomCheck } from "./room_check.ts";
 import { orderAfter } from "./step_order.ts";
 import { checkArrived, KeyVerifier } from "./verify_move.ts";
 import { watchGroup } from "../../kv/watch.ts";
 
 /** The number of keys compared at a time. */
 const pageKeys = 1_000;
+/** Values are read from the disk concurrently, up to this size. */
+const readBytesMax = 512 << 10;
 /** Changes are collected up to this size before they are copied. */
 const changesBytesMax = 4 << 20;
 /** Each pass hashes and copies what was written during the previous one. */
@@ -78,7 +82,8 @@ export interface Concurrent {
 
 /**
  * Resolves when the target owns the keys and only the topology remains to be updated, or when the move turns
- * out to be cancelled. Throws `in-progress` if another attempt has started, and `MoveMismatch` if the copy differs.
+ * out to be cancelled. Throws `in-progress` if another attempt has started, and `MoveFailure` if the copy differs or does
+ * not fit.
  */
 export async function moveKeys(context: Context, move: KeyMove, signal: AbortSignal): Promise<void> {
   const { source, target, concurrent } = move;
@@ -89,7 +94,13 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     ? [encodeStep(opBegin, move), encodeStep(opYield, move)]
     : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled, named));
   MARK: mark?.("move: an attempt begins");
-  if ((await step(context, target, open!)).isDone) return;
+  const isCancellable = concurrent !== undefined && concurrent.isCommitted !== true;
+  const room = hasLevel4 && !move.isSourceLost ? new RoomCheck(context, move, isCancellable, signal) : null;
+  const opened = await step(context, target, open!).catch(async (error: unknown) => {
+    if (error instanceof CarillonError && error.code === "disk-full") await room?.check();
+    throw error;
+  });
+  if (opened.isDone) return;
   MARK: mark?.("move: the target has opened the range");
   MARK: mark?.("move: resumed after its commit", concurrent?.isCommitted === true);
   MARK: mark?.("move: its source was given up", move.isSourceLost === true);
@@ -98,15 +109,22 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
   MARK: mark?.("move: driven from a lagging replica", mayLack(context, context.replicas.kv(source), move));
   // A replica that lags may not have the keys of an earlier move yet. They arrive without a change that `follow` would see.
   await ready(context, context.replicas.kv(source).replica, { signal }, () => what);
+  const hasKeys = context.replicas.kv(source).machine.sizes(move, 1).length > 0;
+  if (hasKeys) await room?.check();
   let isCopied = false;
-  const copies = new Copies(
-    context,
-    async (copy) => {
-      assert(contains(move, copy.key), "Cannot copy a key: it is outside the moving range");
-      assert(!isCopied, "Cannot copy a key: the copy is being verified");
-      await step(context, target, encodeAdopt(move, copy));
-    },
-  );
+  let lastCopyAt = opened.position;
+  const copies = new Copies(context, hasLevel4, async (page) => {
+    assert(page.every(({ key }) => contains(move, key)), "Cannot copy a key: it is outside the moving range");
+    assert(!isCopied, "Cannot copy a key: the copy is being verified");
+    const { position } = await step(context, target, encodeCopies(move, page, hasLevel4));
+    lastCopyAt = latest(lastCopyAt, position);
+  });
+  // Only the first pass yields to clients. Later ones have to outrun them.
+  const beforeCopying: BeforeCopying = async (sizes) => {
+    const need = needOf(context.replicas.kv(source).machine, sizes);
+    await room?.copying(need);
+    await context.movePacer.admit(sizes.length, need.dataBytes, room?.isTargetBusy);
+  };
   const renewed = new RenewalCopier(context, move, copies, signal);
   const idempotency = new IdempotencyCopier(context, source, {
     group: target,
@@ -121,11 +139,15 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     // They cannot follow a move that names no source.
     if (concurrent?.isCommitted && !context.replicas.kv(source).machine.moves.hasHandedOver(move)) {
       MARK: mark?.("move: a recovery has undone the hand-over");
-      await step(context, target, encodeConcurrentStep(opOpen, move, concurrent.settled));
+      lastCopyAt =
+        (await step(context, target, encodeConcurrentStep(opOpen, move, concurrent.settled))).position;
     }
-    const began = await syncRange(context, move, copies, signal);
+    const began = await syncRange(context, move, copies, signal, {
+      isVacant: opened.isVacant,
+      beforeCopying,
+    });
     MARK: mark?.("move: the entries are copied");
-    let before = await follow(context, move, copies, began, signal);
+    let before = !hasKeys ? began : await follow(context, move, copies, began, signal);
     for (let pass = 0; pass < preparingPasses && await verifier?.prepare(); pass++) {
       MARK: mark?.("move: a large range is hashed while in use");
       await renewed.copy();
@@ -135,7 +157,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     await syncKeepAlives(context, move, copies, began, signal);
     await renewed.copy();
     await idempotency.copy();
-    await orderAfter(context, target, source);
+    await orderAfter(context, target, source, lastCopyAt);
     MARK: mark?.("move: about to hand over");
     const handedOver = await step(context, source, handOver!);
     if (handedOver.isDone) return;
@@ -147,16 +169,19 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     // Another replica may have ordered it, and the last idempotency records are read from this one.
     await executedHere(context, source, handedOver.position, [rangeClaim(move)], what);
     // From here on, writers wait.
+    const ordered = optional(
+      orderAfter(context, source, target, context.replicas.kv(source).replica.applied),
+    );
     await Promise.all([
       idempotency.copy(),
       follow(context, move, copies, before, signal),
-      orderAfter(context, source, target),
     ]);
     await syncKeepAlives(context, move, copies, before, signal);
     await renewed.copy();
     isCopied = true;
     MARK: mark?.("move: the last changes are copied");
-    (await verifier?.compare())?.raise(concurrent === undefined || concurrent.isCommitted === true);
+    (await verifier?.compare())?.raise(!isCancellable);
+    await ordered;
   } finally {
     verifier?.close();
     renewed.close();
@@ -190,24 +215,36 @@ export async function clearKeys(
   group: GroupId,
   move: Move & { readonly target?: GroupId; readonly owner?: GroupId | undefined },
 ): Promise<void> {
-  if (move.owner !== undefined) await checkArrived(context, move.owner, move);
-  if (move.target !== undefined) await orderAfter(context, move.target, group);
-  while ((await step(context, group, encodeStep(opClear, move))).more);
+  const { owner, target } = move;
+  const arrivedAt = owner === undefined ? undefined : await checkArrived(context, owner, move);
+  if (target !== undefined) {
+    await orderAfter(context, target, group, owner === target ? arrivedAt : undefined);
+  }
+  while ((await step(context, group, encodeStep(opClear, move))).more) {
+    await context.movePacer.admit(clearedPerCommand, 0);
+  }
 }
 
-/** Copies every entry that differs. Changes after the returned position may be missing. */
+/** Gets the next keys to copy, each with the size of its type and value. */
+type BeforeCopying = (sizes: readonly (readonly [string, number])[]) => Promise<void>;
+
+/** Copies every entry that differs. Changes after the returned position may be missing. `isVacant`: the target has none. */
 async function syncRange(
   context: Context,
   move: KeyMove,
   copies: Copies,
   signal: AbortSignal,
+  { isVacant = false, beforeCopying }: {
+    readonly isVacant?: boolean;
+    readonly beforeCopying?: BeforeCopying;
+  } = {},
 ): Promise<Position> {
   const { replica, machine } = context.replicas.kv(move.source);
   // The target's list must include the copies in flight, or one of a deleted key could stay.
   await copies.settle();
   const began = replica.applied;
   await executed(context, replica, rangeClaim(move), began, { signal }, () => what);
-  const listed = new TargetList(context, move);
+  const listed = new TargetList(context, move, isVacant);
   for (let from = move.from, more = true; more;) {
     checkNotCancelled(signal, what);
     const { applied } = replica;
@@ -215,14 +252,13 @@ async function syncRange(
     more = page.more;
     const end = more ? `${page.entries.at(-1)!.key}\0` : move.to;
     const copied = await listed.takeUpTo(end);
-    for (const entry of page.entries) {
-      const copy = copied.get(entry.key);
-      copied.delete(entry.key);
-      if (
-        copy === undefined || comparePositions(copy.version, entry.version) !== 0 ||
-        copy.deadline !== entry.deadline
-      ) await copyNow(machine, entry.key, copies);
-    }
+    const differing = page.entries.filter(({ key, version, deadline }) => {
+      const copy = copied.get(key);
+      copied.delete(key);
+      return copy === undefined || comparePositions(copy.version, version) !== 0 ||
+        copy.deadline !== deadline;
+    });
+    await copyNow(machine, differing.map(({ key }) => key), copies, beforeCopying);
     for (const key of copied.keys()) {
       MARK: mark?.("move: the target has a copy of a deleted key");
       await copies.add({ key, version: applied, content: null, deadline: null });
@@ -265,7 +301,7 @@ const listCall = peerCall(
   },
 );
 
-/** The entries that the target has of the moving range. A first attempt finds none, and so asks only once. */
+/** The entries that the target has of the moving range. */
 class TargetList {
   readonly #context: Context;
   readonly #move: KeyMove;
@@ -274,10 +310,10 @@ class TargetList {
   /** Where the next page begins; null after the last. */
   #from: string | null;
 
-  constructor(context: Context, move: KeyMove) {
+  constructor(context: Context, move: KeyMove, isVacant: boolean) {
     this.#context = context;
     this.#move = move;
-    this.#from = move.from;
+    this.#from = isVacant ? null : move.from;
   }
 
   /** Returns the entries from the previous `end` to this one. */
@@ -297,10 +333,30 @@ class TargetList {
 }
 
 /** A key that has been deleted in the meantime is skipped, because `follow` copies its deletion. */
-async function copyNow(machine: KvMachine, key: string, copies: Copies): Promise<void> {
-  const entry = await machine.read(key);
-  if (entry === null) return;
-  await copies.add({ key, version: entry.version, content: entry, deadline: entry.deadline ?? null });
+async function copyNow(
+  machine: KvMachine,
+  keys: readonly string[],
+  copies: Copies,
+  beforeCopying?: BeforeCopying,
+): Promise<void> {
+  for (let at = 0; at < keys.length;) {
+    const sizes: [string, number][] = [];
+    for (let bytes = 0; at < keys.length && bytes < readBytesMax; at++) {
+      const [key, size] = [keys[at]!, machine.sizeOf(keys[at]!)];
+      sizes.push([key, Math.max(0, size - keyAt - key.length)]);
+      bytes += size;
+    }
+    await beforeCopying?.(sizes);
+    for (const entry of await Promise.all(sizes.map(([key]) => machine.read(key)))) {
+      if (entry === null) continue;
+      await copies.add({
+        key: entry.key,
+        version: entry.version,
+        content: entry,
+        deadline: entry.deadline ?? null,
+      });
+    }
+  }
 }
 
 /** Copies entries whose TTL was extended, since renewals do not appear in a watch. */
@@ -331,7 +387,7 @@ class RenewalCopier {
     MARK: mark?.("move: the driver has installed a checkpoint", deadlines !== this.#deadlines);
     // The replica has installed a checkpoint from another node in the meantime.
     if (deadlines !== this.#deadlines) await this.#copyAll();
-    else for (const [key] of keys) await copyNow(this.#machine, key, this.#copies);
+    else await copyNow(this.#machine, keys.map(([key]) => key), this.#copies);
     this.#deadlines = deadlines;
     await this.#copies.settle();
   }
@@ -407,6 +463,8 @@ interface Stepped {
   readonly more: boolean;
   /** The move is over in this group. */
   readonly isDone: boolean;
+  /** See `MoveResult`. Earlier releases never report it. */
+  readonly isVacant: boolean;
 }
 
 async function step(context: Context, group: GroupId, bytes: Uint8Array): Promise<Stepped> {
@@ -419,5 +477,6 @@ async function step(context: Context, group: GroupId, bytes: Uint8Array): Promis
   }, false);
   MARK: mark?.("move: overtaken by another attempt", result.kind === "overtaken" && !result.isDone);
   if (result.kind === "overtaken" && !result.isDone) throw overtaken(what);
-  return { position, more: result.kind === "moving" && result.more, isDone: result.kind === "overtaken" };
+  const { more = false, isVacant = false } = result.kind === "moving" ? result : {};
+  return { position, more, isDone: result.kind === "overtaken", isVacant };
 }

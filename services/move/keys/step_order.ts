@@ -24,13 +24,21 @@ const passCall = peerCall(
     passed(context, context.replicas.kv(group).replica, position, options, what),
 );
 
-/** Resolves when new commands of `later` get positions after all that `earlier` has completed. */
-export async function orderAfter(context: Context, earlier: GroupId, later: GroupId): Promise<void> {
+/**
+ * Resolves when new commands of `later` get positions after all that `earlier` has completed. A caller that knows the position
+ * of the last step there saves a round trip.
+ */
+export async function orderAfter(
+  context: Context,
+  earlier: GroupId,
+  later: GroupId,
+  known?: Position,
+): Promise<void> {
   const { orderer, peers } = context;
   // A group that was given up is in no backup.
   if (!hasGroup(orderer.topology, earlier) || !hasGroup(orderer.topology, later)) return;
   // A node's proposals already follow what it has delivered.
   if (learns(orderer, earlier) && learns(orderer, later)) return;
-  const position = await peers.call(latestCall, [earlier], { group: earlier }, { what });
+  const position = known ?? await peers.call(latestCall, [earlier], { group: earlier }, { what });
   await peers.call(passCall, [later], { group: later, position }, { what });
 }

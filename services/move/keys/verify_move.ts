@@ -1,5 +1,6 @@
 /** Compares the entries of a moving range in its source and its target, by count and hash (docs/design/placement.md). */
 import type { GroupId } from "../../../core/ids.ts";
+import type { Position } from "../../../core/position.ts";
 import { readable } from "../../call/blocked.ts";
 import type { Context } from "../../call/context.ts";
 import { checkNotCancelled, MoveMismatch, overtaken, pause } from "../../call/move_steps.ts";
@@ -46,7 +47,10 @@ const digestCall = peerCall(
       if (isTarget && (moves.isOver(move) || moves.check(move) !== null)) throw overtaken(what());
       const next = digests.step(move, from);
       if (next === null || steps === stepsPerCall) {
-        return { next, digest: digests.of(move), mayExpire: moves.sourceOf(move) === null };
+        const digest = digests.of(move);
+        // Every write looks at the tracked ranges, and hundreds of new tenants may be moving.
+        if (machine.sizes(move, 1).length === 0) digests.drop(move);
+        return { next, digest, mayExpire: moves.sourceOf(move) === null };
       }
       from = next;
       await pause(context);
@@ -122,17 +126,22 @@ const arrivedCall = peerCall(
   async (context, { group, move }: Pick<Question, "group" | "move">, options) => {
     const { replica, machine } = context.replicas.kv(group);
     if (!machine.moves.isOver(move)) await ready(context, replica, options, what);
-    return machine.moves.isOver(move);
+    return machine.moves.isOver(move) ? replica.applied : null;
   },
 );
 
-/** Throws `in-progress` if the target has been recovered from a copy that lacks the end of the move. */
+/**
+ * Returns a position that the group had reached at the end of the move; undefined below command level 4. Throws `in-progress`
+ * if the group has been recovered from a copy that lacks that end.
+ */
 export async function checkArrived(
   context: Context,
   group: GroupId,
   { from, to, number, attempt }: Move,
-): Promise<void> {
-  if (!await context.upgraded.supports(4)) return;
+): Promise<Position | undefined> {
+  if (!await context.upgraded.supports(4)) return undefined;
   const question = { group, move: { from, to, number, attempt } };
-  if (!await context.peers.call(arrivedCall, [group], question, { what })) throw overtaken(what());
+  const position = await context.peers.call(arrivedCall, [group], question, { what });
+  if (position === null) throw overtaken(what());
+  return position;
 }

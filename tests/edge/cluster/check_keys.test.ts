@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { kvService } from "../../../services/machines/command.ts";
 import {
   clearedPerCommand,
-  opAdopt,
+  opAdoptPage,
   opClear,
   opHandOver,
   opOpen,
@@ -286,7 +286,7 @@ test.each(["fra", "sin"])("a move to %s that begins during a merge loses nothing
   await stopCopies(cluster);
   await move(cluster, "syd", "sin/t/");
   await recoverWithoutRepair(cluster);
-  const adopt = before(cluster, kvService, opAdopt);
+  const adopt = before(cluster, kvService, opAdoptPage);
   const first = Promise.allSettled([admin.repair()]);
   await adopt;
   await kv.put("sin/t/a", "new");

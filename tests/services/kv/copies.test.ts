@@ -2,16 +2,15 @@
 import { expect, test } from "bun:test";
 import { start } from "../../../core/position.ts";
 import type { Context } from "../../../services/call/context.ts";
-import { Copies } from "../../../services/move/keys/copies.ts";
+import { Copies, pageBytesMax, pageCopiesMax } from "../../../services/move/keys/copies.ts";
 import { defaultServiceLimits as limits } from "../../../services/limits.ts";
-import type { Copy } from "../../../services/machines/kv/moves.ts";
 import { settled } from "../../harness/sequencer.ts";
 
 /** Adds the copies one after another. The test answers those in `sent`. */
-function adding(keys: readonly string[], bytes = new Uint8Array(0)) {
-  const sent: (PromiseWithResolvers<void> & Copy)[] = [];
-  const copies = new Copies({ now: () => 0, limits } as Context, (copy) => {
-    sent.push({ ...copy, ...Promise.withResolvers<void>() });
+function adding(keys: readonly string[], { bytes = new Uint8Array(0), hasPages = false } = {}) {
+  const sent: (PromiseWithResolvers<void> & { keys: string[] })[] = [];
+  const copies = new Copies({ now: () => 0, limits } as Context, hasPages, (page) => {
+    sent.push({ keys: page.map(({ key }) => key), ...Promise.withResolvers<void>() });
     return sent.at(-1)!.promise;
   });
   const run = async (): Promise<void> => {
@@ -20,21 +19,41 @@ function adding(keys: readonly string[], bytes = new Uint8Array(0)) {
     }
     await copies.settle();
   };
-  return { sent, ended: run().then(() => "settled", (error: Error) => error.message) };
+  const pages = () => sent.map(({ keys }) => keys.join(""));
+  return { sent, pages, ended: run().then(() => "settled", (error: Error) => error.message) };
 }
 
+const numbers = (length: number) => Array.from({ length }, (_, n) => `${n}`);
+
 test("a second change of a key waits for the first, and is never sent if that fails", async () => {
-  const { sent, ended } = adding(["a", "b", "a", "b"]);
+  const { sent, pages, ended } = adding(["a", "b", "a", "b"]);
   await settled();
-  expect(sent.map(({ key }) => key)).toEqual(["a", "b"]);
+  expect(pages()).toEqual(["a", "b"]);
   sent[0]!.resolve();
   await settled();
   sent[1]!.reject(new Error("lost"));
-  expect([await ended, sent.map(({ key }) => key)]).toEqual(["lost", ["a", "b", "a"]]);
+  expect([await ended, pages()]).toEqual(["lost", ["a", "b", "a"]]);
+});
+
+test("changes of a key share a page, and a later page with the key waits for it", async () => {
+  const bytes = new Uint8Array(pageBytesMax / 3 - 2);
+  const { sent, pages, ended } = adding([..."abacdefa"], { bytes, hasPages: true });
+  await settled();
+  expect(pages()).toEqual(["aba", "cde"]);
+  sent[0]!.resolve();
+  await settled();
+  for (const page of sent) page.resolve();
+  expect([await ended, pages()]).toEqual(["settled", ["aba", "cde", "fa"]]);
+});
+
+test("a page has a limited number of keys", async () => {
+  const { sent } = adding(numbers(pageCopiesMax + 1), { hasPages: true });
+  await settled();
+  expect(sent.map(({ keys }) => keys.length)).toEqual([pageCopiesMax, 1]);
 });
 
 test("large values in flight stay within the memory limit", async () => {
-  const { sent } = adding(Array.from({ length: 64 }, (_, n) => `${n}`), new Uint8Array(1_000_000));
+  const { sent } = adding(numbers(64), { bytes: new Uint8Array(1_000_000) });
   await settled();
   expect(sent.length).toBe(Math.floor(limits.moveBytes / 1_000_000));
 });

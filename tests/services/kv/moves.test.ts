@@ -18,6 +18,7 @@ import {
 } from "../../../services/machines/kv/moves.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
+import { pageBytesMax } from "../../../services/move/keys/copies.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import type { Services } from "../../../services/services.ts";
 import { failure } from "../../harness/failure.ts";
@@ -500,8 +501,9 @@ test("what was done once under an idempotency key is not done again after the ke
 test("a backup has each key once, at every stage of a move", async () => {
   const all = cluster({ topology: twoGroups, nodes: 1 });
   const [a] = all.services as [Services];
-  const count = 1_000;
-  for (let n = 0; n < count; n++) await a.kv.put(`g${n}`, String(n));
+  const count = 60;
+  // Each value fills a page.
+  for (let n = 0; n < count; n++) await a.kv.put(`g${n}`, new Uint8Array(pageBytesMax / 2));
   const backups: Promise<Backup>[] = [];
   /** Entries that both groups had together. */
   const seen = new Set<number>();
@@ -516,7 +518,8 @@ test("a backup has each key once, at every stage of a move", async () => {
     await a.clearKeys(eu, journey(eu, us));
     isOver = true;
   };
-  const moving = move();
+  const stop = onMark((name) => name.startsWith("move: ") && take());
+  const moving = move().finally(stop);
   while (!isOver) {
     take();
     for (let turn = 0; turn < 50; turn++) await Promise.resolve();

@@ -7,7 +7,7 @@ import { switchKeys } from "../../../edge/cluster/keys.ts";
 import type { Change, Watch } from "../../../services/api.ts";
 import type { KeyMove } from "../../../services/move/keys/mover.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
-import { Arrivals, arrivalsMax } from "../../../services/machines/kv/arrivals.ts";
+import { Arrivals } from "../../../services/machines/kv/arrivals.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
 import {
   clearedPerCommand,
@@ -271,7 +271,8 @@ test("copies do not hide the deadlines of a group's own entries, and are not exa
 });
 
 test("a group with too many arrivals merges the oldest, and keeps the rest through a checkpoint", () => {
-  const [arrivals, restored] = [new Arrivals(), new Arrivals()];
+  const arrivalsMax = 256;
+  const [arrivals, restored] = [new Arrivals(arrivalsMax), new Arrivals()];
   const at = (major: number) => ({ ...origin, major });
   for (let n = 1; n <= arrivalsMax + 1; n++) {
     arrivals.add({ from: `${n}a`, to: `${n}b`, at: at(n), source: eu });

@@ -9,6 +9,7 @@ import { binaryBytes, Reader } from "../../../services/memory/bytes.ts";
 import { Hash } from "../../../services/memory/hash.ts";
 import { withKey } from "../../../services/machines/command.ts";
 import type { IdempotencyRecord } from "../../../services/machines/idempotency/record.ts";
+import { amongKeys, encodeScope, recordsPerSummary } from "../../../services/machines/idempotency/scope.ts";
 import { idempotencyLimits, IdempotencyTable } from "../../../services/machines/idempotency/table.ts";
 
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
@@ -119,4 +120,30 @@ function again(outcomes: typeof kvOutcomes, result: object): object {
 test("an idempotency key costs 17 bytes plus its length on the wire, and nothing if absent", () => {
   const plain = encodePut("user/ada", "", new Uint8Array(100), "always");
   expect(withKey(plain, 0, "a key").byteLength - plain.byteLength).toBe(17 + 5);
+});
+
+test("a move finds the records of its keys and skips most others, through evictions and parked commands", () => {
+  const countMax = 8 * recordsPerSummary;
+  const table = new IdempotencyTable({ countMax, ageMax: Infinity });
+  table.storesScopes = true;
+  const keep = (major: number, key: string) =>
+    table.keep(`${major}`, { fingerprint: "", position: at(major), outcome: "", scope: scopeOf(key) });
+  const scopeOf = (key: string) => encodeScope([{ from: `k${key}`, to: null }]);
+  const only = (key: string) => amongKeys({ from: key, to: `${key}\0` });
+  const having = (key: string, records: Iterable<IdempotencyRecord>) =>
+    [...records].filter(({ scope }) => scope === scopeOf(key)).map(({ position }) => position.major);
+  for (let n = 1; n <= 3 * countMax; n++) {
+    keep(2 * n, `busy/${n % 50}`);
+    if (n % 301 !== 0) continue;
+    expect([...table.from(at(0), only("empty"))].length).toBeLessThanOrEqual(2 * recordsPerSummary);
+    if (n < 1_000) continue;
+    // Its block has a summary by now.
+    keep(2 * (n - 900) + 1, `parked/${n}`);
+    for (const key of [`parked/${n}`, `parked/${n - 301}`, `parked/${n - 903}`, "busy/7"]) {
+      expect(having(key, table.from(at(0), only(key)))).toEqual(having(key, table.from(at(0))));
+    }
+    table.forget(only(`parked/${n - 903}`));
+    expect(having(`parked/${n - 903}`, table.from(at(0)))).toEqual([]);
+    Array.from(table.from(at(0), only("empty")));
+  }
 });

@@ -1,0 +1,97 @@
+/**
+ * Decides whether a node has room for a move, and keeps that room from other moves. Nothing here is stored or replicated: a
+ * driver repeats its reservation while it copies (docs/design/placement.md).
+ */
+import type { Millis } from "../../core/ids.ts";
+
+/** The bytes that a node can still use. */
+export interface FreeBytes {
+  readonly index: number;
+  readonly memory: number;
+  /** Null for a node without a disk, which holds the values in memory. */
+  readonly disk: number | null;
+}
+
+/** What a replica needs for some entries. */
+export interface Need {
+  readonly indexBytes: number;
+  readonly dataBytes: number;
+}
+
+export interface Shortage {
+  readonly of: keyof FreeBytes;
+  readonly neededBytes: number;
+  readonly freeBytes: number;
+  /** The part of the free bytes that other moves will use. */
+  readonly reservedBytes: number;
+}
+
+interface Reservation extends Need {
+  readonly until: Millis;
+  readonly isOver: () => boolean;
+}
+
+const reservationMs: Millis = 10_000;
+/** Copies are also in the journal until it is trimmed. This is about its bound. */
+const journalBytes = 256 << 20;
+
+export class Room {
+  readonly #free: (() => Promise<FreeBytes>) | undefined;
+  readonly #mono: () => Millis;
+  /** By the move's number. */
+  readonly #reserved = new Map<number, Reservation>();
+
+  /** Without `free`, everything fits. */
+  constructor(free: (() => Promise<FreeBytes>) | undefined, mono: () => Millis) {
+    this.#free = free;
+    this.#mono = mono;
+  }
+
+  /** Replaces the move's reservation with one for what it has yet to bring. If that does not fit, it has none. */
+  async reserve(move: number, need: Need, isOver: () => boolean): Promise<Shortage | null> {
+    if (this.#free === undefined) return null;
+    const free = await this.#free();
+    const now = this.#mono();
+    const others = { indexBytes: 0, dataBytes: 0 };
+    for (const [number, one] of this.#reserved) {
+      if (number === move || one.until < now || one.isOver()) this.#reserved.delete(number);
+      else {
+        others.indexBytes += one.indexBytes;
+        others.dataBytes += one.dataBytes;
+      }
+    }
+    const [needed, reserved] = [bytesOf(need, free), bytesOf(others, free)];
+    for (const  of of["index", "memory", "disk"] as const) {
+      const freeBytes = free[of] ?? Infinity;
+      if (needed[of] + reserved[of] < freeBytes) continue;
+      return { of, neededBytes: needed[of], freeBytes: Math.max(0, freeBytes), reservedBytes: reserved[of] };
+    }
+    this.#reserved.set(move, { ...need, until: now + reservationMs, isOver });
+    return null;
+  }
+}
+
+function bytesOf({ indexBytes, dataBytes }: Need, { disk }: FreeBytes): Record<keyof FreeBytes, number> {
+  return {
+    index: indexBytes,
+    memory: indexBytes + (disk === null ? dataBytes : 0),
+    disk: dataBytes + Math.min(dataBytes, journalBytes),
+  };
+}
+
+/** Completes "Cannot move …: ". */
+export function shortageText(node: string, { of, neededBytes, freeBytes, reservedBytes }: Shortage): string {
+  const resource = { index: "memory for its key index", memory: "memory", disk: "disk space" }[of];
+  const remedy = of === "disk"
+    ? "Give that node a larger disk"
+    : "Give that node more memory (node.memoryMb)";
+  return `node ${node} needs ${mebibytes(neededBytes)} more of ${resource}, and has ${
+    mebibytes(freeBytes)
+  } free${
+    reservedBytes === 0 ? "" : `, of which other moves need ${mebibytes(reservedBytes)}`
+  }. ${remedy}, delete data there, or move fewer keys`;
+}
+
+function mebibytes(bytes: number): string {
+  return `${(bytes / 2 ** 20).toFixed(1)} MiB`;
+}
