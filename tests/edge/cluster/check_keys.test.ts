@@ -4,6 +4,7 @@ import { kvService } from "../../../services/machines/command.ts";
 import {
   clearedPerCommand,
   opAdoptPage,
+  opCancel,
   opClear,
   opHandOver,
   opOpen,
@@ -102,11 +103,14 @@ test("copies that missed a cancel take the keys back, and discard theirs", async
   await using cluster = await startLagging();
   const { admin } = cluster.node("fra");
   await fill(cluster, "sin/t/");
-  const [handOver, reclaim] = [opHandOver, opReclaim].map((op) => before(cluster, kvService, op));
+  const [handOver, cancel, reclaim] = [opHandOver, opCancel, opReclaim].map((op) =>
+    before(cluster, kvService, op)
+  );
   await admin.moveKeys("syd", { prefix: "sin/t/" });
   await handOver;
   await admin.cancelMoves("syd", { prefix: "sin/t/" });
   (await handOver!)();
+  (await cancel!)();
   await reclaim;
   await stopCopies(cluster);
   (await reclaim!)();
