@@ -35,6 +35,7 @@ const subjects: readonly Subject[] = [
   subjectOf("Keys, watches and locks", "keys", ["services/api/kv.ts", "services/api/revert.ts"]),
   subjectOf("Transactions", "transactions", ["services/api/txn.ts"]),
   subjectOf("Logs and queues", "logs", ["services/api/log.ts", "services/api/queue.ts"]),
+  subjectOf("Tenants", "tenants", ["services/api/placement.ts"]),
   subjectOf("Administration and status", "admin", [
     "edge/admin/api.ts",
     "edge/admin/types/arguments.ts",
@@ -77,6 +78,7 @@ const handles: Readonly<Record<string, string>> = {
   Transaction: "tx",
   Log: "log",
   Consumer: "consumer",
+  Placement: "carillon",
   Admin: "admin",
 };
 

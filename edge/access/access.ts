@@ -289,6 +289,7 @@ function backends(
     audit,
     samples,
     checkBackups: node.checkBackups,
+    supports: carillon.supports,
     ...cluster && { cluster },
   };
   return callerBackends(data, sources, policy);

@@ -159,7 +159,7 @@ export class Authenticator {
     }
     if (current === credential || needs.length === 0) return null;
     const rights = new Rights(
-      claims === null ? current.grants : grantsOfSubject(current.grants, claims.subject),
+      claims === null ? current.grants : grantsOfSubject(current.grants, claims.subject, claims.values),
       caller.rights.atAdapter,
     );
     const missing = needs.find((need) => !rights.allows(need));

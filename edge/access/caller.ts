@@ -8,6 +8,7 @@ import {
   rootName,
 } from "../security/credentials/record.ts";
 import { sha256 } from "../security/credentials/secret.ts";
+import type { ClaimValues } from "../security/credentials/subjects.ts";
 import { adminGrants, Rights } from "./rights.ts";
 
 export interface Caller {
@@ -27,6 +28,7 @@ export interface Caller {
 /** What a verified JWT says. */
 export interface Claims {
   readonly subject: string;
+  readonly values?: ClaimValues;
   readonly issuedAtMs: number;
   readonly expiresAtMs: number;
   /** The issuer's grants for this subject (`grantsOfSubject`), possibly narrowed by the JWT. */

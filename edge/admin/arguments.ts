@@ -217,6 +217,10 @@ export const IssuerTerms = fields({
     listUpTo(issuerKeysMax, unchecked<string | object>("string | object")),
     "Instead of `jwks`: public keys. Each is a JWK, a JWKS, the JSON text of either, or a PEM key or certificate.",
   ),
+  claims: optional(
+    unchecked<Readonly<Record<string, string>>>("Readonly<Record<string, string>>"),
+    'With `{ org: "org_id" }`, `{org}` in a grant stands for the claim `org_id`. Dots separate the names of nested claims.',
+  ),
   ...TokenTerms.entries,
 });
 

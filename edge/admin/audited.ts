@@ -43,9 +43,14 @@ const descriptionsAt = (nowMs: () => number): {
   importCredentials: (credentials, options) => {
     const parsed = parseCredentials(credentials);
     const grants = parsed.length === 1 ? grantsText(parsed[0]!.grants) : undefined;
-    const { iss, aud, jwks } = parsed.length === 1 && parsed[0]!.issuer || {};
+    const { iss, aud, jwks, claims } = parsed.length === 1 && parsed[0]!.issuer || {};
     // A query may contain a secret.
-    const issuer = { iss, aud, jwks: jwks?.replace(/\?.*/s, "") };
+    const issuer = {
+      iss,
+      aud,
+      jwks: jwks?.replace(/\?.*/s, ""),
+      claims: claims && Object.entries(claims).map((pair) => pair.join(":")),
+    };
     const details = { existing: options?.existing, count: parsed.length, ...issuer, grants };
     return [parsed.map(({ name }) => name).join(), details];
   },

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Now } from "../../core/ids.ts";
 import { effectsOf } from "../../services/call/effects.ts";
+import type { Services } from "../../services/services.ts";
 import { clusterMs, type NodeHealth, timeAt } from "../health/health.ts";
 import { unixMillis } from "../runtime.ts";
 import { add, type CredentialChange, remove, revokeSubject } from "../security/credentials/changes.ts";
@@ -22,6 +23,8 @@ export interface CredentialSources {
   readonly tokens: { readonly none: boolean };
   readonly now: () => Now;
   readonly health?: NodeHealth;
+  /** Whether all nodes have a command level. If absent, they have. */
+  readonly supports?: Services["supports"] | undefined;
 }
 
 /** Validates the terms of a new token, and turns `validMs` into a time. */
@@ -81,7 +84,7 @@ export async function revokeCredential(
 }
 
 async function store(
-  { credentials, tokens }: CredentialSources,
+  { credentials, tokens, supports }: CredentialSources,
   added: readonly Credential[],
   change: CredentialChange,
   options: ChangeOptions,
@@ -95,6 +98,18 @@ async function store(
     );
   }
   for (const { name } of added) checkNotConfigured(credentials, name, "add", "use another name");
+  // An earlier release would take `place` for the right to read, and a placeholder for one prefix of all subjects.
+  const newer = added.find(({ grants, issuer }) =>
+    issuer?.claims !== undefined || grants.some(({ rights }) => rights.some((right) => right === "place"))
+  );
+  if (newer !== undefined && await supports?.(4) === false) {
+    throw new CarillonError(
+      "joining",
+      `Cannot add credential "${newer.name}": the right place and claims in grants need all nodes to be upgraded. ` +
+        "Nothing was changed; try: carillon status",
+      { retryable: true, retryAfterMs: 1_000 },
+    );
+  }
   await credentials.change(change, {
     signal: options.signal,
     dryRun: options.dryRun,

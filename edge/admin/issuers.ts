@@ -25,7 +25,11 @@ export async function createIssuer(
 
 async function credentialOf(name: string, given: IssuerTerms, nowMs: number): Promise<IssuerCredential> {
   const place = `credential "${parseName(name)}"`;
-  const { iss, aud, jwks, keys, algorithms, maxLifetimeMs, ...rest } = parse(IssuerTerms, given, place);
+  const { iss, aud, jwks, keys, algorithms, maxLifetimeMs, claims, ...rest } = parse(
+    IssuerTerms,
+    given,
+    place,
+  );
   const terms = withExpiry(rest, nowMs, place);
   const read = keys && await Promise.all(keys.map((key, at) => readPublicKeys(key, `${place}, keys[${at}]`)));
   const issuer = {
@@ -35,6 +39,7 @@ async function credentialOf(name: string, given: IssuerTerms, nowMs: number): Pr
     maxLifetimeMs: maxLifetimeMs ?? defaultLifetimeMs,
     jwks: jwks === undefined && keys === undefined ? discoveryUrl(iss) : jwks,
     keys: read?.flat(),
+    claims,
   };
   return parseCredential({ name, issuer, ...terms }) as IssuerCredential;
 }

@@ -8,6 +8,7 @@ import { issuerCommands } from "./commands/issuers.ts";
 import { kvCommands } from "./commands/kv.ts";
 import { logCommands, multicastCommands } from "./commands/log.ts";
 import { nodeCommands } from "./commands/nodes.ts";
+import { placementCommands } from "./commands/placement.ts";
 import { queueCommands } from "./commands/queue.ts";
 import { rolloutCommands } from "./commands/rollout.ts";
 import { shellCommands } from "./commands/shell.ts";
@@ -27,6 +28,7 @@ export const commands: readonly Command[] = [
   ...backupCommands,
   ...inspectCommands,
   ...clusterCommands,
+  ...placementCommands,
   ...upgradeCommands,
   ...tokenCommands,
   ...issuerCommands,

@@ -9,7 +9,7 @@ export const families: readonly (readonly [title: string, names: readonly string
   ["Start", ["dev", "demo", "init", "cert", "start", "deploy", "rollout"]],
   ["Data", ["kv", "lock", "log", "queue", "txn", "multicast", "backup", "etcd"]],
   ["Inspect", ["status", "links", "doctor", "events", "config", "journal", "version"]],
-  ["Operate", ["nodes", "regions", "global", "groups", "keys", "recover", "upgrade"]],
+  ["Operate", ["nodes", "regions", "global", "groups", "keys", "place", "locate", "recover", "upgrade"]],
   ["Access", ["token", "issuer", "audit"]],
   ["Shell", ["completion"]],
 ];

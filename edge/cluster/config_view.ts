@@ -112,7 +112,10 @@ const progress = {
   cancellable: flag,
   job: maybe(count, "The `number` of the job that has started it."),
   blockedBy: about(texts, "Groups without a quorum that its next step needs."),
-  description: about(text, "One sentence. It is also in `pending`, unless it describes a blocked cleanup."),
+  description: about(
+    text,
+    "One sentence. It is also in `pending`, unless it describes a blocked cleanup, or its job has one there.",
+  ),
 };
 
 const endsHistory = maybe(flag, "Present if the keys leave a region, so that their history ends.");
@@ -145,6 +148,7 @@ export type FailedMove = Static<typeof FailedMove>;
 export const FailedMove = object({
   kind: one("keys", "logs"),
   number: about(count, "As in `moves` or `logMoves`."),
+  job: maybe(count, "The job that was cancelled with it."),
   message: text,
 });
 

@@ -6,7 +6,7 @@ import { assert } from "../../core/assert.ts";
 import { compareKeys, differenceOf, indexFrom, overlapsAny } from "../../core/key_ranges.ts";
 import { allGroups, type GroupSpec, nextGroupOf } from "../../core/topology.ts";
 import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "./document.ts";
-import { overlap } from "./ranges.ts";
+import { contains, isBefore, overlap } from "./ranges.ts";
 
 /** Checks only what has changed, so that a flaw in a stored document does not prevent its repair. */
 export function assertChange(before: ClusterDocument, after: ClusterDocument): void {
@@ -26,6 +26,7 @@ export function assertChange(before: ClusterDocument, after: ClusterDocument): v
   }
   assertStages(movesOf(before), movesOf(after));
   assertStages(before.logMoves ?? [], after.logMoves ?? []);
+  assertJobs(before, after);
   const active = movesOf(after).filter(isActive);
   for (const move of active.filter(({ number }) => number > (before.moves ?? 0))) {
     holds(active.every((other) => other === move || !overlap(move, other)), "two moves would overlap");
@@ -72,6 +73,30 @@ function assertStages(before: readonly MoveProgress[], after: readonly MoveProgr
     holds(
       old.stage !== "committed" || stage === "committed" || source !== old.source || target !== old.target,
       `move ${number} would be cancelled after its commit`,
+    );
+  }
+}
+
+/** A job's cursor only advances, so it ends. It moves only the keys that it was asked for. */
+function assertJobs(before: ClusterDocument, after: ClusterDocument): void {
+  const { moveJobs = [] } = after;
+  if (moveJobs === before.moveJobs && after.moves === before.moves) return;
+  const unchanged = new Set(before.moveJobs);
+  for (const { id, next, target } of moveJobs.filter((job) => !unchanged.has(job))) {
+    const old = before.moveJobs?.find((job) => job.id === id);
+    holds(old !== undefined || id > (before.moveJobsStarted ?? 0), `job ${id} would begin again`);
+    holds(
+      old === undefined ||
+        old.target === target &&
+          (next === undefined || old.next !== undefined && isBefore(old.next, next, true)),
+      `job ${id} would go back`,
+    );
+  }
+  for (const move of movesOf(after).filter(({ number, job }) => job && number > (before.moves ?? 0))) {
+    const job = moveJobs.find(({ id }) => id === move.job);
+    holds(
+      job?.target === move.target && contains(job, move) && move.source === (job.source ?? move.source),
+      `job ${move.job} would start a move that it was not asked for`,
     );
   }
 }

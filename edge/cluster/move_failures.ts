@@ -14,7 +14,12 @@ export function failMove({ number }: KeyMove, reason: string): Change {
     const move = moveIn(document, number);
     if (move?.stage !== "copying") return document;
     const message = messageOf(document, move, rangeText(move), reason, "the keys");
-    return withFailure(withCancelled(document, [move]), { kind: "keys", number, message });
+    return withFailure(withCancelled(document, [move]), {
+      kind: "keys",
+      number,
+      ...move.job !== undefined && { job: move.job },
+      message,
+    });
   };
 }
 

@@ -28,12 +28,14 @@ export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
     const moving = active.filter((move) => move.job === id);
     const target = groupName(document, job.target);
     const source = job.source === undefined ? undefined : groupName(document, job.source);
+    const left = sourcesLeft(document, job).map((group) => group.id);
+    const hasMore = left.length > 0 || moving.length === 0;
     // Other moves may have split or merged its ranges since it began.
-    const ranges = next === undefined ? started : Math.max(job.ranges, started + 1);
+    const ranges = next === undefined ? started : Math.max(job.ranges, started + (hasMore ? 1 : 0));
     const moved = started - moving.length;
     const endsHistory = [
       ...moving.map((move) => move.source),
-      ...sourcesLeft(document, job).map(({ id }) => id),
+      ...left,
     ]
       .some((group) => leavesRegion(document, group, job.target));
     const keys = `${rangeText(job)}${source === undefined ? "" : ` in group ${source}`}`;
@@ -57,16 +59,22 @@ export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
   });
 }
 
-/** The sentences of the moves and jobs that are worth waiting for. */
+/** The sentences of the moves and jobs that are worth waiting for. A job of several ranges speaks for its moves. */
 export function pendingMoves(
   { moves = [], logMoves = [], moveJobs = [] }: Pick<ClusterConfig, "moves" | "logMoves" | "moveJobs">,
 ): string[] {
-  const all = [...moves, ...logMoves];
-  const busy = new Set(all.filter(({ state }) => state === "moving").map(({ job }) => job));
-  const jobs = moveJobs.filter(({ number, ranges, moved }) =>
-    !busy.has(number) || ranges > 1 && moved < ranges
+  const busy = new Set(
+    [...moves, ...logMoves].filter(({ state }) => state === "moving").map(({ job }) => job),
   );
-  return [...jobs, ...all.filter(isPending)].map(({ description }) => description);
+  const moving = new Set(moves.filter(({ state }) => state === "moving").map(({ job }) => job));
+  const jobs = moveJobs.filter(({ number, ranges, moved }) =>
+    moved === ranges ? !busy.has(number) : ranges > 1 || !moving.has(number)
+  );
+  const large = new Set<number | undefined>(
+    jobs.filter(({ ranges }) => ranges > 1).map(({ number }) => number),
+  );
+  const others = moves.filter(({ job, blockedBy }) => !large.has(job) || blockedBy.length > 0);
+  return [...jobs, ...[...others, ...logMoves].filter(isPending)].map(({ description }) => description);
 }
 
 export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogMoveStatus[] {

@@ -282,7 +282,12 @@ export class LocalNode implements LocalCarillon, Placement {
   get admin(): Admin {
     if (this.#admin !== null) return this.#admin;
     const root = { name: rootName, grants: adminGrants };
-    const access = { tokens: this.#tokens, credentials: this.#credentials, audit: this.#audit };
+    const access = {
+      tokens: this.#tokens,
+      credentials: this.#credentials,
+      audit: this.#audit,
+      supports: this.#services.supports,
+    };
     return this.#admin = embeddedAdmin(
       audited(localAdmin({ ...this.#parts(), ...access, events: this.#events }, root), this.#audit, root),
       inProcessAdmin(

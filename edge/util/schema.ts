@@ -184,6 +184,11 @@ export const text = rule("a string", wellFormed);
 export const textOrNull = rule("a string or null", v.nullable(wellFormed));
 export const nonEmpty = rule("a non-empty string", wellFormed, (value) => value !== "");
 export const texts = list(text);
+/** An object whose fields have any names. */
+export const textsByName: Schema<Readonly<Record<string, string>>> = withKeywords(
+  v.record(v.string(), text, "it must be an object"),
+  { title: "Readonly<Record<string, string>>" },
+);
 export const flag: Schema<boolean> = v.boolean("it must be true or false");
 export const number: Schema<number> = v.number();
 export const count: Schema<number> = v.pipe(v.number(), v.integer(), v.minValue(0));

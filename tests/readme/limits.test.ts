@@ -148,7 +148,9 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Cluster, node or group name": () => [1 + find("core/", /const nameRule = .*\{0,(\d+)\}/)],
   "Node or group id": () => [find("core/", /id < 1 \|\| id > ([\d_]+)/)],
   "Acceptors": () => [constant("edge/", "metaAcceptorsMax")],
-  "Unfinished key moves": () => [constant("edge/", "openMovesMax")],
+  "Unfinished key moves": () => [constant("edge/", "openMovesMax"), constant("edge/", "movesPerJob")],
+  "Unfinished jobs, such as calls of `place`":
+    () => [constant("edge/", "moveJobsMax"), constant("edge/cluster/", "queuedMax")],
   "Unfinished log moves": () => [constant("edge/", "logMovesMax"), constant("services/", "logsPerBatch")],
   "Slow requests in the log": () =>
     ["slowBurst", "slowIntervalMs", "slowRequestsMax"].map((name) => constant("edge/", name)),

@@ -3,7 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { fromBase64 } from "../../../services/memory/text.ts";
 import type { Fields } from "../../security/credentials/fields.ts";
 import { clockToleranceMs, type Issuer } from "../../security/credentials/issuer.ts";
-import { subjectLengthMax } from "../../security/credentials/subjects.ts";
+import { type ClaimValues, claimValues, subjectLengthMax } from "../../security/credentials/subjects.ts";
 
 export const jwtLengthMax = 8_192;
 /** Providers sign other things with the same keys, such as logout tokens, and mark them with other types (RFC 8725). */
@@ -18,6 +18,7 @@ export interface Jwt {
 
 export interface CheckedClaims {
   readonly subject: string;
+  readonly values: ClaimValues;
   readonly issuedAtMs: number;
   readonly expiresAtMs: number;
 }
@@ -92,7 +93,7 @@ export function checkClaims({ header, payload }: Jwt, issuer: Issuer, nowMs: num
         `shorten it at the provider, or repeat "carillon issuer create" with: --replace --max-lifetime ${hours}h`,
     );
   }
-  return { subject, issuedAtMs, expiresAtMs };
+  return { subject, values: claimValues(payload, issuer.claims), issuedAtMs, expiresAtMs };
 }
 
 function timeIn(payload: Fields, claim: string): number {

@@ -281,8 +281,10 @@ async function isSigned({ token, source }: Candidate, key: PublicKey): Promise<b
 function callerFor(token: string, verified: Verified): Caller {
   const { source: { credential }, claims, allow, caller } = verified;
   if (caller?.credential === credential) return caller;
-  const granted = grantsOfSubject(credential.grants, claims.subject);
-  const grants = allow === null ? granted : narrow(granted, grantsOfSubject(allow, claims.subject));
+  const granted = grantsOfSubject(credential.grants, claims.subject, claims.values);
+  const grants = allow === null
+    ? granted
+    : narrow(granted, grantsOfSubject(allow, claims.subject, claims.values));
   return verified.caller = callerOf(token, credential, {
     ...claims,
     grants,

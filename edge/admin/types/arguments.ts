@@ -157,6 +157,11 @@ export interface IssuerTerms {
   readonly jwks?: string | undefined;
   /** Instead of `jwks`: public keys. Each is a JWK, a JWKS, the JSON text of either, or a PEM key or certificate. */
   readonly keys?: readonly (string | object)[] | undefined;
+  /**
+   * With `{ org: "org_id" }`, `{org}` in a grant stands for the claim `org_id`. Dots separate the names of nested
+   * claims.
+   */
+  readonly claims?: Readonly<Record<string, string>> | undefined;
   readonly grants: readonly Grant[];
   /** Unix milliseconds, by each node's own clock. Default: never. */
   readonly expiresAtMs?: number | undefined;

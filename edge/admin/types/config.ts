@@ -115,7 +115,7 @@ export interface MoveStatus {
   readonly job?: number;
   /** Groups without a quorum that its next step needs. */
   readonly blockedBy: readonly string[];
-  /** One sentence. It is also in `pending`, unless it describes a blocked cleanup. */
+  /** One sentence. It is also in `pending`, unless it describes a blocked cleanup, or its job has one there. */
   readonly description: string;
   /** Present if the keys leave a region, so that their history ends. */
   readonly endsHistory?: boolean;
@@ -153,7 +153,7 @@ export interface LogMoveStatus {
   readonly job?: number;
   /** Groups without a quorum that its next step needs. */
   readonly blockedBy: readonly string[];
-  /** One sentence. It is also in `pending`, unless it describes a blocked cleanup. */
+  /** One sentence. It is also in `pending`, unless it describes a blocked cleanup, or its job has one there. */
   readonly description: string;
 }
 
@@ -161,6 +161,8 @@ export interface FailedMove {
   readonly kind: "keys" | "logs";
   /** As in `moves` or `logMoves`. */
   readonly number: number;
+  /** The job that was cancelled with it. */
+  readonly job?: number;
   readonly message: string;
 }
 

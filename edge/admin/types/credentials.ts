@@ -36,6 +36,8 @@ export interface Issuer {
   readonly jwks?: string;
   /** Instead of `jwks`: public JWKs. */
   readonly keys?: readonly PublicKey[];
+  /** Placeholders for its grants besides `{sub}`, and the claim that each stands for. */
+  readonly claims?: Readonly<Record<string, string>>;
 }
 
 export interface PublicKey {

@@ -25,12 +25,14 @@ export async function create(call: Call): Promise<number> {
       "it needs either --jwks or --public-key, unless --iss is the URL of an OpenID Connect provider",
     );
   }
+  const claims = claimsOf(call);
   const terms = {
     iss: required("iss"),
     aud: required("aud"),
     algorithms: call.text("algorithms")?.split(",").map((name) => name.trim()),
     maxLifetimeMs: call.duration("max-lifetime", { minMs: 1_000, maxMs: jwtLifetimeMsMax }),
-    ...termsOf(call),
+    claims,
+    ...termsOf(call, claims),
   };
   const keys: PublicKey[] = [];
   for (const path of files) keys.push(...await keysIn(call, path));
@@ -72,6 +74,17 @@ export function list(call: Call): Promise<number> {
     }
     return exits.fine;
   });
+}
+
+/** Parses `NAME` and `NAME=CLAIM`. */
+function claimsOf(call: Call): Record<string, string> | undefined {
+  const pairs = call.all("claim").map((text) => {
+    const [name, ...rest] = text.split("=") as [string];
+    return [name, rest.length === 0 ? name : rest.join("=")] as const;
+  });
+  const claims = Object.fromEntries(pairs);
+  if (Object.keys(claims).length < pairs.length) call.fail("each --claim needs a name of its own");
+  return pairs.length === 0 ? undefined : claims;
 }
 
 function withAdvice(error: unknown): never {

@@ -8,12 +8,13 @@ import { literalWarnings } from "../../security/credentials/subjects.ts";
 /** The values of `termFlags`. `validMs` is relative, so that the node's clock decides when it ends. */
 export function termsOf(
   call: Call,
+  claims?: Readonly<Record<string, string>>,
 ): Omit<CredentialTerms, "expiresAtMs"> & { readonly validMs: number | undefined } {
   const grants = grantsOf(call);
   if (grants.length === 0) {
     call.fail("it needs --read-only, or at least one of --keys, --logs, --groups and --cluster");
   }
-  for (const warning of literalWarnings({ name: call.operands[0]!, grants })) {
+  for (const warning of literalWarnings({ name: call.operands[0]!, grants, issuer: { claims } })) {
     void call.output.note(`${call.output.paint("yellow", "!", "stderr")} ${warning}`);
   }
   return {

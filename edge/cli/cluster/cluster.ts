@@ -1,7 +1,7 @@
 /** carillon nodes … and carillon groups …: show and change the cluster's members and roles. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, ChangeOptions, ClusterConfig, GroupUpdate } from "../../admin/api.ts";
-import { isPending } from "../../cluster/move_status.ts";
+import { pendingMoves } from "../../cluster/move_status.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -21,7 +21,7 @@ import {
 
 /** The poll interval and the timeout while waiting for a change to complete. */
 export const askMs = 300;
-const withinMs = 120_000;
+export const withinMs = 120_000;
 
 export function nodes(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
@@ -179,7 +179,7 @@ export function change(
       await warnOfPolicies(call, config, before);
       return exits.fine;
     }
-    const end = call.clock.mono() + withinMs;
+    let end = call.clock.mono() + withinMs;
     const asked = config;
     const failure = (): Outcome | null => moveFailed(config, asked, awaited(asked, asked));
     // The node that responds next may not have seen the change yet.
@@ -189,6 +189,10 @@ export function change(
       for (let told = ""; isUnderWay() && call.clock.mono() < end;) {
         const state = awaited(config, asked).join("; ") || told;
         if (state !== told && output.format === "text") await output.note(`… ${state}`);
+        // A job of many ranges may take longer, as long as it advances.
+        if (state !== told && config.moveJobs?.some(({ description }) => state.includes(description))) {
+          end = call.clock.mono() + withinMs;
+        }
         told = state;
         await sleep(call.clock, askMs);
         config = await carillon.admin.config(timeoutOf(call)).catch(() => askOthers(call, config));
@@ -235,19 +239,30 @@ export async function warnOfPolicies(
   }
 }
 
+export function warnOfHistory({ output }: Call): Promise<void> {
+  const text =
+    "This move ends the history of the keys: reads with --at and kv revert will not reach before it";
+  return output.note(`${output.paint("yellow", "!", "stderr")} ${text}`);
+}
+
 /** A move may be stuck for as long as a region is down. */
-export function pendingButMoves({ pending, moves = [], logMoves = [] }: ClusterConfig): readonly string[] {
-  return pending.filter((sentence) =>
-    [...moves, ...logMoves].every(({ description }) => description !== sentence)
-  );
+export function pendingButMoves(
+  { pending, moves = [], logMoves = [], moveJobs = [] }: ClusterConfig,
+): readonly string[] {
+  const moving = new Set([...moves, ...logMoves, ...moveJobs].map(({ description }) => description));
+  return pending.filter((sentence) => !moving.has(sentence));
 }
 
 /** What is pending, but of the moves only those from and to this group. */
 export function pendingWithMoves(config: ClusterConfig, group: string | undefined): readonly string[] {
-  const own = [...config.moves ?? [], ...config.logMoves ?? []].filter((move) =>
-    (move.source === group || move.target === group) && isPending(move)
-  );
-  return [...new Set([...pendingButMoves(config), ...own.map(({ description }) => description)])];
+  const isOwn = (move: { readonly source?: string; readonly target: string }): boolean =>
+    group !== undefined && (move.source === group || move.target === group);
+  const own = pendingMoves({
+    moves: config.moves?.filter(isOwn) ?? [],
+    logMoves: config.logMoves?.filter(isOwn) ?? [],
+    moveJobs: config.moveJobs?.filter(isOwn) ?? [],
+  });
+  return [...new Set([...pendingButMoves(config), ...own])];
 }
 
 /** The node that received the change may be the one that leaves. */

@@ -5,8 +5,8 @@
 import type { KeyRange } from "../../../core/topology.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
 import { rangeText } from "../../cluster/keys.ts";
-import { contains } from "../../cluster/ranges.ts";
-import type { MoveStatus } from "../../cluster/config_view.ts";
+import { contains, overlap } from "../../cluster/ranges.ts";
+import type { MoveJobStatus, MoveStatus } from "../../cluster/config_view.ts";
 import { isPending } from "../../cluster/move_status.ts";
 import { quote } from "../../cluster/refusals.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
@@ -97,8 +97,12 @@ export function groupRemoved(name: string, done: string): Judge {
 export function keysMoved(range: KeyRange, group: string): Judge {
   return (now, asked) => {
     const outcome = owning(now, range, group, `The keys now belong to group ${group}`);
-    return "done" in outcome && asked.moves?.length ? { ...outcome, note: erasureNote } : outcome;
+    return "done" in outcome && endsHistory(asked, range) ? { ...outcome, note: erasureNote } : outcome;
   };
+}
+
+export function endsHistory({ moves = [], moveJobs = [] }: ClusterConfig, range: KeyRange): boolean {
+  return [...moves, ...moveJobs].some((move) => move.endsHistory && overlap(move, range));
 }
 
 /** Null unless a move that the command waits for has failed, and been cleaned up. `awaited`: sentences of `asked`. */
@@ -107,7 +111,11 @@ export function moveFailed(
   asked: ClusterConfig,
   awaited: readonly string[],
 ): Outcome | null {
-  const failure = now.failedMoves?.find(({ kind, number }) => {
+  const failure = now.failedMoves?.find(({ kind, number, job }) => {
+    const own = asked.moveJobs?.find((one) => one.number === job);
+    if (own !== undefined && awaited.includes(own.description)) {
+      return !now.moves?.some((move) => move.job === job && isPending(move));
+    }
     const [before, left] = [asked, now].map(({ moves, logMoves }) =>
       (kind === "keys" ? moves : logMoves)?.find((move) => move.number === number)
     );
@@ -116,13 +124,28 @@ export function moveFailed(
   return failure === undefined ? null : { failed: failure.message };
 }
 
-export function movesCancelled(group: string, isOwn: IsOwn): Judge {
+/** `jobs`: those to the group before the command. */
+export function movesCancelled(group: string, isOwn: IsOwn, jobs: readonly MoveJobStatus[]): Judge {
   return (now, asked) => {
-    const lines = (asked.moves ?? []).filter((move) => isOwn(move, asked)).map((move) => {
+    const ended = jobs.filter((job) => !asked.moveJobs?.some(({ number }) => number === job.number));
+    const whole = ended.filter(({ number, ranges }) =>
+      ranges > 1 || !asked.moves?.some(({ job }) => job === number)
+    );
+    const own = (asked.moves ?? []).filter((move) =>
+      isOwn(move, asked) && !whole.some(({ number }) => number === move.job)
+    );
+    const lines = own.map((move) => {
       const [lost] = now.moves?.find(({ number }) => number === move.number)?.blockedBy ?? [];
       const rest = lost === undefined ? "" : `; the cleanup follows when group ${lost} has a quorum again`;
       return `Cancelled the move: ${rangeText(move)} stay in group ${move.source}${rest}`;
     });
+    for (const job of whole) {
+      lines.push(
+        `Cancelled the move of ${
+          rangeText(job)
+        }. The ranges that had finished copying stay in group ${job.target}`,
+      );
+    }
     return {
       done: lines.join("\n") ||
         `None of these keys are moving to group ${group}; carillon keys ls shows where they are`,

@@ -3,12 +3,13 @@ import type { KeyRange } from "../../../core/topology.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { overlap } from "../../cluster/ranges.ts";
 import { storedRange } from "../../protocols/facades/deno/keys.ts";
-import type { ClusterConfig, LogMoveStatus, MoveRange, MoveStatus } from "../../admin/api.ts";
-import { isPending } from "../../cluster/move_status.ts";
+import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveRange, MoveStatus } from "../../admin/api.ts";
+import { isPending, pendingMoves } from "../../cluster/move_status.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
-import { change, type Submit } from "./cluster.ts";
+import { change, type Submit, warnOfHistory } from "./cluster.ts";
 import {
+  endsHistory,
   type IsOwn,
   type Judge,
   keysMerged,
@@ -32,7 +33,9 @@ export function keys(call: Call): Promise<number> {
         ["FROM", "BEFORE", "GROUP"],
         ranges.map(({ from, to, group }) => [from === "" ? null : from, to, group]),
       );
-      const moving = [...config.moves ?? [], ...config.logMoves ?? []].map(({ description }) => description);
+      const moving = [...config.moves ?? [], ...config.logMoves ?? []].filter((move) => !isPending(move)).map(
+        ({ description }) => description,
+      );
       for (const sentence of new Set([...config.pending, ...moving])) {
         await call.output.note(`… ${sentence}`);
       }
@@ -49,7 +52,11 @@ export function moveKeys(call: Call): Promise<number> {
     prefix === undefined ? [] : logMovesTo(config, group, { prefix });
   return changeKeys(
     call,
-    (admin, options) => admin.moveKeys(group, askedRange(call), options),
+    async (admin, options) => {
+      const planned = await admin.moveKeys(group, askedRange(call), { ...options, dryRun: true });
+      if (endsHistory(planned, range)) await warnOfHistory(call);
+      return options.dryRun ? planned : await admin.moveKeys(group, askedRange(call), options);
+    },
     async (now, asked) => {
       const keys = keysMoved(range, group)(now, asked);
       if ("failed" in keys || logsOf(asked).length === 0) return keys;
@@ -58,18 +65,20 @@ export function moveKeys(call: Call): Promise<number> {
     },
     (move) => overlap(move, range),
     logsOf,
+    (config) => jobsTo(config, group, range).filter(({ from, to }) => from === range.from && to === range.to),
   );
 }
 
-export function cancelMoves(call: Call): Promise<number> {
+export async function cancelMoves(call: Call): Promise<number> {
   const [group] = call.operands as [string];
   const range = rangeOf(call);
   const isOwn: IsOwn = (move, config) =>
     move.state === "cancelled" && move.target === groupCalled(config, group) && overlap(move, range);
-  return changeKeys(
+  const before = await withNode(call, ({ admin }) => admin.config(timeoutOf(call)));
+  return await changeKeys(
     call,
     (admin, options) => admin.cancelMoves(group, askedRange(call), options),
-    movesCancelled(group, isOwn),
+    movesCancelled(group, isOwn, jobsTo(before, group, range).filter(({ moved, ranges }) => moved < ranges)),
     isOwn,
   );
 }
@@ -96,26 +105,38 @@ function changeKeys(
   judge: (...configs: Parameters<Judge>) => Outcome | Promise<Outcome>,
   isOwn: IsOwn,
   logsOf: (config: ClusterConfig) => readonly LogMoveStatus[] = () => [],
+  jobsOf: (config: ClusterConfig) => readonly MoveJobStatus[] = () => [],
 ): Promise<number> {
   const awaited = (now: ClusterConfig, asked: ClusterConfig): readonly string[] => {
     const { moves, pending } = now;
     // An earlier release has one move at a time.
     if (moves === undefined || asked.moves === undefined) return pending;
     const numbers = asked.moves.filter((move) => isOwn(move, asked)).map(({ number }) => number);
-    return moves.filter((move) => numbers.includes(move.number) && isPending(move)).map(({ description }) =>
-      description
-    ).concat(pendingAmong(now, logsOf(asked)));
+    const jobs: (number | undefined)[] = jobsOf(asked).map(({ number }) => number);
+    const own = pendingMoves({
+      moves: moves.filter(({ number, job }) => numbers.includes(number) || jobs.includes(job)),
+      logMoves: now.logMoves?.filter(({ job }) => jobs.includes(job)) ?? [],
+      moveJobs: now.moveJobs?.filter(({ number }) => jobs.includes(number)) ?? [],
+    });
+    return [...new Set([...own, ...pendingAmong(now, logsOf(asked))])];
   };
   const show = async ({ output }: Call, config: ClusterConfig): Promise<void> => {
-    const sentences =
-      config.moves?.filter((move) => isOwn(move, config)).map(({ description }) => description) ??
-        config.pending;
+    const moves = config.moves?.filter((move) => isOwn(move, config));
+    const jobs = jobsOf(config).filter(({ ranges }) => ranges > 1 || ranges > 0 && moves?.length === 0);
+    const sentences = (jobs.length > 0 ? jobs : moves)?.map(({ description }) => description) ??
+      config.pending;
     for (const sentence of sentences.length > 0 ? sentences : ["no keys have to move"]) {
       await output.line(sentence);
     }
     for (const { description } of logsOf(config)) await output.line(description);
   };
   return change(call, submit, judge, show, awaited);
+}
+
+function jobsTo(config: ClusterConfig, group: string, range: KeyRange): readonly MoveJobStatus[] {
+  return (config.moveJobs ?? []).filter((job) =>
+    job.target === groupCalled(config, group) && overlap(job, range)
+  );
 }
 
 function having(key: string): (move: MoveStatus) => boolean {

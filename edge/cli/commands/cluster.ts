@@ -313,7 +313,7 @@ export const clusterCommands: readonly Command[] = [
   },
   {
     words: ["keys", "move"],
-    summary: "move a key range to another group, without downtime",
+    summary: "move keys from any groups to another one, without downtime",
     operands: [{ name: "GROUP", help: "the target group or region" }],
     flags: [
       {
@@ -354,7 +354,7 @@ export const clusterCommands: readonly Command[] = [
     client: true,
     examples: ["keys cancel asia --dry-run", "keys cancel asia --from asia/ --before asia0"],
     notes: [
-      "A move is cancelled as a whole. It cannot be cancelled after its final copy, because the target group may already be accepting writes.",
+      "A move is cancelled as a whole, and so is the job that has started it. It cannot be cancelled after its final copy, because the target group may already be accepting writes. The ranges that a job has moved stay there.",
     ],
     run: async (call) => (await import("../cluster/key_ranges.ts")).cancelMoves(call),
   },

@@ -23,6 +23,12 @@ export const issuerCommands: readonly Command[] = [
       },
       { name: "algorithms", value: "NAME,…", help: "such as ES256 (default: all public-key algorithms)" },
       { name: "max-lifetime", value: "TIME", help: "the longest time from iat to exp (default: 1h)" },
+      {
+        name: "claim",
+        value: "NAME[=CLAIM]",
+        many: true,
+        help: "lets {NAME} in grants stand for this claim, such as org=org_id",
+      },
       ...termFlags,
       { name: "replace", help: "replace a credential of this name" },
       { name: "dry-run", help: "show the result without changing anything" },
@@ -31,10 +37,12 @@ export const issuerCommands: readonly Command[] = [
     examples: [
       "issuer create web --iss https://id.example --aud carillon --keys 'user/{sub}/*=write'",
       "issuer create app --public-key app.pem --iss app --aud carillon --logs 'inbox.{sub}.*=read' --rate 20",
+      "issuer create teams --iss https://id.example --aud teams --claim org=org_id --keys 'tenant/{org}/*=write,place'",
     ],
     notes: [
       '{sub} stands for the subject of a JWT. "/" must follow it in keys, "." or "/" in logs, and "." in groups. --rate and ' +
       "--streams apply to each subject.",
+      "The same holds for the placeholders of --claim. A JWT does not get a grant whose claim is missing, empty, not a string, or contains the separator.",
       "To remove an issuer: carillon token revoke NAME. To sign one user out, add --subject SUB, which also refuses their new JWTs for 30 s.",
     ],
     run: async (call) => (await import("../access/issuers.ts")).create(call),

@@ -4,7 +4,12 @@ import type { Command, Flag } from "../command.ts";
 /** What a credential allows. */
 export const termFlags: readonly Flag[] = [
   { name: "read-only", help: "read all keys and logs, listen to all groups, and observe the cluster" },
-  { name: "keys", value: "KEYS=RIGHTS", many: true, help: "a key or PREFIX*, with read or write" },
+  {
+    name: "keys",
+    value: "KEYS=RIGHTS",
+    many: true,
+    help: "a key or PREFIX*, with any of read, write, place",
+  },
   {
     name: "logs",
     value: "LOGS=RIGHTS",

@@ -27,6 +27,9 @@ export type Grant =
   | { readonly kind: "groups"; readonly rights: RightsOf<"groups"> } & Names
   | { readonly kind: "cluster"; readonly rights: RightsOf<"cluster"> };
 
+/** What may be a placeholder, such as `{sub}`; see subjects.ts. */
+export const placeholders: RegExp = /\{(\w+)\}/g;
+
 export const grantsMax = 100;
 /** No key is longer. */
 const nameLengthMax = 2_048;
@@ -70,8 +73,14 @@ function checkNames(kind: GrantKind, name: string | undefined, prefix: string | 
     reject('it needs either a name or a prefix; the prefix "" matches everything');
   }
   if (name === "") reject("its name is empty; * matches everything");
+  // Only the whole credential tells which placeholders there are.
+  checkCharacters(kind, text, text.replace(placeholders, ""));
+}
+
+/** Rejects the name or prefix of a grant if no log or group can contain this `part` of it. */
+export function checkCharacters(kind: GrantKind, text: string, part: string): void {
   const [rule, slash] = kind === "logs" ? [/^[\w./-]*$/, '"/", '] : [/^[\w.-]*$/, ""];
-  if (kind !== "keys" && !rule.test(text.replaceAll("{sub}", ""))) {
+  if (kind !== "keys" && !rule.test(part)) {
     reject(`names of ${kind} consist of letters, digits, ${slash}"_", "." and "-", unlike ${shown(text)}`);
   }
 }

@@ -8,6 +8,7 @@ import {
   reject,
   type Schema,
   type Static,
+  textsByName,
 } from "../../util/schema.ts";
 import { fields, listUpTo, shown, textUpTo } from "./fields.ts";
 import { algorithmsOf, asymmetricAlgorithms, PublicKey } from "./public_key.ts";
@@ -44,6 +45,30 @@ export const jwksUrl = refined(textUpTo(textLengthMax), (text) => {
   return url.href;
 });
 
+const claimsMax = 8;
+
+/** Sorted by placeholder, so that equal issuers have equal JSON. */
+const claims = refined(
+  textsByName,
+  (given): Readonly<Record<string, string>> => {
+    const entries = Object.entries(given).sort(([a], [b]) => a < b ? -1 : 1);
+    if (entries.length > claimsMax) reject(`it has more than ${claimsMax} placeholders`);
+    for (const [name, claim] of entries) {
+      if (!/^[A-Za-z]\w{0,39}$/.test(name) || name === "sub") {
+        reject(
+          `a placeholder takes 1 to 40 letters, digits and "_", starts with a letter, and is not "sub", unlike ${
+            shown(name)
+          }; write NAME=CLAIM`,
+        );
+      }
+      if (claim === "" || claim.length > textLengthMax) {
+        reject(`{${name}} needs the name of a claim`);
+      }
+    }
+    return Object.fromEntries(entries);
+  },
+);
+
 const settings = fields({
   iss: claim("iss"),
   aud: claim("aud"),
@@ -51,6 +76,7 @@ const settings = fields({
   maxLifetimeMs: about(integer(1_000, jwtLifetimeMsMax), "The longest time from `iat` to `exp`."),
   jwks: maybe(jwksUrl, "The URL of a JWKS, or of a discovery document that names one."),
   keys: maybe(keys, "Instead of `jwks`: public JWKs."),
+  claims: maybe(claims, "Placeholders for its grants besides `{sub}`, and the claim that each stands for."),
 });
 
 export type Issuer = Static<typeof Issuer>;

@@ -54,7 +54,7 @@ export interface TokenCredential extends CredentialTerms {
   readonly issuer?: undefined;
 }
 
-/** Accepts the JWTs of an identity provider. Its grants may contain `{sub}`. */
+/** Accepts the JWTs of an identity provider. Its grants may contain `{sub}`, and the placeholders of `issuer.claims`. */
 export interface IssuerCredential extends CredentialTerms {
   readonly name: string;
   readonly issuer: Issuer;
@@ -81,7 +81,7 @@ export const Credential: Schema<Credential> = refined(
   ({ revokedSubjects, ...credential }) => {
     const { hash, issuer, grants } = credential;
     if (grants.length === 0) reject("it needs at least one grant");
-    checkPlaceholders(grants, issuer !== undefined);
+    checkPlaceholders(grants, issuer !== undefined, issuer?.claims);
     if (issuer !== undefined) {
       if (hash !== undefined) reject("it has both a hash and an issuer");
       return { ...credential, ...revokedSubjects?.length && { revokedSubjects } } as IssuerCredential;

@@ -1,61 +1,108 @@
-/** `{sub}` in the grants of an issuer. A separator that no subject contains keeps `ada` out of `adam/` and `ada/x/`. */
+/**
+ * `{sub}` and the other placeholders in the grants of an issuer. A separator that no value contains keeps `ada` out of
+ * `adam/` and `ada/x/`.
+ */
 import { reject } from "../../util/schema.ts";
-import { shown } from "./fields.ts";
-import type { Grant } from "./grants.ts";
+import { type Fields, shown } from "./fields.ts";
+import { checkCharacters, type Grant, placeholders } from "./grants.ts";
 
-const placeholder = "{sub}";
 export const subjectLengthMax = 255;
 
+/** By placeholder: the claim that it stands for. */
+type ClaimNames = Readonly<Record<string, string>>;
+/** By placeholder: the value of its claim in one JWT, or null if that cannot be used. */
+export type ClaimValues = ReadonlyMap<string, string | null>;
+
 /** Rejects a grant with which one subject could reach the data of another. */
-export function checkPlaceholders(grants: readonly Grant[], isIssuer: boolean): void {
+export function checkPlaceholders(
+  grants: readonly Grant[],
+  isIssuer: boolean,
+  claims: ClaimNames = {},
+): void {
   for (const grant of grants) {
     if (grant.kind === "cluster") continue;
     const text = grant.name ?? grant.prefix;
-    const rests = text.split(placeholder).slice(1);
-    if (rests.length === 0) continue;
-    if (!isIssuer) {
-      reject(`${shown(text)} contains {sub}, which only the grants of an issuer can use`);
-    }
-    const separator = grant.kind === "keys" ? "/" : ".";
-    // The name of a log cannot end with it: the dead-letter log of `ada` would be the log of `ada-failed`.
-    const mayEnd = grant.kind === "keys" && grant.name !== undefined;
-    const isSeparated = (rest: string, index: number): boolean =>
-      rest.startsWith(separator) || grant.kind === "logs" && rest.startsWith("/") ||
-      mayEnd && rest === "" && index === rests.length - 1;
-    if (!rests.every(isSeparated)) {
+    for (const { 0: placeholder, 1: name, index } of text.matchAll(placeholders)) {
+      if (!isKnown(name!, claims)) {
+        checkCharacters(grant.kind, text, placeholder);
+        continue;
+      }
+      if (!isIssuer) reject(`${shown(text)} contains {sub}, which only the grants of an issuer can use`);
+      const rest = text.slice(index + placeholder.length);
+      const separator = grant.kind === "keys" ? "/" : ".";
+      // The name of a log cannot end with it: the dead-letter log of `ada` would be the log of `ada-failed`.
+      const mayEnd = grant.kind === "keys" && grant.name !== undefined;
+      if (
+        rest.startsWith(separator) || grant.kind === "logs" && rest.startsWith("/") || mayEnd && rest === ""
+      ) continue;
       reject(
-        `in ${shown(text)}, "${separator}" must follow {sub}, or one subject could reach another's data`,
+        `in ${
+          shown(text)
+        }, "${separator}" must follow ${placeholder}, or one subject could reach another's data`,
       );
     }
   }
 }
 
-/** A subject's own grants. Those whose separator the subject contains are omitted. */
-export function grantsOfSubject(grants: readonly Grant[], subject: string): readonly Grant[] {
+/** A claim's name is that of a member of the payload, or else a path through nested objects, such as `o.id`. */
+export function claimValues(payload: Fields, claims: ClaimNames = {}): ClaimValues {
+  const member = (object: unknown, name: string): unknown =>
+    typeof object === "object" && object !== null && !Array.isArray(object) && Object.hasOwn(object, name)
+      ? (object as Fields)[name]
+      : undefined;
+  return new Map(
+    Object.entries(claims).map(([name, claim]) => {
+      const value = Object.hasOwn(payload, claim) ? payload[claim] : claim.split(".").reduce(member, payload);
+      return [name, typeof value === "string" && value.length <= subjectLengthMax ? value : null];
+    }),
+  );
+}
+
+/** The grants of one JWT. Those are omitted for which it lacks a value, or has one that contains the separator. */
+export function grantsOfSubject(
+  grants: readonly Grant[],
+  subject: string,
+  values?: ClaimValues,
+): readonly Grant[] {
   return grants.flatMap((grant): Grant[] => {
     if (grant.kind === "cluster") return [grant];
     const field = grant.name === undefined ? "prefix" : "name";
-    const parts = grant[field]!.split(placeholder);
-    if (parts.length === 1) return [grant];
     const fits = grant.kind === "keys" ? /^[^/\p{Surrogate}]+$/u : /^[\w-]+$/;
-    return fits.test(subject) ? [{ ...grant, [field]: parts.join(subject) }] : [];
+    let isGranted = true;
+    // One pass, so that a value that looks like a placeholder stays as it is.
+    const text = grant[field]!.replace(placeholders, (placeholder, name: string) => {
+      const value = name === "sub" ? subject : values?.get(name);
+      if (value === undefined) return placeholder;
+      isGranted &&= value !== null && fits.test(value);
+      return value ?? "";
+    });
+    return !isGranted ? [] : [text === grant[field] ? grant : { ...grant, [field]: text }];
   });
+}
+
+function isKnown(name: string, claims: ClaimNames): boolean {
+  return name === "sub" || Object.hasOwn(claims, name);
 }
 
 /** Warns of grants that look like templates or patterns. They are valid, because a key may contain any character. */
 export function literalWarnings(
-  { name, grants }: { readonly name: string; readonly grants: readonly Grant[] },
+  { name, grants, issuer }: {
+    readonly name: string;
+    readonly grants: readonly Grant[];
+    readonly issuer?: { readonly claims?: ClaimNames | undefined } | undefined;
+  },
 ): string[] {
+  const known = ["sub", ...Object.keys(issuer?.claims ?? {})].map((one) => `{${one}}`);
   return grants.flatMap((grant) => {
     if (grant.kind !== "keys") return [];
     const text = grant.name ?? grant.prefix;
-    const literal = text.match(/\$?\{+[^{}]*\}+|\*/g)?.find((part) => part !== placeholder);
+    const literal = text.match(/\$?\{+[^{}]*\}+|\*/g)?.find((part) => !known.includes(part));
     if (literal === undefined) return [];
     const why = literal === "*"
       ? "a prefix covers all keys that begin with it, and needs no wildcard"
-      : "the only placeholder is exactly {sub}, in the grants of an issuer";
+      : "the only placeholders are exactly {sub} and those that --claim defines, in the grants of an issuer";
     return [
-      `credential "${name}" takes ${shown(literal.replace(placeholder, "…"))} in ${
+      `credential "${name}" takes ${shown(literal.replace("{sub}", "…"))} in ${
         shown(text)
       } literally: ${why}`,
     ];

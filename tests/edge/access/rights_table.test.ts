@@ -95,6 +95,9 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
     "append log l",
   ],
 
+  ["place", (s) => s.place("p/", "main"), "place p/..p0"],
+  ["locate", (s) => s.locate("p/"), "locate p/..p0"],
+
   ["commands", (s) => s.commands(["main"]), "admin cluster"],
   ["backup", async (s) => (await s.backup()).close(), "admin cluster"],
   ["status", (s) => s.status(), "observe cluster"],

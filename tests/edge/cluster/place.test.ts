@@ -2,7 +2,9 @@
 import { expect, test } from "bun:test";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import type { CarillonWithAdmin, Placement } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 import { nodesIn } from "./regional.ts";
@@ -19,7 +21,31 @@ async function start(): Promise<Cluster> {
   return cluster;
 }
 
-const failure = (call: Promise<unknown>) => call.then(() => null, (error) => error);
+async function refusesBadArguments(carillon: CarillonWithAdmin & Placement): Promise<void> {
+  const messages = [];
+  for (
+    const call of [
+      () => carillon.place("", "sin"),
+      () => carillon.place(undefined as never, "sin"),
+      () => carillon.place("t/\ud800", "sin"),
+      () => carillon.place("t/", "syd"),
+      () => carillon.place("t/", "sin", { dryrun: true } as never),
+      () => carillon.place("t/", "sin", { keepHistory: true }),
+      () => carillon.place("etcd/k", "sin"),
+    ]
+  ) {
+    const { code, outcome, message } = await failure(call());
+    expect([code, outcome]).toEqual(["bad-request", "none"]);
+    messages.push(message);
+  }
+  expect(messages.slice(3)).toEqual([
+    'Cannot place "t/" in "syd": "syd" cannot be the home of a prefix; the choices are fra, iad, sin. Nothing was changed; try: carillon regions ls',
+    expect.stringContaining('did you mean "dryRun"'),
+    expect.stringContaining("would end their history"),
+    expect.stringContaining("must stay in one group"),
+  ]);
+  expect((await carillon.admin.config()).version).toBe(0);
+}
 
 for (const flavour of ["embedded", "client"]) {
   const handle = async (cluster: Cluster) => flavour === "client" ? await cluster.client(2) : cluster.node(2);
@@ -49,9 +75,10 @@ for (const flavour of ["embedded", "client"]) {
       .toEqual(["iad", "sin", "fra", "sin"].map((region) => `place t/42/ region=${region}`));
   });
 
-  test(`${flavour}: a timeout says that the move continues, and a cancellation ends the wait`, async () => {
+  test(`${flavour}: bad arguments are refused, a timeout says that the move continues, and a cancellation ends the wait`, async () => {
     await using cluster = await start();
     const carillon = await handle(cluster);
+    await refusesBadArguments(carillon);
     await carillon.place("t/1/", "iad");
     const heal = cluster.partition([3]);
     expect(await failure(carillon.place("t/2/", "sin", { timeoutMs: 3_000 }))).toMatchObject({
@@ -72,34 +99,6 @@ for (const flavour of ["embedded", "client"]) {
     });
     heal();
     expect(await other).toMatchObject(sin!);
-  });
-
-  test(`${flavour}: bad arguments are refused, and nothing moves`, async () => {
-    await using cluster = await start();
-    const carillon = await handle(cluster);
-    const messages = [];
-    for (
-      const call of [
-        () => carillon.place("", "sin"),
-        () => carillon.place(undefined as never, "sin"),
-        () => carillon.place("t/\ud800", "sin"),
-        () => carillon.place("t/", "syd"),
-        () => carillon.place("t/", "sin", { dryrun: true } as never),
-        () => carillon.place("t/", "sin", { keepHistory: true }),
-        () => carillon.place("etcd/k", "sin"),
-      ]
-    ) {
-      const { code, outcome, message } = await failure(call());
-      expect([code, outcome]).toEqual(["bad-request", "none"]);
-      messages.push(message);
-    }
-    expect(messages.slice(3)).toEqual([
-      'Cannot place "t/" in "syd": "syd" cannot be the home of a prefix; the choices are fra, iad, sin. Nothing was changed; try: carillon regions ls',
-      expect.stringContaining('did you mean "dryRun"'),
-      expect.stringContaining("would end their history"),
-      expect.stringContaining("must stay in one group"),
-    ]);
-    expect((await carillon.admin.config()).version).toBe(0);
   });
 }
 
