@@ -256,6 +256,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     feeds,
     sources: new Sources(),
     remaps: new Set(),
+    onLogPlaced: new Set(),
     running: new Set(),
   };
   const kinds = kindsOf(options, context.times);

@@ -81,9 +81,14 @@ function assertStages(before: readonly MoveProgress[], after: readonly MoveProgr
 function assertJobs(before: ClusterDocument, after: ClusterDocument): void {
   const { moveJobs = [] } = after;
   if (moveJobs === before.moveJobs && after.moves === before.moves) return;
-  const unchanged = new Set(before.moveJobs);
-  for (const { id, next, target } of moveJobs.filter((job) => !unchanged.has(job))) {
-    const old = before.moveJobs?.find((job) => job.id === id);
+  const olds = before.moveJobs ?? [];
+  let at = 0;
+  for (const job of moveJobs) {
+    const { id, next, target } = job;
+    // Both lists are sorted by id.
+    while (at < olds.length && olds[at]!.id < id) at++;
+    const old = olds[at]?.id === id ? olds[at] : undefined;
+    if (old === job) continue;
     holds(old !== undefined || id > (before.moveJobsStarted ?? 0), `job ${id} would begin again`);
     holds(
       old === undefined ||

@@ -18,7 +18,8 @@ import { checkCanVote, groupNamed, namesOf, nodeNamed, quote, quoted, refuse } f
 
 const nameRule = /^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$/;
 const moveInProgress = "other keys are still moving; retry when that move is complete";
-export const openMovesMax = 256;
+/** A move between regions takes about 2 s even without keys, so this bounds the rate of `place`. */
+export const openMovesMax = 512;
 
 export interface NewGroup {
   readonly acceptors: readonly string[];

@@ -98,18 +98,18 @@ export function advanceJobs(document: ClusterDocument): ClusterDocument {
   const { moveJobs = [], groups } = document;
   if (moveJobs.length === 0) return document;
   const progress = progressOfJobs(document);
-  const exists = (id: GroupId): boolean => groups.some((group) => group.id === id);
+  const ids = new Set(groups.map(({ id }) => id));
   let next = document;
   const left: MoveJob[] = [];
   for (let job of moveJobs) {
-    const { open = 0, isCancelled, hasLostLogs, isBusy } = progress.get(job.id) ?? {};
-    if (isCancelled || !exists(job.target) || !exists(job.source ?? job.target)) {
+    const { open, isCancelled, hasLostLogs, isBusy } = progress.get(job.id) ?? idle;
+    if (isCancelled || !ids.has(job.target) || job.source !== undefined && !ids.has(job.source)) {
       MARK: mark?.("job: cancelled");
       continue;
     }
     if (hasLostLogs && job.logs !== undefined) job = without(job, "logs");
     const { started } = job;
-    if (job.next !== undefined) [next, job] = advanced(next, job, left, open);
+    if (job.next !== undefined && hasRoom(next, open)) [next, job] = advanced(next, job, left, open);
     MARK: mark?.("job: starts further moves", started > 0 && job.started > started);
     if (job.next !== undefined || job.logs !== undefined || isBusy || job.started > started) left.push(job);
   }
@@ -229,12 +229,11 @@ function advanced(
   earlier: readonly MoveJob[],
   open: number,
 ): [ClusterDocument, MoveJob] {
-  const hasRoom = (): boolean => open < movesPerJob && movesOf(document).length < openMovesMax;
-  if (!hasRoom() || earlier.some((one) => one.target !== job.target && precedes(one, job))) {
-    MARK: mark?.("job: waits for an earlier one", hasRoom());
+  if (earlier.some((one) => one.target !== job.target && precedes(one, job))) {
+    MARK: mark?.("job: waits for an earlier one");
     return [document, job];
   }
-  for (; job.next !== undefined && hasRoom(); open++) {
+  for (; job.next !== undefined && hasRoom(document, open); open++) {
     const rest = { from: job.next, to: job.to };
     const [first] = sourcesLeft(document, job).map((source) => ({
       ...firstWithin(source.keys, rest)!,
@@ -257,6 +256,10 @@ function advanced(
     job = to === job.to ? without(job, "next") : { ...job, next: to! };
   }
   return [document, job];
+}
+
+function hasRoom(document: ClusterDocument, open: number): boolean {
+  return open < movesPerJob && movesOf(document).length < openMovesMax;
 }
 
 /** Whether later jobs for these keys wait for this one. One that empties a group takes what is still there. */
@@ -282,12 +285,15 @@ interface Progress {
   hasLostLogs: boolean;
 }
 
+const idle: Readonly<Progress> = { open: 0, isBusy: false, isCancelled: false, hasLostLogs: false };
+
 /** By job. Those without open moves are absent. */
-export function progressOfJobs(document: ClusterDocument): ReadonlyMap<number, Readonly<Progress>> {
+function progressOfJobs(document: ClusterDocument): ReadonlyMap<number, Readonly<Progress>> {
   const all = new Map<number, Progress>();
   const of = (job: number): Progress => {
-    if (!all.has(job)) all.set(job, { open: 0, isBusy: false, isCancelled: false, hasLostLogs: false });
-    return all.get(job)!;
+    let progress = all.get(job);
+    if (progress === undefined) all.set(job, progress = { ...idle });
+    return progress;
   };
   for (const move of movesOf(document)) {
     if (move.job === undefined) continue;

@@ -3,14 +3,15 @@
  * other keys.
  */
 import type { GroupId } from "../../core/ids.ts";
-import { covers, overlapsAny } from "../../core/key_ranges.ts";
+import { covers, overlapsAny, ownerOf } from "../../core/key_ranges.ts";
+import { mark } from "../../core/mark.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { Home, Located, Placed } from "../../services/api.ts";
 import { leavesRegion } from "../../services/call/residency.ts";
 import { selectionsOverlap } from "../../services/log/selection.ts";
 import { etcdKeys } from "../../services/machines/kv/etcd_layout.ts";
 import { type ClusterDocument, isActive, movesOf } from "./document.ts";
-import { canMoveLogs } from "./log_moves.ts";
+import { canMoveLogs, logsMustWait, startLogMoves } from "./log_moves.ts";
 import { type MoveRequest, sourcesOf } from "./move_jobs.ts";
 import { prefixRange } from "./prefixes.ts";
 import { contains, overlap } from "./ranges.ts";
@@ -87,6 +88,20 @@ export function locationOf(document: ClusterDocument, prefix: string, logHomes: 
     hasGlobalData: homes.length < groups.length,
     movingTo: next === undefined ? null : homeOf(document, next).region,
   };
+}
+
+/**
+ * Lets a new log follow its key, if that has left the log's group. Returns null while other moves are in the way.
+ * See `PrefixPlacer.checkNewLog`.
+ */
+export function withLogAtKey(document: ClusterDocument, name: string, home: GroupId): ClusterDocument | null {
+  const owner = ownerOf(document.groups, name);
+  // Jobs need command level 4, and so nodes of earlier releases see no move that nobody has asked for.
+  if (document.moveJobsStarted === undefined || owner === undefined || owner.id === home) return document;
+  if (!canMoveLogs(document, home, owner.id)) return document;
+  if (logsMustWait(document, { name }, [home], owner.id)) return null;
+  MARK: mark?.("job: has missed a new log");
+  return startLogMoves({ name }, [home], owner.name)(document);
 }
 
 /** The targets of the unfinished moves and jobs of these keys, in the order in which they get them. */

@@ -3,6 +3,7 @@ import { CarillonError, restated } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { Located, LocateOptions, Placed, PlaceOptions, ReadOptions } from "../../services/api.ts";
+import { sleep } from "../../services/call/activities.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { Effects, effectsOf } from "../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
@@ -11,10 +12,13 @@ import { parseBound } from "../../services/machines/keys.ts";
 import type { ConfigStore } from "./config_store.ts";
 import { type ClusterDocument, initialDocument } from "./document.ts";
 import { jobFor, queueJob } from "./move_jobs.ts";
-import { locationOf, planPlacement } from "./prefix_homes.ts";
+import { locationOf, planPlacement, withLogAtKey } from "./prefix_homes.ts";
 import { quote } from "./refusals.ts";
 
 const placeTimeoutMs = 30_000;
+/** How often the group of a new log is checked, while that fails or other moves are in the way. */
+const checksMax = 60;
+const checkRetryMs = 1_000;
 
 export interface PlacerOptions {
   readonly configStore: Pick<ConfigStore, "change" | "current" | "document" | "newest">;
@@ -49,7 +53,7 @@ export class PrefixPlacer {
   /** Fails each call in progress. */
   readonly #onClose = new Set<() => void>();
   #adopted: ClusterDocument | null;
-  #isClosed = false;
+  readonly #closing = new AbortController();
 
   constructor(options: PlacerOptions) {
     this.#options = options;
@@ -57,7 +61,7 @@ export class PrefixPlacer {
   }
 
   close(): void {
-    this.#isClosed = true;
+    this.#closing.abort();
     for (const fail of this.#onClose) fail();
   }
 
@@ -116,6 +120,30 @@ export class PrefixPlacer {
       });
       return locationOf(document, prefix, homes);
     });
+  }
+
+  /**
+   * Call this after creating a log in the group that had the key of its name. A job that moves the key reads the catalog
+   * after the key has moved, and this reads the key's owner after the log is in the catalog. So one of them sees the other.
+   */
+  async checkNewLog(name: string, home: GroupId): Promise<void> {
+    const { configStore, topology, after } = this.#options;
+    const { signal } = this.#closing;
+    for (let tries = 0; tries < checksMax && topology.groups.length > 1 && !signal.aborted; tries++) {
+      try {
+        const seen = await configStore.current(signal);
+        let next = withLogAtKey(seen, name, home);
+        if (next !== null && next !== seen) {
+          await configStore.change((current) => (next = withLogAtKey(current, name, home)) ?? current, {
+            signal,
+          });
+        }
+        if (next !== null) return;
+      } catch (error) {
+        if (!(error instanceof CarillonError)) throw error;
+      }
+      await sleep(after, checkRetryMs, signal);
+    }
   }
 
   /** The configuration, and the groups that have logs with the prefix. */
@@ -179,7 +207,7 @@ export class PrefixPlacer {
         this.#onClose.delete(onClose);
         signal?.removeEventListener("abort", onAbort);
       };
-      if (this.#isClosed) return onClose();
+      if (this.#closing.signal.aborted) return onClose();
       if (signal?.aborted) return onAbort();
       this.#onClose.add(onClose);
       signal?.addEventListener("abort", onAbort);

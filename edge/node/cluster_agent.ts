@@ -179,6 +179,7 @@ export class ClusterAgent {
     });
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
+    services.context.onLogPlaced.add((name, home) => void this.#placer?.checkNewLog(name, home));
     this.#configStore?.start();
     this.#diskRegistry?.start();
     this.#reconciler?.wake();

@@ -1,5 +1,5 @@
 /** The state that all services of a node share. */
-import type { Micros, Millis } from "../../core/ids.ts";
+import type { GroupId, Micros, Millis } from "../../core/ids.ts";
 import type { Times } from "../../core/timekeeper.ts";
 import type { Activities } from "./activities.ts";
 import type { Anywhere } from "./anywhere.ts";
@@ -55,6 +55,8 @@ export interface Context {
   readonly feeds: Set<Endable>;
   /** Called when keys may have moved to another group. */
   readonly remaps: Set<() => void>;
+  /** Called when this node has created a log in the group that had the key of its name. */
+  readonly onLogPlaced: Set<(name: string, home: GroupId) => void>;
   /** Pending writes that have an idempotency key, as "group key". */
   readonly running: Set<string>;
 }

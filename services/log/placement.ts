@@ -10,8 +10,12 @@ import { partitionsOf } from "../call/partitions.ts";
  */
 export function defaultGroup(context: Context, name: string): GroupId {
   const { topology } = context.orderer;
-  const [owner] = name.includes("/") ? partitionsOf(topology).within(name, `${name}\0`, false) : [];
+  const [owner] = isPlacedLikeKey(name) ? partitionsOf(topology).within(name, `${name}\0`, false) : [];
   return owner?.group ?? nearest(context);
+}
+
+export function isPlacedLikeKey(name: string): boolean {
+  return name.includes("/");
 }
 
 /** A group in which this node is an acceptor, since the writers are probably here; preferably one with a coordinator. */

@@ -18,7 +18,7 @@ import { unreachableGroup } from "../../replica/replicas.ts";
 import { type Found, isLost, knownLog, withoutConsistency } from "../../log/find.ts";
 import { tombstoneOffset } from "../../machines/log/tombstone.ts";
 import { parseOffset } from "../../log/offsets.ts";
-import { defaultGroup } from "../../log/placement.ts";
+import { defaultGroup, isPlacedLikeKey } from "../../log/placement.ts";
 import { retainCreated, retentionOf } from "../../log/retain.ts";
 import { relocated } from "./relocation.ts";
 import { Logs } from "../../log/logs.ts";
@@ -57,6 +57,10 @@ export async function createLog(
   checkConsumers(context, consumers);
   const result = await listedElsewhere(context, name, home, what, options) ??
     await logs.list(name, home, what, options);
+  const isNew = result.kind === "found" && result.created;
+  if (isNew && options?.group === undefined && isPlacedLikeKey(name)) {
+    for (const listener of context.onLogPlaced) listener(name, home);
+  }
   const stored = storedName(name, result.generation);
   const now = knownLog(context, name);
   const listed = now?.name === stored && now.home === result.home ? now : { name: stored, home: result.home };
@@ -64,7 +68,6 @@ export async function createLog(
   // Only a replica knows whether the log still exists.
   if (context.peers.isReady && !context.replicas.logs.has(result.home)) context.replicas.log(result.home);
   const there = context.replicas.logs.get(result.home);
-  const isNew = result.kind === "found" && result.created;
   if (!isNew && there !== undefined) {
     await ready(context, there.replica, rest, what);
     if (there.machine.isDeleted(listed.name)) {

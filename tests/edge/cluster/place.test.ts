@@ -153,3 +153,22 @@ test("a tenant without logs starts no log move, but one that is created during t
   await placing;
   expect((await carillon.logs()).map(({ group }) => group)).toEqual(["sin"]);
 });
+
+test(
+  "a log follows its prefix although its creator learns of the move only after the job has ended",
+  reaching(["job: has missed a new log"], async () => {
+    const regions = [{ name: "fra" }, { name: "sin" }];
+    await using cluster = await Cluster.start(
+      withMeta(parseCluster({ nodes: nodesIn({ fra: 3, sin: 1 }), regions })),
+    );
+    await cluster.settled();
+    await cluster.node(1).place("t/1/", "sin");
+    await cluster.node(3).log("first").create();
+    const heal = cluster.partition([3]);
+    const creating = cluster.node(3).log("t/2/late").create();
+    await cluster.node(1).place("t/2/", "sin");
+    heal();
+    expect((await creating).created).toBe(true);
+    await until("the log has followed", async () => (await cluster.node(1).locate("t/2/")).region === "sin");
+  }),
+);
