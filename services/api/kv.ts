@@ -297,9 +297,9 @@ export interface Kv {
   /** Deletes an entry, if it exists. Returns `ok: false` if `ifEntry` or `ifVersion` does not match. */
   delete(key: Key, options?: WriteOptions): Promise<DeleteResult>;
   /**
-   * Deletes all entries in a range, atomically within each group. More than 10 000 entries in one group are
-   * deleted in several steps, so that other requests are not delayed; readers can see the intermediate
-   * states. In a transaction, `deleteRange` is atomic at any size.
+   * Deletes all entries in a range, atomically within each group. More than 10 000 entries in one group, or entries
+   * in more than 1000 of its separate ranges, are deleted in several steps, so that other requests are not delayed;
+   * readers can see the intermediate states. In a transaction, `deleteRange` is atomic at any size.
    */
   deleteRange(range: DeletedRange, options?: CallOptions): Promise<RangeDeleted>;
   /**

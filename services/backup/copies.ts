@@ -56,8 +56,9 @@ export function copiesAmong(
   moving: readonly MovingEntries[],
   all: readonly MovingEntries[],
 ): readonly MovingEntries[] {
+  const coming = all.filter(({ isComing }) => isComing);
   return moving.filter(({ from, to, number, isComing }) =>
     isComing ||
-    !all.some((other) => other.isComing && other.number === number && other.from === from && other.to === to)
+    !coming.some((other) => other.number === number && other.from === from && other.to === to)
   );
 }

@@ -3,9 +3,10 @@
  * write are captured again after each of those commands executes; see parked.ts.
  */
 import { entryOfItem } from "../machines/kv/entries.ts";
-import { contains, type KeyRange } from "../machines/keys.ts";
+import type { KeyRange } from "../machines/keys.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
+import { RangeSet } from "../machines/sorted_ranges.ts";
 import type { FilesView } from "../machines/store/view.ts";
 import { type MovingEntries, movingIn } from "./copies.ts";
 
@@ -102,7 +103,8 @@ export class KeysView {
 
   /** `copies`: the ranges of `moving` and `unassigned` to omit, here and in `entries`. */
   size(copies: readonly MovingEntries[]): Size {
-    const own = this.#segments.filter(({ from }) => !copies.some((range) => contains(range, from)));
+    const omitted = new RangeSet(copies);
+    const own = this.#segments.filter(({ from }) => !omitted.has(from));
     const total = (what: keyof Size): number =>
       this.#size[what] - copies.reduce((sum, copy) => sum + copy[what], 0) +
       own.reduce((sum, { size, before }) => sum + size[what] - before[what], 0);
@@ -110,7 +112,8 @@ export class KeysView {
   }
 
   async *entries(copies: readonly MovingEntries[]): AsyncGenerator<readonly Stored[]> {
-    const isOwn = (key: string): boolean => !copies.some((range) => contains(range, key));
+    const omitted = new RangeSet(copies);
+    const isOwn = (key: string): boolean => !omitted.has(key);
     const [first] = this.#snapshots;
     for (const snapshot of this.#snapshots) {
       yield* snapshot.entries((key) => isOwn(key) && (this.#segmentOf(key)?.source ?? first) === snapshot);

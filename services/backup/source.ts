@@ -17,6 +17,7 @@ import type { BackupOptions } from "./backup.ts";
 import { activeCatalogIn } from "./catalog.ts";
 import type { MovingEntries } from "./copies.ts";
 import { unavailable, what } from "./errors.ts";
+import { OwnedKeys } from "../kv/owned_keys.ts";
 import type { Size } from "./keys.ts";
 import type { Listed } from "./logs.ts";
 import { type Undecided, undecidedIn } from "./missing.ts";
@@ -59,6 +60,8 @@ interface SourceArgs extends Pick<BackupOptions, "partial" | "scheduled" | "time
   readonly mayOmitLogs?: boolean;
   /** The reader is on this node, which limits its own backups. */
   readonly isLocal?: boolean;
+  /** Of the group's ranges in the reader's topology; see kv/shares.ts. From command level 4. */
+  readonly digest?: number;
 }
 
 /** For other nodes. Each keeps old data files on disk, and up to 16 MiB in memory. */
@@ -69,7 +72,7 @@ const openSources = new WeakMap<Replica, number>();
 
 export const backupStream: PeerStream<SourceArgs, SourceItem, SourceRequest> = peerStream(
   "backup",
-  async (context, { group, mayOmitLogs: _, isLocal = false, ...given }: SourceArgs, signal) => {
+  async (context, { group, mayOmitLogs: _, isLocal = false, digest, ...given }: SourceArgs, signal) => {
     const { replica } = context.replicas.kv(group);
     const count = openSources.get(replica) ?? 0;
     const weight = isLocal ? 0 : 1;
@@ -82,6 +85,8 @@ export const backupStream: PeerStream<SourceArgs, SourceItem, SourceRequest> = p
       context,
       replicas: replicasOf(context, group),
       cuts: [],
+      owned: digest === undefined ? null : OwnedKeys.of(context, group, { from: "", to: null, digest }),
+      omissible: [],
       options: { ...given, signal: ended.signal },
     };
     const queue: Pending[] = [];
@@ -135,6 +140,10 @@ interface Source {
   /** Their signal aborts when the stream ends. */
   readonly options: BackupOptions & { readonly signal: AbortSignal };
   absentLogs?: Absence;
+  /** The keys that the reader takes for the group's; null if that is unknown. */
+  readonly owned: OwnedKeys | null;
+  /** The ranges of the summary. */
+  omissible: readonly MovingEntries[];
 }
 
 type Pending =
@@ -152,9 +161,8 @@ async function* respond(source: Source, requests: AsyncIterable<Pending>): Async
       continue;
     }
     const { keys } = viewWith(cuts, "keys")!;
-    const omissible = [...keys!.moving, ...keys!.unassigned];
     const sections = request.kind === "keys"
-      ? [() => keys!.entries(request.copies.map((index) => omissible[index]!))]
+      ? [() => keys!.entries(request.copies.map((index) => source.omissible[index]!))]
       : request.logs.map((name) => () => viewWith(cuts, "logs")!.records(name));
     for (const section of sections) {
       for await (const item of inBatches(section())) {
@@ -188,7 +196,11 @@ async function take(source: Source, position: Position): Promise<SourceItem> {
     const { entries, bytes } = keys.size([range]);
     return { ...range, omitted: { entries: size.entries - entries, bytes: size.bytes - bytes } };
   };
-  const moving = keys.moving.map(measured);
+  // A group keeps a range for each tenant that has left. The reader needs none that is empty, and that it knows of.
+  const isKnown = (range: MovingEntries): boolean =>
+    !range.isComing && range.entries === 0 && source.owned?.trim(range, false) === null;
+  const moving = keys.moving.filter((range) => !isKnown(range)).map(measured);
+  source.omissible = [...moving, ...keys.unassigned];
   const unassigned = keys.unassigned.length > 0 && { unassigned: keys.unassigned.map(measured) };
   const logs = viewWith(cuts, "logs")?.logs ?? null;
   const undecided = undecidedIn(context.orderer.topology, cuts);

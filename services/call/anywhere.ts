@@ -2,10 +2,12 @@
  * The steps of a call that may need a second group, because a key or a log has moved. The services of one group ask for
  * them here, and dispatch/anywhere.ts decides where they run.
  */
-import type { GroupId } from "../../core/ids.ts";
+import type { GroupId, Micros } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
 import type { CallOptions, IdempotentOptions } from "../api.ts";
 import type { KeyRange } from "../machines/keys.ts";
+import type { Arrival } from "../machines/kv/arrivals.ts";
+import type { KvRange } from "../machines/kv/entries.ts";
 import type { Loss } from "../machines/kv/losses.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import type { Homed } from "../machines/log/command.ts";
@@ -14,6 +16,9 @@ import type { BadRequest, Reply } from "../machines/machine.ts";
 export interface Anywhere {
   /** The entry that the key's first change in a former group replaced. */
   replaced(span: KeySpan, options: CallOptions): Promise<Replaced>;
+  /** The groups that owned these keys between the position and their arrivals. Throws `compacted`. */
+  formerParts(arrivals: readonly Arrival[], after: Position, options: CallOptions): Promise<FormerPart[]>;
+  formerEntries(read: FormerRead, options: CallOptions): Promise<FormerEntries>;
   /** The position at which a group has applied an `add` with this idempotency key; null if it has not. */
   addAttempt(attempt: AddAttempt, options: CallOptions): Promise<Position | null>;
   /** Orders a command in a log's group. It must be idempotent if this node lacks that group. */
@@ -34,6 +39,30 @@ export interface Anywhere {
   lossAt(group: GroupId, position: Position, what: () => string, options: CallOptions): Promise<Loss | null>;
 }
 
+/** Keys that a group has owned, and handed over by `until`. */
+export interface FormerPart {
+  readonly group: GroupId;
+  /** Sorted, and at least one. */
+  readonly ranges: readonly KeyRange[];
+  readonly until: Position;
+}
+
+export interface FormerRead extends FormerPart {
+  readonly at: Position;
+  /** Absent for a count. */
+  readonly scan?: Omit<KvRange, keyof KeyRange>;
+}
+
+/** The entries at a position that a former owner has replaced since. */
+export interface FormerEntries {
+  readonly entries: Stored[];
+  readonly cursor: string | null;
+  /** 0 for a scan. */
+  readonly count: number;
+  /** See `History.firstWrite`. */
+  readonly firstWrite: Position | null;
+}
+
 export interface AddAttempt {
   readonly group: GroupId;
   /** The group's part of the prefix. */
@@ -52,7 +81,17 @@ export interface KeySpan {
 }
 
 /** Null if the key did not change. */
-export type Replaced = { readonly entry: Stored | null } | null;
+export type Replaced = {
+  readonly entry: Stored | null;
+  /** Absent before 0.3.0. */
+  readonly change?: Replacement;
+} | null;
+
+export interface Replacement {
+  readonly position: Position;
+  /** Of the entry that it replaced, with all renewals. */
+  readonly deadline: Micros | null;
+}
 
 export interface HomeCommand {
   readonly service: number;

@@ -8,7 +8,9 @@ import { orderAt } from "../call/order_at.ts";
 import { peerCall } from "../call/peers/operations.ts";
 import { addAttemptIn, findingAttempt } from "../kv/added.ts";
 import { readingBeforeMove, replacedIn } from "../kv/before_move.ts";
+import { formerEntriesIn, readingBeforeMoves } from "../kv/moved_past.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
+import { formerParts } from "./gather/former_owners.ts";
 import { checked, relocated } from "./logs/relocation.ts";
 
 export function anywhereFor(context: Context): Anywhere {
@@ -16,6 +18,13 @@ export function anywhereFor(context: Context): Anywhere {
     replaced: (span, options) =>
       context.peers.call(replacedCall, [span.group], span, {
         what: readingBeforeMove,
+        options,
+        avoidsLag: true,
+      }),
+    formerParts: (arrivals, after, options) => formerParts(context, arrivals, after, options),
+    formerEntries: (read, options) =>
+      context.peers.call(formerEntriesCall, [read.group], read, {
+        what: readingBeforeMoves,
         options,
         avoidsLag: true,
       }),
@@ -34,6 +43,8 @@ export function anywhereFor(context: Context): Anywhere {
 }
 
 const replacedCall = peerCall("replaced", replacedIn);
+
+const formerEntriesCall = peerCall("former.entries", formerEntriesIn);
 
 const addAttemptCall = peerCall("add.attempt", addAttemptIn);
 

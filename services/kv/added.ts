@@ -4,9 +4,7 @@
  * a key outside them.
  */
 import type { GroupId, Micros } from "../../core/ids.ts";
-import { firstIndex } from "../../core/key_ranges.ts";
 import { formatPosition, latest, type Position, start } from "../../core/position.ts";
-import { groupById } from "../../core/topology.ts";
 import type { CallOptions, IdempotentOptions } from "../api.ts";
 import { executed } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
@@ -17,7 +15,7 @@ import type { AddAttempt } from "../call/anywhere.ts";
 import { type KeyRange, within } from "../machines/keys.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { addedRange } from "../machines/txn/ranges.ts";
-import { textBinary } from "../memory/text.ts";
+import { rangeAround } from "./shares.ts";
 
 export interface Adding {
   /** The prefix, as a binary string. */
@@ -45,10 +43,8 @@ export function routeAdd(
 ): AddRoute {
   const key = prefix + formatPosition(position) + suffix;
   const group = partitions.groupOf(key);
-  const { keys } = groupById(context.orderer.topology, group);
-  const { from, to } = keys[firstIndex(keys, ({ to }) => to === null || key < textBinary(to))]!;
   const all = addedRange(prefix);
-  const bounds = within(all, { from: textBinary(from), to: to === null ? null : textBinary(to) });
+  const bounds = within(all, rangeAround(context, group, key));
   return bounds.from === all.from && bounds.to === all.to ? { group } : { group, bounds };
 }
 

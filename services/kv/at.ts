@@ -8,11 +8,19 @@ import type { KeyRange } from "../machines/keys.ts";
 import type { KvMachine, KvPage, KvRange } from "../machines/kv/machine.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import type { HistoricalEntries } from "../machines/kv/historical_entries.ts";
+import type { Trace } from "./moved_past.ts";
+import type { OwnedKeys } from "./owned_keys.ts";
 
 export interface Snapshot {
   readonly position: Position;
   /** It shows several groups, or a write that was parked at its position. Earlier releases omit this. */
   readonly needsCheck: boolean;
+}
+
+/** A position that the replica has passed. The trace must cover all later arrivals of the keys: see `needsTrace`. */
+export interface Past {
+  readonly at: Position;
+  readonly trace: Trace | null;
 }
 
 /** Returns null for a read of the current state. as_of.ts has resolved a time. Throws `bad-position` or `bad-request`. */
@@ -49,35 +57,49 @@ export function readAt(
   return past === null ? hosted.machine.read(key) : past.get(key);
 }
 
+/** `range`: within the bounds of `owned`. The page may have entries from their gaps. */
 export function scanAt(
   hosted: Hosted<KvMachine>,
-  at: Position | null,
+  owned: OwnedKeys,
+  past: Past | null,
   range: KvRange,
 ): KvPage | Promise<KvPage> {
-  return pastOf(hosted, at, range)?.scan(range) ?? hosted.machine.scan(range);
+  return (past && pastOfOwned(hosted, owned, past, range))?.scan(range) ?? hosted.machine.scan(range);
 }
 
-export function countAt(hosted: Hosted<KvMachine>, at: Position | null, range: KeyRange): number {
-  const past = pastOf(hosted, at, range);
+export function countAt(hosted: Hosted<KvMachine>, owned: OwnedKeys, past: Past | null): number {
+  const { machine } = hosted;
+  const entries = past && pastOfOwned(hosted, owned, past, owned.bounds);
   // Commands that changed no key have often been applied since, and the index alone is much faster.
-  return past === null || comparePositions(hosted.machine.history.newest, at!) <= 0
-    ? hosted.machine.count(range)
-    : past.count(range);
+  return entries === null || past!.trace === null && comparePositions(machine.history.newest, past!.at) <= 0
+    ? owned.ranges.reduce((sum, range) => sum + machine.count(range), 0)
+    : entries.count(owned.ranges);
 }
 
 /** Returns null if the current state is the requested one. */
 function pastOf(
   { replica, machine }: Hosted<KvMachine>,
-  at: Position | null,
+  at: Position,
   range: KeyRange,
 ): HistoricalEntries | null {
-  if (at === null) return null;
-  if (!machine.moves.isEmpty && machine.moves.areComing(range)) {
-    throw new CarillonError(
-      "behind",
-      "Cannot read these keys: this node is still getting them from another group; try again",
-      { retryable: true },
-    );
-  }
+  if (!machine.moves.isEmpty && machine.moves.areComing(range)) throw stillComing();
   return comparePositions(replica.applied, at) > 0 ? machine.at(at, range) : null;
+}
+
+function pastOfOwned(
+  { replica, machine }: Hosted<KvMachine>,
+  owned: OwnedKeys,
+  { at, trace }: Past,
+  range: KeyRange,
+): HistoricalEntries | null {
+  if (owned.areComingIn(machine)) throw stillComing();
+  return comparePositions(replica.applied, at) > 0 ? machine.partAt(at, range, trace?.since ?? at) : null;
+}
+
+function stillComing(): CarillonError {
+  return new CarillonError(
+    "behind",
+    "Cannot read these keys: this node is still getting them from another group; try again",
+    { retryable: true },
+  );
 }

@@ -5,7 +5,7 @@
 import { comparePositions, type Position } from "../../core/position.ts";
 import { hasGroup } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
-import type { KeySpan, Replaced } from "../call/anywhere.ts";
+import type { KeySpan, Replaced, Replacement } from "../call/anywhere.ts";
 import { executed } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
 import { passed } from "../call/ready.ts";
@@ -44,6 +44,30 @@ export function readAcrossMoves(
   });
 }
 
+/** The key's first change after the position, in whichever group. Null if there is none, or 0.2.0 has made it. */
+export async function firstChange(
+  context: Context,
+  machine: KvMachine,
+  lookup: Lookup,
+  options: CallOptions,
+): Promise<Replacement | null> {
+  const arrival = firstArrival(machine, lookup);
+  if (arrival === undefined) {
+    const { oldest } = machine.history;
+    if (comparePositions(oldest, lookup.after) > 0) throw compactedError(lookup.after, oldest);
+    return firstChangeIn(machine, lookup.key, lookup.after);
+  }
+  const replaced = await replacedBefore(context, arrival, lookup, options);
+  if (replaced !== null) return replaced.change ?? null;
+  return await firstChange(context, machine, { ...lookup, after: arrival.at }, options);
+}
+
+function firstChangeIn({ history }: KvMachine, key: string, after: Position): Replacement | null {
+  const found = history.changes.find(key, after);
+  return found &&
+    { position: found.run.position(found.record), deadline: found.run.previousDeadline(found.record) };
+}
+
 function firstArrival({ moves, history }: KvMachine, { key, after }: Lookup): Arrival | undefined {
   return moves.isEmpty ? undefined : history.arrivals.after(after, [{ from: key, to: `${key}\0` }])[0];
 }
@@ -71,6 +95,8 @@ export async function replacedIn(context: Context, span: KeySpan, options: CallO
     const earlier = await replacedBefore(context, arrival, { key, after }, options);
     return earlier ?? await replacedIn(context, { ...span, after: arrival.at }, options);
   }
+  const change = firstChangeIn(machine, key, after);
   const entry = await machine.replaced(key, after, until);
-  return entry === undefined ? null : { entry };
+  if (entry === undefined) return null;
+  return { entry, ...change !== null && { change } };
 }

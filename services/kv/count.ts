@@ -6,11 +6,12 @@ import { executed, readable } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
 import { isRelaxed } from "../call/freshness.ts";
 import { ready } from "../call/ready.ts";
-import type { KeyRange } from "../machines/keys.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { arrived } from "./arrived.ts";
 import { countAt, parseAt, type Snapshot, waitingFor } from "./at.ts";
+import { needsTrace, readFormer, type Trace, traceMoves } from "./moved_past.ts";
 import { checkOwner, redirect } from "./owner.ts";
+import type { Share } from "./shares.ts";
 
 export interface Count extends Snapshot {
   readonly count: number;
@@ -21,14 +22,14 @@ const what = (): string => "count keys";
 export async function countGroup(
   context: Context,
   group: GroupId,
-  range: KeyRange,
+  range: Share,
   options: KvReadOptions | undefined,
 ): Promise<Count> {
   const asked = parseAt(options);
   const isLocal = options?.consistency === "local";
   const hosted = context.replicas.kv(group);
   const { machine, replica } = hosted;
-  checkOwner(context, group, [range], what());
+  const owned = checkOwner(context, group, range, what());
   const claim = rangeClaim(range);
   await ready(context, replica, waitingFor(options, asked), what, () => [claim]);
   await arrived(context, hosted, range, options, what);
@@ -41,10 +42,16 @@ export async function countGroup(
   const release = machine.history.keep(position);
   try {
     if (!isLocal) await executed(context, replica, claim, position, options, what);
-    const left = machine.moves.leftOf(range);
+    let trace: Trace | null = null;
+    while (!isLocal && needsTrace(machine, owned, position, trace)) {
+      trace = await traceMoves(context, owned, position, options);
+    }
+    const left = owned.leftIn(machine);
     if (left !== null) return await redirect(context, group, left, options, what);
-    const count = countAt(hosted, isLocal ? null : position, range);
-    return { count, position, needsCheck: replica.parking.lateWrites.wasParked(claim, position) };
+    const own = countAt(hosted, owned, isLocal ? null : { at: position, trace });
+    const needsCheck = replica.parking.lateWrites.wasParked(claim, position);
+    const former = trace === null ? [] : await readFormer(context, trace, { at: position }, options);
+    return { count: former.reduce((sum, { count }) => sum + count, own), position, needsCheck };
   } finally {
     release();
   }

@@ -5,21 +5,31 @@ import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { keysMoving } from "../call/peers/redirects.ts";
-import type { KeyRange } from "../machines/keys.ts";
+import { OwnedKeys } from "./owned_keys.ts";
 import { remapped } from "./remapped.ts";
+import type { Share } from "./shares.ts";
 
-/** Whether this node's topology assigns all of the ranges to the group. The configuration group has its own key space. */
-export function owns({ orderer }: Context, group: GroupId, ranges: readonly KeyRange[]): boolean {
-  return group === metaId || ranges.every((range) => partitionsOf(orderer.topology).belongsTo(range, group));
+/** Whether this node's topology assigns all of the shares to the group. The configuration group has its own key space. */
+export function owns(context: Context, group: GroupId, shares: readonly Share[]): boolean {
+  return group === metaId ||
+    shares.every((share) =>
+      share.digest === undefined
+        ? partitionsOf(context.orderer.topology).belongsTo(share, group)
+        : OwnedKeys.of(context, group, share) !== null
+    );
 }
 
-export function checkOwner(
-  context: Context,
-  group: GroupId,
-  ranges: readonly KeyRange[],
-  what: string,
-): void {
-  if (!owns(context, group, ranges)) throw keysMoving(what);
+/** Throws a redirect unless `owns` holds. */
+export function checkOwner(context: Context, group: GroupId, share: Share, what: string): OwnedKeys {
+  const owned = OwnedKeys.of(context, group, share);
+  if (owned === null || !owned.hasGaps && !owns(context, group, [share])) throw keysMoving(what);
+  return owned;
+}
+
+/** Whether the group's replica has handed over some of the keys, or this node's topology cannot tell which they are. */
+export function haveLeft(context: Context, group: GroupId, shares: readonly Share[]): boolean {
+  const { machine } = context.replicas.kv(group);
+  return shares.some((share) => OwnedKeys.of(context, group, share)?.leftIn(machine) !== null);
 }
 
 /** For a key that the group has handed over. Throws once the topology shows where it is. */

@@ -10,19 +10,19 @@ import { rangeClaim } from "../machines/parking/claims.ts";
 import { parseCount } from "../call/parse.ts";
 import { ready, within } from "../call/ready.ts";
 import { arrived } from "./arrived.ts";
-import { parseAt, scanAt, type Snapshot, waitingFor } from "./at.ts";
+import { parseAt, type Past, scanAt, type Snapshot, waitingFor } from "./at.ts";
 import { formatCursor, parseCursor } from "./cursor.ts";
 import { type KeyRange, parseBound, prefixEnd } from "../machines/keys.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
+import { bytesOf, type Entries, mergedPage } from "./merged_page.ts";
+import { needsTrace, readFormer, type Trace, traceMoves } from "./moved_past.ts";
+import type { OwnedKeys } from "./owned_keys.ts";
 import { checkOwner, redirect } from "./owner.ts";
+import type { Share } from "./shares.ts";
 
 const what = (): string => "scan";
 
-export interface Scan {
-  /** Inclusive; binary string. */
-  readonly from: string;
-  /** Exclusive; null for no end. */
-  readonly to: string | null;
+export interface Scan extends Share {
   readonly limit: number;
   readonly reverse: boolean;
   readonly keysOnly: boolean;
@@ -68,19 +68,41 @@ export async function scanGroup(
 ): Promise<ScanPage> {
   const at = parseAt(options);
   const { replica } = context.replicas.kv(group);
-  checkOwner(context, group, [scan], what());
+  const owned = checkOwner(context, group, scan, what());
   await ready(context, replica, waitingFor(options, at), what, () => [rangeClaim(scan)]);
-  return await readPage(context, group, scan, at, options);
+  if (at !== null) return await readPast(context, owned, scan, at, options);
+  return (await readPage(context, owned, scan, null, options))!;
 }
 
-/** `at`: a position that the replica has passed, or null for its current state. */
-async function readPage(
+/** Adds the entries that former owners have replaced. The replica must have passed `at`. */
+async function readPast(
   context: Context,
-  group: GroupId,
+  owned: OwnedKeys,
   scan: Scan,
-  at: Position | null,
+  at: Position,
   options: KvReadOptions | undefined,
 ): Promise<ScanPage> {
+  for (let trace: Trace | null = null;; trace = await traceMoves(context, owned, at, options)) {
+    const own = await readPage(context, owned, scan, { at, trace }, options);
+    if (own === null) continue;
+    if (trace === null) return own;
+    const { reverse, keysOnly, limit, bytes = scanBytesOf(context.limits) } = scan;
+    const limits = { reverse, keysOnly, limit, bytes };
+    const former = await readFormer(context, trace, { at, scan: limits }, options);
+    return { ...own, ...former.reduce<Entries>((page, other) => mergedPage(page, other, limits), own) };
+  }
+}
+
+/** `past`: null for the current state. Returns null if its trace lacks an arrival. */
+async function readPage(
+  context: Context,
+  owned: OwnedKeys,
+  scan: Scan,
+  past: Past | null,
+  options: KvReadOptions | undefined,
+): Promise<ScanPage | null> {
+  const { group } = owned;
+  const at = past?.at ?? null;
   const hosted = context.replicas.kv(group);
   const { machine, replica } = hosted;
   const { reverse, keysOnly } = scan;
@@ -99,38 +121,51 @@ async function readPage(
       ? readable(context, replica, claim, options, what)
       : executed(context, replica, claim, at, options, what);
     if (parked !== null) await parked;
-    const left = machine.moves.isEmpty ? null : machine.moves.leftOf(rest);
+    const left = owned.leftIn(machine);
     if (left !== null) return await redirect(context, group, left, options, what);
     if (at === null) {
       position = replica.parking.executedUpTo(replica.applied, claim);
       // The current state includes later commands but lacks a parked one, which another group may already show.
-      if (position !== replica.applied && options?.consistency !== "local") {
-        if (!machine.retains(position, rest)) {
+      // With gaps, the page may take several passes, which must see one state.
+      if ((position !== replica.applied || owned.hasGaps) && options?.consistency !== "local") {
+        if (position !== replica.applied && !machine.retains(position, rest)) {
           // The state before that command is gone, as after a checkpoint was loaded, so wait for the state after it.
           await executed(context, replica, claim, replica.applied, options, what);
           return await scanGroup(context, group, scan, options);
         }
         const release = machine.history.keep(position);
-        return await readPage(context, group, scan, position, options).finally(release);
+        return await readPast(context, owned, scan, position, options).finally(release);
       }
-    }
-    const found = scanAt(hosted, at, { from: rest.from, to: rest.to, reverse, keysOnly, limit, bytes });
+    } else if (needsTrace(machine, owned, at, past!.trace)) return null;
+    const found = scanAt(hosted, owned, past, {
+      from: rest.from,
+      to: rest.to,
+      reverse,
+      keysOnly,
+      limit,
+      bytes,
+    });
     const page = found instanceof Promise ? await within(context, what, options, found) : found;
-    for (const entry of page.entries) {
+    const own = owned.hasGaps ? page.entries.filter(({ key }) => owned.has(key)) : page.entries;
+    for (const entry of own) {
       entries.push(entry);
-      bytes -= entry.key.length + entry.bytes.byteLength;
+      bytes -= bytesOf(entry);
     }
-    const stopsHere = page.more && page.rest === undefined;
+    // Copies of other groups' entries may have filled the page.
+    const isShort = page.more && own.length < page.entries.length;
+    const unread = page.rest ?? (isShort ? afterKey(rest, page.entries.at(-1)!.key, reverse) : null);
+    const next = unread && owned.trim(unread, reverse);
+    const stopsHere = page.more && unread === null;
     if (at !== null) {
       const shown = stopsHere ? rangeClaim(upToKey({ ...scan, ...rest }, entries.at(-1)!.key)) : claim;
       needsCheck ||= replica.parking.lateWrites.wasParked(shown, at);
     }
-    if (!stopsHere && !page.rest) return { entries, cursor: null, position, needsCheck };
+    if (!stopsHere && next === null) return { entries, cursor: null, position, needsCheck };
     // The page is full. The next page finds out whether the range has more entries.
-    if (!page.rest || entries.length === scan.limit || bytes <= 0) {
+    if (next === null || entries.length === scan.limit || bytes <= 0) {
       return { entries, cursor: formatCursor(reverse, entries.at(-1)!.key), position, needsCheck };
     }
-    rest = page.rest;
+    rest = next;
     // Many keys were examined, so yield to other requests.
     await pause(context, options);
   }
@@ -139,6 +174,10 @@ async function readPage(
 /** The part of its range that a scan has seen when it stops at this key. */
 export function upToKey({ from, to, reverse }: Scan, last: string): KeyRange {
   return reverse ? { from: last, to } : { from, to: `${last}\0` };
+}
+
+function afterKey({ from, to }: KeyRange, last: string, reverse: boolean): KeyRange {
+  return reverse ? { from, to: last } : { from: `${last}\0`, to };
 }
 
 async function pause(context: Context, options: KvReadOptions | undefined): Promise<void> {

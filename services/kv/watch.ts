@@ -23,7 +23,9 @@ import { type GroupSource, Merger } from "../stream/merger.ts";
 import { mayLack } from "./arrived.ts";
 import { type KeyChange, LocalChanges } from "./local_changes.ts";
 import { withReach } from "./as_of.ts";
+import { OwnedKeys } from "./owned_keys.ts";
 import { owns } from "./owner.ts";
+import type { Share } from "./shares.ts";
 
 export interface StallOptions {
   readonly onStalled?: ((stall: Stall) => void) | undefined;
@@ -34,7 +36,7 @@ export interface StallOptions {
 export interface Watched extends StallOptions {
   readonly keys: KeyRange;
   /** The groups, each with the ranges that must not leave it. */
-  readonly owned: ReadonlyMap<GroupId, readonly KeyRange[]>;
+  readonly owned: ReadonlyMap<GroupId, readonly Share[]>;
   readonly after: Position;
   /** The changes end here. For groups that owned the keys in the past, which have no ranges in `owned`. */
   readonly until?: Position | undefined;
@@ -65,7 +67,7 @@ export function watchGroup(
   { after, signal, owned = [], ...stalls }: StallOptions & {
     readonly after: Position;
     readonly signal: AbortSignal;
-    readonly owned?: readonly KeyRange[];
+    readonly owned?: readonly Share[];
   },
 ): Feed<Change> & Pick<Changes, "catchUp"> {
   context.replicas.kv(group);
@@ -91,6 +93,8 @@ export class Changes {
   readonly #watched: Watched;
   readonly #merger: Merger<KeyChange>;
   readonly #local: LocalChanges[] = [];
+  /** Of the groups that are read here. */
+  readonly #keys = new Map<GroupId, readonly OwnedKeys[]>();
   #feed: Feed<Change> | null = null;
   #hasMoved = false;
   #cancelHistoryCheck = (): void => {};
@@ -121,6 +125,9 @@ export class Changes {
         let source = sources?.open(group, merger) ?? null;
         if (source === null) {
           const hosted = context.replicas.kv(group);
+          const own = owned.get(group)!.map((share) => OwnedKeys.of(context, group, share));
+          if (!own.every((one) => one !== null)) return this.interrupt();
+          this.#keys.set(group, own);
           // The group may have evicted the position, since it has only the changes after the arrival.
           if (this.#hasArrivals(hosted)) return this.interrupt();
           const cursor = hosted.machine.history.open(after, keys.from, keys.to);
@@ -209,9 +216,9 @@ export class Changes {
 
   /** Whether some of the changes were made in another group, even if this node's topology has never shown that. */
   #hasArrivals({ replica, machine }: Hosted<KvMachine>): boolean {
-    const { after, owned } = this.#watched;
+    const { after } = this.#watched;
     return !machine.moves.isEmpty &&
-      machine.history.arrivals.after(after, owned.get(replica.home)!).length > 0;
+      this.#keys.get(replica.home)!.some((keys) => keys.arrivalsIn(machine, after).length > 0);
   }
 
   /**
@@ -221,9 +228,9 @@ export class Changes {
   #isBetweenOwners({ hosted, group, hasCaughtUp }: LocalChanges): boolean {
     const { moves } = hosted.machine;
     if (moves.isEmpty && hasCaughtUp) return false;
-    return this.#watched.owned.get(group)!.some((range) =>
-      moves.leftOf(range) !== null || moves.areComing(range) ||
-      !hasCaughtUp && mayLack(this.#context, hosted, range)
+    return this.#keys.get(group)!.some((keys) =>
+      keys.leftIn(hosted.machine) !== null || keys.areComingIn(hosted.machine) ||
+      !hasCaughtUp && mayLack(this.#context, hosted, keys.bounds)
     );
   }
 
@@ -288,13 +295,21 @@ export class Changes {
   };
 
   #compacted(position: Position = start, facts?: { readonly moved: true }): CarillonError {
-    const { owned } = this.#watched;
+    const { owned, keys } = this.#watched;
     const bounds = [...owned].flatMap(([group, ranges]) => {
       const history = this.#context.replicas.kvs.get(group)?.machine.history;
-      return history ? [history.oldest, ...ranges.map(({ from, to }) => history.oldestOf(from, to))] : [];
+      return history
+        ? [history.retainedAfter(keys), ...ranges.map(({ from, to }) => history.oldestOf(from, to))]
+        : [];
     });
     const oldest = formatPosition(bounds.reduce(latest, position));
-    const why = `changes up to ${oldest} have been compacted`;
+    const isErased = [...owned.keys()].some((group) => {
+      const through = this.#context.replicas.kvs.get(group)?.machine.history.changes.erased.through(keys);
+      return comparePositions(through ?? start, this.#merger.emitted) > 0;
+    });
+    const why = `changes up to ${oldest} have been ${
+      isErased ? "purged, or erased after a move" : "compacted"
+    }`;
     const details = { facts: { oldest, ...facts } };
     return withReach(
       this.#context,

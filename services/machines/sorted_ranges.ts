@@ -31,6 +31,16 @@ export class RangeSet {
     return next !== undefined && next.from <= key;
   }
 
+  /** Sorted, and merged. */
+  get ranges(): readonly KeyRange[] {
+    return this.#ranges;
+  }
+
+  covers({ from, to }: KeyRange): boolean {
+    const next = this.#ranges[rangeFrom(this.#ranges, from)];
+    return next !== undefined && next.from <= from && (next.to === null || to !== null && to <= next.to);
+  }
+
   overlaps({ from, to }: KeyRange): boolean {
     const next = this.#ranges[rangeFrom(this.#ranges, from)];
     return next !== undefined && (to === null || next.from < to);

@@ -3,14 +3,22 @@
  * loads only the values of keys that have been written in between.
  */
 import type { GroupId, Micros } from "../../core/ids.ts";
-import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
+import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type { CallOptions, Entry, RevertedKey, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { parseAfter } from "../call/parse.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
+import { keysMoving } from "../call/peers/redirects.ts";
+import { passed } from "../call/ready.ts";
+import { arrived } from "../kv/arrived.ts";
+import { firstChange } from "../kv/before_move.ts";
 import { KvStore } from "../kv/kv.ts";
+import { readFormer, traceMoves } from "../kv/moved_past.ts";
+import type { OwnedKeys } from "../kv/owned_keys.ts";
+import { checkOwner } from "../kv/owner.ts";
 import { scanGroup } from "../kv/scan.ts";
+import type { Share } from "../kv/shares.ts";
 import { type KeyRange, overlap } from "../machines/keys.ts";
 import { keysPrefix, unstamped } from "../machines/kv/etcd_layout.ts";
 import { compactedError } from "../machines/kv/historical_entries.ts";
@@ -64,7 +72,7 @@ export interface Compared {
 
 interface Part {
   readonly group: GroupId;
-  readonly range: KeyRange;
+  readonly range: Share;
 }
 
 /** A key with its entries at `to` and at `from`, without their values. */
@@ -73,6 +81,8 @@ interface Pair {
   readonly old: Stored | undefined;
   readonly current: Stored | undefined;
 }
+
+export const what = (): string => "revert these keys";
 
 /** One page shows whether the step is full. */
 const pageKeys = stepKeysMax + 1;
@@ -94,18 +104,38 @@ export const holdCall: PeerCall<Part & Pick<Plan, "name" | "to">, null> = peerCa
     const scan = { ...range, limit: 1, reverse: false, keysOnly: true };
     if ((await scanGroup(context, group, scan, { ...options, at: to })).entries.length > 0) return null;
     if ((await scanGroup(context, group, scan, options)).entries.length === 0) return null;
-    refuseBeforeFirstWrite(context.replicas.kv(group).machine.history, parseAfter(to));
+    await refuseBeforeFirstWrite(context, checkOwner(context, group, range, what()), parseAfter(to), options);
     return null;
   },
 );
 
 /** A new or restored cluster reads as empty before its first write, so a revert to that time would delete everything. */
-function refuseBeforeFirstWrite({ oldest, changes }: History, to: Position): void {
-  if (comparePositions(oldest, start) > 0 || changes.first === changes.end) return;
-  const run = changes.runOf(changes.first);
-  const first = run.position(changes.first - run.first);
-  if (comparePositions(first, to) > 0) throw compactedError(to, first);
+async function refuseBeforeFirstWrite(
+  context: Context,
+  owned: OwnedKeys,
+  to: Position,
+  options: CallOptions,
+): Promise<void> {
+  const trace = await traceMoves(context, owned, to, options);
+  const former = trace === null ? [] : await readFormer(context, trace, { at: to }, options);
+  const [first] = [context.replicas.kv(owned.group).machine.history, ...former]
+    .flatMap(({ firstWrite }) => firstWrite ?? []).sort(comparePositions);
+  if (first !== undefined && comparePositions(first, to) > 0) throw compactedError(to, first);
 }
+
+/** No key of the share before the result differs between the positions; null if none does. From command level 4. */
+export const nextCall: PeerCall<Part & { readonly plan: Plan }, string | null> = peerCall(
+  "revert.next",
+  async (context, { group, range, plan }, options) => {
+    const owned = checkOwner(context, group, range, what());
+    const hosted = context.replicas.kv(group);
+    const { replica, machine } = hosted;
+    await passed(context, replica, parseAfter(plan.from), options, what);
+    await arrived(context, hosted, range, options, what);
+    if (owned.leftIn(machine) !== null) throw keysMoving(what());
+    return firstChanged(machine.history, owned.bounds, plan);
+  },
+);
 
 export const releaseCall: PeerCall<{ readonly group: GroupId; readonly name: string }, null> = peerCall(
   "revert.release",
@@ -166,8 +196,13 @@ function firstChanged(history: History, range: KeyRange, plan: Plan): string | n
     comparePositions(position, from) <= 0 && ranges.some((one) => overlap(one, range))
   );
   // The next scan waits or fails.
-  if (isParked || comparePositions(history.oldestOf(range.from, range.to), to) > 0) return range.from;
+  if (isParked || comparePositions(history.retainedAfter(range), to) > 0) return range.from;
   const unchanged = { ...range };
+  // Former owners may have changed these.
+  for (const { from } of history.arrivals.after(to, [range])) {
+    if (from <= range.from) return range.from;
+    if (unchanged.to === null || from < unchanged.to) unchanged.to = from;
+  }
   history.changes.each(to, unchanged, (run, record) => unchanged.to = run.key(record));
   return unchanged.to === range.to ? null : unchanged.to;
 }
@@ -218,10 +253,16 @@ async function differenceOf(
   const isEtcd = key.startsWith(keysPrefix);
   const old = pair.old ? await load(key, plan.to) : null;
   const current = pair.current && (old || isEtcd) ? await load(key, plan.from) : null;
-  const { history, revisions } = context.replicas.kv(group).machine;
+  const { machine } = context.replicas.kv(group);
+  const { history, revisions } = machine;
   const etcd = isEtcd ? new EtcdKey(key, old, current, revisions.counter) : null;
   const since = { to: parseAfter(plan.to), skipped: plan.skipped, times: context.times() };
-  const deadline = pair.old ? lastDeadline(history, pair.old, since) : null;
+  const deadline = pair.old?.deadline === undefined ? null : lastDeadline(
+    history,
+    pair.old,
+    await firstChange(context, machine, { key, after: since.to }, options),
+    since,
+  );
   if (old && current && isSame(old, current, etcd) && hasDeadline(history, pair.current!, deadline)) {
     return null;
   }

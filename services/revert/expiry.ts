@@ -2,6 +2,7 @@
 import type { Micros } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import type { Times } from "../../core/timekeeper.ts";
+import type { Replacement } from "../call/anywhere.ts";
 import { skippedSince } from "../kv/as_of.ts";
 import { compactedError } from "../machines/kv/historical_entries.ts";
 import type { History } from "../machines/kv/history.ts";
@@ -17,13 +18,12 @@ const toleranceMicros: Micros = 2_000_000;
 export function lastDeadline(
   history: History,
   old: Stored,
+  change: Replacement | null,
   { to, skipped, times }: { readonly to: Position; readonly skipped: Micros; readonly times: Times },
 ): Micros | null {
   if (old.deadline === undefined) return null;
-  const change = history.changes.find(old.key, to);
-  if (change === null || comparePositions(history.oldest, to) > 0) throw compactedError(to, history.oldest);
-  const { run, record } = change;
-  const last = run.previousDeadline(record)! + skippedSince(run.position(record).major, times);
+  if (change === null) throw compactedError(to, history.oldestOf(old.key, `${old.key}\0`));
+  const last = change.deadline! + skippedSince(change.position.major, times);
   // A leap is followed by a renewal, which the entry may have just missed. Only the log of renewals can tell.
   return comparePositions(history.renewals.oldest, to) > 0 ? last : Math.max(last, old.deadline + skipped);
 }

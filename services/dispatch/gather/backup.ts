@@ -28,6 +28,7 @@ import {
   type ViewSummary,
 } from "../../backup/source.ts";
 import { partitionsOf } from "../../call/partitions.ts";
+import { rangesIn } from "../../kv/shares.ts";
 import { Taken } from "../../backup/taken.ts";
 import type { GroupView, LogSummary } from "../../backup/view.ts";
 
@@ -230,12 +231,13 @@ class Connection {
   }
 
   static async open(
-    { orderer: { topology }, peers }: Context,
+    context: Context,
     group: GroupSpec,
     { partial, scheduled, timeoutMs }: BackupOptions,
     stop: AbortController,
     isStandby = false,
   ): Promise<Connection> {
+    const { orderer: { topology }, peers, upgraded } = context;
     const needed = groupsNeeded(topology, group);
     const isLocal = needed.every((id) => peers.serves(id));
     const stream = await peers.open(
@@ -244,6 +246,7 @@ class Connection {
       {
         group: group.id,
         mayOmitLogs: true,
+        ...upgraded.reached(4) && { digest: rangesIn(context, group.id, { from: "", to: null }).digest },
         ...isLocal && { isLocal },
         ...partial && { partial },
         ...scheduled && { scheduled },
@@ -298,8 +301,9 @@ class SourceView implements GroupView {
   constructor(source: Connection, summary: ViewSummary, standby: Promise<Standby | null> | undefined) {
     const { size, moving, unassigned = [], logs } = summary;
     const omissible = [...moving, ...unassigned];
+    const indexes = new Map<MovingEntries, number>(omissible.map((range, index) => [range, index]));
     const indexesOf = (copies: readonly MovingEntries[]): number[] =>
-      omissible.flatMap((range, index) => copies.includes(range) ? [index] : []);
+      copies.map((range) => indexes.get(range)!);
     this.group = source.group.name;
     this.summary = summary;
     this.#source = source;
@@ -394,6 +398,10 @@ class SourceView implements GroupView {
       omitsUnassigned &&
       JSON.stringify(this.summary.unassigned) !== JSON.stringify(standby.summary.unassigned)
     ) throw error;
+    // So does which empty ranges are left out.
+    const bounds = ({ moving }: ViewSummary): string =>
+      JSON.stringify(moving.map(({ from, to }) => [from, to]));
+    if (bounds(this.summary) !== bounds(standby.summary)) throw error;
     const sections = this.#upcoming.filter((section) => section !== null).reverse();
     this.#source = standby.source;
     this.#upcoming = [];

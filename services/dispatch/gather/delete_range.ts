@@ -1,6 +1,5 @@
 /** `kv.deleteRange`: one command per group, or several if the range has many entries. */
 import { CarillonError, restated } from "../../../core/errors.ts";
-import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
 import type { CallOptions, DeletedRange, RangeDeleted } from "../../api.ts";
@@ -10,8 +9,8 @@ import { peerCall } from "../../call/peers/operations.ts";
 import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
 import { trailOf } from "../../call/peers/trail.ts";
 import { type KeyRange, parseErased } from "../../machines/keys.ts";
-import { checkOwner } from "../../kv/owner.ts";
-import { deletingRange as what, erase } from "../../kv/erase.ts";
+import { coveringShares } from "../../kv/shares.ts";
+import { deletingRange as what, erase, type Erasing } from "../../kv/erase.ts";
 
 const notPassed = `Cannot ${what()} strictly: not every group has passed its position in time`;
 
@@ -44,32 +43,33 @@ export async function deleteRange(
 async function deleteOnce(
   context: Context,
   partitions: Partitions,
-  { from, to }: KeyRange,
+  keys: KeyRange,
   options: CallOptions | undefined,
   done: { deleted: number; position: Position },
 ): Promise<boolean> {
-  const parts = partitions.covering(from, to);
+  const parts = coveringShares(context, partitions, keys);
   const groups = new Set(parts.map(({ group }) => group));
   const { peers, replicas } = context;
   // Throws before anything is deleted if this node can neither learn the result nor ask another.
   for (const group of groups) if (peers.has(group) || !peers.isReady) replicas.kv(group);
   for (const group of groups) {
     const ranges = parts.filter((part) => part.group === group);
+    let rest: string | undefined;
     for (let more = true; more;) {
       // Only the first step may be refused by the serving node's admission control.
       const trail = groups.size === 1 && done.deleted === 0 ? trailOf(options) : undefined;
       const step = group === metaId || peers.serves(group)
-        ? await erase(context, partitions, group, ranges, options)
+        ? await erase(context, partitions, { group, ranges, rest }, options)
         : await peers.call(
           eraseCall,
           [group],
-          { group, ranges, strict: options?.strict === true },
+          { group, ranges, rest, strict: options?.strict === true },
           { what, options, effect: "write", avoidsLag: true, trail },
         );
       if (step === null) return false;
       done.deleted += step.count;
       if (comparePositions(step.position, done.position) > 0) done.position = step.position;
-      more = step.more;
+      ({ more, rest } = step);
     }
   }
   return true;
@@ -77,13 +77,8 @@ async function deleteOnce(
 
 const eraseCall = peerCall(
   "erase",
-  async (
-    context,
-    { group, ranges, strict }: { group: GroupId; ranges: KeyRange[]; strict: boolean },
-    options,
-  ) => {
-    checkOwner(context, group, ranges, what());
-    const step = await erase(context, partitionsOf(context.orderer.topology), group, ranges, {
+  async (context, { strict, ...erasing }: Erasing & { strict: boolean }, options) => {
+    const step = await erase(context, partitionsOf(context.orderer.topology), erasing, {
       ...options,
       strict,
     });

@@ -1,5 +1,5 @@
 /**
- * Finds the groups that owned a watch's keys at an earlier position. History stays with the group that made it, and each group
+ * Finds the groups that owned some keys at an earlier position. History stays with the group that made it, and each group
  * records where its keys came from, so this follows those records backwards from today's owners.
  */
 import { CarillonError } from "../../../core/errors.ts";
@@ -7,16 +7,21 @@ import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position } from "../../../core/position.ts";
 import { hasGroup } from "../../../core/topology.ts";
 import type { CallOptions } from "../../api.ts";
+import type { FormerPart } from "../../call/anywhere.ts";
 import { executed } from "../../call/blocked.ts";
 import type { Context } from "../../call/context.ts";
-import type { Partition } from "../../call/partitions.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { keysMoving } from "../../call/peers/redirects.ts";
 import { passed } from "../../call/ready.ts";
-import { type KeyRange, overlap, within } from "../../machines/keys.ts";
+import { readingBeforeMoves } from "../../kv/moved_past.ts";
+import { OwnedKeys, partsAmong } from "../../kv/owned_keys.ts";
+import { haveLeft } from "../../kv/owner.ts";
+import type { GroupShare, Share } from "../../kv/shares.ts";
 import type { Arrival } from "../../machines/kv/arrivals.ts";
+import { hullOf } from "../../machines/kv/erased.ts";
 import { without } from "../../machines/kv/moves.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
+import { rangeFrom, RangeSet } from "../../machines/sorted_ranges.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { positionOf } from "./reads.ts";
 
@@ -26,12 +31,14 @@ export interface FormerOwners {
   readonly until: Position;
 }
 
+const rangesPerRequest = 1_000;
+
 const what = (): string => "watch these keys";
 
 /** Returns null if none of today's `parts` has arrived after the position. Throws `compacted`, or a redirect. */
 export async function formerOwners(
   context: Context,
-  parts: readonly Partition[],
+  parts: readonly GroupShare[],
   after: Position,
   options: CallOptions,
 ): Promise<FormerOwners | null> {
@@ -41,20 +48,21 @@ export async function formerOwners(
   const groups = new Set<GroupId>();
   let until = now;
   let hasMoved = false;
-  const trace = async (group: GroupId, ranges: readonly KeyRange[], leftAt?: Position): Promise<void> => {
-    const asked = { group, ranges, after, upTo: leftAt ?? now, isOwner: leftAt === undefined };
+  const trace = async (group: GroupId, shares: readonly Share[], leftAt?: Position): Promise<void> => {
+    const ranges = shares.flatMap((share) => ownedKeys(context, group, share).ranges);
+    const asked = { group, ranges: shares, after, upTo: leftAt ?? now, isOwner: leftAt === undefined };
     const calling = { what, options, avoidsLag: true };
     for (const arrival of await context.peers.call(arrivalsCall, [group], asked, calling)) {
-      const arrived = ranges.filter((range) => overlap(range, arrival)).map((range) =>
-        within(range, arrival)
-      );
+      const arrived = partsAmong(ranges, arrival);
       if (arrived.length === 0) continue;
       const { source, at } = arrival;
       if (source === null || !hasGroup(context.orderer.topology, source)) throw notFollowed(at);
       hasMoved = true;
       if (comparePositions(at, until) < 0) until = at;
       await trace(source, arrived, at);
-      ranges = ranges.flatMap((range) => without(range, arrival));
+      const first = rangeFrom(ranges, arrival.from);
+      const cut = ranges.slice(first, first + arrived.length);
+      ranges.splice(first, cut.length, ...cut.flatMap((range) => without(range, arrival)));
     }
     if (ranges.length > 0) groups.add(group);
   };
@@ -62,9 +70,57 @@ export async function formerOwners(
   return hasMoved ? { groups: [...groups].sort((a, b) => a - b), until: latest(after, until) } : null;
 }
 
+/**
+ * All groups that have owned the keys of the arrivals since the position. A group's parts do not overlap. Each round asks
+ * every group once, however many tenants have moved. Throws `compacted`.
+ */
+export async function formerParts(
+  context: Context,
+  arrivals: readonly Arrival[],
+  after: Position,
+  options: CallOptions,
+): Promise<FormerPart[]> {
+  const traced: (readonly Arrival[])[] = [];
+  for (let round = arrivals; round.length > 0;) {
+    const lost = round.findLast(({ source }) =>
+      source === null || !hasGroup(context.orderer.topology, source)
+    );
+    if (lost !== undefined) throw notTraced(after, lost);
+    traced.push(round);
+    const earlier = await Promise.all(
+      partsOf(round).map(async ({ group, ranges, until }) => {
+        const asked = { group, ranges, after, upTo: until, isOwner: false };
+        const calling = { what: readingBeforeMoves, options, avoidsLag: true };
+        return (await context.peers.call(arrivalsCall, [group], asked, calling))
+          .flatMap((arrival) => partsAmong(ranges, arrival).map((range) => ({ ...arrival, ...range })));
+      }),
+    );
+    round = earlier.flat();
+  }
+  return partsOf(traced.flat());
+}
+
+/** By source, in parts that fit a request. */
+function partsOf(arrivals: readonly Arrival[]): FormerPart[] {
+  return [...groupedBy(arrivals, ({ source }) => source!)].flatMap(([group, own]) => {
+    const { ranges } = new RangeSet(own);
+    const until = own.map(({ at }) => at).reduce(latest);
+    return Array.from(
+      { length: Math.ceil(ranges.length / rangesPerRequest) },
+      (_, at) => ({ group, ranges: ranges.slice(at * rangesPerRequest, (at + 1) * rangesPerRequest), until }),
+    );
+  });
+}
+
+function ownedKeys(context: Context, group: GroupId, share: Share): OwnedKeys {
+  const keys = OwnedKeys.of(context, group, share);
+  if (keys === null) throw keysMoving(what());
+  return keys;
+}
+
 interface Asked {
   readonly group: GroupId;
-  readonly ranges: readonly KeyRange[];
+  readonly ranges: readonly Share[];
   readonly after: Position;
   readonly upTo: Position;
   /** The group must still own the ranges. Otherwise it had handed them over by `upTo`. */
@@ -76,13 +132,24 @@ const arrivalsCall = peerCall(
   async (context, { group, ranges, after, upTo, isOwner }: Asked, options): Promise<readonly Arrival[]> => {
     const { replica, machine } = context.replicas.kv(group);
     await passed(context, replica, upTo, options, what);
-    for (const range of ranges) await executed(context, replica, rangeClaim(range), upTo, options, what);
+    await executed(context, replica, rangeClaim(hullOf(ranges)), upTo, options, what);
     const arrivals = machine.history.arrivals.after(after, ranges);
     if (!isOwner) return arrivals.filter(({ at }) => comparePositions(at, upTo) < 0);
-    if (ranges.some((range) => machine.moves.leftOf(range) !== null)) throw keysMoving(what());
+    if (haveLeft(context, group, ranges)) throw keysMoving(what());
     return arrivals;
   },
 );
+
+function notTraced(position: Position, { at, source }: Arrival): CarillonError {
+  const oldest = formatPosition(at);
+  const why = `keys moved to another group at ${oldest}, and ` +
+    (source === null ? "their earlier history cannot be traced" : "their former group has been removed");
+  return new CarillonError(
+    "compacted",
+    `Cannot read at position ${formatPosition(position)}: ${why}; retry at a newer position`,
+    { facts: { oldest } },
+  );
+}
 
 function notFollowed(arrival: Position): CarillonError {
   const oldest = formatPosition(arrival);

@@ -12,7 +12,7 @@ import type { Context } from "../../call/context.ts";
 import { timerOf, withTimer } from "../../phases.ts";
 import { isRelaxed } from "../../call/freshness.ts";
 import { orderParts } from "../../call/order.ts";
-import { type Partition, partitionsOf } from "../../call/partitions.ts";
+import { partitionsOf } from "../../call/partitions.ts";
 import { type PeerCall, peerCall } from "../../call/peers/operations.ts";
 import type { Calling } from "../../call/peers/peers.ts";
 import { boundary } from "../../call/peers/positions.ts";
@@ -25,6 +25,8 @@ import { type Claim, overlaps, rangeClaim } from "../../machines/parking/claims.
 import { nameOf } from "../../machines/parking/parked.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import type { Snapshot } from "../../kv/at.ts";
+import { haveLeft } from "../../kv/owner.ts";
+import { type GroupShare, type Share, sharesOf } from "../../kv/shares.ts";
 import { recentContention, rememberContention } from "./contention.ts";
 
 export interface SnapshotRead<T> {
@@ -37,7 +39,7 @@ export interface SnapshotRead<T> {
   readonly covered?: (result: T) => readonly KeyRange[];
 }
 
-type Ranges = ReadonlyMap<GroupId, readonly KeyRange[]>;
+type Ranges = ReadonlyMap<GroupId, readonly Share[]>;
 
 /** Returns the plain snapshot for other consistencies, and under `rr`, which has no read locks. */
 export async function linearizable<T extends Snapshot>(
@@ -103,19 +105,20 @@ export async function linearizable<T extends Snapshot>(
     return more.length === 0 ? result : null;
   };
 
+  const owners = (): string => JSON.stringify(partsOf(context, ranges));
   let isLate = false;
   let cancel: (() => void) | undefined;
   try {
     while (!isLate) {
-      const { groups } = orderer.topology;
+      const before = owners();
       const result = await followingRedirects(
         context,
         what,
         options,
         contended.length > 0 ? underLock : optimistically,
       );
-      // The array is replaced when the cluster changes. Keys may then have been read in one group, and checked in another.
-      if (groups !== orderer.topology.groups) baselines.clear();
+      // After a move, keys may have been read in one group, and checked in another.
+      if (before !== owners()) baselines.clear();
       else if (result !== null) return result;
       cancel ??= context.after(options?.timeoutMs ?? limits.timeoutMs, () => isLate = true);
     }
@@ -184,7 +187,7 @@ async function lock(context: Context, ranges: Ranges, { what, options }: Calling
 
 interface GroupRanges {
   readonly group: GroupId;
-  readonly ranges: readonly KeyRange[];
+  readonly ranges: readonly Share[];
 }
 
 /** Needs no quorum: a baseline that is too old only makes the group count as changed. */
@@ -222,12 +225,11 @@ export const needsCheckCall: PeerCall<GroupRanges & { readonly at: Position }, b
   "read.needs-check",
   async (context, { group, ranges, at }, options) => {
     const what = (): string => "read these keys";
-    const { replica, machine } = context.replicas.kv(group);
+    const { replica } = context.replicas.kv(group);
     await passed(context, replica, at, options, what);
     for (const range of ranges) await executed(context, replica, rangeClaim(range), at, options, what);
-    return ranges.some((range) =>
-      machine.moves.leftOf(range) !== null || replica.parking.lateWrites.wasParked(rangeClaim(range), at)
-    );
+    return haveLeft(context, group, ranges) ||
+      ranges.some((range) => replica.parking.lateWrites.wasParked(rangeClaim(range), at));
   },
 );
 
@@ -247,20 +249,20 @@ async function stillOwns(
   reads?: () => Claim[],
 ): Promise<boolean> {
   const what = (): string => "read these keys";
-  const { replica, machine } = context.replicas.kv(group);
+  const { replica } = context.replicas.kv(group);
   await Promise.all([
     ready(context, replica, options, what, reads),
     passed(context, replica, at, options, what),
   ]);
-  return ranges.every((range) => machine.moves.leftOf(range) === null);
+  return !haveLeft(context, group, ranges);
 }
 
 function byGroup(context: Context, ranges: readonly KeyRange[]): Ranges {
   return groupedBy(partsOf(context, ranges), ({ group }) => group);
 }
 
-export function partsOf({ orderer }: Context, ranges: readonly KeyRange[]): Partition[] {
-  return ranges.flatMap(({ from, to }) => partitionsOf(orderer.topology).within(from, to, false));
+export function partsOf(context: Context, ranges: readonly KeyRange[]): GroupShare[] {
+  return ranges.flatMap((range) => sharesOf(context, partitionsOf(context.orderer.topology), range));
 }
 
 export function limitsOf(options: CallOptions = {}): CallOptions {

@@ -11,15 +11,14 @@ import { scanBytesOf } from "../../limits.ts";
 import type { Context } from "../../call/context.ts";
 import { isRelaxed } from "../../call/freshness.ts";
 import { parseAfter } from "../../call/parse.ts";
-import { type Partition, type Partitions, partitionsOf } from "../../call/partitions.ts";
+import { type Partitions, partitionsOf } from "../../call/partitions.ts";
 import { type PeerCall, peerCall } from "../../call/peers/operations.ts";
 import type { Calling } from "../../call/peers/peers.ts";
 import { boundary } from "../../call/peers/positions.ts";
 import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
 import { type Trail, trailOf } from "../../call/peers/trail.ts";
 import { ready } from "../../call/ready.ts";
-import type { KeyRange } from "../../machines/keys.ts";
-import type { Stored } from "../../machines/kv/outcome.ts";
+import { type KeyRange, within } from "../../machines/keys.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { arrived } from "../../kv/arrived.ts";
 import { parseAt, type Snapshot } from "../../kv/at.ts";
@@ -27,11 +26,15 @@ import { type Count, countGroup } from "../../kv/count.ts";
 import { formatCursor } from "../../kv/cursor.ts";
 import { holdVersions, limitsOf, linearizable, needsCheckCall, partsOf } from "./linearizable.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
-import { checkOwner } from "../../kv/owner.ts";
+import { bytesOf, mergedPage } from "../../kv/merged_page.ts";
+import { haveLeft, owns } from "../../kv/owner.ts";
+import { coveringShares, type GroupShare, leadingPart, type Share } from "../../kv/shares.ts";
 import { type Scan, scanGroup, type ScanPage, upToKey } from "../../kv/scan.ts";
 
 /** Once the first partition has not filled a page, this many are read from other nodes concurrently. */
 const readAhead = 8;
+/** A page is first looked for in as many ranges of each group as it has entries, and then in this many times more. */
+const widening = 32;
 /** Old versions may be evicted between the rounds, which rarely happens repeatedly. */
 const triesMax = 3;
 
@@ -41,7 +44,7 @@ const positionCall = peerCall(
   "position",
   async (
     context,
-    { group, ranges, state }: { group: GroupId; ranges: KeyRange[]; state: State },
+    { group, ranges, state }: { group: GroupId; ranges: Share[]; state: State },
     options,
   ) => {
     const what = (): string => "read these keys";
@@ -55,8 +58,7 @@ const positionCall = peerCall(
     );
     for (const range of ranges) await arrived(context, hosted, range, options, what);
     // Writes that have completed in the keys' new group may have later positions.
-    checkOwner(context, group, ranges, what());
-    if (ranges.some((range) => hosted.machine.moves.leftOf(range) !== null)) throw keysMoving(what());
+    if (!owns(context, group, ranges) || haveLeft(context, group, ranges)) throw keysMoving(what());
     return formatPosition(hosted.replica.applied);
   },
 );
@@ -69,14 +71,14 @@ const scanCall = peerCall(
 
 const countCall = peerCall(
   "count",
-  (context, { group, range, state }: { group: GroupId; range: KeyRange; state: State }, options) =>
+  (context, { group, range, state }: { group: GroupId; range: Share; state: State }, options) =>
     countGroup(context, group, range, { ...options, ...state }),
 );
 
 /** The earliest position at which all of the partitions satisfy the consistency of `options`. */
 export async function positionOf(
   context: Context,
-  parts: readonly Partition[],
+  parts: readonly GroupShare[],
   options: ReadOptions | undefined,
   what: () => string,
   trail?: Trail,
@@ -97,10 +99,14 @@ export async function gatherPage(
   options: ScanOptions | undefined,
 ): Promise<ScanPage> {
   if (options?.cursor !== undefined) {
-    const parts = joined(partitions, scan, scan.reverse);
+    const parts = inOrder(context, partitions, scan, scan.reverse);
     if (needsSnapshot(parts, options)) {
       // Each page after a cursor is its own snapshot, and most fill up before they reach the next group.
-      const { from, to } = parts[0]!;
+      const [first, second] = parts as [GroupShare, GroupShare];
+      const { from, to } = within(
+        first,
+        scan.reverse ? { from: second.to!, to: null } : { from: "", to: second.from },
+      );
       const page = await snapshotPage(context, partitions, { ...scan, from, to }, options);
       const isWeak = options.consistency === "session" || isRelaxed(options);
       if (page.cursor !== null && (!page.needsCheck || isWeak)) return page;
@@ -128,12 +134,13 @@ function snapshotPage(
 ): Promise<ScanPage> {
   const what = (): string => "scan";
   return followingRedirects(context, what, options, () => {
-    const parts = joined(partitions, scan, scan.reverse);
+    const parts = coveringShares(context, partitions, scan);
     if (parts.length !== 1) {
-      return inSnapshot(context, parts, options, what, (options) => readParts(context, scan, parts, options));
+      const read = (options: KvReadOptions | undefined) => readParts(context, partitions, scan, options);
+      return inSnapshot(context, parts, options, what, read);
     }
-    const { group, from, to } = parts[0]!;
-    const args = { group, scan: { ...scan, from, to }, state: stateOf(options) };
+    const { group, ...share } = parts[0]!;
+    const args = { group, scan: { ...scan, ...share }, state: stateOf(options) };
     return readGroup(context, scanCall, args, { what, options, trail: trailOf(options) });
   });
 }
@@ -161,12 +168,12 @@ function snapshotCount(
 ): Promise<Count> {
   const what = (): string => "count keys";
   return followingRedirects(context, what, options, () => {
-    const parts = joined(partitions, range, false);
+    const parts = coveringShares(context, partitions, range);
     const trail = parts.length === 1 ? trailOf(options) : undefined;
     return inSnapshot(context, parts, options, what, async (options) => {
       const counts = await Promise.all(
-        parts.map(({ group, from, to }) =>
-          readGroup(context, countCall, { group, range: { from, to }, state: stateOf(options) }, {
+        parts.map(({ group, ...range }) =>
+          readGroup(context, countCall, { group, range, state: stateOf(options) }, {
             what,
             options,
             trail,
@@ -214,14 +221,10 @@ export async function linearizablePosition(
   return boundary(context, formatPosition(position));
 }
 
-/** The partitions of a range. Adjacent ones of the same group count as one, which needs no round for a position. */
-function joined(partitions: Partitions, { from, to }: KeyRange, reverse: boolean): Partition[] {
-  const parts: Partition[] = [];
-  for (const part of partitions.covering(from, to)) {
-    const last = parts.at(-1);
-    parts.push(last?.group === part.group && last.to === part.from ? { ...parts.pop()!, to: part.to } : part);
-  }
-  return reverse ? parts.reverse() : parts;
+/** The shares of a range, in the order in which a scan reaches them. */
+function inOrder(context: Context, partitions: Partitions, range: KeyRange, reverse: boolean): GroupShare[] {
+  const shares = coveringShares(context, partitions, range);
+  return reverse ? shares.sort((a, b) => a.to === null || b.to !== null && a.to > b.to ? -1 : 1) : shares;
 }
 
 /** Only a `local` read stays at a replica that lags, and the configuration is always read here. */
@@ -236,7 +239,7 @@ function readGroup<Args extends { readonly group?: GroupId; readonly state: Stat
   return context.peers.call(call, [args.group], args, { what, options, trail, avoidsLag });
 }
 
-function needsSnapshot(parts: readonly Partition[], options: KvReadOptions | undefined): boolean {
+function needsSnapshot(parts: readonly GroupShare[], options: KvReadOptions | undefined): boolean {
   // A snapshot waits until every group has passed the latest one's position, so it would not be local.
   const isPerGroup = options?.consistency === "local" || isRelaxed(options) && options.session === undefined;
   return parseAt(options) === null && !isPerGroup && parts.length > 1;
@@ -245,7 +248,7 @@ function needsSnapshot(parts: readonly Partition[], options: KvReadOptions | und
 /** Calls `read` with options that select the same state in all of the partitions. */
 function inSnapshot<T extends Snapshot>(
   context: Context,
-  parts: readonly Partition[],
+  parts: readonly GroupShare[],
   options: KvReadOptions | undefined,
   what: () => string,
   read: (options: KvReadOptions | undefined) => Promise<T>,
@@ -265,28 +268,45 @@ function inSnapshot<T extends Snapshot>(
   return attempt(1).finally(release);
 }
 
-/** Fills one page from the partitions, each of which is read separately with `options`. */
+/** Fills one page from the groups, each of which is read separately with `options`. */
 export async function readParts(
   context: Context,
+  partitions: Partitions,
   scan: Scan,
-  parts: readonly Partition[],
   options: KvReadOptions | undefined,
 ): Promise<ScanPage> {
-  const entries: Stored[] = [];
-  let [bytes, position, needsCheck] = [
-    scan.bytes ?? scanBytesOf(context.limits),
-    parseAt(options) ?? start,
-    false,
-  ];
-  const isFull = (): boolean => entries.length === scan.limit || bytes <= 0;
-  const partial = (): ScanPage => ({
-    entries,
-    cursor: formatCursor(scan.reverse, entries.at(-1)!.key),
-    position,
-    needsCheck,
-  });
+  let page: ScanPage = { entries: [], cursor: null, position: parseAt(options) ?? start, needsCheck: false };
+  const groups = new Set<GroupId>();
+  // Moves beyond the ranges that a page needs do not disturb it.
+  for (let rest: KeyRange = scan, count = scan.limit + 1;; count *= widening) {
+    const part = leadingPart(context, partitions, rest, count, scan.reverse);
+    page = await extend(
+      context,
+      page,
+      scan,
+      inOrder(context, partitions, part, scan.reverse),
+      groups,
+      options,
+    );
+    if (page.cursor !== null || part.from === rest.from && part.to === rest.to) {
+      return { ...page, needsCheck: page.needsCheck || groups.size > 1 };
+    }
+    rest = scan.reverse ? { from: rest.from, to: part.from } : { from: part.to!, to: rest.to };
+  }
+}
+
+/** Merges the shares into the page, until it is complete before the next one begins. Adds the groups that it has read. */
+async function extend(
+  context: Context,
+  page: ScanPage,
+  scan: Scan,
+  shares: readonly GroupShare[],
+  groups: Set<GroupId>,
+  options: KvReadOptions | undefined,
+): Promise<ScanPage> {
+  const { reverse, limit, bytes = scanBytesOf(context.limits) } = scan;
   // Only groups at other nodes are read ahead, and such reads may have to be cancelled.
-  const stop = parts.every(({ group }) => context.peers.serves(group)) ? null : new AbortController();
+  const stop = shares.every(({ group }) => context.peers.serves(group)) ? null : new AbortController();
   const abort = (): void => stop?.abort();
   options?.signal?.addEventListener("abort", abort);
   if (options?.signal?.aborted) abort();
@@ -297,35 +317,43 @@ export async function readParts(
   };
   const reads: Promise<ScanPage>[] = [];
   let pending = 0;
-  const read = (index: number): Promise<ScanPage> => {
+  const read = (index: number, room: Pick<Scan, "limit" | "bytes">): Promise<ScanPage> => {
     if (reads[index] !== undefined) return reads[index];
-    const { group, from, to } = parts[index]!;
-    const part = { ...scan, from, to, limit: scan.limit - entries.length, bytes };
+    const { group, ...share } = shares[index]!;
     pending++;
-    reads[index] = readGroup(context, scanCall, { group, scan: part, state: stateOf(options) }, calling);
+    const args = { group, scan: { ...scan, ...share, ...room }, state: stateOf(options) };
+    reads[index] = readGroup(context, scanCall, args, calling);
     // Its failure matters only if the page gets that far.
     reads[index].catch(() => {});
     return reads[index];
   };
   try {
-    for (let index = 0; index < parts.length; index++) {
-      if (isFull()) return partial();
-      const reading = read(index);
-      for (let ahead = index + 1; index > 0 && ahead < Math.min(index + readAhead, parts.length); ahead++) {
-        if (!context.peers.serves(parts[ahead]!.group)) void read(ahead);
+    for (const [index, { group, from, to }] of shares.entries()) {
+      const earlier = page.entries.filter(({ key }) => reverse ? to !== null && key >= to : key < from);
+      const room = {
+        limit: limit - earlier.length,
+        bytes: earlier.reduce((left, one) => left - bytesOf(one), bytes),
+      };
+      if (
+        earlier.length === page.entries.length &&
+        (page.cursor !== null || room.limit === 0 || room.bytes <= 0)
+      ) {
+        return { ...page, cursor: formatCursor(reverse, earlier.at(-1)!.key) };
       }
-      const page = await reading;
+      const reading = read(index, room);
+      for (let ahead = index + 1; index > 0 && ahead < Math.min(index + readAhead, shares.length); ahead++) {
+        if (!context.peers.serves(shares[ahead]!.group)) void read(ahead, room);
+      }
+      const next = await reading;
       pending--;
-      position = latest(position, page.position);
-      needsCheck ||= page.needsCheck || parts[index]!.group !== parts[0]!.group;
-      for (const entry of page.entries) {
-        if (isFull()) return partial();
-        entries.push(entry);
-        bytes -= entry.key.length + entry.bytes.byteLength;
-      }
-      if (page.cursor !== null) return partial();
+      groups.add(group);
+      page = {
+        ...mergedPage(page, next, { reverse, limit, bytes }),
+        position: latest(page.position, next.position),
+        needsCheck: page.needsCheck || next.needsCheck,
+      };
     }
-    return { entries, cursor: null, position, needsCheck };
+    return page;
   } finally {
     options?.signal?.removeEventListener("abort", abort);
     if (pending > 0) abort();

@@ -13,10 +13,19 @@ import { boundary } from "../../call/peers/positions.ts";
 import { followingRedirects } from "../../call/peers/redirects.ts";
 import { positionAt, skippedSince, timeAt, withReach } from "../../kv/as_of.ts";
 import { formatCursor, parseCursor } from "../../kv/cursor.ts";
-import type { KeyRange } from "../../machines/keys.ts";
+import { type GroupShare, rangeAround } from "../../kv/shares.ts";
+import { type KeyRange, within } from "../../machines/keys.ts";
 import { binaryBytes } from "../../memory/bytes.ts";
 import { binaryText } from "../../memory/text.ts";
-import { compareCall, type Difference, holdCall, type Plan, releaseCall } from "../../revert/compare.ts";
+import {
+  compareCall,
+  type Difference,
+  holdCall,
+  nextCall,
+  type Plan,
+  releaseCall,
+  what,
+} from "../../revert/compare.ts";
 import { inSteps, interrupted, parseReverted, stepKeysMax } from "../../revert/steps.ts";
 import { limitsOf, partsOf } from "./linearizable.ts";
 import { positionOf } from "./reads.ts";
@@ -36,8 +45,6 @@ interface Progress {
 
 /** How many skipped keys a step lists rather than splitting writes that fit one transaction. */
 const listedMax = 20 * stepKeysMax;
-
-const what = (): string => "revert these keys";
 
 export async function revert(
   context: Context,
@@ -85,7 +92,8 @@ async function begin(context: Context, target: Target, to: Version, options: Cal
     // This may be the repeat of an interrupted revert, which needs its holds for as long as it can be completed.
     if (isDry || oldestIn(error) !== "") release(context, keys, name);
     if (oldestIn(error) === "") throw error;
-    const why = `their history reaches back only to ${oldestIn(error)}; nothing was changed`;
+    const [, cause] = /: ((?:keys moved|values of) .*); retry/.exec((error as CarillonError).message) ?? [];
+    const why = `${cause ?? `their history reaches back only to ${oldestIn(error)}`}; nothing was changed`;
     throw withReach(context, restated(error as CarillonError, `Cannot ${what()} that far: ${why}`));
   }
 }
@@ -166,8 +174,8 @@ async function gather(
     for (let from: string | null = keys.from; from !== null;) {
       const range: KeyRange = { from, to: keys.to };
       const found = await followingRedirects(context, what, options, async () => {
-        const [part] = partsOf(context, [range]);
-        if (part === undefined) return null;
+        const part = await nextPart(context, range, plan, options);
+        if (part === null) return null;
         const { group, ...own } = part;
         const asked = {
           group,
@@ -192,6 +200,28 @@ async function gather(
   } finally {
     cancel();
   }
+}
+
+/** The first range of one group in which keys may differ. Among many ranges, each group says where its next change is. */
+async function nextPart(
+  context: Context,
+  keys: KeyRange,
+  plan: Plan,
+  options: CallOptions,
+): Promise<GroupShare | null> {
+  const shares = partsOf(context, [keys]);
+  if (shares.every(({ digest }) => digest === undefined)) return shares[0] ?? null;
+  const changed = await Promise.all(
+    shares.map(({ group, ...range }) =>
+      context.peers.call(nextCall, [group], { group, range, plan }, { what, options, avoidsLag: true })
+    ),
+  );
+  const [from] = changed.filter((key) => key !== null).sort();
+  if (from === undefined) return null;
+  const [first] = partsOf(context, [{ from, to: keys.to }]);
+  if (first === undefined) return null;
+  const { group } = first;
+  return { ...within(first, rangeAround(context, group, first.from)), group };
 }
 
 /** Calls `onConflict` for each key that has been written since `from`. Returns null if nothing is left to write. */

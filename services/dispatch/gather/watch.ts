@@ -13,13 +13,14 @@ import { hasGroup, metaId } from "../../../core/topology.ts";
 import type { Change, Version, Watch, WatchOptions, WatchRange } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
-import type { Partition, Partitions } from "../../call/partitions.ts";
+import type { Partitions } from "../../call/partitions.ts";
 import { peerStream, type Served } from "../../call/peers/operations.ts";
 import { boundary } from "../../call/peers/positions.ts";
-import { followingRedirects } from "../../call/peers/redirects.ts";
+import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
 import { type Trail, trailOf } from "../../call/peers/trail.ts";
 import { KvEntry } from "../../kv/entry.ts";
-import { checkOwner } from "../../kv/owner.ts";
+import { owns } from "../../kv/owner.ts";
+import { coveringShares, type GroupShare, type Share } from "../../kv/shares.ts";
 import type { KeyChange } from "../../kv/local_changes.ts";
 import { Changes, isMoved, type OtherSources, watchGroup } from "../../kv/watch.ts";
 import { type KeyRange, parseRange } from "../../machines/keys.ts";
@@ -57,7 +58,7 @@ export function watch(
   const keys = parseRange(range, context.limits);
   const after = options?.after === undefined ? null : parseAfter(options.after);
   if (range.key !== undefined) partitions.groupOf(keys.from);
-  const parts = partitions.covering(keys.from, keys.to);
+  const parts = coveringShares(context, partitions, keys);
   if (parts.length === 0) {
     throw new CarillonError("no-partition", "Cannot watch these keys: no group owns any of them");
   }
@@ -76,7 +77,7 @@ class Watcher {
   readonly #trail: Trail;
   readonly #onStalled: WatchOptions["onStalled"];
   readonly #stop = new AbortController();
-  #parts: readonly Partition[];
+  #parts: readonly GroupShare[];
   /** Null while the watch looks for its position, or for the owners of its keys. */
   #changes: Changes | null = null;
   /** The existing entries are those with a version up to this position. */
@@ -93,7 +94,7 @@ class Watcher {
     context: Context,
     partitions: Partitions,
     keys: KeyRange,
-    parts: readonly Partition[],
+    parts: readonly GroupShare[],
     options: WatchOptions | undefined,
   ) {
     this.#context = context;
@@ -120,7 +121,7 @@ class Watcher {
 
   follow(position: Position, isCurrent: boolean, former: FormerOwners | null = null): void {
     const [context, keys, reader] = [this.#context, this.#keys, this.feed];
-    const owned: ReadonlyMap<GroupId, readonly KeyRange[]> = former === null
+    const owned: ReadonlyMap<GroupId, readonly Share[]> = former === null
       ? groupedBy(this.#parts, ({ group }) => group)
       : new Map(former.groups.map((group) => [group, []]));
     const after = isCurrent ? this.#beganForReplicas : formatPosition(position);
@@ -182,7 +183,7 @@ class Watcher {
     const context = this.#context;
     const { signal } = this.#stop;
     const confirm = (): Promise<Position> => {
-      this.#parts = this.#partsFrom(this.#keys.from);
+      this.#parts = this.#currentParts();
       // A node that would refuse the stream has to do so before the existing entries are read.
       return positionOf(context, this.#parts, { signal }, what, this.#isOfOneGroup ? this.#trail : undefined);
     };
@@ -210,7 +211,7 @@ class Watcher {
     this.#changes = null;
     for (const { group } of this.#parts) refuseGivenUp(context, group);
     const find = (): Promise<FormerOwners | null> => {
-      this.#parts = this.#partsFrom(this.#keys.from);
+      this.#parts = this.#currentParts();
       return formerOwners(context, this.#parts, position, { signal });
     };
     const former = await persistently(
@@ -223,8 +224,8 @@ class Watcher {
     this.feed.wake();
   }
 
-  #partsFrom(key: string): readonly Partition[] {
-    return this.#partitions.covering(key, this.#keys.to);
+  #currentParts(): readonly GroupShare[] {
+    return coveringShares(this.#context, this.#partitions, this.#keys);
   }
 
   #take(): Change | null {
@@ -238,7 +239,8 @@ class Watcher {
     this.#isReading = true;
     const { signal } = this.#stop;
     const scan = {
-      ...this.#keys,
+      from: this.#unread!,
+      to: this.#keys.to,
       ...this.#isLocal ? localPage : remotePage,
       reverse: false,
       keysOnly: false,
@@ -247,7 +249,7 @@ class Watcher {
     const { entries, cursor, position } = await persistently(
       this.#context,
       signal,
-      () => readParts(this.#context, scan, this.#partsFrom(this.#unread!), options),
+      () => readParts(this.#context, this.#partitions, scan, options),
     );
     this.#page = entries.filter(({ version }) => comparePositions(version, this.#began) <= 0).reverse();
     this.#unread = cursor === null ? null : `${entries.at(-1)!.key}\0`;
@@ -263,7 +265,7 @@ class Watcher {
     while (this.#wantsProgress) {
       this.#wantsProgress = false;
       const confirm = (): Promise<Position> =>
-        positionOf(this.#context, this.#partsFrom(this.#keys.from), { signal }, what);
+        positionOf(this.#context, this.#currentParts(), { signal }, what);
       const position = await persistently(this.#context, signal, confirm);
       this.#changes?.catchUp(position);
     }
@@ -274,7 +276,7 @@ class Watcher {
 interface GroupWatch {
   readonly keys: KeyRange;
   /** The stream ends if some of these leave the group. */
-  readonly owned: readonly KeyRange[];
+  readonly owned: readonly Share[];
   readonly readsEntries?: boolean;
 }
 
@@ -282,7 +284,7 @@ const changesStream = peerStream(
   "changes",
   (context, request: GroupRequest & GroupWatch, signal): Served<GroupReply<KeyChange>, Version> => {
     const { group, keys, owned, after, takesStalls, readsEntries } = request;
-    checkOwner(context, group, owned, what());
+    if (!owns(context, group, owned)) throw keysMoving(what());
     const stalls = takesStalls ? new StallRelay() : undefined;
     const feed = watchGroup(context, group, keys, {
       after: parseAfter(after!),

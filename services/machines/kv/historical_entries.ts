@@ -4,6 +4,7 @@ import type { Micros } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, type Position } from "../../../core/position.ts";
 import { isAfter } from "../../memory/bytes.ts";
 import { contains, type KeyRange } from "../keys.ts";
+import { rangeFrom } from "../sorted_ranges.ts";
 import { type Entries, expiryOf, keyAt, type KvPage, type KvRange, noBytes, optional } from "./entries.ts";
 import type { History } from "./history.ts";
 import type { Stored } from "./outcome.ts";
@@ -22,13 +23,21 @@ interface Found {
 /** Keys examined in one pass, even if fewer entries are requested. */
 const stretchKeys = 1_000;
 
+/** Selects the keys that a group has handed over, and the changes that it made to them before that. */
+export interface Former {
+  readonly until: Position;
+  has(key: string): boolean;
+}
+
 export class HistoricalEntries {
   readonly #at: Position;
   readonly #entries: Entries;
   readonly #history: History;
+  readonly #former: Former | undefined;
 
-  /** Must be used immediately. `history` must reach back to `at`. */
-  constructor(at: Position, entries: Entries, history: History) {
+  /** Must be used immediately. `history` must reach back to `at`. With `former`, it has only the entries that were replaced. */
+  constructor(at: Position, entries: Entries, history: History, former?: Former) {
+    this.#former = former;
     this.#at = at;
     this.#entries = entries;
     this.#history = history;
@@ -67,25 +76,37 @@ export class HistoricalEntries {
       : { entries: entries as Stored[], ...page };
   }
 
-  /** Each entry of that time is either still current, or was replaced exactly once since. */
-  count(range: KeyRange): number {
+  /** Each entry of that time is either still current, or was replaced exactly once since. `ranges` are sorted, and not none. */
+  count(ranges: readonly KeyRange[]): number {
     const { index } = this.#entries;
     let count = 0;
-    index.walk(range.from, range.to, false, () => {
+    const countPresent = (): boolean => {
       if (comparePositions(index.version, this.#at) <= 0) count++;
       return true;
-    });
+    };
+    if (this.#former === undefined) {
+      for (const { from, to } of ranges) index.walk(from, to, false, countPresent);
+    }
+    const countReplaced = (run: Run, record: number): void => {
+      if (!this.#wasCurrent(run, record)) return;
+      if (ranges.length === 1 || contains(ranges[rangeFrom(ranges, run.key(record))]!, run.key(record))) {
+        count++;
+      }
+    };
+    const bounds = { from: ranges[0]!.from, to: ranges.at(-1)!.to };
     const { changes, renewals } = this.#history;
-    changes.each(this.#at, range, (run, record) => this.#wasCurrent(run, record) && count++);
-    renewals.each(this.#at, range, (run, record) => {
-      if (run.kind(record) === keepAliveKind && this.#wasCurrent(run, record)) count++;
-    });
+    changes.each(this.#at, bounds, countReplaced);
+    renewals.each(
+      this.#at,
+      bounds,
+      (run, record) => run.kind(record) === keepAliveKind && countReplaced(run, record),
+    );
     return count;
   }
 
   /** Returns entries in order. Shrinks `range` if it has more than enough entries, or too many keys to examine. */
   #find(range: Bounds, reverse: boolean, enough: number): readonly Found[] {
-    const present = this.#present(range, reverse, enough);
+    const present = this.#former === undefined ? this.#present(range, reverse, enough) : [];
     // An entry that has not changed since needs no search.
     const isKnown = present.length === 1 && range.to === `${range.from}\0`;
     const replaced = this.#replaced(range, reverse, enough, isKnown);
@@ -143,7 +164,9 @@ export class HistoricalEntries {
 
   /** Whether a change after the position has replaced the entry of that time. */
   #wasCurrent(run: Run, record: number): boolean {
-    return run.has(record, hasPrevious) && !isAfter(run.bytes, run.keyEnd(record), this.#at);
+    if (!run.has(record, hasPrevious) || isAfter(run.bytes, run.keyEnd(record), this.#at)) return false;
+    const former = this.#former;
+    return former === undefined || !run.isAfter(record, former.until) && former.has(run.key(record));
   }
 
   /** The entry that a change has replaced. */

@@ -117,6 +117,15 @@ export class History {
     return this.#changes.oldest;
   }
 
+  /** The position of the group's first change; null if it has none, and `start` if that is no longer known. */
+  get firstWrite(): Position | null {
+    const changes = this.#changes;
+    if (comparePositions(this.oldest, start) > 0) return start;
+    if (changes.first === changes.end) return null;
+    const run = changes.runOf(changes.first);
+    return run.position(changes.first - run.first);
+  }
+
   /** No change is later, not even an evicted one. */
   get newest(): Position {
     return latest(this.#changes.last, this.#touched);

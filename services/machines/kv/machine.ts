@@ -42,13 +42,14 @@ import { EtcdRevisions } from "./etcd_revisions.ts";
 import { History } from "./history.ts";
 import { historyItems } from "./history_snapshot.ts";
 import { contains, type KeyRange, overlap } from "../keys.ts";
-import { Losses, lostError, opAnnounce, readAnnounce } from "./losses.ts";
+import { Losses, opAnnounce, readAnnounce } from "./losses.ts";
 import { MoveSteps } from "./move_steps.ts";
 import { type MoveOp, Moves } from "./moves.ts";
 import { kvOutcomes, type KvResult, type Stored } from "./outcome.ts";
-import { compactedError, erasedError, HistoricalEntries } from "./historical_entries.ts";
+import { type Former, HistoricalEntries } from "./historical_entries.ts";
 import { KvLoader, type KvState, OldKvLoader } from "./restore.ts";
 import { KvItems } from "./snapshot.ts";
+import { refuseUnretained } from "./unretained.ts";
 
 export type { KvPage, KvRange };
 
@@ -436,13 +437,9 @@ export class KvMachine implements Machine {
   }
 
   /** The state immediately after `position`, which the replica must have passed. Throws `compacted`. */
-  at(position: Position, { from, to }: KeyRange): HistoricalEntries {
-    const oldest = this.history.oldestOf(from, to);
-    this.#refuseLost(position, position, oldest);
-    this.#refuseErased(position, { from, to }, oldest);
-    if (comparePositions(oldest, position) > 0) {
-      throw compactedError(position, oldest, comparePositions(oldest, this.history.oldest) > 0);
-    }
+  at(position: Position, range: KeyRange): HistoricalEntries {
+    const arrival = this.history.movedInAt(range.from, range.to);
+    refuseUnretained(this, { at: position, ranges: [range], arrival });
     return new HistoricalEntries(position, this.#entries, this.history);
   }
 
@@ -451,28 +448,29 @@ export class KvMachine implements Machine {
    * Null if that change created the key, undefined if there is none up to `until`. Throws `compacted`.
    */
   replaced(key: string, position: Position, until: Position): Stored | Promise<Stored> | null | undefined {
-    const range = { from: key, to: `${key}\0` };
-    const oldest = this.history.retainedAfter(range);
-    this.#refuseLost(position, until, oldest);
-    this.#refuseErased(position, range, oldest);
-    if (comparePositions(oldest, position) > 0) throw compactedError(position, oldest);
+    refuseUnretained(this, { at: position, until, ranges: [{ from: key, to: `${key}\0` }] });
     return new HistoricalEntries(position, this.#entries, this.history).replaced(key, until);
+  }
+
+  /**
+   * Like `at`, for keys of which some have arrived since. It lacks the entries that other groups have replaced. This group
+   * has changed none of the keys from `position` to `since`.
+   */
+  partAt(position: Position, range: KeyRange, since: Position): HistoricalEntries {
+    refuseUnretained(this, { at: position, until: since, since, ranges: [range] });
+    return new HistoricalEntries(position, this.#entries, this.history);
+  }
+
+  /** The entries at `position` that this group has replaced before it handed their keys over. Throws `compacted`. */
+  formerly(position: Position, ranges: readonly KeyRange[], former: Former): HistoricalEntries {
+    refuseUnretained(this, { at: position, until: former.until, ranges });
+    return new HistoricalEntries(position, this.#entries, this.history, former);
   }
 
   /** Whether the state of these keys at this position is neither evicted, erased nor lost. */
   retains(position: Position, range: KeyRange): boolean {
     return comparePositions(this.history.retainedAfter(range), position) <= 0 &&
       !this.losses.between(position);
-  }
-
-  #refuseErased(position: Position, range: KeyRange, oldest: Position): void {
-    const through = this.history.changes.erased.through(range);
-    if (comparePositions(through, position) > 0) throw erasedError(position, oldest);
-  }
-
-  #refuseLost(from: Position, to: Position, oldest: Position): void {
-    const loss = this.losses.between(from, to);
-    if (loss !== undefined) throw lostError(`read at position ${formatPosition(from)}`, loss, oldest);
   }
 
   /** The number of entries in the range, and the total size of their keys and values. */

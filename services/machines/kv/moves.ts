@@ -172,6 +172,8 @@ const nothing: State = { coming: null, away: [], attempt: 0, done: 0 };
 
 /** The fields are those of `State`. Every write looks its key up, and thousands of tenants may have left. */
 export class Moves {
+  /** Counts the changes in this process, for what is derived from the state. */
+  revision = 0;
   #coming: KeyRange | null = null;
   #away = new MovedRanges<MovedRange>();
   #attempt = 0;
@@ -378,11 +380,13 @@ export class Moves {
     this.#finished = new MovedRanges(state.finished);
     this.#isEmpty = bytes === null;
     this.#written = null;
+    this.revision++;
   }
 
   #changed(): MoveResult {
     this.#isEmpty = false;
     this.#written = null;
+    this.revision++;
     return moving;
   }
 }

@@ -303,8 +303,8 @@ test("a key can be read at every position, wherever it was then and whoever has 
   }
   await note(await put("g", "last"));
   for (const [at, values] of states) expect(await read(at)).toEqual(values);
-  const { code, message } = await failure(within(a.kv.scan({ prefix: "g", at: states[0]![0] })));
-  expect([code, message]).toEqual(["compacted", expect.stringContaining("moved to another group")]);
+  const { entries } = await within(a.kv.scan({ prefix: "g", at: states[0]![0] }));
+  expect(entries.map(({ key }) => key)).toEqual(["g-once"]);
 });
 
 test("a replica that installs a checkpoint knows where its keys came from", async () => {

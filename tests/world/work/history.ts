@@ -194,12 +194,14 @@ export class History implements Users {
   async #read(client: Client, wanted: KeyRange, { position: at, answeredAt }: Moment): Promise<void> {
     const { retention, coverage } = this.#kit.world;
     const { prng, timeoutMs } = client;
-    const kind = prng.pick(["get", "get", "scan", "count"] as const);
+    const tracesMoves = this.#hasLevel4;
+    const kind = prng.pick(["get", "get", "scan", "count", ...tracesMoves ? ["revert"] : []]);
     const key = prng.pick(keys.filter((key) => contains(wanted, key)));
-    const range = kind === "get" ? only(key) : kind === "count" ? prng.pick(sides) : wanted;
+    const range = kind === "get" ? only(key) : kind === "scan" ? wanted : prng.pick(sides);
     const who = `${client.name} at n${client.node}`;
     const ordeals = retention.ordealsOf(client.node, at, answeredAt);
     const options = { ...boundsOf(range), at, timeoutMs };
+    if (kind === "revert") return await this.#planRevert(client, range, at);
     const reply = await client.ask(async ({ kv }) => {
       if (kind === "count") return (await kv.count(options)).count;
       if (kind === "get") return [await kv.get(key, { at, timeoutMs }) ?? []].flat();
@@ -207,11 +209,12 @@ export class History implements Users {
     }, ["compacted"]);
     if (!reply.ok) {
       if (reply.code !== "compacted") return;
-      if (kind === "get") return retention.compacted(this.#lookback(who, at), reply.error!);
+      if (kind === "get" || tracesMoves) return retention.compacted(this.#lookback(who, at), reply.error!);
       return this.#rangeCompacted(this.#lookback(who, at), range, reply.error!);
     }
     const moves = retention.haveMoved(range, at) ? ["a move"] : [];
     for (const what of [...ordeals, ...moves]) coverage.add(`history: reads across ${what}`);
+    if (moves.length > 0 && kind !== "get") coverage.add("history: ranges across a move");
     const [found, covered] = [reply.value, keys.filter((key) => contains(range, key))];
     if (typeof found === "number") {
       return void this.#checks.push(() => this.#checkCount(who, covered, at, found));
@@ -222,7 +225,33 @@ export class History implements Users {
     }
   }
 
-  /** A range is not read before its arrival, which no replica that is up may have applied yet. */
+  get #hasLevel4(): boolean {
+    const { machines, members } = this.#kit.world;
+    return [...machines.values()].every(({ id, incarnation }) =>
+      members.isAbsent(id) || incarnation?.up === true && incarnation.services!.commandLevel() >= 4
+    );
+  }
+
+  /** A dry run must say of each key that it lists whether it existed at the position. */
+  async #planRevert(client: Client, range: KeyRange, at: string): Promise<void> {
+    const options = { dryRun: true, timeoutMs: client.timeoutMs };
+    const reply = await client.ask(({ kv }) => kv.revert(boundsOf(range), at, options), ["compacted"]);
+    if (!reply.ok) return;
+    const { changes, from } = reply.value;
+    this.#checks.push(() => {
+      for (const key of keys.filter((key) => contains(range, key))) {
+        const [then, now] = [at, from].map((position) => this.#timeline.existed(key, position));
+        const action = changes.find((change) => change.key === key)?.action;
+        // An entry that has expired since is skipped or deleted.
+        const isWrong = then === false
+          ? now === true && action !== "deleted" || action === "restored" || action === "recreated"
+          : then === true && now === false && action === undefined;
+        demand(!isWrong, "history", () => `${client.name} would have ${key} ${action} by a revert to ${at}`);
+      }
+    });
+  }
+
+  /** Below command level 4, a range is not read before its arrival, which no replica that is up may have applied yet. */
   #rangeCompacted(lookback: Lookback, range: KeyRange, error: CarillonError): void {
     const { retention } = this.#kit.world;
     if (!retention.promises(lookback)) return retention.compacted(lookback, error);
