@@ -1,9 +1,10 @@
 /** Every call on a prefix works when a boundary between groups lies inside it. No node has both groups. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { formatPosition, parsePosition } from "../../core/position.ts";
 import * as m from "../../edge/protocols/facades/deno/messages.ts";
 import * as pb from "../../edge/protocols/facades/protobuf.ts";
 import type { Carillon } from "../../mod.ts";
+import * as copies from "../../services/backup/copies.ts";
 import { packed } from "../edge/protocols/facades/deno/kit.ts";
 import type { Cluster } from "../harness/cluster.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
@@ -140,6 +141,18 @@ test("calls on a range see both sides of its boundaries", async () => {
     expect((await node.kv.deleteRange({ prefix })).deleted).toBe(5);
     expect(await state(node.kv, prefix)).toEqual({});
   }
+});
+
+test("a backup has both sides, and is not told of ranges that have left a group long ago", async () => {
+  await using cluster = await started();
+  for (const key of ["eu/a", "eu/b"]) await cluster.node("eu1").kv.put(key, "");
+  await move(cluster, "us", "eu/b", "eu/c");
+  using compared = spyOn(copies, "copiesAmong");
+  const backup = await cluster.at("us1").backup();
+  const entries = (await Array.fromAsync(backup.entries())).flat();
+  backup.close();
+  expect(entries.map(({ key }) => key)).toEqual(["eu/a", "eu/b"]);
+  expect(compared.mock.calls).toEqual([[[], []], [[], []]]);
 });
 
 test("a queue and its dead-letter log work on both sides of a boundary", async () => {

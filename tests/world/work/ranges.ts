@@ -13,7 +13,7 @@ const sides = ["lz-", "m-"];
 const range = { start: "lz-", end: "m." };
 const entriesMax = 3;
 
-/** A range cannot be read at a position before its move, so the later pages of a scan may fail. */
+/** Below command level 4, a range cannot be read at a position before its move, so the later pages of a scan may fail. */
 export const movedSince: Expected = [/^Cannot read at position \w+: keys moved to another group/];
 
 interface Seen {

@@ -103,6 +103,8 @@ test("all keys may move to another group, but not some of them", async () => {
   const events: string[] = [];
   while (events.length < 3) events.push(...eventsOf(await again.next()));
   expect(events).toEqual(["+a=0", "+a=1 (0)", "+a=2 (1)"]);
+  const range = { key: bytes("a"), range_end: bytes("b"), revision: first };
+  expect(await etcd.call("KV/Range", range)).toMatchObject({ kvs: [{ mod_revision: first, version: 1 }] });
   await etcd.call("Lease/LeaseRevoke", { ID: lease });
   expect(await etcd.get("a")).toBeUndefined();
 });
