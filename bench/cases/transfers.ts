@@ -9,6 +9,7 @@ import type { Endpoint } from "../protocols/client.ts";
 import { machine, printLine, printTable, progress } from "../report/results.ts";
 import { percentile } from "../report/statistics.ts";
 import { count, decimal } from "../report/table.ts";
+import { twoGroups } from "../scenarios/long_move.ts";
 import { congestionControls, startNetwork } from "../systems/network.ts";
 import { commandAt, get, startWideCarillon, type WideSystem } from "../systems/wide_area.ts";
 
@@ -38,8 +39,6 @@ interface Transfer {
 
 const patient = { timeoutMs: 120_000 };
 const value = crypto.getRandomValues(new Uint8Array(50_000));
-const twoGroups = `[groups.near]\nacceptors = ["n1"]\nlearners = ["n1"]\nkeys = { from = "" }
-[groups.far]\nacceptors = ["n2"]\nlearners = ["n2"]`;
 
 const transfers: Record<typeof options.only[number], Transfer> = {
   "catch-up": missed(30, false),

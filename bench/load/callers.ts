@@ -5,10 +5,14 @@ export const callers = 64;
 const backOffMs = 200;
 
 /** Calls `act` concurrently with each number below `count`. Returns calls per second. */
-export async function callAll(count: number, act: (n: number) => Promise<unknown>): Promise<number> {
+export async function callAll(
+  count: number,
+  act: (n: number) => Promise<unknown>,
+  concurrency: number = callers,
+): Promise<number> {
   const startedAt = performance.now();
   let next = 0;
-  await Promise.all(Array.from({ length: callers }, async () => {
+  await Promise.all(Array.from({ length: concurrency }, async () => {
     for (let n = next++; n < count; n = next++) await act(n);
   }));
   return count / (performance.now() - startedAt) * 1_000;

@@ -1,0 +1,127 @@
+/** Whether a home region for each tenant costs the same with many tenants as with few, and what moving keys costs. */
+import { rmSync } from "node:fs";
+import process from "node:process";
+import { builtCommand } from "../../tests/harness/real_cluster.ts";
+import { flag, parseFlags, usageError } from "../command/flags.ts";
+import { machine, printLine, printTable, progress } from "../report/results.ts";
+import { count, decimal } from "../report/table.ts";
+import { moveAndTransfer } from "../scenarios/long_move.ts";
+import { Tenants } from "../scenarios/tenants.ts";
+import { onExit, scratchDirectory } from "../systems/processes.ts";
+import { commandAt } from "../systems/wide_area.ts";
+
+const options = parseFlags(
+  "tenants",
+  {
+    only: flag.choices(["sizes", "key", "path"], "the parts"),
+    sizes: flag.counts("numbers of tenants, ascending", "500,5000,50000"),
+    calls: flag.count("puts in a round; there are half as many scans, and a tenth as many watches", 10_000),
+    rounds: flag.count("rounds of each call", 3),
+    placed: flag.count("tenants that are added in each measurement of placing", 300),
+    rate: flag.number("tenants that begin to move each second, while the rate is measured", 110),
+    keys: flag.count("keys of 100 bytes that are put and then moved", 100_000),
+    megabytes: flag.count("data that crosses the long path", 100),
+    binary: flag.binary,
+    dir: flag.directory,
+  },
+  `sizes and key run nine nodes in three regions with the demo's latencies, and count the CPU time of all. One cluster grows
+through the sizes by calls of place. Homes alternate, so a third of the tenants is at home already and is not counted as
+placed. Each has three keys, and every tenth a log. At each size the nodes restart, so that all are equally warm.
+path has a round trip of 160 ms, and needs what the case lossy needs. The exit code is 1 if a required bar is missed.`,
+);
+if (options.sizes.some((size, at) => size <= (options.sizes[at - 1] ?? 2))) {
+  usageError("--sizes must ascend, and begin at 3 or more");
+}
+/** With fewer, the resident size varies by more than the tenants take. */
+const tenantsForMemory = 20_000;
+
+const command = options.binary === undefined ? builtCommand() : commandAt(options.binary);
+const parent = await scratchDirectory(options.dir);
+// The nodes stop when this process exits.
+onExit(() => rmSync(parent, { recursive: true, force: true, maxRetries: 5 }));
+const bars: string[][] = [];
+
+function bar(what: string, value: number, bound: "≤" | "≥", limit: number, kind: "required" | "aim"): void {
+  const holds = bound === "≤" ? value <= limit : value >= limit;
+  bars.push([what, decimal(value), `${bound} ${limit}`, kind, holds ? "met" : "MISSED"]);
+  if (!holds && kind === "required") process.exitCode = 1;
+}
+
+async function measureAt(tenants: Tenants, size: number) {
+  await tenants.growTo(size);
+  progress(`measuring with ${tenants.size} tenants`);
+  const measured = {
+    size: tenants.size,
+    start: await tenants.restart(),
+    ...await tenants.backUpAndRestore(),
+    put: await tenants.cost("put", options.calls, options.rounds),
+    scan: await tenants.cost("scan", Math.ceil(options.calls / 2), options.rounds),
+    watch: await tenants.cost("watch", Math.ceil(options.calls / 10), options.rounds),
+  };
+  await tenants.placingCost(options.placed);
+  const place = await tenants.placingCost(options.placed);
+  return { ...measured, place, ...await tenants.placingRate(options.placed * 3, options.rate) };
+}
+
+async function measureSizes(): Promise<void> {
+  type Measured = Awaited<ReturnType<typeof measureAt>>;
+  await using tenants = await Tenants.start({ command, parent });
+  const all: Measured[] = [];
+  for (const size of options.sizes) all.push(await measureAt(tenants, size));
+  const row = (title: string, figure: (one: Measured) => number): string[] => [
+    title,
+    ...all.map((one) => decimal(figure(one))),
+  ];
+  printTable(["tenants", ...all.map(({ size }) => count(size))], [
+    row("place an empty tenant, CPU ms", ({ place }) => 1e3 * place),
+    ...(["put", "scan", "watch"] as const).map((name) => row(`${name}, CPU µs`, (one) => 1e6 * one[name])),
+    row("start, CPU s", ({ start }) => start.seconds),
+    row("backup, CPU s", ({ backup }) => backup),
+    row("restore, CPU s", ({ restore }) => restore),
+    row("backup, MB", ({ bytes }) => bytes / 1e6),
+    row("largest node, resident MB", ({ start }) => Math.max(...start.bytes) / 1e6),
+    row("placed a second", ({ perSecond }) => perSecond),
+    row("p99 of puts meanwhile, ms", ({ busyMs }) => busyMs),
+    row("p99 of puts afterwards, ms", ({ quietMs }) => quietMs),
+  ]);
+  const [least, most] = [all[0]!, all.at(-1)!];
+  bar("placed a second, at the largest size", most.perSecond, "≥", 100, "aim");
+  bar("p99 of puts, meanwhile ÷ afterwards", most.busyMs / most.quietMs, "≤", 2, "aim");
+  if (all.length === 1) return;
+  for (const name of ["place", "put", "scan", "watch"] as const) {
+    bar(`${name}, largest ÷ smallest size`, most[name] / least[name], "≤", 1.5, "required");
+  }
+  // Against the smallest size, fixed costs would hide a quadratic one.
+  const before = all.at(-2)!;
+  const each = (one: Measured) => ({ start: one.start.seconds, backup: one.backup, restore: one.restore });
+  for (const name of ["start", "backup", "restore"] as const) {
+    const ratio = each(most)[name] / most.size / (each(before)[name] / before.size);
+    bar(`${name} for each tenant, largest ÷ preceding size`, ratio, "≤", 1, "required");
+  }
+  const added = most.size - least.size;
+  const grown = Math.max(...most.start.bytes.map((bytes, node) => bytes - least.start.bytes[node]!));
+  if (added >= tenantsForMemory) {
+    bar("a node's memory for each tenant, KB", grown / added / 1e3, "≤", 2, "required");
+  } else printLine(`Memory is judged only if the sizes differ by ${count(tenantsForMemory)} tenants.\n`);
+}
+
+async function measureKey(): Promise<void> {
+  await using tenants = await Tenants.start({ command, parent });
+  const { put, move } = await tenants.movingCost(options.keys);
+  printTable(["a key", "CPU µs"], [["put", decimal(1e6 * put)], ["moved", decimal(1e6 * move)]]);
+  bar("a moved key ÷ a put", move / put, "≤", 1.2, "aim");
+}
+
+async function measurePath(): Promise<void> {
+  const { megabytes } = options;
+  const seconds = await moveAndTransfer({ command, directory: parent, megabytes, roundTripMs: 160 });
+  printTable(
+    [`${megabytes} MB at 160 ms`, "seconds", "MB/s"],
+    Object.entries(seconds).map(([name, took]) => [name, decimal(took), decimal(megabytes / took)]),
+  );
+  bar("rate of a move ÷ of a checkpoint", seconds.checkpoint / seconds.move, "≥", 0.5, "aim");
+}
+
+printLine(`${machine(options.dir)}\n`);
+for (const part of options.only) await ({ sizes: measureSizes, key: measureKey, path: measurePath })[part]();
+printTable(["bar", "measured", "limit", "kind", "result"], bars);

@@ -1,0 +1,232 @@
+/** Tenants with a home region each, on nine real nodes in three regions. All costs are the CPU time of all nodes. */
+import { statSync } from "node:fs";
+import { join } from "node:path";
+import { type CarillonWithAdmin, open, type Placement } from "../../mod.ts";
+import type { RealNode } from "../../tests/harness/real_cluster.ts";
+import { Regions } from "../../tests/harness/regions.ts";
+import { until } from "../../tests/harness/until.ts";
+import { callAll } from "../load/callers.ts";
+import { progress } from "../report/results.ts";
+import { median, percentile, sum } from "../report/statistics.ts";
+import { cpuMeter, cpuSeconds, memoryBytes } from "../systems/processes.ts";
+
+/** The last one begins with all tenants' keys. */
+const homes = ["fra", "iad", "sin"] as const;
+const keysEach = 3;
+const value = "v".repeat(100);
+const patient = { timeoutMs: 600_000 };
+/** The number of moves that may be open. */
+const placers = 256;
+
+type Client = CarillonWithAdmin & Placement;
+
+export interface TenantsOptions {
+  readonly command: readonly string[];
+  readonly parent: string;
+}
+
+/** Scatters the tenants, so that later ones lie between earlier ones. */
+function prefixOf(tenant: number): string {
+  return `tenant/${(Math.imul(tenant, 0x9e3779b1) >>> 0).toString(16).padStart(8, "0")}/`;
+}
+
+/** The calls of one tenant, whose home is Frankfurt. `n` counts them. */
+export const calls = {
+  put: ({ kv }: Client, prefix: string, n: number) => kv.put(`${prefix}${n % keysEach}`, value, patient),
+  scan: ({ kv }: Client, prefix: string) => kv.scan({ prefix }, patient),
+  async watch({ kv }: Client, prefix: string): Promise<void> {
+    for await (const change of kv.watch({ prefix })) if (change.kind === "caught-up") return;
+  },
+};
+
+export class Tenants implements AsyncDisposable {
+  /** The number of tenants that have been placed. */
+  size = 0;
+  #filled = 0;
+  readonly #options: TenantsOptions;
+  readonly #regions: Regions;
+  /** One for each home. */
+  readonly #clients: readonly Client[];
+
+  private constructor(options: TenantsOptions, regions: Regions, clients: readonly Client[]) {
+    this.#options = options;
+    this.#regions = regions;
+    this.#clients = clients;
+  }
+
+  static async start(options: TenantsOptions): Promise<Tenants> {
+    const regions = await Regions.start(homes, { ...options, isSparse: true });
+    const clients = await Promise.all(homes.map((home) => open(regions.nodesOf(home).map(({ url }) => url))));
+    return new Tenants(options, regions, clients);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.allSettled(this.#clients.map((client) => client.close()));
+    await this.#regions[Symbol.asyncDispose]();
+  }
+
+  /** Places tenants as a program would, and then gives each its keys, and every tenth a log. */
+  async growTo(size: number): Promise<void> {
+    await this.#placeUpTo(size);
+    const first = this.#filled;
+    await callAll(this.size - first, async (n) => {
+      const [client, prefix] = [this.#clients[(first + n) % homes.length]!, prefixOf(first + n)];
+      await Promise.all(Array.from({ length: keysEach }, (_, key) => calls.put(client, prefix, key)));
+      if ((first + n) % 10 !== 0) return;
+      const log = client.log(`${prefix}events`);
+      await log.create();
+      await log.append(value, patient);
+    }, placers);
+    this.#filled = this.size;
+  }
+
+  /** Restarts all nodes. Returns their CPU seconds until all are ready, and the resident bytes of each a little later. */
+  async restart(): Promise<{ readonly seconds: number; readonly bytes: readonly number[] }> {
+    for (const node of this.#nodes) node.signal("SIGTERM");
+    await Promise.all(this.#nodes.map((node) => node.exited()));
+    for (const node of this.#nodes) node.start();
+    await this.#regions.cluster.ready(patient.timeoutMs);
+    const seconds = cpuSeconds(this.#nodes.map(({ pid }) => pid));
+    for (const client of this.#clients) {
+      await until(
+        "the configuration can be read",
+        () => client.locate(prefixOf(0)).catch(() => null),
+        60_000,
+      );
+    }
+    await Bun.sleep(3_000);
+    return { seconds, bytes: this.#nodes.map(({ pid }) => memoryBytes([pid]).rss) };
+  }
+
+  /** The CPU seconds of saving a backup, and of restoring it into a new cluster. They include the command's. */
+  async backUpAndRestore(): Promise<
+    { readonly backup: number; readonly restore: number; readonly bytes: number }
+  > {
+    const file = join(this.#options.parent, `${this.size}.carillon`);
+    const backup = await this.#command("backup", "save", file);
+    await using empty = await Tenants.start(this.#options);
+    const restore = await empty.#command("backup", "restore", file);
+    const last = this.#filled - 1;
+    const [client, prefix] = [empty.#clients[0]!, prefixOf(last)];
+    const found = [(await client.locate(prefix)).region, (await calls.scan(client, prefix)).entries.length];
+    if (found.join() !== [homes[last % homes.length], keysEach].join()) {
+      throw new Error(
+        `Cannot measure a restore: it has left ${prefix} in ${found[0]}, with ${found[1]} keys`,
+      );
+    }
+    return { backup, restore, bytes: statSync(file).size };
+  }
+
+  /** The CPU seconds of one call: the median of some rounds, after one to warm up. */
+  async cost(name: keyof typeof calls, count: number, rounds: number): Promise<number> {
+    const costs: number[] = [];
+    for (let round = 0; round <= rounds; round++) {
+      const used = this.#meter();
+      await callAll(count, (n) => calls[name](this.#clients[0]!, prefixOf(0), n));
+      costs.push(used() / count);
+    }
+    return median(costs.slice(1));
+  }
+
+  /** The CPU seconds of placing one of `count` more empty tenants, including the cleanup. */
+  async placingCost(count: number): Promise<number> {
+    const used = this.#meter();
+    const { moved } = await this.#placeUpTo(this.size + count);
+    return used() / moved;
+  }
+
+  /** Places `count` more empty tenants, at most `perSecond`, while another tenant writes. */
+  async placingRate(
+    count: number,
+    perSecond: number,
+  ): Promise<Record<"perSecond" | "quietMs" | "busyMs", number>> {
+    const began = performance.now();
+    const placing = this.#placeUpTo(this.size + count, perSecond);
+    const busyMs = await this.#p99Until(placing);
+    const quietMs = await this.#p99Until(Bun.sleep(performance.now() - began));
+    return { perSecond: (await placing).perSecond, quietMs, busyMs };
+  }
+
+  /** The CPU seconds of putting one of `count` keys, and of moving it to another region. */
+  async movingCost(count: number): Promise<Record<"put" | "move", number>> {
+    const client = this.#clients[0]!;
+    const measure = async (prefix: string, keys: number): Promise<Record<"put" | "move", number>> => {
+      const putting = this.#meter();
+      await callAll(keys, (n) => client.kv.put(`${prefix}${n}`, value, patient), 512);
+      const put = putting() / keys;
+      const moving = this.#meter();
+      await client.place(prefix, "iad", patient);
+      await movesEnded(client);
+      return { put, move: moving() / keys };
+    };
+    await measure("fra/warm/", Math.ceil(count / 4));
+    return await measure("fra/bulk/", count);
+  }
+
+  get #nodes(): readonly RealNode[] {
+    return this.#regions.cluster.nodes;
+  }
+
+  #meter(): () => number {
+    const meters = this.#nodes.map(({ pid }) => cpuMeter(pid));
+    return () => sum(meters.map((used) => used()));
+  }
+
+  /** Only tenants that move count, and they begin at most at the rate `limit`. */
+  async #placeUpTo(size: number, limit = Infinity): Promise<Record<"moved" | "perSecond", number>> {
+    const [first, began] = [this.size, performance.now()];
+    const endedAt: number[] = [];
+    let begun = 0;
+    await callAll(size - first, async (n) => {
+      const home = (first + n) % homes.length;
+      if (home < homes.length - 1) {
+        await Bun.sleep(Math.max(0, began + 1_000 * begun++ / limit - performance.now()));
+      }
+      const { from } = await this.#clients[home]!.place(prefixOf(first + n), homes[home]!, patient);
+      if (from.length > 0) endedAt.push(performance.now());
+      if ((first + n + 1) % 5_000 === 0) progress(`${first + n + 1} tenants`);
+    }, placers);
+    this.size = Math.max(first, size);
+    await movesEnded(this.#clients[0]!);
+    // From the first completion, so that the latency of one does not count.
+    return {
+      moved: endedAt.length,
+      perSecond: 1_000 * (endedAt.length - 1) / (endedAt.at(-1)! - endedAt[0]!),
+    };
+  }
+
+  /** Of the puts of a tenant in the group that all others leave, in milliseconds. */
+  async #p99Until(end: Promise<unknown>): Promise<number> {
+    const home = homes.length - 1;
+    const latencies: number[] = [];
+    let isOver = false;
+    const write = async (): Promise<void> => {
+      for (; !isOver; await Bun.sleep(20 * Math.random())) {
+        const sentAt = performance.now();
+        await calls.put(this.#clients[home]!, prefixOf(home), latencies.length);
+        latencies.push(performance.now() - sentAt);
+      }
+    };
+    await Promise.all([end.finally(() => isOver = true), write(), write()]);
+    return percentile(latencies, 0.99);
+  }
+
+  async #command(...args: string[]): Promise<number> {
+    const used = this.#meter();
+    const child = Bun.spawn([...this.#options.command, ...args, "--url", this.#nodes[0]!.url], {
+      stdio: ["ignore", "ignore", "pipe"],
+    });
+    const [code, stderr] = await Promise.all([child.exited, new Response(child.stderr).text()]);
+    if (code !== 0) throw new Error(`Cannot run carillon ${args.join(" ")}: ${stderr}`);
+    return used() + Number(child.resourceUsage()!.cpuTime.total) / 1e6;
+  }
+}
+
+/** Includes their cleanup. */
+export async function movesEnded({ admin }: CarillonWithAdmin): Promise<void> {
+  await until("the moves have ended", async () => {
+    await Bun.sleep(100);
+    const { moves = [], logMoves = [], moveJobs = [] } = await admin.config();
+    return moves.length + logMoves.length + moveJobs.length === 0;
+  }, patient.timeoutMs);
+}
