@@ -171,7 +171,7 @@ export const ClusterConfig = object({
   moveJobs: maybe(list(MoveJobStatus), "Unfinished jobs, oldest first. Absent if there are none."),
   failedMoves: maybe(
     list(FailedMove),
-    "The latest moves that were cancelled because their copy differed, oldest first.",
+    "The latest moves that were cancelled because their copy differed or did not fit, oldest first.",
   ),
   regions: maybe(
     list(RegionConfig),

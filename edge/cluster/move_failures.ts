@@ -1,4 +1,4 @@
-/** Cancels a move whose copy differs from its source, and records why, for the command that waits for it. */
+/** Cancels a move whose copy differs from its source or does not fit, and records why, for the command that waits for it. */
 import { groupName } from "../../core/topology.ts";
 import type { Change } from "./changes.ts";
 import type { FailedMove } from "./config_view.ts";

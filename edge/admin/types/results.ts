@@ -34,7 +34,7 @@ export interface InviteResult {
   readonly logMoves?: readonly LogMoveStatus[];
   /** Unfinished jobs, oldest first. Absent if there are none. */
   readonly moveJobs?: readonly MoveJobStatus[];
-  /** The latest moves that were cancelled because their copy differed, oldest first. */
+  /** The latest moves that were cancelled because their copy differed or did not fit, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
   /** Every region that has a node or a policy. Absent in responses of earlier releases. */
   readonly regions?: readonly RegionConfig[];
@@ -307,7 +307,7 @@ export interface RecoveryResult {
   readonly logMoves?: readonly LogMoveStatus[];
   /** Unfinished jobs, oldest first. Absent if there are none. */
   readonly moveJobs?: readonly MoveJobStatus[];
-  /** The latest moves that were cancelled because their copy differed, oldest first. */
+  /** The latest moves that were cancelled because their copy differed or did not fit, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
   /** Every region that has a node or a policy. Absent in responses of earlier releases. */
   readonly regions?: readonly RegionConfig[];

@@ -1,7 +1,7 @@
 /** The steps of key moves in one machine: pages of copies, and the record of many moves. */
 import { expect, test } from "bun:test";
 import { type Position, start } from "../../../core/position.ts";
-import { kvService } from "../../../services/machines/command.ts";
+import { headerBytes, kvService } from "../../../services/machines/command.ts";
 import { returnsMax } from "../../../services/machines/kv/arrivals.ts";
 import { KvMachine, type KvPage } from "../../../services/machines/kv/machine.ts";
 import {
@@ -17,6 +17,7 @@ import {
 import { itemBytesMax } from "../../../services/machines/restore.ts";
 import { drained, Holder } from "./store/kit.ts";
 
+const fixture = await Bun.file(new URL("../../data/adopt_page_4.bin", import.meta.url)).bytes();
 const source = 2;
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
 const moveOf = (number: number, name = "g"): Move => ({
@@ -69,6 +70,7 @@ test("a page is applied in order, and a newer entry wins", () => {
   expect(group.open(move)).toEqual({ kind: "moving", more: false, isVacant: true });
   const [kept, renewed] = [copyOf("g/a", 5, "new"), copyOf("g/c", 3, "", 9_000)];
   const page = [kept, copyOf("g/b", 1, "b"), copyOf("g/c", 3, "", 8_000), copyOf("g/b", 2, null), renewed];
+  expect(encodeAdoptPage(move, page).subarray(headerBytes)).toEqual(fixture);
   group.step(encodeAdoptPage(move, page));
   group.step(encodeAdoptPage(move, [copyOf("g/a", 4, "old"), copyOf("g/c", 2, null)]));
   expect(group.entries).toEqual([kept, renewed]);
