@@ -12,10 +12,19 @@ export interface FreeBytes {
   readonly disk: number | null;
 }
 
-/** What a replica needs for some entries. */
+/** What a replica needs for some data. */
 export interface Need {
   readonly indexBytes: number;
   readonly dataBytes: number;
+}
+
+export const nothing: Need = { indexBytes: 0, dataBytes: 0 };
+
+export function plus(a: Need, b: Need, sign: 1 | -1 = 1): Need {
+  return {
+    indexBytes: Math.max(0, a.indexBytes + sign * b.indexBytes),
+    dataBytes: Math.max(0, a.dataBytes + sign * b.dataBytes),
+  };
 }
 
 export interface Shortage {
@@ -38,8 +47,8 @@ const journalBytes = 256 << 20;
 export class Room {
   readonly #free: (() => Promise<FreeBytes>) | undefined;
   readonly #mono: () => Millis;
-  /** By the move's number. */
-  readonly #reserved = new Map<number, Reservation>();
+  /** By move. */
+  readonly #reserved = new Map<string, Reservation>();
 
   /** Without `free`, everything fits. */
   constructor(free: (() => Promise<FreeBytes>) | undefined, mono: () => Millis) {
@@ -48,17 +57,14 @@ export class Room {
   }
 
   /** Replaces the move's reservation with one for what it has yet to bring. If that does not fit, it has none. */
-  async reserve(move: number, need: Need, isOver: () => boolean): Promise<Shortage | null> {
+  async reserve(move: string, need: Need, isOver: () => boolean): Promise<Shortage | null> {
     if (this.#free === undefined) return null;
     const free = await this.#free();
     const now = this.#mono();
-    const others = { indexBytes: 0, dataBytes: 0 };
-    for (const [number, one] of this.#reserved) {
-      if (number === move || one.until < now || one.isOver()) this.#reserved.delete(number);
-      else {
-        others.indexBytes += one.indexBytes;
-        others.dataBytes += one.dataBytes;
-      }
+    let others = nothing;
+    for (const [id, one] of this.#reserved) {
+      if (id === move || one.until < now || one.isOver()) this.#reserved.delete(id);
+      else others = plus(others, one);
     }
     const [needed, reserved] = [bytesOf(need, free), bytesOf(others, free)];
     for (const  of of["index", "memory", "disk"] as const) {
@@ -89,7 +95,7 @@ export function shortageText(node: string, { of, neededBytes, freeBytes, reserve
     mebibytes(freeBytes)
   } free${
     reservedBytes === 0 ? "" : `, of which other moves need ${mebibytes(reservedBytes)}`
-  }. ${remedy}, delete data there, or move fewer keys`;
+  }. ${remedy}, delete data there, or move less`;
 }
 
 function mebibytes(bytes: number): string {

@@ -13,6 +13,7 @@ import { binaryString } from "../../memory/bytes.ts";
 import { beforeRetry, checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/move_steps.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { ready } from "../../call/ready.ts";
+import { RoomCheck } from "../../call/room_check.ts";
 import { executed, readable } from "../../call/blocked.ts";
 import { contains, type KeyRange, overlap, within } from "../../machines/keys.ts";
 import { amongKeys } from "../../machines/idempotency/scope.ts";
@@ -46,7 +47,7 @@ import {
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { keepAliveRanges } from "../../machines/kv/renewals.ts";
 import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
-import { needOf, RoomCheck } from "./room_check.ts";
+import { needLeft, needOf } from "./need.ts";
 import { orderAfter } from "./step_order.ts";
 import { checkArrived, KeyVerifier } from "./verify_move.ts";
 import { watchGroup } from "../../kv/watch.ts";
@@ -95,7 +96,14 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled, named));
   MARK: mark?.("move: an attempt begins");
   const isCancellable = concurrent !== undefined && concurrent.isCommitted !== true;
-  const room = hasLevel4 && !move.isSourceLost ? new RoomCheck(context, move, isCancellable, signal) : null;
+  const room = hasLevel4 && !move.isSourceLost
+    ? new RoomCheck(context, {
+      target,
+      move: { keys: { from: move.from, to: move.to, number: move.number, attempt: move.attempt } },
+      measure: () => needLeft(context, move, signal),
+      isCancellable,
+    })
+    : null;
   const opened = await step(context, target, open!).catch(async (error: unknown) => {
     if (error instanceof CarillonError && error.code === "disk-full") await room?.check();
     throw error;

@@ -11,6 +11,8 @@ import type { Context } from "../../call/context.ts";
 import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
 import { checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/move_steps.ts";
 import { passed } from "../../call/ready.ts";
+import type { Need } from "../../call/room.ts";
+import { RoomCheck } from "../../call/room_check.ts";
 import { StepPipeline } from "../../call/step_pipeline.ts";
 import { logMoveService } from "../../machines/command.ts";
 import { amongLogs } from "../../machines/idempotency/scope.ts";
@@ -56,7 +58,7 @@ export class LogMover {
 
   /**
    * Resolves to `moved` when the catalog lists the logs in the target, and to `over` if the source has no such batch to
-   * move. Throws `MoveMismatch` if the copy differs.
+   * move. Throws `MoveFailure` if the copy differs or does not fit.
    */
   async move(task: LogMoveTask, signal: AbortSignal): Promise<"moved" | "over" | "cancelled"> {
     const context = this.#context;
@@ -169,6 +171,8 @@ class Copier {
   /** Null while some node runs an earlier release, which cannot hash its logs. */
   readonly #verifier: LogVerifier | null;
   readonly #pipeline: StepPipeline;
+  /** Null below command level 4, and after the first pass. Later ones have to outrun the writers. */
+  #room: RoomCheck | null;
   /** What the target has of each log. Null once the move is over there. */
   #copied: readonly Extent[] | null = null;
   /** The position in the target at which `#copied` was true. */
@@ -194,6 +198,12 @@ class Copier {
     this.#signal = signal;
     this.#verifier = hasLevel4 ? new LogVerifier(context, task, logs.map(({ name }) => name), signal) : null;
     this.#pipeline = new StepPipeline(context, 1);
+    this.#room = !hasLevel4 ? null : new RoomCheck(context, {
+      target: task.target,
+      move: { logs: task.number },
+      measure: () => this.#needLeft(),
+      isCancellable: task.isCommitted !== true,
+    });
     const bytes = command.encodeStep(hasLevel4 ? command.opRememberScoped : command.opRemember, {
       ...task,
       other: task.source,
@@ -218,12 +228,15 @@ class Copier {
   }
 
   async copyWhileInUse(): Promise<boolean> {
+    if (this.#needLeft().dataBytes > 0) await this.#room?.check();
+    else this.#room = null;
     await this.#idempotency.copy();
     const { window } = this.#pipeline;
     let isBehind: boolean;
     do {
       this.#commands = 0;
       await this.#addRecords();
+      this.#room = null;
       await this.#flushInOrder();
       const calls = await this.#verify(this.#copied ?? []);
       isBehind = calls > 1 || this.#commands > Math.max(lastCommands, window.bytes / commandBytes);
@@ -235,6 +248,17 @@ class Copier {
   /** Call this once the logs have been handed over. */
   async copyRest(): Promise<void> {
     await Promise.all([this.#idempotency.copy(), this.#copyState()]);
+  }
+
+  /** Takes all records of a log to be of the same size. */
+  #needLeft(): Need {
+    const { machine } = this.#context.replicas.log(this.#task.source);
+    const dataBytes = this.#logs.reduce((sum, { name }, index) => {
+      const { first, next } = machine.extent(name);
+      const left = next - Math.max(first, this.#copied?.[index]?.next ?? next);
+      return left > 0 ? sum + machine.roughBytes(name) * left / (next - first) : sum;
+    }, 0);
+    return { indexBytes: 0, dataBytes };
   }
 
   /** See `LogVerifier.compare`. */
@@ -329,6 +353,10 @@ class Copier {
     const { items, ends, bytes } = this.#take();
     if (items.length === 0 || this.#copied === null) return;
     this.#commands++;
+    if (this.#room !== null) {
+      await this.#room.copying({ indexBytes: 0, dataBytes: bytes });
+      await this.#context.movePacer.admit(0, bytes, this.#room.isTargetBusy);
+    }
     const after = this.#context.replicas.kv(this.#task.source).replica.applied;
     await this.#pipeline.add(bytes, async () => {
       const extents = await this.#send(command.opCopy, { after, items });

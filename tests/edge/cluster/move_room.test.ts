@@ -41,7 +41,7 @@ test(
     const { code, stderr } = await move(cluster, "iad", "t/");
     expect(stderr).toContain(
       "to group iad: node iad needs 4.0 MiB more of disk space, and has 3.0 MiB free. Give that node a larger disk, " +
-        "delete data there, or move fewer keys. The move was cancelled, and group fra keeps the keys.",
+        "delete data there, or move less. The move was cancelled, and group fra keeps the keys.",
     );
     expect([code === 0, added.mock.calls.length]).toEqual([false, 0]);
     await expectAtSource(cluster);
@@ -63,12 +63,23 @@ test("so is a move whose target loses its room during the copy", async () => {
   await expectAtSource(cluster);
 });
 
+test("logs that do not fit stay where they are", async () => {
+  await using cluster = await start({ freeBytes: mebibyte });
+  const log = cluster.node(fra).log("jobs");
+  await log.create({ group: "fra" });
+  await log.append(new Uint8Array(0.8 * mebibyte));
+  const { stderr } = await cluster.carillon(fra, ["log", "move", "iad", "jobs"]);
+  expect(stderr).toContain("node iad needs 1.6 MiB more of disk space, and has 1.0 MiB free");
+  await log.append("more");
+  expect(await log.info()).toMatchObject({ group: "fra", next: 2 });
+});
+
 test("room that one move has reserved is not given to another, until that move is over or silent", async () => {
   let [now, isOver] = [0, false];
   const free: FreeBytes = { index: 100, memory: 1_000, disk: null };
   const room = new Room(() => Promise.resolve(free), () => now);
   const reserve = (move: number, indexBytes: number, dataBytes = 0) =>
-    room.reserve(move, { indexBytes, dataBytes }, () => move === 1 && isOver);
+    room.reserve(`${move}`, { indexBytes, dataBytes }, () => move === 1 && isOver);
   expect([await reserve(1, 70), await reserve(1, 60)]).toEqual([null, null]);
   expect(await reserve(2, 50)).toEqual({ of: "index", neededBytes: 50, freeBytes: 100, reservedBytes: 60 });
   expect(await reserve(2, 10, 950)).toEqual({
