@@ -5,7 +5,7 @@
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position } from "../../../core/position.ts";
-import type { KeyRange } from "../keys.ts";
+import { type KeyRange, overlap } from "../keys.ts";
 import { type Indexed, RangeIndex } from "../range_index.ts";
 
 export interface Arrival extends KeyRange {
@@ -19,6 +19,7 @@ export interface Arrival extends KeyRange {
 export const returnsMax = 16;
 /** Beyond this, arrivals of different ranges are merged, which also ends the history of the keys between them. */
 export const arrivalsMax = 1 << 17;
+const comparedMax = 32;
 
 export class Arrivals {
   readonly #countMax: number;
@@ -43,8 +44,14 @@ export class Arrivals {
 
   /** The arrivals of keys in the ranges after the position, oldest first. */
   after(position: Position, ranges: readonly KeyRange[]): readonly Arrival[] {
-    const newest = this.#all.at(-1)?.range.at;
-    if (newest === undefined || comparePositions(newest, position) <= 0) return [];
+    const older = this.#countUpTo(position);
+    if (older === this.#all.length) return [];
+    // A wide range has many arrivals, of which few are recent.
+    if ((this.#all.length - older) * ranges.length <= comparedMax) {
+      return this.#all.slice(older).map(({ range }) => range).filter((one) =>
+        ranges.some((range) => overlap(range, one))
+      );
+    }
     const found = new Set<Arrival>();
     for (const range of ranges) {
       for (const one of this.#index.overlapping(range)) {

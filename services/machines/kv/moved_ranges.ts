@@ -13,6 +13,8 @@ export interface MovedRange extends KeyRange {
 export class MovedRanges<Range extends MovedRange> extends RangeIndex<Range> {
   /** Several, if parts of the move's range have returned. */
   readonly #byNumber = new Map<number, readonly Indexed<Range>[]>();
+  /** Null once its move has been removed. */
+  #last: number | null = 0;
 
   constructor(ranges: readonly Range[] = []) {
     super();
@@ -22,7 +24,9 @@ export class MovedRanges<Range extends MovedRange> extends RangeIndex<Range> {
   override add(range: Range, order?: number): Indexed<Range> {
     const indexed = super.add(range, order);
     const { number } = range;
-    if (number !== undefined) this.#byNumber.set(number, this.of(number).concat(indexed));
+    if (number === undefined) return indexed;
+    this.#byNumber.set(number, this.of(number).concat(indexed));
+    if (this.#last !== null && number > this.#last) this.#last = number;
     return indexed;
   }
 
@@ -33,11 +37,17 @@ export class MovedRanges<Range extends MovedRange> extends RangeIndex<Range> {
     const others = this.of(number).filter((one) => one !== indexed);
     if (others.length === 0) this.#byNumber.delete(number);
     else this.#byNumber.set(number, others);
+    if (number === this.#last) this.#last = null;
   }
 
   /** The ranges of one move. */
   of(number: number): readonly Indexed<Range>[] {
     return this.#byNumber.get(number) ?? [];
+  }
+
+  /** The highest number; 0 if there is none. */
+  get last(): number {
+    return this.#last ??= [...this.numbers()].reduce((last, number) => Math.max(last, number), 0);
   }
 
   numbers(): Iterable<number> {

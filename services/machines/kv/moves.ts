@@ -227,8 +227,7 @@ export class Moves {
 
   /** The highest number of a move that this group has seen. */
   get last(): number {
-    return [this.#away, this.#incoming, this.#finished].flatMap((ranges) => [...ranges.numbers()])
-      .reduce((last, number) => Math.max(last, number), this.#done);
+    return Math.max(this.#done, this.#away.last, this.#incoming.last, this.#finished.last);
   }
 
   /** Null if the command is malformed. The caller has already read `from`. */

@@ -123,7 +123,9 @@ test("the stored ranges keep the order of their hand-overs, as earlier releases 
   for (const [number, name] of [[1, "x"], [2, "g"], [3, "a"], [1, "x"]] as const) {
     group.handOver(moveOf(number, name));
   }
+  expect(group.machine.moves.last).toBe(3);
   group.receive(moveOf(4, "g/m"));
+  expect(group.machine.moves.last).toBe(4);
   expect(new TextDecoder().decode(group.machine.moves.write())).toBe(JSON.stringify({
     coming: null,
     away: [["g/", "g/m/", 2], ["g/m0", "g0", 2], ["a/", "a0", 3], ["x/", "x0", 1]]
