@@ -24,7 +24,7 @@ export const placementRoutes: Routes = {
       local: parameter.flag("Returns what the node knows, which needs no quorum and may be stale."),
     },
     answers: { 200: { description: "Where its keys and logs are served.", body: { json: "Located" } } },
-    errors: [...guarded, "closed", "timeout", "too-large"],
+    errors: [...guarded, "closed", "timeout", "disk-full", "too-large"],
     curl: 'curl "localhost:4100/v1/placement?prefix=tenant/42/"',
     async serve(call) {
       const { prefix, local } = call.given;

@@ -262,7 +262,9 @@ test("changes of the cluster that cannot be made now", async () => {
       finishRestore: wait,
       wasForcedUnannounced: () => false,
       move: wait,
+      moveKeys: wait,
       moveLogs: wait,
+      placer: { place: wait, locate: wait },
       removeRegion: wait,
       addGlobal: wait,
       removeGlobal: wait,
@@ -270,7 +272,7 @@ test("changes of the cluster that cannot be made now", async () => {
     };
     await using cluster = await start({ cluster: control as unknown as ClusterControl });
     const changes = described.filter(({ operation: { errors } }) => errors.includes("joining"));
-    await askAll(cluster.node, changes.filter((what) => writes.includes(what)));
+    await askAll(cluster.node, [...changes.filter((what) => writes.includes(what)), ...called("locate")]);
   }
   // The second node may run an earlier version, which does not know all commands.
   using peer = besideOlderNode();
@@ -287,6 +289,14 @@ test("changes of the cluster that cannot be made now", async () => {
   expect(await dated.clone().json()).toMatchObject({ code: "joining", outcome: "none" });
   expect((await cluster.node.services.log("copy").info()).next).toBe(0);
   seen.add(`appendRecords ${await answerOf(dated)}`);
+});
+
+test("a prefix that is too long, or whose move is cancelled", async () => {
+  await using cluster = await start();
+  await askAll(cluster.node, called("place", "locate"), { query: { prefix: "k".repeat(2_177) } });
+  const placer = { place: () => Promise.reject(new CarillonError("exists-differently", "Cannot place it")) };
+  await using cancelling = await start({ cluster: { placer } as unknown as ClusterControl });
+  await askAll(cancelling.node, called("place"));
 });
 
 test("a recovery that leaves damage", async () => {
