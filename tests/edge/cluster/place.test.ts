@@ -1,8 +1,10 @@
 /** `place` and `locate` in a cluster of three regions, embedded and over HTTP. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { CarillonWithAdmin, Placement } from "../../../mod.ts";
+import { Upgraded } from "../../../services/call/upgraded.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -141,7 +143,9 @@ test("a prefix that is cut moves as a whole, and its global part stays global", 
 test("a tenant without logs starts no log move, but one that is created during the move follows", async () => {
   await using cluster = await start();
   const carillon = cluster.node(2);
-  await carillon.place("t/1/", "sin");
+  await carillon.place("t/0/", "sin");
+  // No step waits for the reconciler's poll.
+  expect(await cluster.time(() => carillon.place("t/1/", "sin"))).toBeLessThan(125);
   expect(cluster.node(2).components.topology).not.toHaveProperty("logBatches");
   const paused = cluster.pauseAt("move: about to hand over");
   const placing = carillon.place("t/2/", "sin");
@@ -172,3 +176,19 @@ test(
     await until("the log has followed", async () => (await cluster.node(1).locate("t/2/")).region === "sin");
   }),
 );
+
+test("beside an earlier release, place and its right are refused, and keys move without a job", async () => {
+  const groups = [{ name: "a", keys: [{}] }, { name: "b" }];
+  const lone = withMeta(parseTopology({ nodes: [{ name: "n1" }], groups }));
+  await using cluster = await Cluster.start(lone, { options: () => ({ token: "root" }) });
+  await cluster.settled();
+  using _supports = spyOn(Upgraded.prototype, "supports").mockImplementation((level) => level < 4);
+  using _level = spyOn(cluster.at(1), "commandLevel").mockReturnValue(3);
+  const { admin, place } = cluster.node(1);
+  const refused = { code: "joining", outcome: "none" };
+  expect(await failure(place("t/", "b"))).toMatchObject(refused);
+  const grants = [{ kind: "keys", prefix: "t/", rights: ["place"] }] as const;
+  expect(await failure(admin.createToken("signup", { grants }))).toMatchObject(refused);
+  const { moves, logMoves, moveJobs } = await admin.moveKeys("b", { prefix: "t/" });
+  expect([moves!.length, logMoves!.length, moveJobs]).toEqual([1, 1, undefined]);
+});
