@@ -1,4 +1,6 @@
 /** Adds up the usage that several nodes report. Shared by the CLI and the console. */
+import { compareKeys } from "../../core/key_ranges.ts";
+import { groupedBy } from "../../services/memory/grouped.ts";
 import type { PrefixUsage, RangeUsage, UsageReport } from "./results.ts";
 
 /** A prefix says nothing new if one below it has this share of its calls and conflicts. */
@@ -6,11 +8,18 @@ const coveredShare = 0.9;
 /** A prefix with a smaller share of all calls, and of all conflicts, may be an accident of the sample. */
 const hotShareMin = 0.01;
 
-/** The ranges are those of the first report. A node that knows others, as during a move, adds nothing to them. */
+/**
+ * The ranges are those of the first report. A node that knows others, as during a move, adds nothing to them. Abridged
+ * reports list different ranges, so all of them count.
+ */
 export function rangeTotals(reports: readonly UsageReport[]): RangeUsage[] {
-  const all = reports.flatMap(({ ranges }) => ranges);
-  return (reports[0]?.ranges ?? []).map((range) => {
-    const same = all.filter(({ from, to }) => from === range.from && to === range.to);
+  const idOf = ({ from, to }: RangeUsage): string => JSON.stringify([from, to]);
+  const byBounds = groupedBy(reports.flatMap(({ ranges }) => ranges), idOf);
+  const ranges = reports[0]?.rangeCount === undefined
+    ? reports[0]?.ranges ?? []
+    : Array.from(byBounds.values(), ([range]) => range!).sort((a, b) => compareKeys(a.from, b.from));
+  return ranges.map((range) => {
+    const same = byBounds.get(idOf(range))!;
     const { keys, bytes } = same.find(({ keys }) => keys !== null) ?? range;
     return { ...range, keys, bytes, ...sumOf(same) };
   });

@@ -69,6 +69,7 @@ export type UsageReport = Static<typeof UsageReport>;
 export const UsageReport = object({
   node: text,
   ranges: list(RangeUsage, "In the order of their keys."),
+  rangeCount: maybe(count, "The number of all ranges, if `Carillon-Ranges-Max` has kept only the most used."),
   prefixes: list(PrefixUsage, "The most used, and those with the most conflicts."),
 }, "The load is estimated from a sample of this node's own clients.");
 

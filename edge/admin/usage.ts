@@ -1,4 +1,5 @@
 /** Summarizes a node's sample of keys by range and by prefix. */
+import { firstIndex } from "../../core/key_ranges.ts";
 import type { RangeSize } from "../../services/dispatch/gather/sizes.ts";
 import { binaryText, namedKey } from "../../services/memory/text.ts";
 import type { PrefixUsage, PrefixWrites, UsageReport } from "./api.ts";
@@ -28,7 +29,7 @@ export function usageOf(
   const ofRanges = ranges.map((): Counts => ({ reads: 0, writes: 0, conflicts: 0 }));
   const ofPrefixes = new Map<string, Counts & { readonly groups: Set<string> }>();
   for (const { key, kind, count } of samples) {
-    const at = ranges.findLastIndex(({ from }) => from <= key);
+    const at = firstIndex(ranges, ({ from }) => from > key) - 1;
     const range = ranges[at];
     if (range === undefined || range.to !== null && key >= range.to) continue;
     ofRanges[at]![fields[kind]] += count;

@@ -2,14 +2,18 @@
 import { CarillonError, restated } from "../../core/errors.ts";
 import type { Value } from "../../services/api.ts";
 import type { Placement } from "../../services/api.ts";
-import type { CarillonWithAdmin } from "../admin/api.ts";
+import type { Admin, CarillonWithAdmin, ClusterConfig } from "../admin/api.ts";
+import { fewRanges, isAbridged } from "../cluster/range_lists.ts";
 import { isLoopback } from "../config/read.ts";
 import { connectFromHere } from "../open.ts";
 import { type Outgoing, restoreHeader } from "../requests/send.ts";
+import { sleep } from "../util/timer.ts";
 import { type Call, UsageError } from "./command.ts";
 import { bytesOf } from "./io/input.ts";
 import { authoritiesOf, prefersTls } from "./trust.ts";
 
+const lagTriesMax = 50;
+const lagMs = 100;
 const defaultUrl = "localhost:4100";
 /** A week. Commands set timers of up to twice the timeout, which must stay below 2^31 ms. */
 const timeoutMsMax = 7 * 86_400_000;
@@ -57,6 +61,26 @@ export async function withNode<T>(
     return await work(carillon);
   } catch (error) {
     throw namingProxy(proxyFor(urls, call), error);
+  }
+}
+
+/** Like `withNode`, but statuses and configurations list only the first key ranges of each group. */
+export function withFewRanges<T>(
+  call: Call,
+  work: (carillon: CarillonWithAdmin) => Promise<T>,
+  urls: readonly string[] = urlsOf(call),
+): Promise<T> {
+  return withNode(call, work, urls, fewRanges);
+}
+
+/** That configuration or a later one, with all its ranges. `admin` must not abridge them. */
+export async function wholeConfig(call: Call, admin: Admin, config: ClusterConfig): Promise<ClusterConfig> {
+  if (!isAbridged(config)) return config;
+  // Behind a load balancer, the next node may lag.
+  for (let tries = 1;; tries++) {
+    const whole = await admin.config(timeoutOf(call));
+    if (whole.version >= config.version || tries === lagTriesMax) return whole;
+    await sleep(call.clock, lagMs);
   }
 }
 

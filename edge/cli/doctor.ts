@@ -4,7 +4,7 @@ import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig, WriteReport
 import { quoted } from "../cluster/refusals.ts";
 import { sleep } from "../util/timer.ts";
 import { type Call, exits } from "./command.ts";
-import { peerUrl, timeoutOf, urlsOf, withNode } from "./connect.ts";
+import { peerUrl, timeoutOf, urlsOf, withFewRanges, withNode } from "./connect.ts";
 import { backupFindings, backupsIn, storageFindings } from "./doctor/backups.ts";
 import { authorityFindings, caExpiriesIn, certificateFindings } from "./doctor/certificates.ts";
 import { checkFindings } from "./doctor/check.ts";
@@ -38,9 +38,13 @@ const nodeMs = 5_000;
 const retryMs = 1_500;
 
 export async function doctor(call: Call): Promise<number> {
-  const [status, cluster] = await withNode(
+  const [status, cluster] = await withFewRanges(
     call,
-    async (carillon) => [await carillon.status(timeoutOf(call)), await clusterOf(carillon.admin)] as const,
+    async (carillon) =>
+      [
+        await carillon.status(timeoutOf(call)),
+        await withNode(call, ({ admin }) => clusterOf(admin)),
+      ] as const,
   ).catch((error: unknown) => Promise.reject(withOutageAdvice(error)));
   const { node: first, nodes } = status;
   const invited = invitedIn(cluster);
@@ -109,7 +113,7 @@ async function outagesOf(
 
 async function examine(call: Call, name: string, urls: readonly string[]): Promise<Report> {
   try {
-    return await withNode(call, (carillon) => ask(call, carillon, name, urls[0]!), urls);
+    return await withFewRanges(call, (carillon) => ask(call, carillon, name, urls[0]!), urls);
   } catch (error) {
     const report = unanswered(name, urls[0]!, error instanceof Error ? error.message : String(error));
     if (!(error instanceof CarillonError)) return report;

@@ -18,6 +18,10 @@ import {
 
 export const keyRange = object({ from: text, to: orNull(text) });
 const keys = list(keyRange, "Key ranges: `from` is inclusive, `to` is exclusive (null: unbounded).");
+export const rangeCount = maybe(
+  count,
+  "The number of all ranges, if `Carillon-Ranges-Max` has shortened the list.",
+);
 
 export type NodeConfig = Static<typeof NodeConfig>;
 export const NodeConfig = object({
@@ -44,6 +48,7 @@ export const GroupConfig = object({
   leadMs: number,
   spans: texts,
   keys,
+  rangeCount,
   restoring: maybe(
     text,
     "The backup for which this group was closed when it was given up. Absent once it is open.",
@@ -82,6 +87,7 @@ export const RegionConfig = object(
       "The group of its policy. Without one, the groups whose preferred coordinator is in the region.",
     ),
     keys,
+    rangeCount,
     write: orNull(write),
     survives: orNull(survives),
     storedIn,
@@ -95,6 +101,7 @@ export const GlobalConfig = object({
   group: text,
   state: one("active", "leaving"),
   keys,
+  rangeCount,
   home: about(text, "The region of the preferred coordinator, from which `write` is measured."),
   write,
   survives,

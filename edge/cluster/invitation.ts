@@ -23,7 +23,9 @@ export interface Invitation {
  * commands cannot read the invitation.
  */
 export function formatInvitation(document: ClusterDocument, self: string, token: string, level = 0): string {
-  const { regions: _, failedMoves: __, ...rest } = document;
+  // There may be hundreds of moves, and a command line has a limit.
+  const { regions: _, failedMoves: __, openMoves: _keys, logMoves: _logs, moveJobs: _jobs, ...rest } =
+    document;
   const { meta } = document;
   const nodes = document.nodes.filter(({ id, name }) => name === self || meta.acceptors.includes(id));
   const known = nodes.map(({ id }) => id);

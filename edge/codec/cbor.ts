@@ -31,7 +31,7 @@ export const cborItemsMax = 100_000;
 export function encodeCbor(value: unknown): Uint8Array<ArrayBuffer> {
   try {
     const bytes = new Uint8Array(codec.encode(value));
-    scan(bytes, true);
+    scan(bytes, true, cborItemsMax);
     return bytes;
   } catch (cause) {
     const why = cause instanceof DecodeError ? cause.message.replace("Cannot decode: ", "") : reason(cause);
@@ -45,8 +45,17 @@ export function encodeCbor(value: unknown): Uint8Array<ArrayBuffer> {
  * longer than needed, and keys unique.
  */
 export function decodeCbor(bytes: Uint8Array): unknown {
+  return decode(bytes, cborItemsMax);
+}
+
+/** Like `decodeCbor`, for a value that a node has written, and whose size alone limits its items. */
+export function decodeLargeCbor(bytes: Uint8Array): unknown {
+  return decode(bytes, Infinity);
+}
+
+function decode(bytes: Uint8Array, itemsMax: number): unknown {
   const plain = new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  scan(plain, false);
+  scan(plain, false, itemsMax);
   try {
     return codec.decode(plain);
   } catch (cause) {
@@ -64,8 +73,8 @@ function reason(cause: unknown): string {
  * `ours`: cbor-x has just written the bytes. It writes whole numbers from 2^32 on as floats, which typed
  * decoders refuse, so they are turned into integers.
  */
-function scan(bytes: Uint8Array, ours: boolean): void {
-  const scanner = new Scanner(bytes, ours);
+function scan(bytes: Uint8Array, ours: boolean, itemsMax: number): void {
+  const scanner = new Scanner(bytes, ours, itemsMax);
   scanner.item(0);
   if (scanner.at !== bytes.byteLength) {
     throw new DecodeError(`${bytes.byteLength - scanner.at} bytes follow the CBOR value`);
@@ -86,12 +95,14 @@ class Scanner {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   readonly #ours: boolean;
+  readonly #itemsMax: number;
   at = 0;
   #items = 0;
   /** The number, length or tag read last. */
   #number = 0;
 
-  constructor(bytes: Uint8Array, ours: boolean) {
+  constructor(bytes: Uint8Array, ours: boolean, itemsMax: number) {
+    this.#itemsMax = itemsMax;
     this.#bytes = bytes;
     this.#ours = ours;
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
@@ -100,7 +111,9 @@ class Scanner {
   /** Walks one item; returns its major type. */
   item(depth: number, anyKeys = false): number {
     if (depth > cborDepthMax) throw new DecodeError(`the CBOR is nested deeper than ${cborDepthMax}`);
-    if (++this.#items > cborItemsMax) throw new DecodeError(`the CBOR has more than ${cborItemsMax} items`);
+    if (++this.#items > this.#itemsMax) {
+      throw new DecodeError(`the CBOR has more than ${this.#itemsMax} items`);
+    }
     const first = this.#take(1);
     const type = this.#bytes[first]! >> 5;
     const info = this.#bytes[first]! & 31;

@@ -11,6 +11,8 @@ export interface GroupStatus {
   readonly decided: number;
   readonly spans: readonly string[];
   readonly keys: readonly { readonly from: string; readonly to: string | null }[];
+  /** The number of all its ranges, if the HTTP header `Carillon-Ranges-Max` has shortened `keys`. */
+  readonly rangeCount?: number;
   /** The roles of the responding node in this group: `acceptor`, `learner`, `proposer`, `coordinator`. */
   readonly roles: readonly string[];
   /** The number of entries that this node knows of but has not delivered. */

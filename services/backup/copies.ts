@@ -3,8 +3,9 @@
  * which entries a backup omits as copies.
  */
 import type { GroupId } from "../../core/ids.ts";
+import { overlapping, overlapsAny } from "../../core/key_ranges.ts";
 import type { Partitions } from "../call/partitions.ts";
-import { type KeyRange, overlap } from "../machines/keys.ts";
+import type { KeyRange } from "../machines/keys.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import { type MovingKeys, without } from "../machines/kv/moves.ts";
 
@@ -24,11 +25,14 @@ export function unassignedIn(
   group: GroupId,
   partitions: Partitions,
 ): readonly MovingEntries[] {
-  const { moving } = machine.moves;
+  const moving = sortedRanges(machine.moves.moving);
   return partitions.within("", null, false)
     .filter((range) => range.group !== group && machine.measure(range).entries > 0)
     .flatMap(({ from, to }) =>
-      moving.reduce<KeyRange[]>((left, one) => left.flatMap((range) => without(range, one)), [{ from, to }])
+      overlapping(moving, { from, to }).reduce<KeyRange[]>(
+        (left, one) => left.flatMap((range) => without(range, one)),
+        [{ from, to }],
+      )
     )
     .map((range) => ({ ...range, isComing: false, ...machine.measure(range) }))
     .filter(({ entries }) => entries > 0);
@@ -36,7 +40,7 @@ export function unassignedIn(
 
 /**
  * Whether other groups own the whole range at the backup position: they did before it, by `partitions`, and have not handed
- * it over. `movingOf` is undefined for a group that cannot confirm this.
+ * it over. `movingOf` returns sorted ranges, or undefined for a group that cannot confirm this.
  */
 export function isOwnedElsewhere(
   range: KeyRange,
@@ -44,7 +48,7 @@ export function isOwnedElsewhere(
   movingOf: (group: GroupId) => readonly KeyRange[] | undefined,
 ): boolean {
   const owned = partitions.within(range.from, range.to, false)
-    .filter((part) => movingOf(part.group)?.some((one) => overlap(one, part)) === false);
+    .filter((part) => !overlapsAny(movingOf(part.group) ?? [part], part));
   return owned.reduce((left, part) => left.flatMap((one) => without(one, part)), [range]).length === 0;
 }
 
@@ -56,9 +60,12 @@ export function copiesAmong(
   moving: readonly MovingEntries[],
   all: readonly MovingEntries[],
 ): readonly MovingEntries[] {
-  const coming = all.filter(({ isComing }) => isComing);
-  return moving.filter(({ from, to, number, isComing }) =>
-    isComing ||
-    !coming.some((other) => other.number === number && other.from === from && other.to === to)
-  );
+  const idOf = ({ from, to, number }: MovingEntries): string => JSON.stringify([number, from, to]);
+  const coming = new Set(all.filter(({ isComing }) => isComing).map(idOf));
+  return moving.filter((range) => range.isComing || !coming.has(idOf(range)));
+}
+
+/** For a search in ranges that do not overlap. A group remembers one for each tenant that has left it. */
+export function sortedRanges<T extends KeyRange>(ranges: readonly T[]): readonly T[] {
+  return ranges.filter(({ from, to }) => from !== to).sort((a, b) => a.from < b.from ? -1 : 1);
 }

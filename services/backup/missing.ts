@@ -1,12 +1,13 @@
 /** Describes what a partial backup omits. */
+import { overlapping } from "../../core/key_ranges.ts";
 import { groupName, type Topology } from "../../core/topology.ts";
-import { type KeyRange, overlap } from "../machines/keys.ts";
+import type { KeyRange } from "../machines/keys.ts";
 import { plainName } from "../machines/log/command.ts";
 import { type NamedKey, namedKey } from "../memory/text.ts";
 import { keysOf, logOf } from "../machines/parking/claims.ts";
-import { RangeSet } from "../machines/sorted_ranges.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { type Cut, writtenBy } from "./parked.ts";
+import { sortedRanges } from "./copies.ts";
 import type { GroupView } from "./view.ts";
 
 /** From `start` up to, but not including, `end`. Without `end`, up to the last key. */
@@ -64,15 +65,12 @@ export function missingKeys(
     spans.length > 0 || views.some(({ group }) => group === name)
   );
   if (isWhole) return [];
-  const omitted = new Map(views.map((view) => [view, new RangeSet(copies.get(view)!)]));
+  const omitted = new Map(views.map((view) => [view, sortedRanges(copies.get(view)!)]));
   return partitionsOf(topology).within("", null, false).flatMap((partition) => {
     const group = topology.groups.find(({ id }) => id === partition.group)!.name;
     const view = views.find((one) => one.group === group);
-    if (view !== undefined && !omitted.get(view)!.overlaps(partition)) return [];
     // Keys that a group has handed over may be in a missing group.
-    const lacking = view === undefined
-      ? [partition]
-      : copies.get(view)!.filter((one) => overlap(one, partition));
+    const lacking = view === undefined ? [partition] : overlapping(omitted.get(view)!, partition);
     return lacking.map(({ from, to }) => {
       const end = to === null || partition.to !== null && partition.to < to ? partition.to : to;
       const start = namedKey(from > partition.from ? from : partition.from);

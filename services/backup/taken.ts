@@ -1,13 +1,13 @@
 /** A backup as the union of the views of all groups at one position. */
+import { rangeAt } from "../../core/key_ranges.ts";
 import { formatPosition, type Position } from "../../core/position.ts";
 import { groupName, type Topology } from "../../core/topology.ts";
 import type { Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { KvEntry } from "../kv/entry.ts";
-import { contains } from "../machines/keys.ts";
 import type { BackedUpEntry, Backup, Part } from "./backup.ts";
-import { copiesAmong, isOwnedElsewhere, type MovingEntries } from "./copies.ts";
+import { copiesAmong, isOwnedElsewhere, type MovingEntries, sortedRanges } from "./copies.ts";
 import { type BackedUpLog, deletedAfterMove, type Listing, logsOf } from "./logs.ts";
 import { type Lack, type Missing, missingKeys } from "./missing.ts";
 import type { GroupView } from "./view.ts";
@@ -43,12 +43,13 @@ export class Taken implements Backup {
       ? new Map(views.map((view) => [view, view.keys.moving.filter(({ isComing }) => isComing)]))
       : copies;
     const partitions = partitionsOf(topology);
+    const movingIn = new Map(views.map(({ group, keys }) => [group, sortedRanges(keys.moving)]));
     const staleIn = (view: GroupView): readonly MovingEntries[] =>
       view.keys.unassigned.filter((range) =>
         isOwnedElsewhere(
           range,
           partitions,
-          (id) => views.find((one) => one !== view && one.group === groupName(topology, id))?.keys.moving,
+          (id) => groupName(topology, id) === view.group ? undefined : movingIn.get(groupName(topology, id)),
         )
       );
     this.#copies = new Map(views.map((view) => [view, [...omitted.get(view)!, ...staleIn(view)]]));
@@ -74,11 +75,13 @@ export class Taken implements Backup {
 
   async *entries(): AsyncGenerator<readonly BackedUpEntry[]> {
     for (const view of this.#views) {
-      const handedOver = this.part === undefined ? [] : view.keys.moving.filter(({ isComing }) => !isComing);
+      const handedOver = this.part === undefined
+        ? []
+        : sortedRanges(view.keys.moving.filter(({ isComing }) => !isComing));
       for await (const entries of view.keys.entries(this.#copies.get(view)!)) {
         yield entries.map((stored) => {
           const entry = new KvEntry(stored, this.#context);
-          const move = handedOver.find((range) => contains(range, stored.key));
+          const move = rangeAt(handedOver, stored.key);
           return move === undefined ? entry : Object.assign(entry, { move: move.number ?? 0 });
         });
       }

@@ -27,7 +27,5 @@ export function sizesIn(machine: KvMachine, ranges: readonly KeyRange[]): Size[]
   if (sum(sizes, "keys") !== whole.entries) return sizes;
   const large = sizes.filter(({ keys }) => keys > limit);
   const scale = 1 + (whole.bytes - sum(sizes, "bytes")) / sum(large, "bytes");
-  return sizes.map((size) =>
-    large.includes(size) ? { ...size, bytes: Math.round(size.bytes * scale) } : size
-  );
+  return sizes.map((size) => size.keys > limit ? { ...size, bytes: Math.round(size.bytes * scale) } : size);
 }

@@ -7,7 +7,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { readU32, writeU32 } from "../../../services/memory/bytes.ts";
-import { decodeCbor } from "../../codec/cbor.ts";
+import { decodeCbor, decodeLargeCbor } from "../../codec/cbor.ts";
 import { encodeResponse } from "../../codec/cbor_response.ts";
 import { backupType, brace, firstLine, headBytes, lineFeed, sumBytes } from "../../formats/backup_frame.ts";
 import { cborItems } from "../../formats/cbor_items.ts";
@@ -28,6 +28,8 @@ export { backupType, firstLine };
 const partialLine = "carillon backup 2\n";
 /** Far larger than a block that holds one value of the maximum size. */
 const contentBytesMax = 16 << 20;
+/** The head has the key ranges of the layout, and those that a partial backup lacks. */
+const headBytesMax = 128 << 20;
 
 const utf8 = new TextEncoder();
 
@@ -81,13 +83,15 @@ async function* blocksIn(input: Input, name: string): AsyncGenerator<Block> {
     const head = await input.take(headBytes);
     const length = head === null ? 0 : readU32(head, 1);
     const kind = (Object.keys(letters) as BlockKind[]).find((one) => letters[one].charCodeAt(0) === first);
-    if (kind === undefined || length > contentBytesMax) throw damaged(name, at);
+    if (kind === undefined || length > (kind === "head" ? headBytesMax : contentBytesMax)) {
+      throw damaged(name, at);
+    }
     const body = head === null ? null : await input.take(length);
     const check = body === null ? null : await input.take(sumBytes);
     if (check === null) throw tooShort(name);
     sum = runtime.crc32(body!, runtime.crc32(head!, sum));
     if (readU32(check, 0) !== sum) throw damaged(name, at);
-    yield { kind, items: Array.from(cborItems(body!), decodeCbor) };
+    yield { kind, items: Array.from(cborItems(body!), kind === "head" ? decodeLargeCbor : decodeCbor) };
   }
 }
 

@@ -1,12 +1,19 @@
 /** What a backup holds besides data: where that was stored, and who had access to it. */
-import type { ClusterConfig, NodeConfig } from "../../cluster/config_view.ts";
+import type { ClusterConfig, NodeConfig, RegionConfig } from "../../cluster/config_view.ts";
 import type { Credential } from "../../security/credentials/record.ts";
 
 /** The configuration without addresses, node keys and changes in progress. */
-export interface Layout
-  extends Omit<ClusterConfig, "nodes" | "configurationGroup" | "moves" | "logMoves" | "pending"> {
+export interface Layout extends
+  Omit<
+    ClusterConfig,
+    "nodes" | "configurationGroup" | "moves" | "logMoves" | "moveJobs" | "pending" | "regions"
+  > {
+  /** Their keys are those of their groups. */
+  readonly regions?: readonly SavedRegion[];
   readonly nodes: readonly Pick<NodeConfig, "name" | "region">[];
 }
+
+export type SavedRegion = Omit<RegionConfig, "keys">;
 
 /** Backups of earlier releases have neither. */
 export interface Settings {
@@ -20,10 +27,16 @@ export function savedLayout(config: ClusterConfig): Layout {
     configurationGroup: _group,
     moves: _moves,
     logMoves: _logMoves,
+    moveJobs: _jobs,
+    regions,
     pending: _pending,
     restoring: _restoring,
     ...rest
   } = config;
   const members = config.nodes.filter(({ state }) => state !== "invited");
-  return { ...rest, nodes: members.map(({ name, region }) => ({ name, region })) };
+  return {
+    ...rest,
+    ...regions && { regions: regions.map(({ keys: _, ...region }) => region) },
+    nodes: members.map(({ name, region }) => ({ name, region })),
+  };
 }

@@ -2,16 +2,17 @@
  * Compares the layout in a backup with a cluster's. It returns the changes that would recreate it, and the differences that
  * would remain. Nodes are matched by region, never only by name. Nothing here does I/O.
  */
+import { covers, normalized } from "../../../core/key_ranges.ts";
 import { majority as majorityOf } from "../../../core/quorum.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { AdminChanges, ChangeOptions } from "../../admin/api.ts";
 import type { ClusterConfig, GroupConfig, RegionConfig } from "../../cluster/config_view.ts";
 import { rangeText } from "../../cluster/keys.ts";
 import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
-import { contains, isBefore, overlap } from "../../cluster/ranges.ts";
+import { allWithin } from "../../cluster/ranges.ts";
 import { defaultPrefix, globalGroup, regionsToSurvive } from "../../cluster/regions/policy.ts";
 import type { SavedLog } from "../file/content.ts";
-import { type Layout, savedLayout } from "../file/layout.ts";
+import { type Layout, savedLayout, type SavedRegion } from "../file/layout.ts";
 
 /** What is restored. */
 export interface Scope {
@@ -395,7 +396,8 @@ class Planner {
           run: (admin, options) => admin.moveKeys(target.name, range, options),
         });
       const name = moves ? target.name : owner.name;
-      owners.set(name, [...owners.get(name) ?? [], range]);
+      if (!owners.has(name)) owners.set(name, []);
+      owners.get(name)!.push(range);
     }
     for (const [name, ranges] of owners) this.#compare(rangesText(ranges), group, this.#placeNamed(name));
     return Array.from(owners.keys(), (name) => this.#placeNamed(name));
@@ -468,7 +470,7 @@ class Planner {
   #prefixOf({ keys }: GroupConfig, preferred?: string): string | undefined {
     const ranges = common(keys, this.#scope.ranges ?? keys);
     return [preferred ?? "", ...ranges.map(({ from }) => from)]
-      .find((prefix) => prefix !== "" && ranges.some((range) => contains(range, prefixRange(prefix))));
+      .find((prefix) => prefix !== "" && covers(ranges, prefixRange(prefix)));
   }
 
   #placeNamed(name: string): Place {
@@ -497,7 +499,7 @@ function hasRest({ keys }: GroupConfig): boolean {
   return keys.some(({ from }) => from === "");
 }
 
-function regionOf({ regions }: Layout, group: string): RegionConfig | undefined {
+function regionOf({ regions }: Layout, group: string): SavedRegion | undefined {
   return regions?.find(({ policy }) => policy?.group === group);
 }
 
@@ -523,12 +525,8 @@ function beyond(place: Place, other: Place): readonly string[] {
 }
 
 function common(ranges: readonly KeyRange[], others: readonly KeyRange[]): readonly KeyRange[] {
-  return ranges.flatMap((a) =>
-    others.filter((b) => overlap(a, b)).map((b) => ({
-      from: isBefore(a.from, b.from) ? b.from : a.from,
-      to: a.to === null || b.to !== null && isBefore(b.to, a.to) ? b.to : a.to,
-    }))
-  );
+  const sorted = normalized(others);
+  return ranges.flatMap((range) => allWithin(sorted, range));
 }
 
 /** Equal for equal policies. */

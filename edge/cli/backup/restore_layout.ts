@@ -1,14 +1,15 @@
 /** Recreates the layout of a backup before its data is written, and reports how the cluster still differs. */
 import { CarillonError, restated } from "../../../core/errors.ts";
-import type { CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
+import { overlapsAny } from "../../../core/key_ranges.ts";
+import type { Admin, CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
 import type { Head } from "../../backups/file/content.ts";
 import type { Layout } from "../../backups/file/layout.ts";
 import { displacement, type Plan, planLayout, type Scope, type Step } from "../../backups/restore/plan.ts";
 import { retriesOn } from "../../backups/restore/retry.ts";
-import { overlap } from "../../cluster/ranges.ts";
+import { rangesMaxHeader } from "../../cluster/range_lists.ts";
 import { sleep } from "../../util/timer.ts";
 import type { Call } from "../command.ts";
-import { timeoutOf } from "../connect.ts";
+import { timeoutOf, urlsOf, wholeConfig, withNode } from "../connect.ts";
 
 export type LayoutMode = "restore" | "exact" | "keep";
 
@@ -29,8 +30,11 @@ export interface LayoutResult extends Pick<Plan, "relocations" | "differences"> 
 const settleMs = 120_000;
 const pollMs = 100;
 const logsAtOnce = 32;
-/** A cluster allows 256 unfinished moves. */
-const movesMax = 100;
+/** Moves that are started together, once at most `openMax` are left. A cluster allows 256 unfinished ones. */
+const movesAtOnce = 64;
+const openMax = 128;
+/** Later changes are only counted. */
+const notesMax = 100;
 /** The cluster will not make this change, however often it is asked. The last two come from earlier releases. */
 const refusals: readonly string[] = ["bad-request", "forbidden", "config", "not-found"];
 
@@ -57,9 +61,9 @@ export async function restoreLayout(
   // An interrupted restore may have left changes in progress, which a plan would take as complete.
   if (mode !== "keep" && openIn(config).length > 0 && (mode !== undefined || !await request.hasData())) {
     const touched = config.groups.filter(({ keys }) =>
-      ranges?.some((a) => keys.some((b) => overlap(a, b))) ?? true
+      ranges?.some((range) => overlapsAny(keys, range)) ?? true
     );
-    config = await settled(call, carillon, config, config.version, touched.map(({ name }) => name));
+    config = await settled(call, carillon.admin, config, config.version, touched.map(({ name }) => name));
   }
   let plan = await planned(() => mode !== "keep");
   // The layout may have been changed on purpose since the backup, and changing it back would move live data.
@@ -73,28 +77,50 @@ export async function restoreLayout(
 
   const isDry = call.on("dry-run");
   const changes = isDry ? plan.steps.map(({ text }) => text) : [];
-  for (const text of changes) await call.output.note(`layout: would ${text}`);
+  for (const text of changes.slice(0, notesMax)) await call.output.note(`layout: would ${text}`);
+  if (changes.length > notesMax) {
+    await call.output.note(`layout: would make ${changes.length - notesMax} more changes`);
+  }
   const tried = new Set<string>();
   const failures: string[] = [];
-  while (!isDry && plan.steps.length > 0) {
-    const first = plan.steps[0]!;
-    let version = config.version;
-    for (
-      const step of first.isMove ? plan.steps.filter(({ isMove }) => isMove).slice(0, movesMax) : [first]
-    ) {
-      tried.add(step.text);
-      try {
-        ({ version } = await retriesOn(call.clock)(() => step.run(carillon.admin, timeoutOf(call))));
-      } catch (error) {
-        if (!isRefusal(error)) throw unfinished(error);
-        const why = "allowed" in error.facts ? "the node runs an earlier release" : error.message;
-        failures.push(`could not ${step.text}: ${why}`);
-        continue;
-      }
-      changes.push(step.text);
-      await call.output.note(`layout: ${step.text}`);
+  /** Resolves to the version of the configuration that has the change. */
+  const take = async (admin: Admin, step: Step): Promise<number> => {
+    tried.add(step.text);
+    try {
+      const { version } = await retriesOn(call.clock)(() => step.run(admin, timeoutOf(call)));
+      const count = changes.push(step.text);
+      if (count <= notesMax) await call.output.note(`layout: ${step.text}`);
+      else if (count % 1_000 === 0) await call.output.note(`layout: ${count} changes so far`);
+      return version;
+    } catch (error) {
+      if (!isRefusal(error)) throw unfinished(error);
+      const why = "allowed" in error.facts ? "the node runs an earlier release" : error.message;
+      failures.push(`could not ${step.text}: ${why}`);
+      return 0;
     }
-    config = await settled(call, carillon, config, version);
+  };
+  while (!isDry && plan.steps.length > 0) {
+    const [first] = plan.steps as [Step];
+    const steps = first.isMove ? plan.steps.filter(({ isMove }) => isMove) : [first];
+    // Nodes of earlier releases commit each change by itself, so concurrent ones would conflict.
+    const atOnce =
+      steps.length > notesMax && ((await carillon.status(timeoutOf(call))).commandLevel ?? 0) >= 4
+        ? movesAtOnce
+        : 1;
+    const before = config;
+    config = await withoutRanges(call, async (admin) => {
+      let { version } = before;
+      for (let next = 0; next < steps.length; next += atOnce) {
+        if (next >= openMax && next % movesAtOnce === 0) {
+          await settled(call, admin, before, version, [], openMax);
+        }
+        version = Math.max(
+          version,
+          ...await Promise.all(steps.slice(next, next + atOnce).map((step) => take(admin, step))),
+        );
+      }
+      return await wholeConfig(call, carillon.admin, await settled(call, admin, before, version));
+    });
     plan = await planned(({ text }) => !tried.has(text));
   }
 
@@ -135,7 +161,7 @@ export async function checkPlacement(
 ): Promise<LayoutResult> {
   const isAccepted = call.text("layout") === "keep";
   let config = await carillon.admin.config(timeoutOf(call));
-  if (!isAccepted) config = await settled(call, carillon, config, config.version, [group]);
+  if (!isAccepted) config = await settled(call, carillon.admin, config, config.version, [group]);
   const relocations = displacement(head.layout, config, group);
   if (relocations.length > 0 && !isAccepted) {
     throw new CarillonError(
@@ -178,13 +204,22 @@ async function groupsOf(
   return groups;
 }
 
-/** Waits until the changes up to `version` are complete. Of those pending `before`, only changes of `groups` count. */
+/** Each response to a change has the whole configuration, and so would grow with every tenant that is placed. */
+function withoutRanges<T>(call: Call, work: (admin: Admin) => Promise<T>): Promise<T> {
+  return withNode(call, ({ admin }) => work(admin), urlsOf(call), { [rangesMaxHeader]: "0" });
+}
+
+/**
+ * Waits until the changes up to `version` are complete, but for `leftMax` of them. Of those pending `before`, only
+ * changes of `groups` count.
+ */
 async function settled(
   call: Call,
-  { admin }: CarillonWithAdmin,
+  admin: Admin,
   before: ClusterConfig,
   version: number,
   groups: readonly string[] = [],
+  leftMax = 0,
 ): Promise<ClusterConfig> {
   const moves = [...before.moves ?? [], ...before.logMoves ?? []]
     .filter(({ source, target, blockedBy }) =>
@@ -206,9 +241,11 @@ async function settled(
     const open = config.version < version
       ? ["this node has not received the change"]
       : openIn(config).filter((sentence) => !unrelated.includes(sentence));
-    if (open.length === 0) return config;
+    if (config.version >= version && open.length <= leftMax) return config;
     if (call.clock.mono() > endMs) {
-      const message = `Cannot recreate the layout within ${settleMs / 1_000} s: ${open.join("; ")}`;
+      const message = `Cannot recreate the layout within ${settleMs / 1_000} s: ${
+        open.slice(0, 10).join("; ")
+      }`;
       throw unfinished(new CarillonError("timeout", message, { retryable: true }));
     }
     await sleep(call.clock, pollMs);

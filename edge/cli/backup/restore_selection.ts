@@ -1,15 +1,16 @@
 /** What `--group` and `--prefix` select. The rest of the backup would bring back what has been deleted elsewhere since. */
 import { CarillonError } from "../../../core/errors.ts";
+import { overlapsAny, rangeAt } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { Missing, MissingKeys } from "../../../services/backup/missing.ts";
-import { contains } from "../../../services/machines/keys.ts";
+import { RangeSet } from "../../../services/machines/sorted_ranges.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
 import type { CarillonWithAdmin } from "../../admin/api.ts";
 import type { Joined } from "../../backups/restore/parts.ts";
 import { some } from "../../backups/restore/plan.ts";
 import type { Selection } from "../../backups/restore/restore.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
-import { binaryRange, overlap } from "../../cluster/ranges.ts";
+import { binaryRange } from "../../cluster/ranges.ts";
 import { quoted } from "../../cluster/refusals.ts";
 import { count } from "../../util/units.ts";
 import type { Call } from "../command.ts";
@@ -107,8 +108,7 @@ async function ofGroup(
   const listed = await carillon.logs({ consistency: "local", ...timeoutOf(call) });
   const present = new Map(listed.map((log) => [log.name, log]));
   const savedKeys = new Map(backup.head.layout?.groups.map(({ name, keys }) => [name, keys]));
-  const covers = (ranges: readonly KeyRange[], name: string): boolean =>
-    ranges.some((range) => overlap(range, { from: name, to: `${name}\0` }));
+  const covers = (ranges: readonly KeyRange[], name: string): boolean => rangeAt(ranges, name) !== undefined;
   const problems = new Map<string, string>();
   const hasLog: Selection["hasLog"] = ({ name, group: was, next = 0 }) => {
     const now = present.get(name);
@@ -157,9 +157,7 @@ export function lacksSome(
 ): boolean {
   // A bound that is not text counts as open.
   const touches = ({ start, end }: Omit<MissingKeys, "group">): boolean =>
-    ranges.some((range) =>
-      overlap(range, { from: "key" in start ? start.key : "", to: end && "key" in end ? end.key : null })
-    );
+    overlapsAny(ranges, { from: "key" in start ? start.key : "", to: end && "key" in end ? end.key : null });
   const single = undecided?.keys.map((start) => ({
     start,
     ..."key" in start && { end: { key: `${start.key}\0` } },
@@ -169,6 +167,6 @@ export function lacksSome(
 }
 
 function within(ranges: readonly KeyRange[]): Pick<Selected, "ranges" | "hasKey"> {
-  const binary = ranges.map(binaryRange);
-  return { ranges, hasKey: (key) => binary.some((range) => contains(range, binaryString(key))) };
+  const binary = new RangeSet(ranges.map(binaryRange));
+  return { ranges, hasKey: (key) => binary.has(binaryString(key)) };
 }

@@ -1,10 +1,10 @@
 /** carillon nodes … and carillon groups …: show and change the cluster's members and roles. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Admin, ChangeOptions, ClusterConfig, GroupUpdate } from "../../admin/api.ts";
+import type { Admin, CarillonWithAdmin, ChangeOptions, ClusterConfig, GroupUpdate } from "../../admin/api.ts";
 import { pendingMoves } from "../../cluster/move_status.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
-import { timeoutOf, withNode } from "../connect.ts";
+import { timeoutOf, wholeConfig, withFewRanges, withNode } from "../connect.ts";
 import { unmetPolicies } from "../doctor/regions.ts";
 import { interruptible } from "../io/interruptible.ts";
 import {
@@ -185,7 +185,7 @@ export function change(
     // The node that responds next may not have seen the change yet.
     const isUnderWay = (): boolean =>
       config.version < asked.version || awaited(config, asked).length > 0 && failure() === null;
-    const wait = async (): Promise<void> => {
+    const wait = async ({ admin }: CarillonWithAdmin): Promise<void> => {
       for (let told = ""; isUnderWay() && call.clock.mono() < end;) {
         const state = awaited(config, asked).join("; ") || told;
         if (state !== told && output.format === "text") await output.note(`… ${state}`);
@@ -195,13 +195,14 @@ export function change(
         }
         told = state;
         await sleep(call.clock, askMs);
-        config = await carillon.admin.config(timeoutOf(call)).catch(() => askOthers(call, config));
+        config = await admin.config(timeoutOf(call)).catch(() => askOthers(call, config));
       }
+      config = await wholeConfig(call, carillon.admin, config).catch(() => askOthers(call, config));
     };
     await interruptible(
       call,
       "waiting",
-      wait,
+      () => withFewRanges(call, wait),
       ". The change is committed, and continues in the background; try: carillon nodes ls",
     );
     if (output.format !== "text") await output.json(config);

@@ -1,6 +1,7 @@
 /** carillon keys …: which group orders which keys, and the commands that change it. */
+import { normalized } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
-import { textBinary } from "../../../services/memory/text.ts";
+import { rangesShownMax, rangesWithin } from "../../cluster/range_lists.ts";
 import { overlap } from "../../cluster/ranges.ts";
 import { storedRange } from "../../protocols/facades/deno/keys.ts";
 import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveRange, MoveStatus } from "../../admin/api.ts";
@@ -25,14 +26,29 @@ import { timeoutOf, withNode } from "../connect.ts";
 export function keys(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
     const config = await carillon.admin.config(timeoutOf(call));
-    const ranges = config.groups.flatMap(({ name, keys }) => keys.map((range) => ({ ...range, group: name })))
-      .toSorted((a, b) => textBinary(a.from) < textBinary(b.from) ? -1 : 1);
+    const [prefix = "", only] = [call.text("prefix"), call.text("group")];
+    const groups = config.groups.filter(({ name }) =>
+      only === undefined || name === groupCalled(config, only)
+    );
+    if (groups.length === 0) {
+      call.fail(`there is no group ${JSON.stringify(only)}; carillon groups ls lists them`);
+    }
+    const limit = call.output.human && !call.on("all") ? rangesShownMax : Infinity;
+    // Earlier releases list the ranges of a configuration file in its order.
+    const sorted = groups.map(({ name, keys }) => ({ name, keys: normalized(keys) }));
+    const { first, count } = rangesWithin(sorted, prefixRange(prefix), limit);
+    const ranges = first.map(({ group, range }) => ({ ...range, group: group.name }));
     if (call.output.format !== "text") await call.output.json(ranges);
     else {
       await call.output.table(
         ["FROM", "BEFORE", "GROUP"],
         ranges.map(({ from, to, group }) => [from === "" ? null : from, to, group]),
       );
+      if (count > limit) {
+        await call.output.note(
+          `These are the first ${limit} of ${count} ranges. Select with --prefix or --group, or add --all.`,
+        );
+      }
       const moving = [...config.moves ?? [], ...config.logMoves ?? []].filter((move) => !isPending(move)).map(
         ({ description }) => description,
       );

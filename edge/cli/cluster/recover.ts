@@ -356,7 +356,11 @@ function lossText(group: Uncopied, emptied?: Emptied): string {
   return `Data is at risk: no other node has a copy of group ${name}. ${
     rescueOf(group, emptied)
   } if you can. Giving up ${label} loses ${
-    ["all its logs and queues", ...keys.map(rangeText)].join(", and ")
+    [
+      "all its logs and queues",
+      ...keys.slice(0, 10).map(rangeText),
+      ...keys.length > 10 ? [`${keys.length - 10} more key ranges`] : [],
+    ].join(", and ")
   }. Its transactions that no other group has executed are aborted, even if they were acknowledged.`;
 }
 

@@ -13,7 +13,7 @@ import {
 } from "../../cluster/regions/text.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
-import { timeoutOf, withNode } from "../connect.ts";
+import { timeoutOf, withFewRanges, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { policyIn } from "../policy.ts";
 import { askMs, change, pendingWithMoves, warnOfPolicies } from "./cluster.ts";
@@ -23,7 +23,7 @@ import { type Judge, overwritten } from "./cluster_outcomes.ts";
 const joinMs = 60_000;
 
 export function regions(call: Call): Promise<number> {
-  return withNode(call, async (carillon) => {
+  return (call.output.human ? withFewRanges : withNode)(call, async (carillon) => {
     const config = await carillon.admin.config(timeoutOf(call));
     if (config.regions === undefined) {
       call.fail("the node runs an earlier release, which has no regions; upgrade it");
@@ -134,9 +134,9 @@ function policyKept(name: string, verb: string): Judge {
     if (!region?.policy || JSON.stringify(region.policy) !== JSON.stringify(regionIn(asked, name)?.policy)) {
       return overwritten(`region ${name}`, "regions");
     }
-    const { keys, storedIn, localIn } = region;
+    const { storedIn, localIn } = region;
     return {
-      done: `${verb} region ${name}: it owns ${ownedText(now, keys, name) ?? "no keys"}, survives ${
+      done: `${verb} region ${name}: it owns ${ownedText(now, region, name) ?? "no keys"}, survives ${
         survivesText(region)
       }, and is stored in ${storedIn.join(", ")}${
         localIn === undefined ? "" : `; reads are local in ${localIn.join(", ")}`
@@ -156,7 +156,7 @@ async function showRegions({ output }: Call, config: ClusterConfig): Promise<voi
       survivesText(placed),
       storedText(placed, regions.length),
       output.human
-        ? ownedText(config, placed.keys, "home" in placed ? undefined : placed.name)
+        ? ownedText(config, placed, "home" in placed ? undefined : placed.name)
         : keysText(placed.keys),
     ]);
   const rows = regions.map((region) =>

@@ -3,14 +3,19 @@ import type { ClusterStatus, GroupStatus } from "../../../services/api.ts";
 import { describeHold } from "../../../services/call/upgraded.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { count, span } from "../../util/units.ts";
+import { countOf } from "../../cluster/range_lists.ts";
+import { keysText } from "../../cluster/regions/text.ts";
 import { type Call, exits } from "../command.ts";
-import { peerUrl, timeoutOf, withNode } from "../connect.ts";
+import { peerUrl, timeoutOf, withFewRanges, withNode } from "../connect.ts";
 
 /** Timeout for each of the other nodes, so that an unresponsive one does not delay the output. */
 const othersMs = 1_000;
+/** More would not fit into a line. */
+const rangesListedMax = 10;
 
 export function status(call: Call): Promise<number> {
-  return withNode(call, async (carillon) => {
+  // Scripts get all key ranges.
+  return (call.output.human || call.on("quiet") ? withFewRanges : withNode)(call, async (carillon) => {
     const seen = await carillon.status(timeoutOf(call));
     const well = seen.notReady.length === 0 && seen.nodes.every(({ connected }) => connected);
     const code = well ? exits.fine : exits.unavailable;
@@ -28,8 +33,8 @@ async function others(call: Call, seen: ClusterStatus): Promise<ReadonlyMap<stri
     seen.nodes.filter(({ name, http, connected }) => name !== seen.node && http !== "" && connected).map(
       async ({ name, http }) => {
         const url = await peerUrl(call, http, othersMs);
-        const own = await withNode(call, (node) => node.status({ timeoutMs: othersMs }), [url]).catch(() =>
-          null
+        const own = await withFewRanges(call, (node) => node.status({ timeoutMs: othersMs }), [url]).catch(
+          () => null,
         );
         if (own?.node === name) statuses.set(name, own);
       },
@@ -147,7 +152,7 @@ async function show(
       group.coordinator ?? "nobody",
       decidedOf(group, statuses.values()),
       group.lag,
-      group === own ? "(configuration)" : keysOf(group),
+      group === own ? "(configuration)" : keysOf(group, output.human),
     ]),
   );
   if (!output.human) return;
@@ -195,9 +200,10 @@ function mebibytes(bytes: number): string {
 }
 
 /** The keys that the group owns, or the groups that it spans. */
-function keysOf(group: Pick<GroupStatus, "keys" | "spans">): string | null {
+function keysOf(group: Pick<GroupStatus, "keys" | "rangeCount" | "spans">, isBrief: boolean): string | null {
   if (group.spans.length > 0) return `spans ${group.spans.join(" ")}`;
   if (group.keys.length === 0) return null;
+  if (isBrief && countOf(group) > rangesListedMax) return keysText(group.keys, countOf(group));
   return group.keys.map(({ from, to }) => from === "" && to === null ? "all" : `${from}…${to ?? ""}`).join(
     " ",
   );

@@ -288,8 +288,13 @@ export const clusterCommands: readonly Command[] = [
   {
     words: ["keys", "ls"],
     summary: "list the key ranges and their groups",
+    flags: [
+      { name: "prefix", value: "PREFIX", help: "only the ranges that have keys with this prefix" },
+      { name: "group", value: "GROUP", help: "only the ranges of this group, or of its region" },
+      { name: "all", help: "on a terminal, list more than the first 200" },
+    ],
     client: true,
-    examples: ["keys ls"],
+    examples: ["keys ls", "keys ls --prefix tenant/42/"],
     run: async (call) => (await import("../cluster/key_ranges.ts")).keys(call),
   },
   {

@@ -1,6 +1,6 @@
 /** Findings about keys that are mostly written from another region than the one that orders them. */
+import { covers } from "../../../core/key_ranges.ts";
 import type { ClusterConfig, GroupConfig, PrefixWrites, WriteReport } from "../../admin/api.ts";
-import { contains } from "../../cluster/ranges.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { quote, quoted } from "../../cluster/refusals.ts";
 import { layoutOf } from "../../cluster/regions/view.ts";
@@ -92,7 +92,7 @@ function search(group: GroupConfig, home: string, prefix: string, writes: readon
   }
   const parts = [...below].flatMap(([segment, some]) => search(group, home, prefix + segment, some));
   const whole = dominated(prefix, writes);
-  const isMovable = prefix !== "" && group.keys.some((range) => contains(range, prefixRange(prefix)));
+  const isMovable = prefix !== "" && covers(group.keys, prefixRange(prefix));
   if (whole === null || whole.region === home || !isMovable) return parts;
   const isMixed = [...below.values()].some((some) =>
     (dominated(prefix, some) ?? whole).region !== whole.region

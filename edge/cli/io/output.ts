@@ -130,7 +130,7 @@ export function align(
   width: number,
 ): string[] {
   const widths = headings.map((heading, column) =>
-    Math.max(heading.length, ...rows.map((row) => (row[column] ?? "").length))
+    rows.reduce((widest, row) => Math.max(widest, (row[column] ?? "").length), heading.length)
   );
   const render = (cells: readonly string[]): string => {
     const text = cells.map((cell, column) =>

@@ -3,6 +3,7 @@ import type { KeyRange } from "../../../core/topology.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import type { GlobalConfig, RegionConfig } from "../config_view.ts";
 import { prefixOf, prefixRange } from "../prefixes.ts";
+import { isAbridged, type Owner } from "../range_lists.ts";
 
 const rangesShown = 3;
 
@@ -34,11 +35,11 @@ export function storedText({ storedIn }: Placed, regions: number): string | null
 }
 
 /** Prefixes first. The ranges between the prefixes of other regions would fill the line, and `keys ls` lists them. */
-export function keysText(keys: readonly KeyRange[]): string | null {
+export function keysText(keys: readonly KeyRange[], count: number = keys.length): string | null {
   const prefixes = keys.flatMap((range) => prefixOf(range) ?? []);
   if (prefixes.includes("")) return "all keys";
   const shown = prefixes.slice(0, rangesShown).map((prefix) => `${prefix}*`).join(" ");
-  const rest = keys.length - Math.min(prefixes.length, rangesShown);
+  const rest = count - Math.min(prefixes.length, rangesShown);
   if (rest === 0) return shown || null;
   const ranges = rest === 1 ? "key range" : "key ranges";
   return shown === "" ? `${rest} ${ranges}` : `${shown} and ${rest} more ${ranges}`;
@@ -49,12 +50,14 @@ export function keysText(keys: readonly KeyRange[]): string | null {
  * that `keys` belong to, if any.
  */
 export function ownedText(
-  { groups }: { readonly groups: readonly { readonly keys: readonly KeyRange[] }[] },
-  keys: readonly KeyRange[],
+  { groups }: { readonly groups: readonly Owner[] },
+  { keys, rangeCount }: Owner,
   region?: string,
 ): string | null {
+  if (isAbridged({ groups })) return keysText(keys, rangeCount);
   const all = groups.flatMap((group) => group.keys);
-  const isAllOwned = all.every(({ to }) => to === null || all.some(({ from }) => from === to));
+  const starts = new Set(all.map(({ from }) => from));
+  const isAllOwned = all.every(({ to }) => to === null || starts.has(to));
   const hasBothEnds = keys.some(({ from }) => from === "") && keys.some(({ to }) => to === null);
   if (!isAllOwned || !hasBothEnds || keys.length === 1) return keysText(keys);
   const { from, to } = prefixRange(`${region}/`);

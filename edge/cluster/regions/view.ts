@@ -79,7 +79,7 @@ export function regionConfigs(cluster: Cluster, stored: readonly RegionPolicy[])
         state: policy.successor === undefined ? "active" : "leaving",
       },
       groups: own.map(({ group }) => group.name),
-      keys: own.flatMap(({ group }) => group.keys),
+      keys: own.length === 1 ? own[0]!.group.keys : own.flatMap(({ group }) => group.keys),
       write: layouts.length === 0 ? null : layouts.reduce((a, b) => cost(b) > cost(a) ? b : a).write,
       survives: layouts.length === 0 ? null : {
         nodes: Math.min(...layouts.map(({ survives }) => survives.nodes)),

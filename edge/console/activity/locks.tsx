@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import type { Cluster } from "../api/cluster.ts";
 import { pause } from "../api/follow.ts";
 import { useLive } from "../api/live.ts";
-import { groupOf } from "../api/placement.ts";
+import { groupOf, useOwners } from "../api/placement.ts";
 import { asProblem, type Problem, requestJson, requestText } from "../api/request.ts";
 import { usePermissions } from "../api/rights.ts";
 import type { Entry } from "../data/entries.ts";
@@ -56,6 +56,7 @@ interface Props {
 /** Give it a `key`, so that another range starts without the results of the last. */
 export function Locks({ cluster: { status }, prefix, start }: Props): JSX.Element {
   const isReadable = usePermissions().readsPrefix(prefix);
+  const owners = useOwners(status?.groups ?? []);
   const [found, show] = useState<Found | null>(null);
   const [notes, setNotes] = useState<ReadonlyMap<string, string>>(new Map());
   const [problem, setProblem] = useState<Problem | null>(null);
@@ -81,7 +82,7 @@ export function Locks({ cluster: { status }, prefix, start }: Props): JSX.Elemen
     id: holder.key,
     cells: [
       <a key="name" href={addressOf("keys", { prefix: `${name}.lock/` })}>{name}</a>,
-      ...status === null ? [] : [groupOf(status.groups, holder)],
+      ...status === null ? [] : [groupOf(owners, holder)],
       notes.get(holder.key) || null,
       waiting,
       <Expiry key="expiry" atMs={holder.expiresAtMs!} />,

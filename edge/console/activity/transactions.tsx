@@ -6,7 +6,7 @@ import { type Cluster, isAlive } from "../api/cluster.ts";
 import { follow } from "../api/follow.ts";
 import { useLive } from "../api/live.ts";
 import { type Command, nameOf, orderPath, presentOf, secondsBefore, timeOf } from "../api/order.ts";
-import { groupOf } from "../api/placement.ts";
+import { groupOf, useOwners } from "../api/placement.ts";
 import type { Problem } from "../api/request.ts";
 import { usePermissions } from "../api/rights.ts";
 import { useDraw } from "../parts/draw.ts";
@@ -41,6 +41,7 @@ export function Transactions({ cluster, filter }: Props): JSX.Element {
 
 function Latest({ cluster, filter }: Props): JSX.Element {
   const status = cluster.status!;
+  const withKeys = useOwners(status.groups);
   const groups = cluster.scope.groups.filter((group) => isAlive(group, status.nodes)).map(({ name }) => name);
   const latest = useMemo(() => new Map<string, Command>(), [
     cluster.scope.groups.map(({ name }) => name).join(),
@@ -69,7 +70,7 @@ function Latest({ cluster, filter }: Props): JSX.Element {
     filter === "" || ops.some((op) => nameOf(op).includes(filter))
   ).sort((a, b) => a.position < b.position ? 1 : -1);
   const rows = shown.map(({ position, group, ops = [], count = 0 }) => {
-    const owners = ops.map((op) => "log" in op ? undefined : groupOf(status.groups, op));
+    const owners = ops.map((op) => "log" in op ? undefined : groupOf(withKeys, op));
     const texts = ops.map((op) => `${op.op} ${nameOf(op)}`);
     return {
       id: position,

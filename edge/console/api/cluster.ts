@@ -1,5 +1,6 @@
 /** Polls the cluster status from the node that served the page, and from a bounded number of others in each round. */
 import type { ClusterStatus } from "../../../services/api.ts";
+import { fewRanges } from "../../cluster/range_lists.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { useMemo, useRef, useState } from "preact/hooks";
 import { useCell } from "./cell.ts";
@@ -57,6 +58,7 @@ export function useCluster(ready: boolean): Cluster {
         askedAt.set(name, performance.now());
         const own = await requestJson<ClusterStatus>("/v1/cluster", {
           node: name,
+          headers: fewRanges,
           signal,
           withinMs: timeoutMs,
         }).catch(() => null);
@@ -90,7 +92,7 @@ function nextToAsk(
 
 /** Fetches the status from the node that served this page. */
 export function fetchCluster(signal: AbortSignal): Promise<ClusterStatus> {
-  return requestJson<ClusterStatus>("/v1/cluster", { signal, withinMs: silenceMs });
+  return requestJson<ClusterStatus>("/v1/cluster", { signal, headers: fewRanges, withinMs: silenceMs });
 }
 
 /** Drops the statuses of unreachable nodes. */

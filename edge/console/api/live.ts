@@ -1,6 +1,6 @@
 /** Runs requests only while the page is visible: a hidden tab sends none. */
 import { type Inputs, useEffect, useState } from "preact/hooks";
-import { asProblem, type Problem, requestJson } from "./request.ts";
+import { asProblem, type Problem, requestJson, type RequestOptions } from "./request.ts";
 import { pause } from "./follow.ts";
 
 /** Calls `start` whenever the page becomes visible, and aborts the signal when it is hidden or left. */
@@ -35,7 +35,12 @@ export interface Polled<Value> {
 const retryMs = 3_000;
 
 /** Polls the JSON document at `path`. Does nothing if `path` is null. */
-export function usePoll<Value>(path: string | null, everyMs: number, again: unknown = 0): Polled<Value> {
+export function usePoll<Value>(
+  path: string | null,
+  everyMs: number,
+  again: unknown = 0,
+  headers: RequestOptions["headers"] = {},
+): Polled<Value> {
   const [polled, show] = useState<Polled<Value> & { readonly path: string | null }>({
     path,
     value: null,
@@ -45,7 +50,7 @@ export function usePoll<Value>(path: string | null, everyMs: number, again: unkn
     while (path !== null && !signal.aborted) {
       let pauseMs = everyMs;
       try {
-        const value = await requestJson<Value>(path, { signal });
+        const value = await requestJson<Value>(path, { signal, headers });
         show({ path, value, problem: null });
       } catch (error) {
         if (signal.aborted) return;

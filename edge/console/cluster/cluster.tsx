@@ -4,8 +4,10 @@
  */
 import type { JSX } from "preact";
 import type { ClusterConfig } from "../../cluster/config_view.ts";
+import { fewRanges } from "../../cluster/range_lists.ts";
 import type { Cluster } from "../api/cluster.ts";
 import { usePoll } from "../api/live.ts";
+import { useOwners } from "../api/placement.ts";
 import { usePermissions } from "../api/rights.ts";
 import { Curl } from "../parts/curl.tsx";
 import { Empty, ProblemAlert } from "../parts/states.tsx";
@@ -22,10 +24,11 @@ export function ClusterView(
 ): JSX.Element {
   const { status } = cluster;
   const { isAdmin } = usePermissions();
-  const { value: config, problem } = usePoll<ClusterConfig>("/v1/config", pollMs);
+  const { value: config, problem } = usePoll<ClusterConfig>("/v1/config", pollMs, 0, fewRanges);
+  const owners = useOwners(of.get("show") === "ranges" ? config?.groups ?? [] : []);
   if (config === null || status === null) return <Empty>{problem?.message ?? "Loading…"}</Empty>;
   const filter = of.get("filter") ?? "";
-  const listings = listingsOf(config, status).map((one) => ({
+  const listings = listingsOf(config, status, { owners, filter }).map((one) => ({
     ...one,
     title: `${one.title} (${one.count ?? one.rows.length})`,
   }));
@@ -43,9 +46,13 @@ export function ClusterView(
         <ProblemAlert problem={problem} />
         <Changes config={config} />
         <Tabs page="cluster" tabs={tabs} open={open} filter={filter} hint={open.hint} />
-        {listing === undefined
-          ? <Load cluster={cluster} filter={filter} />
-          : <Table headings={listing.headings} rows={rows} empty={`Nothing matches “${filter}”.`} />}
+        {listing === undefined ? <Load cluster={cluster} filter={filter} /> : (
+          <Table
+            headings={listing.headings}
+            rows={rows}
+            empty={listing.isLoading ? "Loading…" : `Nothing matches “${filter}”.`}
+          />
+        )}
         {listing?.note !== undefined && <p class="dim">{listing.note}</p>}
       </section>
       <Curl path={listing === undefined ? "/v1/usage" : "/v1/config"} />

@@ -1,14 +1,15 @@
 /** The tables of the cluster view, from the configuration and the state of its nodes. */
 import type { JSX } from "preact";
+import { normalized } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
-import { textBinary } from "../../../services/memory/text.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
-import { prefixOf } from "../../cluster/prefixes.ts";
+import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
+import { countOf, rangesShownMax, rangesWithin } from "../../cluster/range_lists.ts";
 import { ownedText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { placeOf } from "../../util/places.ts";
 import { isAlive } from "../api/cluster.ts";
-import { holds } from "../api/placement.ts";
+import { holds, type Owner } from "../api/placement.ts";
 import type { TableRow } from "../parts/table.tsx";
 import type { Tab } from "../parts/tabs.tsx";
 
@@ -25,6 +26,14 @@ export interface Listing extends Tab {
   /** For the title, if some rows are of another kind. */
   readonly count?: number;
   readonly note?: string;
+  readonly isLoading?: boolean;
+}
+
+/** There may be too many ranges to make a row for each. */
+interface RangeSearch {
+  /** See `useOwners`. */
+  readonly owners: readonly Owner[];
+  readonly filter: string;
 }
 
 interface State {
@@ -39,7 +48,7 @@ interface State {
 /** Longer lists are counted instead. */
 const namesMax = 9;
 
-export function listingsOf(config: ClusterConfig, status: ClusterStatus): Listing[] {
+export function listingsOf(config: ClusterConfig, status: ClusterStatus, search: RangeSearch): Listing[] {
   const state: State = {
     config,
     groups: config.groups.concat(config.configurationGroup ?? []),
@@ -52,13 +61,13 @@ export function listingsOf(config: ClusterConfig, status: ClusterStatus): Listin
     reachable: new Set(status.nodes.filter(({ connected }) => connected).map(({ name }) => name)),
   };
   // During an upgrade, a proxy may reach a node of an older release, which reports no regions.
-  return [...config.regions ? [regions(state)] : [], members(state), groups(state), ranges(state)];
+  return [...config.regions ? [regions(state)] : [], members(state), groups(state), ranges(state, search)];
 }
 
 function regions(state: State): Listing {
   const all = state.config.regions!;
   const rows = all.map((region): Row => {
-    const { name, nodes, groups, keys, policy } = region;
+    const { name, nodes, groups, policy } = region;
     const city = placeOf(name)?.city ?? "";
     const lost = groups.filter((group) => state.coordinators.get(group) === null);
     return {
@@ -71,7 +80,7 @@ function regions(state: State): Listing {
         </span>,
         nodeNames(state, nodes),
         listed(groups, "groups"),
-        ownedText(state.config, keys, name),
+        ownedText(state.config, region, name),
         lost.length > 0 ? "unavailable: no coordinator" : writeText(region),
         lost.length > 0 ? null : readText(region, all.length),
         survivesText(region),
@@ -92,7 +101,7 @@ function regions(state: State): Listing {
         </span>,
         "all",
         global.group,
-        ownedText(state.config, global.keys),
+        ownedText(state.config, global),
         isLost ? "unavailable: no coordinator" : writeText(global),
         isLost ? null : readText(global, all.length),
         survivesText(global),
@@ -152,7 +161,7 @@ function members({ config, groups, coordinators, reachable }: State): Listing {
 function groups(state: State): Listing {
   const { nodes, configurationGroup } = state.config;
   const rows = state.groups.map((group): Row => {
-    const { name, acceptors, learners, q2, keys, spans } = group;
+    const { name, acceptors, learners, q2, spans } = group;
     const coordinator = state.coordinators.get(name);
     const up = acceptors.filter((node) => state.reachable.has(node)).length;
     return {
@@ -167,7 +176,7 @@ function groups(state: State): Listing {
         learners.length === nodes.length && nodes.length > 1 ? "all nodes" : nodeNames(state, learners),
         group === configurationGroup ? "the configuration" : ownedText(
           state.config,
-          keys,
+          group,
           state.config.regions?.find(({ policy }) => policy?.group === name)?.name,
         ) ?? (spans.length > 0 ? `spans ${spans.join(", ")}` : null),
       ],
@@ -177,10 +186,13 @@ function groups(state: State): Listing {
   return { name: "groups", title: "Groups", hint: "group or node", headings, rows };
 }
 
-function ranges({ config, coordinators }: State): Listing {
+function ranges({ config, coordinators }: State, { owners, filter }: RangeSearch): Listing {
   const regionOf = new Map(config.nodes.map(({ name, region }) => [name, region]));
-  const owned = config.groups.flatMap((group) => group.keys.map((range) => ({ group, range })))
-    .sort((a, b) => textBinary(a.range.from) < textBinary(b.range.from) ? -1 : 1);
+  const groups = config.groups.map((group) => ({
+    ...group,
+    keys: normalized(owners.find(({ name }) => name === group.name)?.keys ?? []),
+  }));
+  const { first: owned, count: matches } = rangesWithin(groups, prefixRange(filter), rangesShownMax);
   const rows = owned.map(({ group: { name, acceptors, learners }, range }): Row => {
     const moves = (config.moves ?? []).filter((move) =>
       move.state === "moving" && move.target !== name &&
@@ -201,7 +213,17 @@ function ranges({ config, coordinators }: State): Listing {
     };
   });
   const headings = ["keys", "group", "stored in", "moving"];
-  return { name: "ranges", title: "Key ranges", hint: "key or prefix", headings, rows };
+  return {
+    name: "ranges",
+    title: "Key ranges",
+    hint: "key or prefix",
+    headings,
+    rows,
+    count: config.groups.reduce((sum, group) => sum + countOf(group), 0),
+    isLoading: owners.length === 0,
+    ...matches > rows.length &&
+      { note: `The first ${rows.length} of ${matches} ranges. Filter by key or prefix to see others.` },
+  };
 }
 
 /** The end is exclusive. */

@@ -2,9 +2,10 @@
 import type { JSX } from "preact";
 import { hottestPrefixes, prefixText, rangeTotals } from "../../admin/cluster_usage.ts";
 import type { RangeUsage, UsageReport } from "../../admin/results.ts";
+import { isAbridged } from "../../cluster/range_lists.ts";
 import { bytesText } from "../../util/units.ts";
 import type { Cluster } from "../api/cluster.ts";
-import { holds } from "../api/placement.ts";
+import { allRangesMs, holds } from "../api/placement.ts";
 import { useRounds } from "../health/rounds.ts";
 import { RegionPicker } from "../parts/picker.tsx";
 import { Empty } from "../parts/states.tsx";
@@ -19,7 +20,9 @@ export function Load(
 ): JSX.Element {
   const { nodes } = cluster.scope;
   const reachable = nodes.filter(({ connected }) => connected).map(({ name }) => name);
-  const responses = useRounds(reachable, "/v1/usage", (text) => JSON.parse(text) as UsageReport);
+  // A node measures all ranges for each report.
+  const everyMs = isAbridged(cluster.status!) ? allRangesMs : undefined;
+  const responses = useRounds(reachable, "/v1/usage", (text) => JSON.parse(text) as UsageReport, everyMs);
   const reports = Array.from(responses.values(), ([, newer]) => newer);
   if (reports.length === 0) return <Empty>Waiting for the nodes…</Empty>;
   const ranges = rangeTotals(reports).filter((range) =>
@@ -44,6 +47,9 @@ export function Load(
         empty="No prefix stands out."
       />
       <h2>Key ranges</h2>
+      {reports[0]!.rangeCount !== undefined && (
+        <p class="dim">The most used of {whole.format(reports[0]!.rangeCount)} ranges.</p>
+      )}
       <Table
         headings={["keys", "group", "entries", "size", "reads", "writes", "conflicts"]}
         rows={ranges.map((range) => ({

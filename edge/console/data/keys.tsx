@@ -1,7 +1,7 @@
 /** Lists keys by prefix, with an editor for the selected one. */
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { groupOf } from "../api/placement.ts";
+import { groupOf, useOwners } from "../api/placement.ts";
 import { type KeyGrant, usePermissions } from "../api/rights.ts";
 import type { Group } from "../api/scope.ts";
 import { Curl } from "../parts/curl.tsx";
@@ -18,6 +18,7 @@ import { move } from "./rows.ts";
 export function Keys(
   { of, groups }: { readonly of: URLSearchParams; readonly groups: readonly Group[] },
 ): JSX.Element {
+  const owners = useOwners(groups);
   const permissions = usePermissions();
   const { keyGrants, writesKeys, homePrefix: home } = permissions;
   const prefix = of.get("prefix") ?? home ?? "";
@@ -80,7 +81,7 @@ export function Keys(
                   entry={entry}
                   prefix={prefix}
                   hasTtls={hasTtls}
-                  group={groups.length === 0 ? null : groupOf(groups, entry) ?? ""}
+                  group={groups.length === 0 ? null : groupOf(owners, entry) ?? ""}
                   isOpen={open !== "new" && isSame(open, entry)}
                 />
               ))}

@@ -1,5 +1,6 @@
 /** Polls some nodes in sequence while the page is visible. */
 import { useState } from "preact/hooks";
+import { fewRanges } from "../../cluster/range_lists.ts";
 import { timeoutMs } from "../api/cluster.ts";
 import { requestText } from "../api/request.ts";
 import { pause } from "../api/follow.ts";
@@ -17,6 +18,7 @@ export function useRounds<Value>(
   nodes: readonly string[],
   path: string,
   read: (text: string) => Value,
+  everyMs: number = roundMs,
 ): Responses<Value> {
   const [answers, show] = useState<Responses<Value>>(new Map());
   useLive(async (signal) => {
@@ -24,7 +26,12 @@ export function useRounds<Value>(
     show((before) => new Map([...before].filter(([name]) => nodes.includes(name))));
     while (nodes.length > 0 && !signal.aborted) {
       for (const node of nodes) {
-        const response = requestText(path, { node, signal, withinMs: timeoutMs });
+        const response = requestText(path, {
+          node,
+          signal,
+          headers: fewRanges,
+          withinMs: Math.max(timeoutMs, everyMs / 2),
+        });
         const value = await response.then(read).catch(() => null);
         if (signal.aborted) return;
         show((before) => {
@@ -33,9 +40,9 @@ export function useRounds<Value>(
           else next.set(node, [before.get(node)?.[1] ?? null, value]);
           return next;
         });
-        await pause(Math.max(pauseMsMin, roundMs / nodes.length), signal);
+        await pause(Math.max(pauseMsMin, everyMs / nodes.length), signal);
       }
     }
-  }, [nodes.join()]);
+  }, [nodes.join(), everyMs]);
   return answers;
 }

@@ -161,9 +161,13 @@ test("the first region is said to own its prefix and everything else", () => {
   const fra = [{ from: "", to: "iad/" }, { from: "iad0", to: "sin/" }, { from: "sin0", to: null }];
   const [iad, sin] = [[{ from: "iad/", to: "iad0" }], [{ from: "sin/", to: "sin0" }]];
   const config = { groups: [fra, iad, sin].map((keys) => ({ keys })) };
-  expect([ownedText(config, fra, "fra"), ownedText(config, fra), ownedText(config, iad, "iad")])
+  expect([
+    ownedText(config, { keys: fra }, "fra"),
+    ownedText(config, { keys: fra }),
+    ownedText(config, { keys: iad }, "iad"),
+  ])
     .toEqual(["fra/* and everything else", "everything else", "iad/*"]);
-  expect(ownedText(config, fra, "sin")).toBe("everything else");
+  expect(ownedText(config, { keys: fra }, "sin")).toBe("everything else");
   // Some keys have no owner.
   expect(ownedText({ groups: config.groups.slice(0, 2) }, fra, "fra")).toBe("3 key ranges");
 });

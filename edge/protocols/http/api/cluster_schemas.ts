@@ -13,7 +13,7 @@ import {
   WriteReport,
 } from "../../../admin/results.ts";
 import { CheckReport, RecoveryResult, RepairReport } from "../../../cluster/check/report.ts";
-import { ClusterConfig, keyRange } from "../../../cluster/config_view.ts";
+import { ClusterConfig, keyRange, rangeCount } from "../../../cluster/config_view.ts";
 import {
   about,
   count,
@@ -40,6 +40,7 @@ const Group = object({
   decided: count,
   spans: texts,
   keys: list(keyRange),
+  rangeCount,
   roles: texts,
   lag: about(count, "Entries that this node has not delivered yet."),
   lagMs: orNull(number),

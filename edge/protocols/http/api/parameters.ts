@@ -256,6 +256,14 @@ export const timeoutHeader = {
   "carillon-timeout": timeout("The same as the parameter `timeout`."),
 };
 
+export const rangesHeader = {
+  "carillon-ranges-max": number(
+    "Lists at most this many key ranges for each group or region, and adds `rangeCount` to a shortened list.",
+    200,
+    0,
+  ),
+};
+
 const strictHeader = {
   "carillon-strict": plain(
     "With `true`, the response waits until every group has passed its position, so any later request is ordered after it.",

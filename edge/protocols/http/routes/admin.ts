@@ -1,13 +1,16 @@
 /** The routes of the cluster's configuration, its credentials and its audit trail. Every node serves them itself. */
 import { carrying } from "../../../../services/call/effects.ts";
 import { adminCalls, type AdminMethod, fieldsOf, methodOf, optionsAt } from "../../../admin/calls.ts";
+import { rangesMaxHeader } from "../../../cluster/range_lists.ts";
 import { pathOf } from "../../../formats/path.ts";
 import { badRequest, quote } from "../../../formats/problems.ts";
 import { credentialsBodyBytesMax } from "../../../security/credentials/parse.ts";
 import { entriesOf, parse } from "../../../util/schema.ts";
+import { abridged } from "../abridged.ts";
 import { queryOf } from "../api/admin_query.ts";
 import { credentialSchemas } from "../api/credential_schemas.ts";
 import type { Operation } from "../api/operation.ts";
+import { rangesHeader } from "../api/parameters.ts";
 import { readObject } from "../body.ts";
 import type { ServerContext } from "../context.ts";
 import { duration, type Query } from "../params.ts";
@@ -27,8 +30,16 @@ export function adminRoutes(descriptions: Readonly<Record<string, Operation>>): 
       const method = methodOf(name);
       const status = Number(Object.keys(described.answers)[0]);
       const query = { ...queryOf(name), ...described.query };
-      const serve = async (call: RouteCall<Fields>) => call.answer(await run(call, method), status);
-      return [name, route({ ...described, query, exempt: exempt.includes(method), serve })];
+      const serve = async (call: RouteCall<Fields>) =>
+        call.answer(
+          abridged(await run(call, method), call.given[rangesMaxHeader] as number | undefined),
+          status,
+        );
+      const hasRanges = Object.values(described.answers).some(({ body }) =>
+        body?.json === "Config" || body?.json === "Usage"
+      );
+      const headers = { ...described.headers, ...hasRanges && rangesHeader };
+      return [name, route({ ...described, query, headers, exempt: exempt.includes(method), serve })];
     }),
   );
 }

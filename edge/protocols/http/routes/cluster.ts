@@ -1,8 +1,11 @@
 /** /v1/cluster, /v1/nodes, /v1/groups and /v1/links: what this node knows about the cluster. */
 import type { Service } from "../../../access/service.ts";
+import { rangesMaxHeader } from "../../../cluster/range_lists.ts";
+import { abridged } from "../abridged.ts";
 import { guarded } from "../api/failures.ts";
+import { rangesHeader } from "../api/parameters.ts";
 import type { SchemaName } from "../api/schemas.ts";
-import { route, type Routes } from "../route.ts";
+import { route, type RouteCall, type Routes } from "../route.ts";
 
 export const statusRoutes: Routes = {
   ...status("/v1/cluster", (service) => service.status(), {
@@ -43,10 +46,12 @@ function status(path: string, read: (service: Service) => Promise<object>, about
     id,
     summary,
     answers: { 200: { description, body: { json: schema, cbor: schema } } },
+    headers: schema === "Cluster" || schema === "Groups" ? rangesHeader : {},
     errors: guarded,
     curl: `curl localhost:4100${path}`,
     exempt: true,
-    serve: async (call) => call.answer(await read(call.service)),
+    serve: async (call: RouteCall<{ readonly [rangesMaxHeader]?: number }>) =>
+      call.answer(abridged(await read(call.service), call.given[rangesMaxHeader])),
   });
   return { [`GET ${path}`]: declared };
 }
