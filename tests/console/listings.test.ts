@@ -4,6 +4,8 @@ import { ClusterControl, type ControlOptions } from "../../edge/cluster/control.
 import { listingsOf } from "../../edge/console/cluster/listings.tsx";
 import type { ClusterStatus } from "../../services/api.ts";
 import { founded } from "../edge/cluster/regional.ts";
+import { abridged } from "../../edge/protocols/http/abridged.ts";
+import { tenant, withTenants } from "../edge/cluster/tenants.ts";
 
 test("global data has a row, but does not count as a region; times are marked as estimates", () => {
   const counts = { fra: 1, iad: 1, sin: 1 };
@@ -11,7 +13,25 @@ test("global data has a row, but does not count as a region; times are marked as
   const topology = founded(counts, { regions, global: { prefixes: ["flags/"] } });
   const options = { configStore: null, topology, keys: () => ({}) } as unknown as ControlOptions;
   const status = { groups: [], nodes: [] } as unknown as ClusterStatus;
-  const { rows, count, note } = listingsOf(new ClusterControl(options).config(), status)[0]!;
+  const { rows, count, note } = listingsOf(new ClusterControl(options).config(), status, {
+    owners: [],
+    filter: "",
+  })[0]!;
   expect([rows.map(({ id }) => id), count]).toEqual([["fra", "iad", "sin", "+global"], 3]);
   expect(note).toContain("estimates");
+});
+
+test("of many key ranges, the table has the first that match its filter", () => {
+  const options = {
+    configStore: null,
+    topology: withTenants(1_000),
+    keys: () => ({}),
+  } as unknown as ControlOptions;
+  const config = new ClusterControl(options).config();
+  const status = { groups: [], nodes: [] } as unknown as ClusterStatus;
+  const table = (filter: string) =>
+    listingsOf(abridged(config, 5) as typeof config, status, { owners: config.groups, filter }).at(-1)!;
+  expect([table("").rows.length, table("").count]).toEqual([200, 2_001]);
+  expect(table("").note).toContain("The first 200 of 2001");
+  expect(table(`${tenant(900)}key`).rows.map(({ id }) => id)).toEqual([tenant(900)]);
 });

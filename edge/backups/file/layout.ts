@@ -1,19 +1,13 @@
 /** What a backup holds besides data: where that was stored, and who had access to it. */
-import type { ClusterConfig, NodeConfig, RegionConfig } from "../../cluster/config_view.ts";
+import type { ClusterConfig, NodeConfig } from "../../cluster/config_view.ts";
 import type { Credential } from "../../security/credentials/record.ts";
 
 /** The configuration without addresses, node keys and changes in progress. */
-export interface Layout extends
-  Omit<
-    ClusterConfig,
-    "nodes" | "configurationGroup" | "moves" | "logMoves" | "moveJobs" | "pending" | "regions"
-  > {
-  /** Their keys are those of their groups. */
-  readonly regions?: readonly SavedRegion[];
+export interface Layout
+  extends
+    Omit<ClusterConfig, "nodes" | "configurationGroup" | "moves" | "logMoves" | "moveJobs" | "pending"> {
   readonly nodes: readonly Pick<NodeConfig, "name" | "region">[];
 }
-
-export type SavedRegion = Omit<RegionConfig, "keys">;
 
 /** Backups of earlier releases have neither. */
 export interface Settings {
@@ -28,15 +22,10 @@ export function savedLayout(config: ClusterConfig): Layout {
     moves: _moves,
     logMoves: _logMoves,
     moveJobs: _jobs,
-    regions,
     pending: _pending,
     restoring: _restoring,
     ...rest
   } = config;
   const members = config.nodes.filter(({ state }) => state !== "invited");
-  return {
-    ...rest,
-    ...regions && { regions: regions.map(({ keys: _, ...region }) => region) },
-    nodes: members.map(({ name, region }) => ({ name, region })),
-  };
+  return { ...rest, nodes: members.map(({ name, region }) => ({ name, region })) };
 }

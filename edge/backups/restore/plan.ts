@@ -12,7 +12,7 @@ import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
 import { allWithin } from "../../cluster/ranges.ts";
 import { defaultPrefix, globalGroup, regionsToSurvive } from "../../cluster/regions/policy.ts";
 import type { SavedLog } from "../file/content.ts";
-import { type Layout, savedLayout, type SavedRegion } from "../file/layout.ts";
+import { type Layout, savedLayout } from "../file/layout.ts";
 
 /** What is restored. */
 export interface Scope {
@@ -499,7 +499,7 @@ function hasRest({ keys }: GroupConfig): boolean {
   return keys.some(({ from }) => from === "");
 }
 
-function regionOf({ regions }: Layout, group: string): SavedRegion | undefined {
+function regionOf({ regions }: Layout, group: string): RegionConfig | undefined {
   return regions?.find(({ policy }) => policy?.group === group);
 }
 
@@ -525,8 +525,9 @@ function beyond(place: Place, other: Place): readonly string[] {
 }
 
 function common(ranges: readonly KeyRange[], others: readonly KeyRange[]): readonly KeyRange[] {
+  // 0.2.0 lists the ranges of a configuration file in its order.
   const sorted = normalized(others);
-  return ranges.flatMap((range) => allWithin(sorted, range));
+  return normalized(ranges).flatMap((range) => allWithin(sorted, range));
 }
 
 /** Equal for equal policies. */

@@ -1,6 +1,6 @@
 /** Recreates the layout of a backup before its data is written, and reports how the cluster still differs. */
 import { CarillonError, restated } from "../../../core/errors.ts";
-import { overlapsAny } from "../../../core/key_ranges.ts";
+import { normalized, overlapsAny } from "../../../core/key_ranges.ts";
 import type { Admin, CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
 import type { Head } from "../../backups/file/content.ts";
 import type { Layout } from "../../backups/file/layout.ts";
@@ -30,7 +30,7 @@ export interface LayoutResult extends Pick<Plan, "relocations" | "differences"> 
 const settleMs = 120_000;
 const pollMs = 100;
 const logsAtOnce = 32;
-/** Moves that are started together, once at most `openMax` are left. A cluster allows 256 unfinished ones. */
+/** Moves that are started together, once at most `openMax` are left. A cluster allows at least 256 unfinished ones. */
 const movesAtOnce = 64;
 const openMax = 128;
 /** Later changes are only counted. */
@@ -61,7 +61,7 @@ export async function restoreLayout(
   // An interrupted restore may have left changes in progress, which a plan would take as complete.
   if (mode !== "keep" && openIn(config).length > 0 && (mode !== undefined || !await request.hasData())) {
     const touched = config.groups.filter(({ keys }) =>
-      ranges?.some((range) => overlapsAny(keys, range)) ?? true
+      ranges?.some((range) => overlapsAny(normalized(keys), range)) ?? true
     );
     config = await settled(call, carillon.admin, config, config.version, touched.map(({ name }) => name));
   }

@@ -1,6 +1,6 @@
 /** What `--group` and `--prefix` select. The rest of the backup would bring back what has been deleted elsewhere since. */
 import { CarillonError } from "../../../core/errors.ts";
-import { overlapsAny, rangeAt } from "../../../core/key_ranges.ts";
+import { normalized, overlapsAny, rangeAt } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { Missing, MissingKeys } from "../../../services/backup/missing.ts";
 import { RangeSet } from "../../../services/machines/sorted_ranges.ts";
@@ -96,18 +96,19 @@ async function ofGroup(
   group: string,
 ): Promise<Selected> {
   const { groups } = await carillon.admin.config(timeoutOf(call));
-  const keys = groups.find(({ name }) => name === group)?.keys;
-  if (keys === undefined) {
+  const owner = groups.find(({ name }) => name === group);
+  if (owner === undefined) {
     const names = groups.map(({ name }) => name).join(", ");
     throw new CarillonError(
       "bad-request",
       `Cannot restore group ${JSON.stringify(group)}: the groups are ${names}; nothing was written`,
     );
   }
+  const keys = normalized(owner.keys);
   // A local list does not fail while another group is down.
   const listed = await carillon.logs({ consistency: "local", ...timeoutOf(call) });
   const present = new Map(listed.map((log) => [log.name, log]));
-  const savedKeys = new Map(backup.head.layout?.groups.map(({ name, keys }) => [name, keys]));
+  const savedKeys = new Map(backup.head.layout?.groups.map(({ name, keys }) => [name, normalized(keys)]));
   const covers = (ranges: readonly KeyRange[], name: string): boolean => rangeAt(ranges, name) !== undefined;
   const problems = new Map<string, string>();
   const hasLog: Selection["hasLog"] = ({ name, group: was, next = 0 }) => {

@@ -140,7 +140,7 @@ test("a wait for a transaction of several groups counts as a conflict", async ()
 });
 
 test("large ranges of one group are estimated, and add up to its size", async () => {
-  const keys = [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }];
+  const keys = [{ to: "az" }, { from: "b", to: "bz" }, { from: "c" }];
   await using cluster = await startRegional({ regions: { eu: 1 }, groups: ([eu]) => [{ ...eu!, keys }] });
   const { kv, admin } = cluster.node("eu1");
   const put = (prefix: string, count: number, bytes: (index: number) => number) =>
@@ -169,5 +169,5 @@ test("the first region is said to own its prefix and everything else", () => {
     .toEqual(["fra/* and everything else", "everything else", "iad/*"]);
   expect(ownedText(config, { keys: fra }, "sin")).toBe("everything else");
   // Some keys have no owner.
-  expect(ownedText({ groups: config.groups.slice(0, 2) }, fra, "fra")).toBe("3 key ranges");
+  expect(ownedText({ groups: config.groups.slice(0, 2) }, { keys: fra }, "fra")).toBe("3 key ranges");
 });
