@@ -20,7 +20,7 @@ import type { CarillonWithAdmin } from "./edge/admin/api.ts";
 import { type ClientOptions, connect } from "./edge/client.ts";
 import { checkConnectOptions } from "./edge/client/option_warnings.ts";
 import { checked } from "./edge/library/warnings.ts";
-import type { Placement } from "./services/api.ts";
+import type { Placement, Purging } from "./services/api.ts";
 
 export type {
   Admin,
@@ -144,6 +144,9 @@ export type {
   Placed,
   Placement,
   PlaceOptions,
+  Purged,
+  Purging,
+  PurgingKv,
   RangeDeleted,
   ReadOptions,
   Refused,
@@ -182,7 +185,7 @@ export { version } from "./edge/version.ts";
 export function open(
   urls: string | readonly string[],
   options: ClientOptions = {},
-): Promise<CarillonWithAdmin & Placement> {
+): Promise<CarillonWithAdmin & Placement & Purging> {
   checkConnectOptions(options);
   return new Promise((resolve) => resolve(checked(connect(urls, options))));
 }

@@ -1,5 +1,5 @@
 /** `open` starts an embedded node or connects over HTTP. Both have the same interface. */
-import type { Placement } from "../services/api.ts";
+import type { Placement, Purging } from "../services/api.ts";
 import type { CarillonWithAdmin } from "./admin/api.ts";
 import { type ClientOptions, connect } from "./client.ts";
 import { checkConnectOptions } from "./client/option_warnings.ts";
@@ -21,19 +21,19 @@ export type { LocalCarillon, NodeOptions, PublicKeys } from "./node/options.ts";
 export function open(
   urls: string | readonly string[],
   options?: ClientOptions,
-): Promise<CarillonWithAdmin & Placement>;
+): Promise<CarillonWithAdmin & Placement & Purging>;
 /**
  * Starts a node in this process. Resolves once it listens; a standalone node, or one with `readyWithinMs`, also waits
  * until it is ready. Throws CarillonError `config` for an unusable topology, directory or address, `corrupt` for a
  * damaged journal, and `joining` if it is not ready in time.
  */
-export function open(options?: NodeOptions): Promise<LocalCarillon & Placement>;
+export function open(options?: NodeOptions): Promise<LocalCarillon & Placement & Purging>;
 export async function open(
   ...given: [
     target?: string | readonly string[] | NodeOptions | undefined,
     options?: ClientOptions | undefined,
   ]
-): Promise<(CarillonWithAdmin | LocalCarillon) & Placement> {
+): Promise<(CarillonWithAdmin | LocalCarillon) & Placement & Purging> {
   const [target = {}, options = {}] = given;
   if (typeof target === "string" || Array.isArray(target)) {
     checkConnectOptions(options);
@@ -61,7 +61,7 @@ export async function open(
     changeKeys: (keys) => node.changeKeys(keys),
     changeTokens: (tokens, credentials) => node.changeTokens(tokens, credentials),
     tell: (event) => node.tell(event),
-  } satisfies LocalCarillon & Placement;
+  } satisfies LocalCarillon & Placement & Purging;
 }
 
 /** Matches loopback URLs in the form that `connect` normalizes them to. Each request is checked. */

@@ -16,6 +16,7 @@ export type * from "./api/common.ts";
 export type * from "./api/kv.ts";
 export type * from "./api/log.ts";
 export type * from "./api/placement.ts";
+export type * from "./api/purge.ts";
 export type * from "./api/queue.ts";
 export type * from "./api/revert.ts";
 export type * from "./api/status.ts";

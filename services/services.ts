@@ -6,7 +6,7 @@ import { CarillonError } from "../core/errors.ts";
 import type { GroupId, Micros, Millis, NodeId, Now } from "../core/ids.ts";
 import { formatPosition } from "../core/position.ts";
 import { Activities } from "./call/activities.ts";
-import type { Blocked, CallOptions, Carillon, Kv, Version } from "./api.ts";
+import type { Blocked, CallOptions, Carillon, Kv, Purging, Version } from "./api.ts";
 import type { Backup, BackupOptions } from "./backup/backup.ts";
 import { takeBackup } from "./dispatch/gather/backup.ts";
 import type { Level } from "./call/command_levels.ts";
@@ -98,7 +98,8 @@ export interface ServiceStats {
 
 export interface Services
   extends
-    Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries" | "close">,
+    Purging,
+    Pick<Carillon, "txn" | "log" | "logs" | "append" | "multicast" | "deliveries" | "close">,
     Pick<CarillonCalls, "commit"> {
   /**
    * Streams every command of the named groups, or of all that this node replicates if none is named. Only the

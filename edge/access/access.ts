@@ -38,7 +38,8 @@ import { Tokens } from "./tokens.ts";
 export interface AccessOptions extends NodeFigures {
   readonly platform: Platform;
   readonly carillon:
-    & Pick<Carillon, "kv" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
+    & Pick<Services, "kv">
+    & Pick<Carillon, "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
     & Pick<Services, "commit" | "commands" | "linearizablePosition" | "backup">
     & Partial<Pick<Services, "supports" | "rangeSizes" | "restoreGate" | "forRestore">>;
   /** The furthest position that any replica of this node has applied. */

@@ -1,6 +1,7 @@
 /** This node's services as one caller gets them: administration is audited under its name, and results are filtered. */
 import type { AdminService, DescribedEvent } from "../admin/api.ts";
 import { audited, auditedRequest } from "../admin/audited.ts";
+import { auditedKv } from "../admin/audited_kv.ts";
 import { type AdminSources, localAdmin } from "../admin/local.ts";
 import { localPlacement } from "../admin/placement.ts";
 import { type Caller, identityOf } from "./caller.ts";
@@ -22,6 +23,7 @@ export function callerBackends(
     let admin: AdminService | undefined;
     return {
       ...data,
+      kv: auditedKv(data.kv, () => sources.audit, identity),
       ...localPlacement(sources, identity),
       backup: (options) =>
         sources.audit.record(

@@ -1,5 +1,5 @@
 /** Builds a caller's `Service`, whose calls pass its pipeline. Its objects hold no reference that an adapter could reach. */
-import type { Consumer, Entry, Key, Kv, KvReadOptions, Log } from "../../services/api.ts";
+import type { Consumer, Entry, Key, Kv, KvReadOptions, Log, PurgingKv } from "../../services/api.ts";
 import { withTrail } from "../../services/call/peers/trail.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { parseConsumer, parseLogName } from "../../services/log/names.ts";
@@ -106,7 +106,7 @@ export class GuardedService implements Service {
     this.#pipeline = pipeline;
   }
 
-  get kv(): Kv {
+  get kv(): PurgingKv {
     return new GuardedKv(new Guard(this.#pipeline, kvOf));
   }
 

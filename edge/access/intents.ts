@@ -74,7 +74,11 @@ export function needsOf(operation: Operation, args: readonly unknown[], log = ""
     case "steps":
       return (first as Step[]).map(stepNeed);
     default:
-      return [keysNeed(parseRange(scope(...args), anyLength), right === "write")];
+      return [{
+        resource: "keys",
+        right: right as "read" | "write" | "purge",
+        ...parseRange(scope(...args), anyLength),
+      }];
   }
 }
 

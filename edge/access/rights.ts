@@ -19,6 +19,7 @@ export class Rights {
   readonly #observes: boolean;
   readonly #readable: readonly KeyRange[];
   readonly #writable: readonly KeyRange[];
+  readonly #purgeable: readonly KeyRange[];
   readonly #placeable: readonly KeyRange[];
   readonly #locatable: readonly KeyRange[];
 
@@ -30,8 +31,11 @@ export class Rights {
     this.#observes = onCluster.includes("observe");
     const onKeys = grants.filter((grant) => grant.kind === "keys");
     this.#locatable = rangesOf(onKeys);
+    this.#purgeable = rangesOf(onKeys.filter(({ rights }) => rights.includes("purge")));
     this.#placeable = rangesOf(onKeys.filter(({ rights }) => rights.includes("place")));
-    this.#readable = rangesOf(onKeys.filter(({ rights }) => rights.some((right) => right !== "place")));
+    this.#readable = rangesOf(
+      onKeys.filter(({ rights }) => rights.includes("read") || rights.includes("write")),
+    );
     this.#writable = rangesOf(onKeys.filter(({ rights }) => rights.includes("write")));
     this.needsAdapter = !atAdapter && !this.isAdmin &&
       [this.#readable, this.#writable].some((ranges) =>
@@ -43,6 +47,7 @@ export class Rights {
     if (this.isAdmin) return true;
     switch (need.resource) {
       case "keys": {
+        if (need.right === "purge") return covers(this.#purgeable, need);
         if (need.right === "place") return covers(this.#placeable, need);
         if (need.right === "locate") return covers(this.#locatable, need);
         const ranges = need.right === "write" ? this.#writable : this.#readable;

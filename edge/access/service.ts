@@ -1,5 +1,5 @@
 /** The one interface that protocol adapters call. Every method is authorized and admitted before it runs. */
-import type { Carillon, Kv, Log, Placement } from "../../services/api.ts";
+import type { Carillon, Log, Placement, PurgingKv } from "../../services/api.ts";
 import type { BackupOptions } from "../../services/backup/backup.ts";
 import type { Services } from "../../services/services.ts";
 import type { UpdatingTxn } from "../../services/txn/steps.ts";
@@ -9,7 +9,7 @@ import type { Telemetry } from "./telemetry.ts";
 
 /** Streams start when they are created: iterate them to the end, or call `return()`. */
 export interface Service extends ServiceCalls {
-  readonly kv: Kv;
+  readonly kv: PurgingKv;
   /** A log, and its consumers. */
   log(name: string): Log;
   /** `stepsMax` raises the limit of checks and of operations, up to 32 767. */

@@ -58,7 +58,7 @@ const descriptionsAt = (nowMs: () => number): {
 });
 
 export function auditedRequest(
-  { name, subject }: Identity,
+  { name, subject }: Pick<Identity, "name" | "subject">,
   action: string,
   target: string,
   fields: object,

@@ -98,14 +98,15 @@ async function store(
     );
   }
   for (const { name } of added) checkNotConfigured(credentials, name, "add", "use another name");
-  // An earlier release would take `place` for the right to read, and a placeholder for one prefix of all subjects.
+  // An earlier release would take `place` or `purge` for the right to read, and a placeholder for one prefix of all subjects.
   const newer = added.find(({ grants, issuer }) =>
-    issuer?.claims !== undefined || grants.some(({ rights }) => rights.some((right) => right === "place"))
+    issuer?.claims !== undefined ||
+    grants.some(({ rights }) => rights.some((right) => right === "place" || right === "purge"))
   );
   if (newer !== undefined && await supports?.(4) === false) {
     throw new CarillonError(
       "joining",
-      `Cannot add credential "${newer.name}": the right place and claims in grants need all nodes to be upgraded. ` +
+      `Cannot add credential "${newer.name}": the rights place and purge, and claims in grants, need all nodes to be upgraded. ` +
         "Nothing was changed; try: carillon status",
       { retryable: true, retryAfterMs: 1_000 },
     );

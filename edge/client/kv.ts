@@ -16,6 +16,8 @@ import type {
   Lock,
   LockOptions,
   Page,
+  Purged,
+  PurgingKv,
   RangeDeleted,
   Refused,
   RenewResult,
@@ -82,7 +84,7 @@ import {
   withQuery,
   writeOf,
 } from "./request.ts";
-import { remoteRevert } from "./revert.ts";
+import { rangeQuery, remoteRevert } from "./revert.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
 import { remoteWatch } from "./watch.ts";
 
@@ -90,11 +92,11 @@ const { keyBytesMax } = defaultServiceLimits;
 /** A failed condition then reports the value that it has found. */
 const wantsCurrent = { prefer: "return=representation" };
 
-export function clientKv(transport: Transport): Kv {
+export function clientKv(transport: Transport): PurgingKv {
   return new InvokedKv(new Runner(new RemoteKv(transport)));
 }
 
-class RemoteKv implements Kv {
+class RemoteKv implements PurgingKv {
   readonly #transport: Transport;
   /** The store that locks use. */
   #contenders: Kv | undefined;
@@ -255,6 +257,16 @@ class RemoteKv implements Kv {
 
   revert(...args: Parameters<Kv["revert"]>): ReturnType<Kv["revert"]> {
     return remoteRevert(this.#transport, ...args);
+  }
+
+  async purge(...[range, options = {}]: Parameters<PurgingKv["purge"]>): Promise<Purged> {
+    const keys = parseErased(range as DeletedRange, { keyBytesMax }, "purge");
+    return await send(this.#transport, kvOperations.purge, options, {
+      method: "POST",
+      path: withQuery("/v1/purge", rangeQuery(keys)),
+      lane: laneOf(keys.from),
+      result: (result) => ({ position: textOf(result, "position"), groups: result["groups"] as string[] }),
+    });
   }
 
   async lock(name: string, options?: LockOptions): Promise<Lock> {

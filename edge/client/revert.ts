@@ -5,6 +5,7 @@ import { carrying, Effects } from "../../services/call/effects.ts";
 import { momentText } from "../../services/call/moment.ts";
 import { RatePacer } from "../../services/call/rate_pacer.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
+import type { KeyRange } from "../../services/machines/keys.ts";
 import { binaryBytes } from "../../services/memory/bytes.ts";
 import { inSteps, parseReverted } from "../../services/revert/steps.ts";
 import { type Document, documentsOf, keyIn, maybeNumber, numberOf, textOf } from "./items.ts";
@@ -16,21 +17,15 @@ export async function remoteRevert(
   transport: Transport,
   ...[range, moment, options]: Parameters<Kv["revert"]>
 ): Promise<Reverted> {
-  const { from, to } = parseReverted(range, defaultServiceLimits);
-  // The end of one key's range may be longer than a key can be.
-  const keys = to === `${from}\0` && from !== "" ? { key: binaryBytes(from) } : {
-    ...from !== "" && { start: binaryBytes(from) },
-    ...to !== null && { end: binaryBytes(to) },
-    everything: from === "" && to === null,
-  };
-  const asked = { ...keys, to: momentText(moment), paged: true };
+  const keys = parseReverted(range, defaultServiceLimits);
+  const asked = { ...rangeQuery(keys), to: momentText(moment), paged: true };
   return await inSteps(options || {}, ({ dryRun, cursor, ...options }) => {
     const path = withQuery("/v1/revert", { ...asked, dryRun, cursor });
     return new RatePacer(transport).run(options, (options) =>
       transport.run({
         item: null,
         bytes: 0,
-        lane: laneOf(from),
+        lane: laneOf(keys.from),
         writes: !dryRun,
         // A step may have written nothing, which `inSteps` knows better than the transport.
         settings: carrying(callOf(options), new Effects()),
@@ -42,6 +37,16 @@ export async function remoteRevert(
         throw new CarillonError("bad-request", `Cannot revert these keys: ${why}`, { cause: error });
       });
   });
+}
+
+/** The parameters that name a key, a range or everything. */
+export function rangeQuery({ from, to }: KeyRange): Record<string, Uint8Array | boolean> {
+  // The end of one key's range may be longer than a key can be.
+  return to === `${from}\0` && from !== "" ? { key: binaryBytes(from) } : {
+    ...from !== "" && { start: binaryBytes(from) },
+    ...to !== null && { end: binaryBytes(to) },
+    everything: from === "" && to === null,
+  };
 }
 
 function revertedOf(result: Document): Reverted {

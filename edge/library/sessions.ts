@@ -37,7 +37,7 @@ type Kind = "node" | "client" | "user";
 const empty: string = formatPosition(start);
 
 export class TrackedSession implements api.Session {
-  readonly kv: api.Kv;
+  readonly kv: api.PurgingKv;
   readonly #calls: Calls;
   readonly #platform: Platform;
   readonly #state: State;

@@ -39,7 +39,9 @@ const status: Signature = { label: "status", method: "status", parameters: [], o
 const transact: Signature = { label: "transact", method: "transact", parameters: ["other"], options: call };
 const commit: Signature = { ...carillonOperations.commit, label: "txn.commit", parameters: [] };
 
-export function checked(carillon: CarillonWithAdmin & api.Placement): CarillonWithAdmin & api.Placement {
+export function checked(
+  carillon: CarillonWithAdmin & api.Placement,
+): CarillonWithAdmin & api.Placement & api.Purging {
   const checker = new Checker(carillon, null);
   return {
     ...checkedSession(carillon),
@@ -68,7 +70,7 @@ function checkedAdmin(admin: Admin): Admin {
   };
 }
 
-function checkedSession(carillon: api.Session): api.Session {
+function checkedSession(carillon: api.Session): api.Session & api.Purging {
   const checker = new Checker(carillon, null);
   return {
     kv: bound(new InvokedKv(new Checker(carillon.kv, null)), kvOperations),

@@ -14,6 +14,7 @@ import { Tokens } from "../access/tokens.ts";
 import type { Admin } from "../admin/api.ts";
 import { audited } from "../admin/audited.ts";
 import { localAdmin } from "../admin/local.ts";
+import { auditedKv } from "../admin/audited_kv.ts";
 import { localPlacement } from "../admin/placement.ts";
 import { inProcessAdmin } from "../client/admin.ts";
 import type { ClusterDocument } from "../cluster/document.ts";
@@ -144,7 +145,8 @@ export class LocalNode implements LocalCarillon, Placement {
       this.#memory,
       { admission: this.#admission, tokens: this.#tokens },
     );
-    this.#session = new TrackedSession(this.#services, runtime, "node");
+    const kv = auditedKv(this.#services.kv, () => this.#audit, { name: rootName });
+    this.#session = new TrackedSession({ ...this.#services, kv }, runtime, "node");
     this.#credentials = new CredentialStore(runtime.clock, {
       kv: this.#services.cluster,
       isReplayed: () =>
@@ -195,7 +197,7 @@ export class LocalNode implements LocalCarillon, Placement {
       node: node.checkpointing,
       replicas: this.#services.replicas,
       machines: this.#services.movingMachines,
-      advise: (to, message) => this.#services.commandLevel() >= 4 && node.link?.send({ to, message }),
+      advise: (to, message) => this.#services.commandLevel() >= 4 && node.link?.send({ to: [to], message }),
       clock: runtime.clock,
       hash: (key, data) => runtime.cryptography.hmacSha256(key, data),
       crc32: runtime.crc32,
@@ -275,7 +277,7 @@ export class LocalNode implements LocalCarillon, Placement {
     this.#poller.start();
   }
 
-  get kv(): Carillon["kv"] {
+  get kv(): TrackedSession["kv"] {
     return this.#session.kv;
   }
 

@@ -11,6 +11,7 @@ import { passedByAll } from "../call/strict.ts";
 import { asOf, pageAsOf, positionAt } from "../kv/as_of.ts";
 import { deleteRange } from "./gather/delete_range.ts";
 import { KvEntry } from "../kv/entry.ts";
+import { purge } from "./gather/purge.ts";
 import { gatherCount, gatherPage } from "./gather/reads.ts";
 import { revert } from "./gather/revert.ts";
 import { watch } from "./gather/watch.ts";
@@ -31,7 +32,8 @@ import { IncrementingKv } from "./txn/increment.ts";
 export function dispatched(
   context: Context,
 ):
-  & Pick<api.Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast">
+  & api.Purging
+  & Pick<api.Carillon, "txn" | "log" | "logs" | "append" | "multicast">
   & Pick<CarillonCalls, "commit"> {
   const dispatcher = new Dispatcher(context, "logs");
   return {
@@ -92,6 +94,11 @@ class DispatchedKv extends InvokedKv {
     const newTxn = (): api.Txn => new InvokedTxn(new Dispatcher(context, "logs"), context);
     const gathered: Pick<api.Kv, "revert"> = { revert: (...args) => revert(context, newTxn, ...args) };
     return runOn(gathered, kvOperations.revert, args);
+  }
+
+  override purge(...args: Parameters<api.PurgingKv["purge"]>): Promise<api.Purged> {
+    const gathered: Pick<api.PurgingKv, "purge"> = { purge: (...args) => purge(this.#context, ...args) };
+    return runOn(gathered, kvOperations.purge, args);
   }
 
   override async lock(name: string, options?: api.LockOptions): Promise<api.Lock> {

@@ -1,6 +1,6 @@
 /** The operations of the key-value store. */
 import type * as api from "../api.ts";
-import type { Kv } from "../api.ts";
+import type { PurgingKv as Kv } from "../api.ts";
 import { lockPrefix } from "../kv/lock.ts";
 import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
 import { call, defined, idempotent, isIdempotent, type Known, moment, read } from "./options.ts";
@@ -79,6 +79,15 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     parameters: [deletedRange, "moment"],
     options: { ...call, dryRun: true, paged: true, cursor: true },
     refusesKey: ["revert keys", "a revert to a position is safe to repeat"],
+  },
+  purge: {
+    right: "purge",
+    effect: "repeatable",
+    deletes: true,
+    scope: erased,
+    parameters: [deletedRange],
+    options: call,
+    refusesKey: ["purge keys", "a purge is safe to repeat"],
   },
   lock: {
     right: "write",
@@ -163,6 +172,10 @@ export class InvokedKv implements Kv {
 
   revert(...args: ArgsOf<Kv, "revert">): ResultOf<Kv, "revert"> {
     return this.#invoker.invoke(kvOperations.revert, args);
+  }
+
+  purge(...args: ArgsOf<Kv, "purge">): ResultOf<Kv, "purge"> {
+    return this.#invoker.invoke(kvOperations.purge, args);
   }
 
   lock(...args: ArgsOf<Kv, "lock">): ResultOf<Kv, "lock"> {

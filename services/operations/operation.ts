@@ -40,7 +40,7 @@ export interface Operation<Args extends unknown[] = unknown[], Result = unknown>
    */
   readonly scope: "key" | "prefix" | "log" | "catalog" | "logs" | "groups" | "steps" | RangeOf<Args>;
   /** What the caller needs on that data. Each step of a transaction needs its own right instead. */
-  readonly right: "read" | "write" | "append" | "consume" | "manage" | "send" | "listen";
+  readonly right: "read" | "write" | "purge" | "append" | "consume" | "manage" | "send" | "listen";
   /**
    * A `write` that may have arrived is not sent again, unless it has an idempotency key. A `repeatable` one is. An
    * `ongoing` operation consists of other calls, and keeps making them after it has returned.

@@ -162,6 +162,9 @@ test("a range on the command line may start at the empty key", () => {
 const requests: [string, RequestInit][] = [
   ["DELETE /v1/kv?prefix=&end=u", {}],
   ["DELETE /v1/kv?start=", {}],
+  ["POST /v1/purge", {}],
+  ["POST /v1/purge?prefix=", {}],
+  ["POST /v1/purge?prefix=tmp/&dry-run", {}],
   ["POST /v1/revert?to=1h+ago", {}],
   ["POST /v1/revert?to=1h+ago&prefix=", {}],
   ["POST /v1/revert?to=1h+ago&prefix=tmp/&dryrun", {}],

@@ -36,6 +36,12 @@ const destructiveRange: readonly Flag[] = [
   { name: "everything", help: "all keys" },
 ];
 
+const denoPath: Flag = {
+  name: "deno",
+  value: "PATH",
+  help: 'the Deno KV keys of a database and prefix: app/eu is ["eu", …] in app',
+};
+
 export const kvCommands: readonly Command[] = [
   {
     words: ["kv", "get"],
@@ -155,11 +161,7 @@ export const kvCommands: readonly Command[] = [
     operands: [{ ...key, optional: true }],
     flags: [
       ...destructiveRange,
-      {
-        name: "deno",
-        value: "PATH",
-        help: 'the Deno KV keys of a database and prefix: app/eu is ["eu", …] in app',
-      },
+      denoPath,
       { name: "to", value: "WHEN", help: 'a position or a time, such as "10m ago" or 2027-01-31T09:30:00Z' },
       { name: "dry-run", help: "show the changes without making them" },
     ],
@@ -172,6 +174,18 @@ export const kvCommands: readonly Command[] = [
       "Up to 1 000 keys and 1 MiB are reverted atomically, or not at all if one is written meanwhile (exit code 4).\nA larger revert takes several transactions, and is safe to repeat.",
     ],
     ...onNode(async (connected) => await (await import("../data/revert.ts")).revert(connected)),
+  },
+  {
+    words: ["kv", "purge"],
+    summary: "erase the deleted and replaced values of a key or a key range",
+    operands: [{ ...key, optional: true }],
+    flags: [...destructiveRange, denoPath],
+    examples: ["kv purge --prefix tenant/42/", "kv purge user/ada"],
+    notes: [
+      "Current values stay: delete them first. This cannot be undone. Reads, watches and reverts of these keys\ncan no longer reach before the purge.",
+      "The values leave the files of all nodes within 30 minutes, but remain in backups. It needs the right purge.",
+    ],
+    ...onNode(async (connected) => await (await import("../data/purge.ts")).purge(connected)),
   },
   {
     words: ["kv", "ls"],

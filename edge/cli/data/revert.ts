@@ -91,7 +91,7 @@ export async function revert({ call, kv, output }: Connected): Promise<void> {
   await (output.human ? output.line(summary) : output.note(summary));
 }
 
-function rangeOf(call: Call): Parameters<Kv["revert"]>[0] {
+export function rangeOf(call: Call): Parameters<Kv["revert"]>[0] {
   const [key] = call.operands;
   const [prefix, start, end, path] = ["prefix", "start", "end", "deno"].map((flag) => call.text(flag));
   const everything = call.on("everything");

@@ -6,6 +6,7 @@
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
+import { start } from "../../../core/position.ts";
 import { hullOf } from "../../../services/machines/kv/erased.ts";
 import type { DataFile } from "../../../services/machines/store/data_file.ts";
 import type { DataFiles } from "../../../services/machines/store/data_files.ts";
@@ -137,10 +138,12 @@ export class Erasure {
     void this.notice();
     // Watches and listeners that were interrupted by the move can still resume.
     await this.#sleep(eraseAfterMs);
-    for (await this.#remove(round, parts); await this.#remains(parts); await this.#remove(round, parts)) {
+    await this.#remove(round, parts);
+    while (await this.#remains(parts)) {
       MARK: mark?.("erasure: its check finds values");
       log("Cannot complete an erasure: some of its values are still in the files; starting it again");
       await this.#sleep(eraseAfterMs);
+      await this.#remove(round, parts);
     }
     // Another node's checkpoint may have brought the values back.
     const isComplete = parts.every((part) =>
@@ -204,12 +207,19 @@ export class Erasure {
 
   async #eraseHistory(part: Part): Promise<void> {
     if (part.keys === null) return;
-    const { backlog: { machine: { history } }, taken: { inHistory } } = part.keys;
+    const { backlog: { machine: { history } }, taken: { inHistory, pending } } = part.keys;
     // A revert may hold them for a while.
     await this.#until(() =>
       this.#isGone(part) || inHistory.every(({ through }) => history.mayErase(through))
     );
-    if (!this.#isGone(part)) await this.#stepwise(history.erase(inHistory));
+    if (this.#isGone(part)) return;
+    // A purge has erased its range itself, so this only visits it again.
+    const purged = pending.filter(({ cause }) => cause === "purged").map(({ from, to }) => ({
+      from,
+      to,
+      through: start,
+    }));
+    await this.#stepwise(history.erase([...inHistory, ...purged]));
   }
 
   #isGone({ tracked, files }: Part): boolean {

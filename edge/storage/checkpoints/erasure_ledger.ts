@@ -190,6 +190,9 @@ export class ErasureLedger {
   onAdvisory(from: NodeId, { topic, group, upTo }: ErasureAdvisory, save: () => Promise<boolean>): void {
     if (topic === "erasing") return void this.#acknowledged.set(`${group} ${from}`, upTo);
     if (upTo > (this.#asked.get(group) ?? 0)) {
+      // It would otherwise fetch some of the values after its erasure.
+      const view = this.#options.node.view().groups.find((one) => one.group === group);
+      if (view === undefined || view.frontier.major < upTo) return;
       this.#asked.set(group, upTo);
       this.#begin("forced");
     }

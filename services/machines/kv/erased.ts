@@ -15,7 +15,7 @@ export interface ErasedRange extends KeyRange {
 const purgesMax = 256;
 
 export class Erased {
-  /** The latest purges, oldest first. They outlast eviction, because a node that installs a checkpoint has their values too. */
+  /** The latest purges and cancelled moves, oldest first. They outlast eviction, because a node that installs a checkpoint has their values too. */
   purges: readonly ErasedRange[] = [];
   /** Sorted, without overlap. Each has a retained record, or lies next to one that has, so the history's bounds limit them. */
   #ranges: ErasedRange[] = [];

@@ -173,6 +173,12 @@ export class History {
     this.remains.push({ from, to, cause: hadEntries ? "moved" : "moved empty" });
   }
 
+  /** Has the range's dead items erased from the files, wherever its keys are: after a purge, or a cancelled move. */
+  discard(position: Position, { from, to }: KeyRange): void {
+    this.#changes.erased.addPurge({ from, to, through: position });
+    this.remains.push({ from, to, cause: "purged" });
+  }
+
   /** The position of the last retained change in each of these sorted ranges that has one. Yields after each run. */
   *lastChanges<Range extends KeyRange>(ranges: readonly Range[]): Generator<void, Map<Range, Position>> {
     const changes = this.#changes;
@@ -205,7 +211,7 @@ export class History {
     if (ranges.length === 0) return;
     const changes = this.#changes;
     changes.erased.trim(changes.oldest);
-    for (const range of ranges) changes.erased.add(range);
+    for (const range of ranges) if (comparePositions(range.through, start) > 0) changes.erased.add(range);
     const hull = hullOf(ranges);
     for (const run of [...changes.runs]) {
       if (changes !== this.#changes) return;
@@ -229,11 +235,9 @@ export class History {
 
   /** Erases the values that this range has had before the current command, whatever keeps them. */
   purge(position: Position, { from, to }: KeyRange): void {
-    const changes = this.#changes;
     const purge = { from, to, through: position };
     this.storesErased = true;
-    changes.erased.addPurge(purge);
-    this.remains.push({ from, to, cause: "purged" });
+    this.discard(position, purge);
     // With a record, the purge counts towards the bounds. One that was parked has its record already.
     if (this.#late === null) this.#addPlaceholder(position);
     for (const _ of this.#erase([purge]));

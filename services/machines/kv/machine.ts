@@ -468,7 +468,7 @@ export class KvMachine implements Machine {
   }
 
   /** Whether the state of these keys at this position is neither evicted, erased nor lost. */
-  retains(position: Position, range: KeyRange): boolean {
+  retains(position: Position, range: KeyRange = { from: "", to: null }): boolean {
     return comparePositions(this.history.retainedAfter(range), position) <= 0 &&
       !this.losses.between(position);
   }

@@ -102,7 +102,7 @@ export class MoveSteps {
     // These clean up after a move, so they apply even when it is over.
     if (op === opCancel) return this.#cancel(move);
     if (op === opReclaim) return this.#reclaim(move, position);
-    if (op === opDiscard) return this.#discard(move, entries);
+    if (op === opDiscard) return this.#discard(move, position, entries);
     MARK: mark?.("move: a step arrives after the end", moves.isOver(move));
     // A duplicate of a step may arrive long after another node performed it, even after the keys have moved back.
     if (moves.isOver(move)) return { kind: "overtaken", isDone: true };
@@ -162,14 +162,14 @@ export class MoveSteps {
   }
 
   /** Deletes only this move's copies: before a delayed command arrives, another move may have brought the keys here. */
-  #discard(move: Move, entries: Entries): KvResult {
+  #discard(move: Move, position: Position, entries: Entries): KvResult {
     const moves = this.#moves;
     moves.finish(move);
     if (!moves.hasCopies(move)) return taken;
     MARK: mark?.("move: the target discards its copies");
-    this.#history.depart(move, true);
     const more = this.#deleteSome(move, entries);
     if (!more) moves.dropCopies(move);
+    if (!more) this.#history.discard(position, move);
     if (!more) this.#adopted.forget(amongKeys(move));
     this.departures++;
     return { kind: "moving", more };

@@ -114,6 +114,7 @@ function membersOf(object: object): string[] {
 /** Other methods get a key or name and a value, which suits most. */
 const argumentsOf: Readonly<Record<string, readonly unknown[]>> = {
   "kv.deleteRange": [{ everything: true }],
+  "kv.purge": [{ everything: true }],
   "kv.revert": [{ everything: true }, "1m ago"],
   "kv.getMany": [["user/ada"]],
   "kv.scan": [],

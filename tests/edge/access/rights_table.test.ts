@@ -27,6 +27,7 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
   ["kv.delete", ({ kv }) => kv.delete("k"), "write k"],
   ["kv.deleteRange", ({ kv }) => kv.deleteRange({ start: "a", end: "b" }), "write a..b"],
   ["kv.deleteRange of everything", ({ kv }) => kv.deleteRange({ everything: true }), "write .."],
+  ["kv.purge", ({ kv }) => kv.purge({ prefix: "p/" }), "purge p/..p0"],
   ["kv.revert", ({ kv }) => kv.revert({ prefix: "p/" }, version, { dryRun: true }), "write p/..p0"],
   ["kv.revert of a key", ({ kv }) => kv.revert({ key: "k" }, version), "write k"],
   ["kv.lock", async ({ kv }) => await (await kv.lock("m")).release(), "write m.lock/..m.lock0"],

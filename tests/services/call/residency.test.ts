@@ -1,3 +1,4 @@
+/** Which moves leave a region. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";

@@ -120,6 +120,10 @@ export const dataSchemas = {
   RenewedEntry: object({ renewed, ...expiry, position }),
   CountedEntries: object({ count: count("Number of entries."), position }),
   DeletedEntries: object({ deleted: count("Number of entries."), position }),
+  PurgedEntries: object({
+    position: { ...position, description: "The history of the keys now begins here." },
+    groups: { type: "array", items: text(), description: "The groups that have or had some of the keys." },
+  }),
   RevertedEntries: object({
     to: {
       ...position,

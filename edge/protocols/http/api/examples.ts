@@ -91,6 +91,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   RenewedEntry: { renewed: true, expiresAtMs: 1_769_860_800_000, position: later },
   CountedEntries: { count: 2, position },
   DeletedEntries: { deleted: 2, position: later },
+  PurgedEntries: { position: later, groups: ["main"] },
   RevertedEntries: {
     to: position,
     from: later,

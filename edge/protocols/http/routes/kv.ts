@@ -14,7 +14,7 @@ import { keyOfPath } from "../params.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { type Condition, expectedBy, readCondition, writeCondition } from "./conditions.ts";
-import { deleteRange, revert, scan, withoutRange } from "./ranges.ts";
+import { deleteRange, purge, revert, scan, withoutRange } from "./ranges.ts";
 import { valueHeaders } from "./value_headers.ts";
 import { changed } from "./watch.ts";
 
@@ -205,6 +205,26 @@ export const kvRoutes: Routes = {
     errors: ["bad-key", "bad-position", "bad-cursor", "compacted", "behind", "check-failed"],
     curl: "curl -X POST 'localhost:4100/v1/revert?prefix=session/&to=10m+ago&dry-run'",
     serve: revert,
+  }),
+  "POST /v1/purge": route({
+    id: "purgeEntries",
+    summary: "Erase the deleted and replaced values of a range",
+    runs: kvOperations.purge,
+    details:
+      "Current values stay. Reads, watches and reverts of these keys can no longer reach before the purge. " +
+      "The values leave the files of all nodes within 30 minutes, but remain in backups. It is safe to repeat.",
+    query: {
+      ...parameter.key,
+      ...parameter.range,
+      everything: parameter.flag("Purge every key. Without this, a key or a range is required."),
+    },
+    refuses: parameter.noConditions("a purge changes no entry"),
+    answers: {
+      200: { description: "The old values cannot be read any more.", body: { json: "PurgedEntries" } },
+    },
+    errors: ["bad-key"],
+    curl: "curl -X POST 'localhost:4100/v1/purge?prefix=closed-account/'",
+    serve: purge,
   }),
   "GET /v1/count": route({
     id: "countEntries",

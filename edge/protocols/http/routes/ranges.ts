@@ -1,4 +1,4 @@
-/** The handlers for a range of keys: scans, deletions and reverts. */
+/** The handlers for a range of keys: scans, deletions, reverts and purges. */
 import type { Entry, KeyBounds, RevertOptions, ScanOptions, WatchRange } from "../../../../services/api.ts";
 import { entryData, revertedData } from "../../../formats/documents.ts";
 import { badRequest } from "../../../formats/problems.ts";
@@ -90,6 +90,10 @@ export async function revert(
   const { to, dryRun = false, paged = false, cursor, ...range } = call.given;
   const options = { ...call.options, dryRun, paged, ...cursor !== undefined && { cursor } };
   return call.answer(revertedData(await call.service.kv.revert(range, to, options)));
+}
+
+export async function purge(call: RouteCall<WatchRange & { readonly everything?: true }>): Promise<Reply> {
+  return call.answer({ ...await call.service.kv.purge(call.given, call.options) });
 }
 
 export async function deleteRange(

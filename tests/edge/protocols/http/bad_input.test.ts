@@ -263,6 +263,8 @@ const table: readonly Row[] = [
   [400, "bad-request", "GET", "/v1/watch?keys=k"],
   [400, "bad-request", "GET", "/v1/count?key=k"],
   [400, "bad-position", "GET", "/v1/count?at=1"],
+  [400, "bad-request", "POST", "/v1/purge?prefix=a&everything"],
+  [400, "bad-request", "POST", "/v1/purge?start=b&end=a"],
   [400, "bad-request", "POST", "/v1/revert?prefix=a"],
   [400, "bad-request", "POST", "/v1/revert?to=1m+ago&prefix=a&everything"],
   [400, "bad-request", "POST", "/v1/revert?to=1m+ago&prefix=a&key=a"],

@@ -83,7 +83,7 @@ test("responses have the fields that the schemas name, and no others", async () 
     const { id, answers } = what.operation;
     for (const { body = {} } of Object.values(answers)) {
       // Without a range, this deletes one entry and returns no body.
-      const range = id === "deleteEntries" ? { query: { prefix: "none" } } : {};
+      const range = ["deleteEntries", "purgeEntries"].includes(id) ? { query: { prefix: "none" } } : {};
       if (body.json) await check(body.json, id, [json(await textOf(node, ...requestFor(what, range)))]);
       if (!body.ndjson) continue;
       const query = {

@@ -1,12 +1,10 @@
 /** Values that have moved away leave every file of the old region within 30 minutes, with the default limits. */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { readdirSync, readFileSync, statSync } from "node:fs";
-import { join } from "node:path";
-import type { NodeOptions } from "../../../../mod.ts";
 import type { Cluster } from "../../../harness/cluster.ts";
 import { type RegionalOptions, startRegional } from "../../../harness/regional_cluster.ts";
 import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { hurried, kindsWith, pendingAt } from "./erasure_kit.ts";
 
 onVirtualTime();
 // Half an hour of four nodes takes about 35 s of CPU time, and other files share the cores.
@@ -25,16 +23,7 @@ function start(options: RegionalOptions = {}): Promise<Cluster> {
   });
 }
 
-/** The kinds of files that have the secret. */
-function leftAt(cluster: Cluster, ...nodes: string[]): string[] {
-  const kinds = nodes.flatMap((node) =>
-    readdirSync(cluster.directory(node)).filter((name) => {
-      const path = join(cluster.directory(node), name);
-      return statSync(path).isFile() && readFileSync(path).includes(secret);
-    }).map((name) => name.split("-")[0]!)
-  );
-  return [...new Set(kinds)].sort();
-}
+const leftAt = (cluster: Cluster, ...nodes: string[]): string[] => kindsWith(cluster, secret, ...nodes);
 
 /** Mixes the tenant's values and records with others, in full files and in the active one. */
 async function fill(cluster: Cluster): Promise<void> {
@@ -65,8 +54,6 @@ async function expectWhole(cluster: Cluster, name: string): Promise<void> {
   expect((await node.kv.get("other/0"))?.text()).toBe("stays".repeat(200));
   expect((await node.kv.get("tenant/39"))?.text()).toBe(`${secret} 119`);
 }
-
-const pendingAt = (cluster: Cluster, name: string) => cluster.node(name).components.checkpoints.erasure();
 
 /** Idle virtual time is not free, so this does not wait for the whole limit. */
 async function expectErased(
@@ -143,19 +130,6 @@ test("a node that no longer has a group's replica erases its values", async () =
   await until("the witness has the value", () => leftAt(cluster, "all").length > 0);
   await run(cluster, "groups", "set", "us", "--learners", "us1");
   await expectErased(cluster, ["all"], 30);
-});
-
-/** Everything takes seconds instead of minutes. */
-const hurried = (more: NodeOptions = {}) => (): NodeOptions => ({
-  checkpoints: {
-    eraseAfterMs: 5_000,
-    everyMs: 5_000,
-    restMs: 500,
-    wantedMs: 500,
-    reclaimMs: 500,
-    lookMs: 250,
-  },
-  ...more,
 });
 
 test("a group that is removed while `store.history` keeps its values is erased too", async () => {

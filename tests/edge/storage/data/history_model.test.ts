@@ -1,5 +1,5 @@
 /**
- * The history of a KV machine against a plain list, on the real store: random commands, parked commands and moves, with
+ * The history of a KV machine against a plain list, on the real store: random commands, parked commands, moves, purges and erasures, with
  * checkpoints, restores, compaction and eviction in between. Whatever the history claims to retain must equal the model.
  */
 import { expect, test } from "bun:test";
@@ -8,10 +8,12 @@ import { compact } from "../../../../edge/storage/data/compactor.ts";
 import { headerBytes } from "../../../../services/machines/command.ts";
 import {
   encodeDelete,
+  encodePurge,
   encodePut,
   encodePutFor,
   encodeRenew,
 } from "../../../../services/machines/kv/command.ts";
+import { type KeyRange, overlap } from "../../../../services/machines/keys.ts";
 import type { Changed, Cursor } from "../../../../services/machines/kv/history.ts";
 import {
   encodeAdopt,
@@ -47,6 +49,11 @@ class Trial {
   /** The replica that a restore installs, which has the same commands but may retain a different amount. */
   readonly peer: Written;
   readonly watches: { readonly cursor: Cursor; readonly after: Position; readonly seen: Changed[] }[] = [];
+  /** Each is its position and its range. */
+  readonly erased: (readonly [number, KeyRange])[] = [];
+  /** The remaining steps of an erasure at `node`. */
+  erasing: Iterator<void> = [].values();
+  erases = false;
   major = 0;
   moves = 0;
   /** Renewals up to here are no longer known. */
@@ -159,6 +166,31 @@ class Trial {
     this.command(encodeStep(opOwn, back!));
   }
 
+  /** A purge is applied by both replicas. The erasure after a move is one node's own, and takes several steps. */
+  erase(): void {
+    const [from, to] = this.random.pick([["a/", "b"], ["b", "b\0"], ["a/2", "c"], ["m/", "m0"]] as const);
+    const held = [...this.parked.values()].flat();
+    if (held.some((key) => key >= from && key < to)) return;
+    if (this.random.chance(0.5)) this.command(encodePurge({ from, to }));
+    else {
+      this.finishErasing();
+      this.node.kv.history.storesErased = true;
+      this.erasing = this.node.kv.history.erase([{ from, to, through: at(this.major) }]);
+      this.erasing.next();
+    }
+    this.erased.push([this.major, { from, to }]);
+    expect(this.node.kv.history.open(at(this.major - 1), from, to)).toBeNull();
+  }
+
+  finishErasing(): void {
+    while (!this.erasing.next().done);
+  }
+
+  /** Whether the model allows a reader of this range to be refused. */
+  mayBeErased(range: KeyRange, { major }: Position): boolean {
+    return this.erased.some(([through, erased]) => through > major && overlap(erased, range));
+  }
+
   async restore(from: Written): Promise<void> {
     await install(this.node, this.store, await checkpointOf(from, this.store, at(this.major)));
     for (const [major, held] of this.parked) {
@@ -176,6 +208,8 @@ class Trial {
     const key = this.freeKey;
     const bytes = this.value();
     const roll = random.int(100);
+    this.erasing.next();
+    if (this.erases && random.chance(0.04)) return this.erase();
     if (roll < 28) {
       this.events.push({
         key,
@@ -221,7 +255,8 @@ class Trial {
     const { history } = this.node.kv;
     const after = at(this.random.between(history.oldest.major, this.major));
     const [from, to] = this.random.pick(ranges);
-    const cursor = history.open(after, from, to)!;
+    const cursor = history.open(after, from, to);
+    if (cursor === null) return expect(this.mayBeErased({ from, to }, after)).toBe(true);
     history.listen(cursor, () => history.seek(cursor));
     this.watches.push({ cursor, after, seen: [] });
   }
@@ -233,7 +268,7 @@ class Trial {
       seen.push(...await changesOf(history, cursor));
       const expected = this.expected(after, cursor);
       expect(seen).toEqual(cursor.isLost ? expected.slice(0, seen.length) : expected);
-      if (this.historyBytes > 1e6) expect(cursor.isLost).toBe(false);
+      if (this.historyBytes > 1e6 && !this.mayBeErased(cursor, after)) expect(cursor.isLost).toBe(false);
     }
     if (this.historyBytes > 1e6) expect(history.oldest).toEqual(start);
     for (let round = 0; round < 8; round++) {
@@ -241,7 +276,12 @@ class Trial {
         round === 0 ? history.oldest.major : this.random.between(history.oldest.major, this.major),
       );
       const [from, to] = this.random.pick(ranges);
-      const cursor = history.open(position, from, to)!;
+      const cursor = history.open(position, from, to);
+      if (cursor === null) {
+        expect(this.mayBeErased({ from, to }, position)).toBe(true);
+        expect(() => kv.at(position, { from, to })).toThrow("were purged, or erased after a move");
+        continue;
+      }
       expect(await changesOf(history, cursor)).toEqual(this.expected(position, cursor));
       await this.checkReads(position, from, to);
     }
@@ -259,7 +299,9 @@ class Trial {
       entry && position.major < this.restoredAt
         ? { ...entry, deadline: entry.deadline !== undefined }
         : entry;
-    const key = this.random.pick(keys);
+    const key = this.random.pick(
+      keys.filter((key) => !this.mayBeErased({ from: key, to: `${key}\0` }, position)),
+    );
     const then = state.find((entry) => entry.key === key) ?? null;
     const isChanged = this.events.some((one) =>
       "content" in one && one.key === key && one.position.major > position.major
@@ -294,11 +336,15 @@ const seeds = Array.from({ length: 90 }, (_, seed) => seed);
 
 test.each(sample(6, seeds))("watches and reads equal the model, with seed %d", async (seed) => {
   const trial = new Trial(seed, [1_500, 12_000, 1 << 24][seed % 3]!);
+  trial.erases = seed % 6 >= 3;
   for (let step = 1; step <= 400; step++) {
     await trial.step();
     if (step % 50 === 0) await trial.check();
   }
   await trial.compacting;
+  trial.finishErasing();
+  const search = trial.node.kv.history.retainsErased({ from: "", to: null });
+  for (let step = search.next(); !step.done || expect(step.value).toBe(false); step = search.next());
   await trial.restore(trial.node);
   await trial.check();
   // Without history, only the entries are left.

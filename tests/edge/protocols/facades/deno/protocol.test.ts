@@ -14,7 +14,7 @@ import {
 } from "../../../../../edge/protocols/facades/deno/messages.ts";
 import { atomicWrite } from "../../../../../edge/protocols/facades/deno/write.ts";
 import * as pb from "../../../../../edge/protocols/facades/protobuf.ts";
-import { type Carillon, open } from "../../../../../mod.ts";
+import { type Carillon, open, type PurgingKv } from "../../../../../mod.ts";
 import { packed, sumOf, writeStatus } from "./kit.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
 import { onVirtualTime } from "../../../../harness/virtual_time.ts";
@@ -37,7 +37,7 @@ function losingReply(
 ): Parameters<typeof atomicWrite>[1] {
   let commits = 0;
   return {
-    kv: node.kv,
+    kv: node.kv as PurgingKv,
     supports: () => true,
     txn() {
       const txn = node.txn();

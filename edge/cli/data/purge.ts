@@ -1,0 +1,17 @@
+/** carillon kv purge: erases the deleted and replaced values of a range of keys. */
+import type { PurgingKv } from "../../../services/api.ts";
+import type { Connected } from "./on_node.ts";
+import { rangeOf } from "./revert.ts";
+
+export async function purge({ call, kv, options: { timeoutMs }, output }: Connected): Promise<void> {
+  const result = await (kv as PurgingKv).purge(rangeOf(call), timeoutMs === undefined ? {} : { timeoutMs });
+  await output.result(
+    result,
+    output.human
+      ? `purged the old values up to ${result.position} in ${result.groups.join(", ")}`
+      : result.position,
+  );
+  await output.note(
+    "The nodes erase them from their files within 30 minutes, and then report the event erased. Backups still have them",
+  );
+}

@@ -1,0 +1,25 @@
+/** Erasing deleted and replaced values. It is apart from `Kv`, so that programs' own implementations of that stay valid. */
+import type { CallOptions, Key, Version } from "./common.ts";
+import type { DeletedRange, Kv } from "./kv.ts";
+
+/** The store of the handle that `open` returns. */
+export interface PurgingKv extends Kv {
+  /**
+   * Erases the deleted and replaced values of a key or a range, which cannot be undone. Current values stay. When it resolves,
+   * reads, watches and reverts of these keys from before the purge throw `compacted`. The values leave the files of all nodes
+   * within 30 minutes, but **remain in backups**. It needs the right `purge`, and is safe to repeat.
+   */
+  purge(range: DeletedRange | { readonly key: Key }, options?: CallOptions): Promise<Purged>;
+}
+
+/** What the handle that `open` returns has besides `Carillon`. */
+export interface Purging {
+  readonly kv: PurgingKv;
+}
+
+export interface Purged {
+  /** The history of the keys now begins here. With several groups, the latest of their positions. */
+  readonly position: Version;
+  /** The groups that have or had some of the keys. Each of their nodes reports the event `erased` when it is done. */
+  readonly groups: readonly string[];
+}

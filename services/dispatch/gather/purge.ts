@@ -1,0 +1,94 @@
+/** `kv.purge`: one command in each group that has or had keys of the range (docs/design/store.md#erasure). */
+import { CarillonError, restated } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { formatPosition, latest, type Position, start } from "../../../core/position.ts";
+import type { DeletedRange, Purged, PurgingKv } from "../../api.ts";
+import { executed } from "../../call/blocked.ts";
+import type { Context } from "../../call/context.ts";
+import { order } from "../../call/order.ts";
+import { partitionsOf } from "../../call/partitions.ts";
+import { peerCall } from "../../call/peers/operations.ts";
+import { ready } from "../../call/ready.ts";
+import { kvService } from "../../machines/command.ts";
+import { type KeyRange, overlap, parseErased } from "../../machines/keys.ts";
+import { encodePurge } from "../../machines/kv/command.ts";
+import { rangeClaim } from "../../machines/parking/claims.ts";
+
+const what = (): string => "purge these keys";
+
+export async function purge(
+  context: Context,
+  ...[range, options]: Parameters<PurgingKv["purge"]>
+): Promise<Purged> {
+  const keys = parseErased(range as DeletedRange, context.limits, "purge");
+  if (!overlap(keys, keys)) {
+    throw new CarillonError(
+      "bad-request",
+      `Cannot ${what()}: the range has no keys; its end must be after its start`,
+    );
+  }
+  await context.upgraded.check(what, options, 4);
+  const { topology } = context.orderer;
+  const owners = new Set(partitionsOf(topology).covering(keys.from, keys.to).map(({ group }) => group));
+  // Only a group itself knows whether it once had the keys.
+  const groups = topology.groups.filter(({ spans }) => spans.length === 0);
+  const results = await Promise.allSettled(groups.map(({ id: group }) => {
+    const asked = { group, keys, isOwner: owners.has(group), strict: options?.strict === true };
+    return context.peers.call(purgeCall, [group], asked, {
+      what,
+      options,
+      effect: "repeatable",
+      avoidsLag: true,
+    });
+  }));
+  const positions = results.map((result) => result.status === "fulfilled" ? result.value : null);
+  const purged = groups.filter((_, at) => positions[at] !== null).map(({ name }) => name);
+  const failure = results.find((result) => result.status === "rejected");
+  if (failure === undefined) {
+    return {
+      position: formatPosition(positions.reduce<Position>((a, b) => latest(a, b ?? start), start)),
+      groups: purged,
+    };
+  }
+  const error: unknown = failure.reason;
+  if (!(error instanceof CarillonError) || purged.length === 0) throw error;
+  const failed = groups.filter((_, at) => results[at]!.status === "rejected").map(({ name }) => name);
+  throw restated(
+    error,
+    `${error.message}; they are purged in ${purged.join(", ")}, but may have old values in ${
+      failed.join(", ")
+    }; purge them again`,
+    { outcome: "unknown" },
+  );
+}
+
+interface Asked {
+  readonly group: GroupId;
+  readonly keys: KeyRange;
+  /** According to the caller's topology. */
+  readonly isOwner: boolean;
+  readonly strict: boolean;
+}
+
+/** Returns null, and orders nothing, if the group never had any of the keys. It then does not store their names either. */
+const purgeCall = peerCall(
+  "purge",
+  async (context, { group, keys, isOwner, strict }: Asked, options): Promise<Position | null> => {
+    if (!isOwner) {
+      const { replica, machine: { moves, history } } = context.replicas.kv(group);
+      await ready(context, replica, options, what);
+      await executed(context, replica, rangeClaim(keys), replica.applied, options, what);
+      const hasHad = moves.leftOf(keys) !== null || moves.areComing(keys) ||
+        history.arrivals.after(start, [keys]).length > 0;
+      if (!hasHad) return null;
+    }
+    const command = {
+      service: kvService,
+      group,
+      bytes: encodePurge(keys),
+      what,
+      options: { ...options, strict },
+    };
+    return (await order(context, command)).position;
+  },
+);
