@@ -4,6 +4,7 @@ import { posix } from "node:path";
 import { fileURLToPath } from "node:url";
 import { escaped } from "./cli_reference.ts";
 import { deno } from "./deno.ts";
+import { entryFiles, entryPoints } from "./entries.ts";
 import { type Declaration, type Member, membersOf, referencesIn, type Type, TypeText } from "./type_text.ts";
 
 interface Subject {
@@ -14,7 +15,13 @@ interface Subject {
 }
 
 const index = "docs/reference/library.md";
-const entries = ["mod.ts", "client.ts", "server.ts"];
+/** What each entry point is for. */
+const purposes: Readonly<Record<string, string>> = {
+  "client.ts": "the client, for any environment with `fetch`",
+  "mod.ts": "the same, and embedded nodes",
+  "server.ts": "the HTTP API as a part of your own server",
+  "mirror.ts": "a copy of a key range in your own sink",
+};
 const subjectOf = (title: string, name: string, sources: readonly string[]): Subject => ({
   title,
   page: `docs/reference/library/${name}.md`,
@@ -104,7 +111,7 @@ export async function libraryReference(): Promise<Map<string, string>> {
 
 /** The exports, and all types that they refer to. */
 async function publicItems(): Promise<Item[]> {
-  const files = [...new Set([...entries, ...subjects.flatMap(({ sources }) => sources)])];
+  const files = [...new Set([...entryFiles, ...subjects.flatMap(({ sources }) => sources)])];
   const { nodes } = JSON.parse(await deno(["doc", "--json", "--private", ...files])) as Documented;
   const symbolsOf = (path: string) => Object.entries(nodes).find(([url]) => isFile(url, path))![1].symbols;
   const declared = subjects.flatMap((subject) =>
@@ -123,7 +130,7 @@ async function publicItems(): Promise<Item[]> {
     )
   );
   const wanted = new Set<Item>();
-  for (const entry of entries) {
+  for (const entry of entryFiles) {
     for (const { name, declarations: [first] } of symbolsOf(entry)) {
       if (first!.declarationKind !== "export") continue;
       const { filename } = first!.def.target ?? first!.location;
@@ -254,9 +261,7 @@ function indexPage(items: readonly Item[]): string {
     [
       "| Import from | Exports |",
       "| --- | --- |",
-      "| `@carillon/carillon/client` | the client, for any environment with `fetch` |",
-      "| `@carillon/carillon` | the same, and embedded nodes |",
-      "| `@carillon/carillon/server` | the HTTP API as a part of your own server |",
+      ...Object.entries(purposes).map(([file, purpose]) => `| \`${specifierOf(file)}\` | ${purpose} |`),
     ].join("\n"),
     "A field or argument with `?` is optional. Fields are read-only, and names that end in `Ms` are in milliseconds.",
     ...subjects.flatMap((subject) => [
@@ -341,7 +346,10 @@ function constantsIn({ def, location }: Declaration): string[] {
 
 function importNote({ entries }: Item): string {
   if (entries.size === 0) return "_Not exported by name._";
-  if (entries.has("server.ts")) return "_From `@carillon/carillon/server`._";
-  if (!entries.has("client.ts")) return "_From `@carillon/carillon`._";
-  return entries.has("mod.ts") ? "" : "_From `@carillon/carillon/client`._";
+  if (entries.has("mod.ts") && entries.has("client.ts")) return "";
+  return `_From \`${specifierOf([...entries][0]!)}\`._`;
+}
+
+function specifierOf(file: string): string {
+  return entryPoints.find((entry) => entry.file === file)!.specifier;
 }

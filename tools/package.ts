@@ -18,9 +18,8 @@ import {
 } from "../edge/runtime/system.ts";
 import { withoutMarks } from "./compiler.ts";
 import { neededTypes } from "./declarations.ts";
+import { entryFiles } from "./entries.ts";
 
-/** What users import. Each has types. */
-const library = ["mod", "client", "server"] as const;
 const program = "edge/main.ts";
 const runtimes = ["bun", "deno", "node"] as const;
 /** It is built alone, because it is CommonJS: its `require` would be in every file, also in those for browsers. */
@@ -51,7 +50,7 @@ require("./lib/dispatcher/dispatcher").prototype.request = require("./lib/api/ap
 /** Replaces `directory`, and resolves to its size in bytes. `root` is the checkout. */
 export async function buildPackage(root: string, directory: string): Promise<number> {
   const ours = [
-    ...library.map((name) => `${name}.ts`),
+    ...entryFiles,
     program,
     ...runtimes.map((name) => `edge/runtime/${name}.ts`),
   ];
@@ -96,16 +95,24 @@ async function bundle(
   // The bundler adds a number to the names of what entry points export, and stack traces show a class by its name.
   return await Promise.all(
     outputs.map(async (output) =>
-      [output.path, withTabs(await output.text()).replace(/\bCarillonError\d\b/g, "CarillonError")] as const
+      [output.path, compact(await output.text()).replace(/\bCarillonError\d\b/g, "CarillonError")] as const
     ),
   );
 }
 
-/** Indentation is a large share of a bundle. Within a token, such as a template literal, it is content. */
-function withTabs(code: string): string {
+/** In valid code, none of these forms another token with its neighbour. */
+const separator = /[,;:?=&|(){}[\]]/;
+
+/**
+ * Spaces are a large share of a bundle. This indents with tabs, and drops the spaces around punctuation. Within a token, such as
+ * a template literal, they are content.
+ */
+function compact(code: string): string {
   let [result, at] = ["", 0];
   for (const { start, end } of parse(code, { sourceType: "module", tokens: true }).tokens!) {
-    result += code.slice(at, start).replaceAll("  ", "\t") + code.slice(start, at = end);
+    const gap = code.slice(at, start);
+    const isNeedless = gap === " " && separator.test(code.charAt(at - 1) + code.charAt(start));
+    result += (isNeedless ? "" : gap.replaceAll("  ", "\t")) + code.slice(start, at = end);
   }
   return result;
 }
@@ -120,7 +127,7 @@ async function types(root: string): Promise<Texts> {
     const paths = [...new Bun.Glob("**/*.d.ts").scanSync(all)];
     const needed = neededTypes(
       new Map(paths.map((path) => [path.replaceAll("\\", "/"), readTextNow(joinPath(all, path))])),
-      library.map((name) => `${name}.d.ts`),
+      entryFiles.map((file) => file.replace(/\.ts$/, ".d.ts")),
     );
     return [...needed].map(([path, text]) =>
       [joinPath("types", flatName(path)), published(path, text)] as const

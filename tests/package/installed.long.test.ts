@@ -6,6 +6,7 @@ import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { open } from "../../mod.ts";
+import { entryPoints } from "../../tools/entries.ts";
 import { freePorts } from "../harness/ports.ts";
 import { until } from "../harness/until.ts";
 import { blocksOf } from "../readme/console.ts";
@@ -52,18 +53,33 @@ describe("the package", () => {
     await user.must("node", attw, tarball, "--profile", "esm-only");
   });
 
-  test("has a client that imports nothing but its own files, so that it runs in browsers", () => {
+  /** The files that an entry point loads. All must be the package's own. */
+  function loadedBy(entry: string): string[] {
     const folder = join(user.path, "node_modules/@carillon/carillon/dist/package");
-    const files = ["./client.js"];
+    const files = [entry];
     // The loop also goes over what is added meanwhile.
     for (const file of files) {
       expect(file).toStartWith("./");
       const imports = readFileSync(join(folder, file), "utf8").matchAll(
-        /^(?:import\b.*|\} from ?)"([^"]+)";$/gm,
+        /^(?:import\b.*|\} ?from ?)"([^"]+)";$/gm,
       );
       for (const [, name] of imports) if (!files.includes(name!)) files.push(name!);
     }
-    expect(files.length).toBeGreaterThan(2);
+    return files;
+  }
+
+  test("has a client that imports nothing but its own files, so that it runs in browsers", () => {
+    expect(loadedBy("./client.js").length).toBeGreaterThan(2);
+  });
+
+  test("has mirrors that run in browsers, and that the client does not load", () => {
+    const sourcesOf = (entry: string) =>
+      loadedBy(entry).flatMap((file) =>
+        readFileSync(join(user.path, "node_modules/@carillon/carillon/dist/package", file), "utf8")
+          .match(/(?<=^\/\/ )\S+\.ts$/gm) ?? []
+      );
+    expect(sourcesOf("./mirror.js")).toContain("core/errors.ts");
+    expect(sourcesOf("./client.js").filter((path) => path.startsWith("edge/mirror/"))).toEqual([]);
   });
 
   test("has a program", async () => {
@@ -86,6 +102,9 @@ describe("the package", () => {
       "errors.js",
       `import { CarillonError } from "@carillon/carillon";
       import { open } from "@carillon/carillon/client";
+      for (const entry of ${JSON.stringify(entryPoints.map(({ specifier }) => specifier))}) {
+        if (((await import(entry)).CarillonError ?? CarillonError) !== CarillonError) console.log(entry);
+      }
       console.log(await open("no URL").catch((error) => [error instanceof CarillonError, error.constructor.name]));`,
     );
     expect(await user.must("node", "errors.js")).toBe("[ true, 'CarillonError' ]\n");

@@ -5,6 +5,7 @@ import { basename, join } from "node:path";
 import { commands } from "../../edge/cli/commands.ts";
 import { alertsFile } from "../../edge/cli/deploy/alerts.ts";
 import { cliReference, referencePath } from "../../tools/cli_reference.ts";
+import { entryFiles } from "../../tools/entries.ts";
 import { libraryReference } from "../../tools/library_reference.ts";
 import { schemaTypes } from "../../tools/schema_types.ts";
 
@@ -58,7 +59,7 @@ test(
     expect(readdirSync(join(root, "docs/reference/library")).length).toBe(pages.size - 1);
 
     // Read from the entry points themselves, so that this does not depend on `deno doc`.
-    const source = ["mod.ts", "client.ts", "server.ts"].map((path) => readFileSync(join(root, path), "utf8"))
+    const source = entryFiles.map((path) => readFileSync(join(root, path), "utf8"))
       .join("");
     const exported = [...source.matchAll(/^export (?:function (\w+)|(?:type )?\{([^}]*)\})/gm)]
       .flatMap(([, name, list]) => name ?? list!.match(/\w+/g)!).filter((word) => word !== "type");

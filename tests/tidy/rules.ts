@@ -1,8 +1,12 @@
 /** The invariants of ARCHITECTURE.md about the source, as functions from the tree to violations. */
+import { entryFiles } from "../../tools/entries.ts";
 import { marks } from "./marks.ts";
 import { eachSource, lineAt, resolve, type Source, type Tree, type Violation } from "./sources.ts";
 import { edgeOrder, importCycles, localServices, mutualFolders } from "./structure.ts";
 import { ports, sleeps, suites } from "./testing.ts";
+
+/** All that a library on top of Carillon may import. It then works alike embedded and in a browser. */
+const publicInterface = ["services/api", "core/errors.ts", "core/mark.ts", "edge/util/timer.ts"];
 
 /**
  * What may be imported by files under a path; the first row that fits a file is its row.
@@ -12,7 +16,9 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
   ["mod.ts", ["core/", "services/", "edge/", "client.ts", "server.ts"]],
   ["client.ts", ["core/", "services/", "edge/"]],
   ["server.ts", ["core/", "services/", "edge/"]],
+  ["mirror.ts", ["core/errors.ts", "edge/mirror/"]],
   ["build.ts", ["edge/", "tools/"]],
+  ["tools/entries.ts", ["deno.json"]],
   ["tools/", ["tools/", "edge/", "tests/harness/", "tests/proxy/", "tests/console/", "#runtime"]],
   ["core/", ["core/"]],
   ["services/memory/", ["services/memory/", "core/"]],
@@ -48,9 +54,19 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
     "services/",
     "core/",
   ]],
+  ["edge/mirror/", ["edge/mirror/", ...publicInterface]],
   ["edge/", ["edge/", "services/", "core/", "#runtime"]],
-  ["tests/", ["tests/", "tools/", "bench/", "edge/", "services/", "core/", "mod.ts", "#runtime"]],
-  ["bench/", ["bench/", "tests/harness/", "tools/", "edge/", "services/", "core/", "mod.ts", "#runtime"]],
+  ["tests/", ["tests/", "tools/", "bench/", "edge/", "services/", "core/", ...entryFiles, "#runtime"]],
+  ["bench/", [
+    "bench/",
+    "tests/harness/",
+    "tools/",
+    "edge/",
+    "services/",
+    "core/",
+    ...entryFiles,
+    "#runtime",
+  ]],
   ["compat/", ["compat/"]],
   // People copy it, so it imports the package by name.
   ["examples/", ["examples/"]],
@@ -269,7 +285,7 @@ export function shape({ sources }: Tree): Violation[] {
 
 /** Every source file is part of something a user runs. */
 export function reachable({ sources }: Tree): Violation[] {
-  const roots = ["mod.ts", "client.ts", "server.ts", "edge/main.ts", "edge/console/main.tsx", "build.ts"];
+  const roots = [...entryFiles, "edge/main.ts", "edge/console/main.tsx", "build.ts"];
   const byPath = new Map(sources.map((source) => [source.path, source]));
   const seen = new Set<string>();
   const visit = (path: string): void => {

@@ -7,8 +7,8 @@ const isProduct = ({ path }: Source): boolean => /^(core|services|edge)\//.test(
 /** The folders of edge/, from the bottom up. A file directly in edge/ belongs to the layer of its name. */
 export const edgeLayers: readonly string[] = [
   ...["version", "util", "runtime", "codec", "formats", "requests", "network", "cluster", "security"],
-  ...["health", "storage", "admin", "backups", "config", "library", "access", "client", "console"],
-  ...["protocols", "mount", "node_keys", "node", "open", "cli", "main"],
+  ...["health", "storage", "admin", "backups", "config", "library", "access", "client", "mirror"],
+  ...["console", "protocols", "mount", "node_keys", "node", "open", "cli", "main"],
 ];
 
 export const edgeLayerOf = (path: string): string | undefined => /^edge\/(\w+)/.exec(path)?.[1];

@@ -1,5 +1,6 @@
 /** Applies the tidy rules to the checkout, and tests the rules on small examples. */
 import { describe, expect, test } from "bun:test";
+import { entryFiles } from "../../tools/entries.ts";
 import { readFileSync } from "node:fs";
 import { rules } from "./rules.ts";
 import { parseSource, readTree, type Tree, type Violation } from "./sources.ts";
@@ -309,7 +310,9 @@ describe("tidy finds", () => {
       "core/lonely.ts": "/** A. */\n",
     });
     expect(sentences(rules["every file is part of the product"]!(tree))).toEqual([
-      "core/lonely.ts:1: Cannot keep this file: nothing reachable from mod.ts, client.ts, server.ts, edge/main.ts, edge/console/main.tsx, build.ts imports it",
+      `core/lonely.ts:1: Cannot keep this file: nothing reachable from ${
+        entryFiles.join(", ")
+      }, edge/main.ts, edge/console/main.tsx, build.ts imports it`,
     ]);
   });
 

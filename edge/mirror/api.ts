@@ -1,0 +1,2 @@
+/** The interface of mirrors. */
+export { CarillonError } from "../../core/errors.ts";
