@@ -139,6 +139,8 @@ export type {
   RangeDeleted,
   ReadOptions,
   Refused,
+  Renewal,
+  RenewalWatchOptions,
   RenewResult,
   Retention,
   Reverted,

@@ -5,6 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { problemOf } from "../requests/failure.ts";
 import type { Answer } from "../requests/send.ts";
+import type { Connections } from "./connections.ts";
 import { malformed } from "./items.ts";
 import { eventsOf, type ServerEvent } from "./sse.ts";
 import type { Transport } from "./transport.ts";
@@ -29,15 +30,39 @@ export interface FollowOptions {
   readonly onOpen?: (response: Pick<Answer, "header">) => void;
   /** Called with the id at which the stream begins, if the node sends one before the first event. */
   readonly onBegin?: ((id: string) => void) | undefined;
+  /** Called with the reason before each further connection. */
+  readonly onReconnect?: ((error: CarillonError) => void) | undefined;
+  /** It continues a stream that was established, and so waits for a quorum. */
+  readonly continues?: boolean;
 }
 
-export async function* follow(
+/** For a stream that keeps its connection. One that takes turns uses `eventsFrom`. */
+export function follow(transport: Transport, options: FollowOptions): AsyncGenerator<ServerEvent> {
+  const { connections } = transport;
+  const events = eventsFrom(transport, options);
+  return connections ? keeping(connections, events) : events;
+}
+
+async function* keeping(
+  connections: Connections,
+  events: AsyncGenerator<ServerEvent>,
+): AsyncGenerator<ServerEvent> {
+  const release = connections.keep();
+  try {
+    yield* events;
+  } finally {
+    release();
+  }
+}
+
+export async function* eventsFrom(
   transport: Transport,
-  { path, signal, headers, onOpen, onBegin, retryForMs = defaultRetryForMs }: FollowOptions,
+  { path, signal, headers, onOpen, onBegin, onReconnect, continues = false, retryForMs = defaultRetryForMs }:
+    FollowOptions,
 ): AsyncGenerator<ServerEvent> {
   let last: string | null = null;
   let opened = false;
-  let hasBegun = false;
+  let hasBegun = continues;
   let brokenSince: number | null = null;
   const begins = (id: string): void => {
     last = id;
@@ -98,6 +123,7 @@ export async function* follow(
     if (broken.code === "overloaded" && opened) brokenSince = null;
     brokenSince ??= transport.clock.mono();
     if (next === null || transport.clock.mono() - brokenSince > retryForMs) throw broken;
+    onReconnect?.(broken);
     await transport.pause(Math.max(nextMs, broken.retryAfterMs ?? 0), signal);
     nextMs = Math.min(nextMs * 2, pauseMsMax);
   }

@@ -30,6 +30,7 @@ import {
   writes,
 } from "./call.ts";
 import { Closing } from "./closing.ts";
+import { type Connections, connectionsTo } from "./connections.ts";
 import { CallersActivities, keepingContext } from "./context.ts";
 import { Deadline, Share } from "./deadline.ts";
 import { Nearest } from "./nearest.ts";
@@ -118,6 +119,11 @@ export class Transport {
     this.#throttle = new Throttle(backOff);
     this.#nearest = nearest === true && urls.length > 1 ? new Nearest(nodes, send, this.#closing) : null;
     this.#scheduler = inWorkerd ? null : this.#newScheduler();
+  }
+
+  /** Null unless the connections to the current node are few. */
+  get connections(): Connections | null {
+    return connectionsTo(this.#nodes.current.url);
   }
 
   get renewsToken(): boolean {

@@ -1,31 +1,38 @@
 /** A watch over HTTP. It resumes when its connection breaks, and reconnects to report its progress. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Change, Stall, Watch, WatchOptions } from "../../services/api.ts";
+import type { Change, Renewal, RenewalWatchOptions, Stall, Watch } from "../../services/api.ts";
 import { momentText } from "../../services/call/moment.ts";
-import { follow } from "./follow.ts";
+import { eventsFrom } from "./follow.ts";
 import { changeOf, type Document, keyIn, numberOf, parseDocument, textOf } from "./items.ts";
 import type { Transport } from "./transport.ts";
 import { WatchDeduplicator } from "./watch_dedup.ts";
+
+/** A watch that cannot catch up gives its connection to others after this many periods of its turn. */
+const periodsMax = 6;
 
 /** `queryOf` returns the range. It is called, and may throw, when the iteration starts. */
 export function remoteWatch(
   transport: Transport,
   queryOf: () => URLSearchParams,
-  { after, signal, onStalled }: WatchOptions,
+  { after, signal, onStalled, onReconnect, renewals }: Partial<RenewalWatchOptions>,
 ): Watch {
   let connection = new AbortController();
   /** The first `caught-up` of a connection covers all earlier writes, so it answers the earlier requests. */
   let isCaughtUp = false;
   let isRequested = false;
 
-  async function* changes(): AsyncGenerator<Change> {
+  async function* changes(): AsyncGenerator<Change | Renewal> {
     const query = queryOf();
     if (onStalled !== undefined) query.set("stalls", "1");
+    if (renewals === true) query.set("renewals", "1");
     // A new connection repeats a position whose changes arrived only in part.
     const once = new WatchDeduplicator();
+    // With renewals, the repetition may have later expiry times, so such changes are held back instead.
+    let held: Change[] = [];
     let told = false;
     const path = (last: string | null): string | null => {
       once.begin();
+      held = [];
       const from = last ?? after;
       // The connection broke during the initial snapshot. A new one would repeat its entries.
       if (from === undefined && told) return null;
@@ -33,6 +40,21 @@ export function remoteWatch(
       return `/v1/watch?${query}`;
     };
     const cancel = (): void => connection.abort();
+    let isUnreachable = false;
+    let hasGivenWay = false;
+    const giveWay = (periods: number): void => {
+      // A new turn would restart the time after which an unreachable cluster ends the watch.
+      const isOverdue = periods >= periodsMax && !isUnreachable && (after !== undefined || !told);
+      if (!isCaughtUp && !isOverdue) return;
+      hasGivenWay = true;
+      cancel();
+    };
+    const reconnects = (error: CarillonError): void => {
+      // The next connection answers the requests for progress so far.
+      isCaughtUp = isRequested = false;
+      isUnreachable = error.code === "unreachable" || error.code === "timeout";
+      onReconnect?.(error);
+    };
     signal?.addEventListener("abort", cancel);
     try {
       for (;;) {
@@ -40,22 +62,37 @@ export function remoteWatch(
         isCaughtUp = isRequested = false;
         if (signal?.aborted) cancel();
         try {
-          for await (const { event, id, data } of follow(transport, { path, signal: connection.signal })) {
+          const { connections } = transport;
+          if (connections !== null) await connections.turn(transport.clock, connection.signal, { giveWay });
+          const options = {
+            path,
+            signal: connection.signal,
+            onReconnect: reconnects,
+            continues: hasGivenWay && told,
+          };
+          for await (const { event, id, data } of eventsFrom(transport, options)) {
+            isUnreachable = false;
+            if (event === "renew") yield renewalOf(parseDocument(data));
             if (event === "stalled") onStalled?.(stallOf(parseDocument(data)));
             if (event !== "put" && event !== "delete" && event !== "caught-up") continue;
             told = true;
             if (id !== "") after = id;
             isCaughtUp ||= event === "caught-up";
             const change = changeOf(event, parseDocument(data));
-            if (once.isNew(change)) yield change;
+            if (renewals === true) {
+              held.push(change);
+              if (!("more" in change)) yield* held.splice(0);
+            } else if (once.isNew(change)) yield change;
             if (isCaughtUp && isRequested) break;
           }
         } catch (error) {
-          // Nodes of 0.1.2 refuse the parameter.
-          if (
-            error instanceof CarillonError && error.facts["parameter"] === "stalls" && query.has("stalls")
-          ) query.delete("stalls");
+          // Nodes of earlier releases refuse these parameters.
+          const refused = error instanceof CarillonError ? error.facts["parameter"] : undefined;
+          if ((refused === "stalls" || refused === "renewals") && query.has(refused)) query.delete(refused);
           else if (signal?.aborted || !connection.signal.aborted) throw error;
+        } finally {
+          // This also ends its turn.
+          cancel();
         }
       }
     } finally {
@@ -63,12 +100,18 @@ export function remoteWatch(
     }
   }
 
-  return Object.assign(transport.owned(changes()), {
+  // Only the overload of `Kv.watch` with `renewals` gets these.
+  return Object.assign(transport.owned(changes() as AsyncGenerator<Change>), {
     requestProgress(): void {
       isRequested = true;
       if (isCaughtUp) connection.abort();
     },
   });
+}
+
+function renewalOf(document: Document): Renewal {
+  const [version, expiresAtMs] = [textOf(document, "version"), numberOf(document, "expiresAtMs")];
+  return { kind: "renew", ...keyIn(document), version, expiresAtMs };
 }
 
 function stallOf(document: Document): Stall {

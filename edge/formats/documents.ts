@@ -4,6 +4,7 @@ import type {
   DeliveryEvent,
   Entry,
   LogRecord,
+  Renewal,
   Reverted,
   RevertedKey,
   TxnOutcome,
@@ -63,8 +64,11 @@ export function revertedKeyData({ key, keyBytes, ...change }: RevertedKey): Reco
   return { ...keyData({ key, keyBytes }), ...change };
 }
 
-export function changeData(format: Format, change: Change): Record<string, unknown> {
+export function changeData(format: Format, change: Change | Renewal): Record<string, unknown> {
   const { kind } = change;
+  if (kind === "renew") {
+    return { kind, ...keyData(change), version: change.version, expiresAtMs: change.expiresAtMs };
+  }
   if (kind === "caught-up") return { kind, position: change.position };
   const data = kind === "put"
     ? entryData(format, change.entry, false, { kind })

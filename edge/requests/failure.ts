@@ -1,6 +1,7 @@
 /** Turns failed requests into CarillonErrors that report whether a write may have been applied. */
 import { CarillonError, type ErrorCode, errorCodes, type Outcome } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
+import { inBrowser } from "./platform.ts";
 import type { Answer } from "./send.ts";
 import { tlsFailureOf, tlsReasons } from "./tls_failure.ts";
 
@@ -154,12 +155,19 @@ function adviceFor(outcome: Outcome): string {
     : "";
 }
 
+/** A page cannot see the streams of other tabs, or the protocol of a proxy. */
+const browserHint = inBrowser
+  ? "; over HTTP/1.1, a browser has only six connections to a host for all its tabs, and each watch or tail takes one"
+  : "";
+
 /** A node did not respond in time. */
 export class NoResponse extends CarillonError {
   readonly #ms: number;
 
   constructor(url: string, ms: number, outcome: Outcome, cause?: unknown) {
-    const message = `Cannot wait longer for ${url}: no response in ${ms} ms${adviceFor(outcome)}`;
+    const message = `Cannot wait longer for ${url}: no response in ${ms} ms${
+      adviceFor(outcome)
+    }${browserHint}`;
     super("timeout", message, { outcome, retryable: true, cause });
     this.#ms = ms;
   }

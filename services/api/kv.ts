@@ -215,6 +215,26 @@ export interface WatchOptions {
   readonly signal?: AbortSignal;
   /** Called about once a second while the next change has to wait for an unavailable group. The watch stays open. */
   readonly onStalled?: (stall: Stall) => void;
+  /** Called by a client before each attempt to resume a broken connection. A `caught-up` follows once it has succeeded. */
+  readonly onReconnect?: (error: Error) => void;
+}
+
+export interface RenewalWatchOptions extends WatchOptions {
+  /** Also yields a `Renewal` when the TTL of an entry is extended. */
+  readonly renewals: true;
+}
+
+/**
+ * The current expiry time of an entry that the watch has delivered, or that existed at `after`. It has no position, and may
+ * be repeated. It comes before any position that is later than the renewal, unless the entry has been replaced meanwhile.
+ */
+export interface Renewal {
+  readonly kind: "renew";
+  readonly key: string;
+  readonly keyBytes: Uint8Array;
+  /** The version of the entry, which a renewal does not change. */
+  readonly version: Version;
+  readonly expiresAtMs: number;
 }
 
 /** Why a watch delivers nothing. */
@@ -249,7 +269,7 @@ export type Change =
    */
   | { readonly kind: "caught-up"; readonly position: Version };
 
-export interface Watch extends AsyncIterable<Change> {
+export interface Watch<Event = Change> extends AsyncIterable<Event> {
   /**
    * Asks how far the watch has got: it will yield a `caught-up` that covers every write completed before this
    * call. Several requests may share one.
@@ -323,12 +343,15 @@ export interface Kv {
   list(options?: ScanOptions): AsyncIterable<Entry>;
   /** Counts the entries of a range at one position, without reading their values. */
   count(options?: CountOptions): Promise<Counted>;
+  /** A watch that also follows renewals. The `expiresAtMs` of its entries may include renewals that came after the put. */
+  watch(range: WatchRange, options: RenewalWatchOptions): Watch<Change | Renewal>;
   /**
    * Streams every change to the keys exactly once, in position order, including across groups.
    *
    * Without `after`, the existing entries come first, in no particular order. It is safe to resume from a
    * change only after the first `caught-up`, and only if the change has no `more`. If the next changes are no
-   * longer in the history, the iteration throws `compacted`, with the `oldest` position to resume from.
+   * longer in the history, the iteration throws `compacted`. Then discard what you have derived, and watch without
+   * `after`: resuming from the error's `oldest` would skip changes. `mirror` of `@carillon/carillon/mirror` does all this.
    */
   watch(range: WatchRange, options?: WatchOptions): Watch;
 }

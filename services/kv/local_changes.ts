@@ -1,5 +1,5 @@
 /** One group's changes for a watch, from the history of this node's replica. */
-import type { GroupId } from "../../core/ids.ts";
+import type { GroupId, Micros } from "../../core/ids.ts";
 import {
   before,
   comparePositions,
@@ -8,7 +8,7 @@ import {
   type Position,
   start,
 } from "../../core/position.ts";
-import type { Change } from "../api.ts";
+import type { Change, Renewal } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { type Cursor, quietSteps } from "../machines/kv/history.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
@@ -20,8 +20,11 @@ import type { Hosted } from "../replica/replicas.ts";
 import type { Feed } from "../stream/feed.ts";
 import type { GroupSource, Merger } from "../stream/merger.ts";
 import { KvEntry } from "./entry.ts";
+import type { RenewedEntries } from "./renewed.ts";
 
 export type KeyChange = Exclude<Change, { kind: "caught-up" }>;
+
+export type WatchEvent = Change | Renewal;
 
 export class LocalChanges implements GroupSource<KeyChange> {
   head: Position | null = null;
@@ -29,7 +32,8 @@ export class LocalChanges implements GroupSource<KeyChange> {
   readonly #context: Context;
   readonly #hosted: Hosted<KvMachine>;
   readonly #cursor: Cursor;
-  readonly #feed: Feed<Change>;
+  readonly #feed: Feed<WatchEvent>;
+  readonly #renewed: RenewedEntries | null;
   readonly #unlisten: () => void;
   #passed: Position = start;
   /** The cursor's step when the last resumable position was emitted. */
@@ -42,18 +46,20 @@ export class LocalChanges implements GroupSource<KeyChange> {
     context: Context,
     hosted: Hosted<KvMachine>,
     cursor: Cursor,
-    feed: Feed<Change>,
+    feed: Feed<WatchEvent>,
+    renewed: RenewedEntries | null,
   ) {
     this.#context = context;
     this.#hosted = hosted;
     this.#cursor = cursor;
     this.#feed = feed;
+    this.#renewed = renewed;
     this.#emittedStep = cursor.step;
     const changed = (): void => {
       this.#seek();
       feed.wake();
     };
-    this.#unlisten = hosted.machine.history.listen(cursor, feed.guard(changed));
+    this.#unlisten = hosted.machine.history.listen(cursor, feed.guard(changed), renewed !== null);
     this.#seek();
   }
 
@@ -64,6 +70,10 @@ export class LocalChanges implements GroupSource<KeyChange> {
   /** The next change has been evicted from the history. */
   get isLost(): boolean {
     return this.#cursor.isLost;
+  }
+
+  get hasRenewals(): boolean {
+    return this.#renewed?.isPending ?? false;
   }
 
   get isStalled(): boolean {
@@ -128,7 +138,7 @@ export class LocalChanges implements GroupSource<KeyChange> {
 
   take(): KeyChange {
     const changed = this.#hosted.machine.history.take(this.#cursor);
-    const { key, position, content, deadline } = changed;
+    const { key, position, content } = changed;
     this.#seek();
     if (content === null) {
       return {
@@ -138,11 +148,16 @@ export class LocalChanges implements GroupSource<KeyChange> {
         position: formatPosition(position),
       };
     }
+    const deadline = this.#renewedDeadline(key, position) ?? changed.deadline;
     const stored = { key, version: position, type: content.type, bytes: content.bytes };
     return {
       kind: "put",
       entry: new KvEntry(deadline === undefined ? stored : { ...stored, deadline }, this.#context),
     };
+  }
+
+  takeRenewal({ emitted, upcoming }: Merger<KeyChange>): Renewal | null {
+    return this.#renewed?.take(emitted, upcoming, this.passed) ?? null;
   }
 
   /** An idle group passes the position by its clock. */
@@ -154,6 +169,13 @@ export class LocalChanges implements GroupSource<KeyChange> {
   stop(): void {
     this.#unlisten();
     this.#cancel?.();
+  }
+
+  /** Null unless the watch follows renewals, and the entry with this version is current and has a TTL. */
+  #renewedDeadline(key: string, version: Position): Micros | null {
+    const { machine } = this.#hosted;
+    const current = this.#renewed && machine.versionOf(key);
+    return current !== null && comparePositions(current, version) === 0 ? machine.deadlines.of(key) : null;
   }
 
   #waitFor(quorums: readonly GroupId[], position: Position, reached?: () => void): void {

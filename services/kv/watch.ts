@@ -7,7 +7,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../core/position.ts";
 import { groupName } from "../../core/topology.ts";
-import type { Change, Stall } from "../api.ts";
+import type { Change, Renewal, Stall } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { followHistory } from "../call/history_check.ts";
 import type { KeyRange } from "../machines/keys.ts";
@@ -21,14 +21,16 @@ import type { Hosted } from "../replica/replicas.ts";
 import { Feed } from "../stream/feed.ts";
 import { type GroupSource, Merger } from "../stream/merger.ts";
 import { mayLack } from "./arrived.ts";
-import { type KeyChange, LocalChanges } from "./local_changes.ts";
+import { type KeyChange, LocalChanges, type WatchEvent } from "./local_changes.ts";
 import { withReach } from "./as_of.ts";
 import { owns } from "./owner.ts";
+import { RenewedEntries } from "./renewed.ts";
 
 export interface StallOptions {
   readonly onStalled?: ((stall: Stall) => void) | undefined;
   /** The reader first gets the existing entries, so it also waits for parked commands up to `after`. */
   readonly readsEntries?: boolean | undefined;
+  readonly renewals?: boolean | undefined;
 }
 
 export interface Watched extends StallOptions {
@@ -57,8 +59,11 @@ export interface OtherSources {
   avoids(group: GroupId): boolean;
 }
 
-/** Streams the changes in this node's replica of one group. Without `owned`, it need not own the keys. */
-export function watchGroup(
+/**
+ * Streams the changes in this node's replica of one group. Without `owned`, it need not own the keys. `Event` includes
+ * `Renewal` with `renewals`.
+ */
+export function watchGroup<Event extends WatchEvent = Change>(
   context: Context,
   group: GroupId,
   keys: KeyRange,
@@ -67,12 +72,14 @@ export function watchGroup(
     readonly signal: AbortSignal;
     readonly owned?: readonly KeyRange[];
   },
-): Feed<Change> & Pick<Changes, "catchUp"> {
+): Feed<Event> & Pick<Changes, "catchUp"> {
   context.replicas.kv(group);
   const changes = new Changes(context, { keys, owned: new Map([[group, owned]]), after, ...stalls });
   const feed = new Feed(changes, context.feeds, signal);
   changes.open(feed);
-  return Object.assign(feed, { catchUp: (position: Position) => changes.catchUp(position) });
+  return Object.assign(feed as unknown as Feed<Event>, {
+    catchUp: (position: Position) => changes.catchUp(position),
+  });
 }
 
 /** Whether a group has ended its changes because keys have moved. */
@@ -91,7 +98,7 @@ export class Changes {
   readonly #watched: Watched;
   readonly #merger: Merger<KeyChange>;
   readonly #local: LocalChanges[] = [];
-  #feed: Feed<Change> | null = null;
+  #feed: Feed<WatchEvent> | null = null;
   #hasMoved = false;
   #cancelHistoryCheck = (): void => {};
   #cancelPoll = (): void => {};
@@ -108,7 +115,7 @@ export class Changes {
   }
 
   /** `feed` takes from this, and stops it. */
-  open(feed: Feed<Change>): void {
+  open(feed: Feed<WatchEvent>): void {
     const [context, merger] = [this.#context, this.#merger];
     const { keys, owned, after, until, isCurrent = false, sources } = this.#watched;
     this.#feed = feed;
@@ -126,7 +133,8 @@ export class Changes {
           const cursor = hosted.machine.history.open(after, keys.from, keys.to);
           if (cursor === null) throw this.#compacted();
           this.#refuseLost(hosted.machine);
-          const local = source = new LocalChanges(context, hosted, cursor, feed);
+          const renewed = this.#watched.renewals ? new RenewedEntries(context, hosted, keys, after) : null;
+          const local = source = new LocalChanges(context, hosted, cursor, feed, renewed);
           this.#local.push(local);
           if (isCurrent || until !== undefined) local.hasCaughtUp = true;
           else local.confirm(after, merger);
@@ -154,7 +162,7 @@ export class Changes {
     this.#feed!.wake();
   }
 
-  take(): Change | null {
+  take(): WatchEvent | null {
     const merger = this.#merger;
     // A source may wake the reader before `open` has added the others.
     if (merger.sources.length < this.#watched.owned.size && !this.#hasMoved) return null;
@@ -172,6 +180,8 @@ export class Changes {
     }
     for (const { isLost } of this.#local) if (isLost) throw this.#compacted();
     if (isStale && merger.isIdle) merger.catchUp(merger.furthest);
+    const renewal = this.#watched.renewals && !merger.continues ? this.#takeRenewal() : null;
+    if (renewal !== null) return renewal;
     const change = merger.take();
     if (change === null) return null;
     if (change.kind === "caught-up" && this.#watched.until !== undefined) return this.#end();
@@ -188,6 +198,14 @@ export class Changes {
     this.#cancelPoll();
     this.#cancelLagPoll();
     this.#merger.stop();
+  }
+
+  #takeRenewal(): Renewal | null {
+    for (const source of this.#merger.sources) {
+      const renewal = source.takeRenewal?.(this.#merger);
+      if (renewal) return renewal;
+    }
+    return null;
   }
 
   #end(): null {
@@ -239,7 +257,7 @@ export class Changes {
         if (sources.avoids(local.group) && upgraded.reached(3)) this.interrupt();
         continue;
       }
-      if (local.head !== null || local.isLost) continue;
+      if (local.head !== null || local.isLost || local.hasRenewals) continue;
       this.#refuseLost(local.hosted.machine);
       const source = sources.open(local.group, merger, latest(after, local.passed));
       if (source === null) continue;

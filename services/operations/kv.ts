@@ -11,6 +11,13 @@ export const deletedRange: Known<api.DeletedRange> = { ...range, everything: tru
 
 const kvRead: Known<api.KvReadOptions> = { ...read, at: moment };
 const expiring: Known<api.LastingOptions> = { ...idempotent, ttlMs: true };
+const watching: Known<api.RenewalWatchOptions> = {
+  after: moment,
+  signal: true,
+  onStalled: true,
+  onReconnect: true,
+  renewals: true,
+};
 const conditional: Known<api.WriteOptions> = {
   ...idempotent,
   ifVersion: defined(
@@ -95,7 +102,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     isStream: true,
     scope: (range) => range,
     parameters: [range],
-    options: { after: moment, signal: true, onStalled: true },
+    options: watching,
   },
 });
 

@@ -4,7 +4,7 @@
  */
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position } from "../../core/position.ts";
-import type { Version } from "../api.ts";
+import type { Renewal, Version } from "../api.ts";
 
 /** One group's events in the order of their positions, from a replica on this node or on another. */
 export interface GroupSource<E> {
@@ -22,6 +22,8 @@ export interface GroupSource<E> {
   /** Whether `take` may be called. If not, the source loads the next event, and then wakes the reader. */
   isReady?(): boolean;
   take(): E;
+  /** For a watch: the next renewal that has to precede the merger's next event. */
+  takeRenewal?(merger: Merger<E>): Renewal | null;
   /** Wakes the reader once it has passed the position. Does nothing while an earlier request is pending. */
   ask(position: Position): void;
   /** The merger waits for a group, so a source that buffers may fetch more. */
@@ -62,6 +64,11 @@ export class Merger<E> {
   /** The position of the next event or `caught-up`; null if none is known. */
   get next(): Position | null {
     return this.#first()?.head ?? this.#due;
+  }
+
+  /** Like `next`, but it includes a `caught-up` that is not yet due. */
+  get upcoming(): Position | null {
+    return this.next ?? this.#wanted;
   }
 
   /** The first source that has not passed the next position. */

@@ -4,10 +4,9 @@
  */
 import { assert } from "../../../core/assert.ts";
 import { parsePosition } from "../../../core/position.ts";
-import type { Change } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { KvEntry } from "../../kv/entry.ts";
-import type { KeyChange } from "../../kv/local_changes.ts";
+import type { KeyChange, WatchEvent } from "../../kv/local_changes.ts";
 import { binaryBytes, binaryString } from "../../memory/bytes.ts";
 import { binaryText } from "../../memory/text.ts";
 import type { GroupItem } from "./remote_source.ts";
@@ -21,7 +20,10 @@ export class ChangeList {
   }
 }
 
-/** `key` is a binary string, and null for `caught-up`. `bytes` is null for a deletion. */
+/**
+ * `key` is a binary string, and null for `caught-up`. `bytes` is null for a deletion, and for a renewal, which has the entry's
+ * version as its position and `expiresAtMs` as its deadline.
+ */
 type Row = [
   position: string,
   key: string | null,
@@ -36,6 +38,10 @@ export function packChanges({ items }: ChangeList): unknown[] {
   const fields: Row[number][] = [];
   for (const item of items) {
     assert(item.kind !== "stalled", "Cannot put a stall in a list of changes");
+    if (item.kind === "renew") {
+      fields.push(item.version, binaryString(item.keyBytes), null, "", item.expiresAtMs, false);
+      continue;
+    }
     const { position } = item;
     if (item.kind !== "events") fields.push(position, null, null, "", null, false);
     else {
@@ -76,8 +82,17 @@ export function unpackChanges(
 function changeOf(
   [position, key, bytes, type, deadline, more]: Row,
   context: Pick<Context, "cbor" | "times">,
-): Change {
+): WatchEvent {
   if (key === null) return { kind: "caught-up", position };
+  if (bytes === null && deadline !== null) {
+    return {
+      kind: "renew",
+      key: binaryText(key),
+      keyBytes: binaryBytes(key),
+      version: position,
+      expiresAtMs: deadline,
+    };
+  }
   let change: KeyChange;
   if (bytes === null) change = { kind: "delete", key: binaryText(key), keyBytes: binaryBytes(key), position };
   else {
@@ -91,10 +106,10 @@ function changeOf(
 }
 
 /** Returns a function that collects changes, and returns an item at the last one of each position. */
-export function byPosition(): (change: Change) => GroupItem<KeyChange> | null {
+export function byPosition(): (change: WatchEvent) => GroupItem<KeyChange> | null {
   let [events, bytes]: [KeyChange[], number] = [[], 0];
   return (change) => {
-    if (change.kind === "caught-up") return change;
+    if (change.kind === "caught-up" || change.kind === "renew") return change;
     events.push(change);
     bytes += change.kind === "put" ? change.entry.bytes().byteLength : change.keyBytes.byteLength;
     if (change.more) return null;

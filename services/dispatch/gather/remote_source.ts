@@ -7,7 +7,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { hasGroup, metaId } from "../../../core/topology.ts";
-import type { Stall, Version } from "../../api.ts";
+import type { Renewal, Stall, Version } from "../../api.ts";
 import { sleep } from "../../call/activities.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
@@ -30,6 +30,7 @@ export type GroupItem<E> =
   /** The first item of a stream that begins now. */
   | { readonly kind: "begun"; readonly position: Version }
   | CaughtUp
+  | Renewal
   | Stalled;
 
 /** Where a stream begins: after a position, with the oldest event, or now. */
@@ -100,6 +101,8 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
   readonly #queue: { readonly position: Position; readonly events: readonly E[]; readonly bytes: number }[] =
     [];
   #bytes = 0;
+  /** Each follows the events up to a position. */
+  readonly #renewals: { readonly renewal: Renewal; readonly after: Position }[] = [];
   /** The number of events that have been taken from the first batch. */
   #taken = 0;
   /** Where the next connection begins. */
@@ -136,6 +139,16 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
     return event;
   }
 
+  /** It fetches more only when it returns null, so that the other groups' events get their turn. */
+  takeRenewal(): Renewal | null {
+    const [first] = this.#renewals;
+    if (first !== undefined && (this.head === null || comparePositions(this.head, first.after) > 0)) {
+      return this.#renewals.shift()!.renewal;
+    }
+    this.readAhead();
+    return null;
+  }
+
   ask(position: Position): void {
     if (this.#connection === null || this.#asked !== null) return;
     this.#asked = boundary(this.#context, formatPosition(position));
@@ -152,6 +165,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
   }
 
   get #hasRoom(): boolean {
+    if (this.#renewals.length > 0) return false;
     return this.head === null ||
       this.#options.merger.isBlocked && this.#queue.length < bufferedBatchesMax &&
         this.#bytes < bufferedBytesMax;
@@ -212,6 +226,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
       const { kind: _, ...stall } = item;
       return onStalled?.(stall);
     }
+    if (item.kind === "renew") return void this.#renewals.push({ renewal: item, after: this.passed });
     const position = parseAfter(item.position);
     const isNew = comparePositions(position, this.passed) > 0;
     if (item.kind === "events") {
@@ -248,6 +263,7 @@ export async function* repliesOf<T, E>(
       const item = itemOf(event);
       if (item !== null) items.push(item);
       if (item?.kind === "events") bytes += item.bytes + itemBytes;
+      if (item?.kind === "renew") bytes += item.keyBytes.byteLength + itemBytes;
       event = bytes < replyBytesMax ? feed.poll() : null;
     }
     if (items.length > 0) yield listOf(items);

@@ -10,7 +10,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { hasGroup, metaId } from "../../../core/topology.ts";
-import type { Change, Version, Watch, WatchOptions, WatchRange } from "../../api.ts";
+import type { RenewalWatchOptions, Version, Watch, WatchOptions, WatchRange } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
 import type { Partition, Partitions } from "../../call/partitions.ts";
@@ -20,7 +20,7 @@ import { followingRedirects } from "../../call/peers/redirects.ts";
 import { type Trail, trailOf } from "../../call/peers/trail.ts";
 import { KvEntry } from "../../kv/entry.ts";
 import { checkOwner } from "../../kv/owner.ts";
-import type { KeyChange } from "../../kv/local_changes.ts";
+import type { KeyChange, WatchEvent } from "../../kv/local_changes.ts";
 import { Changes, isMoved, type OtherSources, watchGroup } from "../../kv/watch.ts";
 import { type KeyRange, parseRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
@@ -65,16 +65,18 @@ export function watch(
   const watcher = new Watcher(context, partitions, keys, parts, options);
   if (after === null) watcher.beginNow();
   else watcher.follow(after, false);
-  return Object.assign(watcher.feed, { requestProgress: () => watcher.requestProgress() });
+  // Only the overload of `Kv.watch` with `renewals` gets these.
+  return Object.assign(watcher.feed, { requestProgress: () => watcher.requestProgress() }) as Watch;
 }
 
 class Watcher {
-  readonly feed: Feed<Change>;
+  readonly feed: Feed<WatchEvent>;
   readonly #context: Context;
   readonly #partitions: Partitions;
   readonly #keys: KeyRange;
   readonly #trail: Trail;
   readonly #onStalled: WatchOptions["onStalled"];
+  readonly #renewals: boolean;
   readonly #stop = new AbortController();
   #parts: readonly Partition[];
   /** Null while the watch looks for its position, or for the owners of its keys. */
@@ -94,7 +96,7 @@ class Watcher {
     partitions: Partitions,
     keys: KeyRange,
     parts: readonly Partition[],
-    options: WatchOptions | undefined,
+    options: Partial<RenewalWatchOptions> | undefined,
   ) {
     this.#context = context;
     this.#partitions = partitions;
@@ -102,6 +104,7 @@ class Watcher {
     this.#parts = parts;
     this.#trail = trailOf(options);
     this.#onStalled = options?.onStalled;
+    this.#renewals = options?.renewals === true;
     const stop = (): void => {
       this.#stop.abort();
       this.#changes?.stop();
@@ -134,7 +137,7 @@ class Watcher {
     };
     const open: OtherSources["open"] = (group, merger, passed) => {
       if (isReadHere(context, group)) return null;
-      const args = { keys, owned: owned.get(group)!, readsEntries: isCurrent };
+      const args = { keys, owned: owned.get(group)!, readsEntries: isCurrent, renewals: this.#renewals };
       const from = passed && { after: boundary(context, formatPosition(passed)) };
       const fail = (error: unknown): void =>
         isMoved(error) || !hasGroup(context.orderer.topology, group)
@@ -153,6 +156,7 @@ class Watcher {
       sources: { open, avoids: (group) => context.peers.lags(group) },
       onStalled,
       readsEntries: isCurrent,
+      renewals: this.#renewals,
     });
     changes.open(reader);
   }
@@ -227,7 +231,7 @@ class Watcher {
     return this.#partitions.covering(key, this.#keys.to);
   }
 
-  #take(): Change | null {
+  #take(): WatchEvent | null {
     if (this.#page.length > 0) return { kind: "put", entry: new KvEntry(this.#page.pop()!, this.#context) };
     if (this.#unread === null) return this.#changes?.take() ?? null;
     if (!this.#isReading) this.#readPage().catch(this.#fail);
@@ -276,20 +280,23 @@ interface GroupWatch {
   /** The stream ends if some of these leave the group. */
   readonly owned: readonly KeyRange[];
   readonly readsEntries?: boolean;
+  /** 0.2.0 ignores it. */
+  readonly renewals?: boolean;
 }
 
 const changesStream = peerStream(
   "changes",
   (context, request: GroupRequest & GroupWatch, signal): Served<GroupReply<KeyChange>, Version> => {
-    const { group, keys, owned, after, takesStalls, readsEntries } = request;
+    const { group, keys, owned, after, takesStalls, readsEntries, renewals } = request;
     checkOwner(context, group, owned, what());
     const stalls = takesStalls ? new StallRelay() : undefined;
-    const feed = watchGroup(context, group, keys, {
+    const feed = watchGroup<WatchEvent>(context, group, keys, {
       after: parseAfter(after!),
       signal,
       owned,
       onStalled: stalls?.onStalled,
       readsEntries,
+      renewals,
     });
     const items = repliesOf(feed, byPosition(), (items) => new ChangeList(items));
     return {

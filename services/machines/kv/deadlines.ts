@@ -76,6 +76,16 @@ export class Deadlines {
     return this.size > 0 && this.#byKey.find(key) ? this.#byKey.version.major : null;
   }
 
+  /** The first key of a range that has a TTL. */
+  firstKey(from: string, to: string | null): string | null {
+    let first: string | null = null;
+    this.#byKey.walk(from, to, false, () => {
+      first = this.#byKey.key;
+      return false;
+    });
+    return first;
+  }
+
   /** Like `of`, for the key in the `length` bytes at `from`; 0 if it has no TTL. */
   ofBytes(bytes: Uint8Array, from: number, length: number): Micros {
     return this.size > 0 && this.#byKey.findBytes(bytes, from, length) ? this.#byKey.version.major : 0;

@@ -44,6 +44,7 @@ export interface StoredHistory {
 interface Listener extends KeyRange {
   readonly cursor: Cursor;
   readonly changed: () => void;
+  readonly wantsRenewals: boolean;
 }
 
 /** A history is full after this many steps. */
@@ -202,11 +203,12 @@ export class History {
     else this.#changes.keepWritten(writer);
   }
 
-  /** Call before the deadline of the entry that the index has found is extended. */
+  /** Call before the deadline of the entry that the index has found is extended, and `publish` afterwards. */
   renew(entries: Entries, position: Position, key: string): void {
     const flags = deadlineKind | (this.#late === null ? 0 : isLate);
     this.#renewals.note(flags, position, this.#reader.reset(binaryBytes(key)), key.length, entries);
     this.#renewals.evictDownTo(this.#evictor.renewalsBytes);
+    this.#listeners.eachOf(key, (listener) => listener.wantsRenewals && this.#schedule(listener));
   }
 
   #keepAlive(entries: Entries, position: Position, entry: Reader, keyLength: number): void {
@@ -377,9 +379,9 @@ export class History {
    * Calls `changed` after each command with a change in the cursor's range, and occasionally without one. The
    * listener must `seek` each time, because eviction does not wait for it. A listener that keeps up misses nothing.
    */
-  listen(cursor: Cursor, changed: () => void): () => void {
+  listen(cursor: Cursor, changed: () => void, wantsRenewals = false): () => void {
     cursor.state = "reads";
-    return this.#listeners.add({ from: cursor.from, to: cursor.to, cursor, changed });
+    return this.#listeners.add({ from: cursor.from, to: cursor.to, cursor, changed, wantsRenewals });
   }
 
   /**

@@ -323,6 +323,7 @@ export class KvMachine implements Machine {
       deadlines.set(key, deadline);
     }
     deadlines.noteRenewal(key, position.major);
+    if (deadline > before) this.publish();
     return { kind: "renewed", deadline };
   }
 

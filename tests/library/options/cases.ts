@@ -1,5 +1,6 @@
 /** For each option, a check that fails if the option is ignored. */
 import { expect } from "bun:test";
+import { open } from "../../../mod.ts";
 import type { Entry, Job, Stall } from "../../../services/api.ts";
 import { lockPrefix } from "../../../services/kv/lock.ts";
 import { until } from "../../harness/until.ts";
@@ -157,6 +158,23 @@ const own: Record<string, Case> = {
       await s.cluster.node("replica").kv.put("z", "");
       await until("the watch reports a stall", () => stalls.length > 0);
     };
+  },
+  // Only a client has a connection, and this one needs a setting that breaks it.
+  async "kv.watch onReconnect"(s) {
+    await using client = await open(s.cluster.url("replica"), { quietMs: 200 });
+    const errors: Error[] = [];
+    const changes = client.kv.watch({ key: s.key }, { onReconnect: (error) => errors.push(error) });
+    for await (const _ of changes) if (errors.length > 0) break;
+    expect(errors).toMatchObject([{ code: "timeout" }]);
+  },
+  async "kv.watch renewals"(s) {
+    const { version: after } = await s.kv.increment(s.key, 1, { ttlMs: minuteMs });
+    await s.kv.renew(s.key, after, 2 * minuteMs);
+    expect(await s.call({ after, renewals: true })).toMatchObject({
+      kind: "renew",
+      key: s.key,
+      version: after,
+    });
   },
 
   async "log.create group"(s) {

@@ -151,6 +151,10 @@ export const dataSchemas = {
     oneOf: [
       object({ kind: one("put"), ...key, version: position, ...expiry, ...payload, ...more }),
       object({ kind: one("delete"), ...key, position, ...more }),
+      object(
+        { kind: one("renew"), ...key, version: position, expiresAtMs: number() },
+        "Only with `renewals`: the current expiry time of the entry with this version.",
+      ),
       caughtUp,
       object(
         { kind: one("stalled"), group: text(), forMs: number(), ...keyOrBytes },

@@ -1,6 +1,6 @@
 /** /v1/watch: the changes of keys as a stream. Waiting for one change of one key uses the same watch. */
 import { CarillonError } from "../../../../core/errors.ts";
-import type { Change, Kv, Watch, WatchRange } from "../../../../services/api.ts";
+import type { Change, Kv, Renewal, Watch, WatchRange } from "../../../../services/api.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
 import { kvOperations } from "../../../../services/operations/kv.ts";
 import { Feed } from "../../../../services/stream/feed.ts";
@@ -49,6 +49,7 @@ export const watchRoutes: Routes = {
         "10m",
       ),
       stalls: parameter.flag("Send `stalled` every second while the watch waits for an unavailable group."),
+      renewals: parameter.flag("Send `renew` when the TTL of an entry is extended."),
     },
     headers: parameter.lastEventId(),
     answers: {
@@ -67,12 +68,16 @@ interface WatchQuery {
   readonly limit?: number;
   readonly progress?: number;
   readonly stalls?: true;
+  readonly renewals?: true;
 }
+
+type WatchEvent = Change | Renewal;
 
 /** Endless, unless `limit` specifies the number of changes. */
 function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
   const { server, request, format, service: { kv } } = call;
-  const { limit = Infinity, progress: progressMs = null, stalls: reportsStalls, ...range } = call.given;
+  const { limit = Infinity, progress: progressMs = null, stalls: reportsStalls, renewals, ...range } =
+    call.given;
   const stalls = reportsStalls && new StallRelay();
   const resumed = resumedAfter(call, checkedMoment);
   const after = resumed === loadingId ? undefined : resumed;
@@ -82,7 +87,8 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
   let last = after;
   let left = limit;
   let isDone = false;
-  const encode = (change: Change): Uint8Array => {
+  const encode = (change: WatchEvent): Uint8Array => {
+    if (change.kind === "renew") return streamItem(format, changeData(format, change), change.kind, null);
     if (change.kind === "caught-up") isResumable = true;
     else left--;
     // A client that resumed after the first of several changes at one position would miss the others.
@@ -91,17 +97,17 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
     last = id ?? last;
     isDone = left <= 0 && isLast;
     const item = (): Uint8Array => streamItem(format, changeData(format, change), change.kind, id);
-    // An item with an id has the key's last change at that position, whichever range is watched.
-    if (server.changes.users < 2 || id === null || change.kind === "caught-up") return item();
+    // An item with an id has the key's last change at that position, whichever range is watched. Renewals change its expiry time.
+    if (server.changes.users < 2 || renewals || id === null || change.kind === "caught-up") return item();
     const { keyBytes } = change.kind === "put" ? change.entry : change;
     return server.changes.get(`${id} ${binaryString(keyBytes)}`, format, item);
   };
   // A piece costs more than a small change does, so it has all changes that are ready.
-  const pieceOf = (first: Change, changes: Watch): Uint8Array => {
+  const pieceOf = (first: WatchEvent, changes: Watch<WatchEvent>): Uint8Array => {
     const items = [encode(first)];
     let bytes = items[0]!.byteLength;
     while (changes instanceof Feed && !isDone && bytes < pieceBytesMax) {
-      const change: Change | null = changes.poll();
+      const change: WatchEvent | null = changes.poll();
       if (change === null) break;
       items.push(encode(change));
       bytes += items.at(-1)!.byteLength;
@@ -127,8 +133,9 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
         signal,
         ...after !== undefined && { after },
         ...stalls && { onStalled: stalls.onStalled },
+        ...renewals && { renewals },
       };
-      const changes = kv.watch(range, traced(request, options));
+      const changes: Watch<WatchEvent> = kv.watch(range, traced(request, options));
       const events = progressMs === null ? changes : withProgress(server.access.clock, changes, progressMs);
       server.changes.users++;
       try {
@@ -145,7 +152,7 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
   });
 }
 
-async function* withProgress(clock: Timers, changes: Watch, everyMs: number): AsyncGenerator<Change> {
+async function* withProgress<T>(clock: Timers, changes: Watch<T>, everyMs: number): AsyncGenerator<T> {
   const stop = every(clock, everyMs, () => changes.requestProgress());
   try {
     yield* changes;
