@@ -40,6 +40,7 @@ const subjects: readonly Subject[] = [
     "edge/runtime.ts",
   ]),
   subjectOf("Keys, watches and locks", "keys", ["services/api/kv.ts", "services/api/revert.ts"]),
+  subjectOf("Mirrors", "mirrors", ["mirror.ts", "edge/mirror/api.ts"]),
   subjectOf("Transactions", "transactions", ["services/api/txn.ts"]),
   subjectOf("Logs and queues", "logs", ["services/api/log.ts", "services/api/queue.ts"]),
   subjectOf("Administration and status", "admin", [

@@ -78,7 +78,7 @@ describe("the package", () => {
         readFileSync(join(user.path, "node_modules/@carillon/carillon/dist/package", file), "utf8")
           .match(/(?<=^\/\/ )\S+\.ts$/gm) ?? []
       );
-    expect(sourcesOf("./mirror.js")).toContain("core/errors.ts");
+    expect(sourcesOf("./mirror.js")).toContain("edge/mirror/mirror.ts");
     expect(sourcesOf("./client.js").filter((path) => path.startsWith("edge/mirror/"))).toEqual([]);
   });
 
@@ -96,6 +96,28 @@ describe("the package", () => {
       expect(await user.must(...command, "node_modules/.bin/carillon", "version")).toContain(`(${name} `);
     });
   }
+
+  test("runs a mirror, embedded and through the client, on all three runtimes", async () => {
+    user.write(
+      "mirrors.js",
+      `import { open } from "@carillon/carillon";
+      import { mirror } from "@carillon/carillon/mirror";
+      const node = await open({ http: { host: "127.0.0.1", port: 0 } });
+      for (const carillon of [await open(node.url), node]) {
+        const map = new Map();
+        const copy = mirror(carillon, { prefix: "a/" }, map);
+        await copy.ready;
+        await carillon.kv.increment("a/count");
+        await copy.sync();
+        console.log(map.get("a/count").text());
+        await copy.close();
+        await carillon.close();
+      }`,
+    );
+    for (const command of [["node"], [bun], [deno, "run", "-A"]]) {
+      expect(await user.run(...command, "mirrors.js")).toEqual({ code: 0, stdout: "1\n2\n", stderr: "" });
+    }
+  });
 
   test("has one CarillonError, whichever entry a program imports", async () => {
     user.write(

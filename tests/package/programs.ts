@@ -18,10 +18,12 @@ export const module: string = JSON.stringify({ type: "module", private: true });
 export const uses: string = `${example}
 import * as client from "@carillon/carillon/client";
 import { fetchHandler, nodeHandler } from "@carillon/carillon/server";
+import { mirror } from "@carillon/carillon/mirror";
 await using remote = await client.open("http://localhost:4100");
 export const handle: (request: Request) => Promise<Response> = fetchHandler(remote, { path: "/data", hosts: [] });
 export const listen = nodeHandler(carillon);
 export const same: client.Carillon = carillon;
+export const copy = mirror(remote, { prefix: "user/" }, new Map<string, client.Entry>());
 // @ts-expect-error A key is not a number, which shows that these types are checked.
 await remote.kv.get(5);
 `;

@@ -6,7 +6,13 @@ import { edgeOrder, importCycles, localServices, mutualFolders } from "./structu
 import { ports, sleeps, suites } from "./testing.ts";
 
 /** All that a library on top of Carillon may import. It then works alike embedded and in a browser. */
-const publicInterface = ["services/api", "core/errors.ts", "core/mark.ts", "edge/util/timer.ts"];
+const publicInterface = [
+  "services/api",
+  "core/errors.ts",
+  "core/mark.ts",
+  "edge/util/timer.ts",
+  "edge/util/warnings.ts",
+];
 
 /**
  * What may be imported by files under a path; the first row that fits a file is its row.
@@ -16,7 +22,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
   ["mod.ts", ["core/", "services/", "edge/", "client.ts", "server.ts"]],
   ["client.ts", ["core/", "services/", "edge/"]],
   ["server.ts", ["core/", "services/", "edge/"]],
-  ["mirror.ts", ["core/errors.ts", "edge/mirror/"]],
+  ["mirror.ts", ["edge/mirror/", "edge/requests/platform.ts", ...publicInterface]],
   ["build.ts", ["edge/", "tools/"]],
   ["tools/entries.ts", ["deno.json"]],
   ["tools/", ["tools/", "edge/", "tests/harness/", "tests/proxy/", "tests/console/", "#runtime"]],

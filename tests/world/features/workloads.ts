@@ -13,6 +13,7 @@ const kinds: readonly Feature[] = [
   workload("write-once", 0.1, [1, 1]),
   workload("lists", 0.12, [1, 2]),
   workload("watches", 0.35, [1, 2], { needs: ["registers"] }),
+  workload("sinks", 0.08, [2, 3], { ...timed, favours: ["key-moves", "short-history"] }),
   workload("messages", 0.15, [1, 3]),
   workload("transfers", 0.3, [3, 6], timed),
   workload("counts", 0.12, [1, 3], timed),

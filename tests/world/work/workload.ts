@@ -33,6 +33,7 @@ import { RelaxedReads } from "./relaxed_reads.ts";
 import { CatalogUsers } from "./catalog.ts";
 import { Restores } from "./restores.ts";
 import { Sequences } from "./sequences.ts";
+import { Sinks } from "./sinks.ts";
 import { Survivals } from "./survivals.ts";
 import { Tenants } from "./tenants.ts";
 import { Transfers } from "./transfers.ts";
@@ -70,6 +71,7 @@ const kinds = {
   "restore": (kit: Kit): Users => new Restores(kit),
   "survivals": (kit: Kit): Users => new Survivals(kit),
   "mirrors": (kit: Kit): Users => new Mirrors(kit),
+  "sinks": (kit: Kit): Users => new Sinks(kit),
   "full-restore": (kit: Kit): Users => new FullRestore(kit),
   "etcd": (kit: Kit): Users => new Adapter(kit, "etcd"),
   "deno-kv": (kit: Kit): Users => new Adapter(kit, "deno"),
