@@ -136,6 +136,7 @@ export type {
   Moment,
   Multicasted,
   Page,
+  PutOptions,
   RangeDeleted,
   ReadOptions,
   Refused,

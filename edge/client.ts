@@ -38,7 +38,7 @@ import { appendToSeveral, ClientLog, listLogs } from "./client/log.ts";
 import { callOf, send } from "./client/request.ts";
 import { parseToken, type TokenFunction } from "./client/token.ts";
 import { Transport } from "./client/transport.ts";
-import { RemoteTransaction } from "./client/txn.ts";
+import { RemoteTransaction, takeSnapshot } from "./client/txn.ts";
 import { type Calls, TrackedSession } from "./library/sessions.ts";
 import { validated } from "./library/validated_admin.ts";
 import { globalPlatform, isFetchWrapped } from "./requests/platform.ts";
@@ -147,6 +147,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin {
       callers: transport,
       kv: clientKv(transport),
       txn: () => new RemoteTransaction(transport),
+      snapshot: (...args) => takeSnapshot(transport, ...args),
       log: (name) => new ClientLog(transport, name),
       logs: (options = {}) => listLogs(transport, options),
       append: (logs, values, options = {}) =>

@@ -25,6 +25,7 @@ import type { Move } from "./machines/kv/moves.ts";
 import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./limits.ts";
 import { CatalogMove } from "./log/catalog_move.ts";
 import { linearizablePosition } from "./dispatch/gather/reads.ts";
+import { type TakeSnapshot, takeSnapshot } from "./dispatch/gather/snapshot.ts";
 import type { History } from "./machines/kv/history.ts";
 import type { KeyRange } from "./machines/keys.ts";
 import { LogMover } from "./move/logs/mover.ts";
@@ -106,6 +107,8 @@ export interface Services
     ranges: readonly KeyRange[],
     options?: CallOptions & { readonly candidate?: string },
   ): Promise<string | null>;
+  /** For `transact` and the HTTP API. */
+  readonly snapshot: TakeSnapshot;
   /** Call when the topology has changed: there may be new groups, and keys may have moved. */
   remap(): void;
   /** Closes the replicas of groups that this node no longer replicates, except `kept`. Returns false if there are none. */
@@ -320,6 +323,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     ...dispatched(applications),
     deliveries: (groups, options) => deliveries(context, groups, options),
     linearizablePosition: (ranges, options) => linearizablePosition(applications, ranges, options),
+    snapshot: (request, options) => takeSnapshot(applications, request, options),
     commands: (groups, options) => commands(context, groups, options),
     backup: (options) => takeBackup(applications, options),
     applyRetention: (now, coordinatorOf) => applyRetention(context, coordinatorOf, now),

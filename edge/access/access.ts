@@ -39,7 +39,7 @@ export interface AccessOptions extends NodeFigures {
   readonly platform: Platform;
   readonly carillon:
     & Pick<Carillon, "kv" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
-    & Pick<Services, "commit" | "commands" | "linearizablePosition" | "backup">
+    & Pick<Services, "commit" | "commands" | "linearizablePosition" | "snapshot" | "backup">
     & Partial<Pick<Services, "supports" | "rangeSizes" | "restoreGate" | "forRestore">>;
   /** The furthest position that any replica of this node has applied. */
   readonly position: () => Version;

@@ -154,6 +154,14 @@ export class GuardedService implements Service {
     );
   }
 
+  snapshot(...args: ArgsOf<Service, "snapshot">): ResultOf<Service, "snapshot"> {
+    return this.#pipeline.call(
+      () => toReadRanges([...args[0].ranges, ...args[0].optional]),
+      [],
+      (backend) => backend.snapshot(...args),
+    );
+  }
+
   backup(...args: ArgsOf<Service, "backup">): ResultOf<Service, "backup"> {
     return this.#pipeline.call(() => toBackUp, [], (backend) => backend.backup(...args));
   }

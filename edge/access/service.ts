@@ -23,7 +23,7 @@ export interface Service extends ServiceCalls {
 export interface ServiceCalls
   extends
     Pick<Carillon, "logs" | "append" | "multicast" | "deliveries" | "status">,
-    Pick<Services, "commands" | "linearizablePosition"> {
+    Pick<Services, "commands" | "linearizablePosition" | "snapshot"> {
   backup(options?: BackupOptions): Promise<BackupFile>;
   /** This node's figures, for metrics. */
   telemetry(): Promise<Telemetry>;

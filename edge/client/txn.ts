@@ -1,18 +1,21 @@
 /** Transactions over HTTP. They are validated like embedded ones, before anything is sent. */
 import { CarillonError } from "../../core/errors.ts";
 import { formatPosition, type Position } from "../../core/position.ts";
-import type { IdempotentOptions, TxnOutcome, TxnResult } from "../../services/api.ts";
+import type { CallOptions, IdempotentOptions, TxnOutcome, TxnResult } from "../../services/api.ts";
+import type { SnapshotRequest, TakenSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { widestServiceLimits } from "../../services/limits.ts";
+import { binaryString } from "../../services/memory/bytes.ts";
 import type { Content } from "../../services/memory/content.ts";
-import { namedKey } from "../../services/memory/text.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
-import { isCheck, reads, type Step, Steps, writes } from "../../services/txn/steps.ts";
+import { isCheck, rangeOf, reads, type Step, Steps, writes } from "../../services/txn/steps.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
+import { boundsData, keyed } from "../formats/bounds.ts";
 import { batchItem } from "./batch_item.ts";
 import {
   asDocument,
   countedIn,
   type Document,
+  documentIn,
   documentOf,
   documentsOf,
   entryOfDocument,
@@ -23,7 +26,7 @@ import {
   textOf,
 } from "./items.ts";
 import { laneOf, laneOfAll, laneOfLog } from "./lanes.ts";
-import { callOf, writeOf } from "./request.ts";
+import { callOf, jsonBody, writeOf } from "./request.ts";
 import type { Transport } from "./transport.ts";
 
 export class RemoteTransaction extends Steps {
@@ -63,6 +66,27 @@ export class RemoteTransaction extends Steps {
   }
 }
 
+export async function takeSnapshot(
+  transport: Transport,
+  { ranges, optional }: SnapshotRequest,
+  options: CallOptions = {},
+): Promise<TakenSnapshot> {
+  const body = jsonBody({ ranges: ranges.map(boundsData), optional: optional.map(boundsData) });
+  const call = {
+    method: "POST",
+    path: "/v1/snapshot",
+    onlyReads: true,
+    ...body,
+    ...callOf(options),
+  } as const;
+  const document = documentIn(await transport.callNow(call));
+  const bound = (range: Document, name: string): string =>
+    binaryString(keyIn({ key: range[name] ?? "", key64: range[`${name}64`] }).keyBytes);
+  const included = documentsOf(document, "included")
+    .map((range) => ({ from: bound(range, "start"), to: bound(range, "end") || null }));
+  return { position: textOf(document, "position"), included };
+}
+
 function resultOf(operations: readonly Step[], document: Document): TxnResult {
   const [ok, position, replayed] = [
     document.ok !== false,
@@ -98,11 +122,14 @@ function stepData(step: Step, contentData: ContentData): Document {
         ...keyed("put", step.key),
         ...contentData(step.content),
         ...ttlData(step),
+        ...step.keepTtl && { keepTtl: true },
       };
     case "unchanged":
-      return { range: boundsData(step), since: formatPosition(step.since), ...unrenewedData(step) };
+      return { range: boundsData(rangeOf(step)), since: formatPosition(step.since), ...unrenewedData(step) };
     case "erase":
-      return { deleteRange: step.key === "" && step.to === null ? { everything: true } : boundsData(step) };
+      return {
+        deleteRange: step.key === "" && step.to === null ? { everything: true } : boundsData(rangeOf(step)),
+      };
     case "add":
       return {
         ...keyed("add", step.key),
@@ -129,22 +156,12 @@ function stepData(step: Step, contentData: ContentData): Document {
   }
 }
 
-function boundsData({ key, to }: { readonly key: string; readonly to: string | null }): Document {
-  return { ...keyed("start", key), ...to !== null && keyed("end", to) };
-}
-
 function unrenewedData({ unrenewedSince }: { readonly unrenewedSince?: Position }): Document {
   return unrenewedSince === undefined ? {} : { unrenewedSince: formatPosition(unrenewedSince) };
 }
 
 function ttlData({ micros }: { readonly micros: number }): Document {
   return micros === 0 ? {} : { ttl: micros / 1_000_000 };
-}
-
-/** A key that is not UTF-8 is sent as base64url. */
-function keyed(name: string, binary: string): Document {
-  const named = namedKey(binary);
-  return "key" in named ? { [name]: named.key } : { [`${name}64`]: named.key64 };
 }
 
 function failedIn(document: Document): { readonly check: number; readonly version: string | null } {

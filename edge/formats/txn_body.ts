@@ -38,16 +38,25 @@ export function valueCheckAdvice(
 
 export function txnOfJson(body: Uint8Array): ParsedTxn {
   const object = objectOf(body, ["checks", "ops"]);
-  const listOf = (field: string, what: string): Item[] => {
-    const part = object.part(field);
-    if (part === undefined) return [];
-    if (!isArray(object.json, part)) return refuseField(field, "a list");
-    return Array.from(
-      spansOf(object.json, part),
-      (one, index) => jsonItem(object.json, one, `${what} ${index}`, ranges),
-    );
-  };
-  return stepsOf(listOf("checks", "check"), listOf("ops", "operation"));
+  return stepsOf(itemsIn(object, "checks", "check"), itemsIn(object, "ops", "operation"));
+}
+
+/** The body of a request for a snapshot, whose ranges are those of a transaction. */
+export function snapshotOfJson(body: Uint8Array): Readonly<Record<"ranges" | "optional", KeyBounds[]>> {
+  const object = objectOf(body, ["ranges", "optional"]);
+  const boundsIn = (field: string, what: string): KeyBounds[] =>
+    itemsIn(object, field, what).map((item) => item.bounds());
+  return { ranges: boundsIn("ranges", "item"), optional: boundsIn("optional", "optional item") };
+}
+
+function itemsIn(object: ReturnType<typeof objectOf>, field: string, what: string): Item[] {
+  const part = object.part(field);
+  if (part === undefined) return [];
+  if (!isArray(object.json, part)) return refuseField(field, "a list");
+  return Array.from(
+    spansOf(object.json, part),
+    (one, index) => jsonItem(object.json, one, `${what} ${index}`, ranges),
+  );
 }
 
 export function txnOfCbor(body: Uint8Array): ParsedTxn {
@@ -105,9 +114,9 @@ interface Verb {
 
 const verbs: Readonly<Record<string, Verb>> = {
   put: {
-    fields: ["ttl"],
+    fields: ["ttl", "keepTtl"],
     hasValue: true,
-    add: (txn, key, item) => txn.put(key, item.value(), item.ttl()),
+    add: (txn, key, item) => txn.put(key, item.value(), { ...item.ttl(), keepTtl: item.flag("keepTtl") }),
   },
   delete: { fields: [], add: (txn, key) => txn.delete(key) },
   deleteRange: {
@@ -261,12 +270,16 @@ class Item {
     if (!isPlain(given) || given instanceof JsonNumber) {
       return this.#refuse(name, 'a range such as {"prefix":"a/"}');
     }
-    const range = given instanceof Item ? given : new Item(this.what, given, []);
+    return (given instanceof Item ? given : new Item(this.what, given, [])).bounds(flags);
+  }
+
+  /** This item as a range. */
+  bounds(flags: readonly string[] = []): KeyBounds {
     const bounds = ["prefix", "start", "end"] as const;
-    const flag = flags.find((flag) => range.get(flag) === true);
+    const flag = flags.find((flag) => this.get(flag) === true);
     const known = flag === undefined ? bounds.flatMap((bound) => [bound, `${bound}64`]) : [flag];
-    const unknown = range.names.find((field) => !known.includes(field));
-    if (unknown === undefined) return flag === undefined ? range.keys(bounds) : { [flag]: true };
+    const unknown = this.names.find((field) => !known.includes(field));
+    if (unknown === undefined) return flag === undefined ? this.keys(bounds) : { [flag]: true };
     throw badRequest(
       `Cannot use field ${quote(unknown)} in the range of ${this.what}: it may have ${known.join(", ")}`,
       { field: unknown },
@@ -278,6 +291,11 @@ class Item {
     if (value === undefined && !this.has(name)) return undefined;
     if (value instanceof JsonNumber) return Number(value.text);
     return typeof value === "number" ? value : this.#refuse(name, "a number");
+  }
+
+  flag(name: string): boolean {
+    const value = this.has(name) ? this.get(name) : false;
+    return typeof value === "boolean" ? value : this.#refuse(name, "true or false");
   }
 
   /** Milliseconds, from a number of seconds or a text such as "10m". */
@@ -356,13 +374,13 @@ class JsonNumber {
   }
 }
 
-/** Text, a number, true or null. Any other value is undefined, since only the field `json` accepts it. */
+/** Text, a number, a boolean or null. Any other value is undefined, since only the field `json` accepts it. */
 function scalarAt(json: Uint8Array, part: Span): unknown {
   const text = textAt(json, part);
   // No valid number is longer.
   if (text !== null || part.to - part.from > 64) return text ?? undefined;
   const word = String.fromCharCode(...json.subarray(part.from, part.to));
-  if (word === "true") return true;
+  if (word === "true" || word === "false") return word === "true";
   return word === "null" ? null : /^[-0-9]/.test(word) ? new JsonNumber(word) : undefined;
 }
 

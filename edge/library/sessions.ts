@@ -6,6 +6,7 @@ import { formatPosition, start } from "../../core/position.ts";
 import type * as api from "../../services/api.ts";
 import { parseAfter } from "../../services/call/parse.ts";
 import type { Pausing } from "../../services/call/rate_pacer.ts";
+import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { list } from "../../services/kv/list.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
@@ -17,6 +18,7 @@ import { transact } from "./transact.ts";
 
 /** What a session passes its calls to. */
 export interface Calls extends Omit<api.Session, "transact" | "sessionToken"> {
+  readonly snapshot: TakeSnapshot;
   readonly callers?: Callers & Pausing;
 }
 
@@ -73,7 +75,9 @@ export class TrackedSession implements api.Session {
   }
 
   transact<T>(body: (tx: api.Transaction) => T | Promise<T>, options?: api.CallOptions): Promise<T> {
-    return transact(this, this.#platform, body, options);
+    // Reads at a position do not advance the session, so the snapshot does.
+    const snapshot: TakeSnapshot = (...args) => this.#calls.snapshot(...args).then(this.#state.observe);
+    return transact({ kv: this.kv, txn: () => this.txn(), snapshot }, this.#platform, body, options);
   }
 
   logs(...args: Parameters<Calls["logs"]>): ReturnType<Calls["logs"]> {

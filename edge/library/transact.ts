@@ -6,11 +6,11 @@ import { withOutcome } from "../../services/call/effects.ts";
 import { refuseIdempotencyKey } from "../../services/call/idempotency.ts";
 import { parseCount } from "../../services/call/parse.ts";
 import { RatePacer } from "../../services/call/rate_pacer.ts";
+import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { defaultServiceLimits as limits } from "../../services/limits.ts";
 import {
   type KeyRange,
-  overlap,
   parseBound,
   parseBounds,
   parseErased,
@@ -22,8 +22,12 @@ import { binaryText } from "../../services/memory/text.ts";
 import { type Platform, randomFraction, randomId, type Timers } from "../util/timer.ts";
 import { warnOnce } from "../util/warnings.ts";
 import { continuations, Nesting, Read } from "./transact_misuse.ts";
+import { covers, ReadSet, type Snapshot } from "./transact_snapshots.ts";
+import { type AddTo, entryAfter, Writes } from "./transact_writes.ts";
 
-type Store = Pick<api.Session, "kv" | "txn">;
+interface Store extends Pick<api.Session, "kv" | "txn"> {
+  readonly snapshot: TakeSnapshot;
+}
 
 interface Check {
   readonly name: string;
@@ -60,7 +64,8 @@ export async function transact<T>(
   const nesting = new Nesting();
   try {
     return await retrying(
-      () => new Run(store, deadline, nesting),
+      store,
+      (snapshot) => new Run(store, platform.clock, deadline, nesting, snapshot),
       platform,
       deadline,
       (tx) => nesting.run(() => body(tx)),
@@ -71,16 +76,19 @@ export async function transact<T>(
 }
 
 async function retrying<T>(
-  newRun: () => Run,
+  store: Store,
+  newRun: (snapshot: Snapshot | null) => Run,
   platform: Platform,
   deadline: Deadline,
   body: (tx: api.Transaction) => Promise<T>,
 ): Promise<T> {
   const { clock } = platform;
-  deadline.checkSignal();
+  const readSet = new ReadSet();
+  let snapshot: Snapshot | null = null;
   for (let tries = 1;; tries++) {
+    deadline.checkSignal();
     const beganAt = clock.mono();
-    const run = newRun();
+    const run = newRun(snapshot);
     let result: { readonly value: T } | { readonly thrown: unknown };
     try {
       result = { value: await body(run) };
@@ -98,20 +106,30 @@ async function retrying<T>(
     // Rivals collide for about as long as a run takes, which is 1 ms in one region and 300 ms between several.
     const windowMs = Math.min(pauseMsMax, Math.max(1, clock.mono() - beganAt) * 2 ** (tries - 1));
     if (!await deadline.pause(windowMs * randomFraction(platform))) throw deadline.gaveUp(tries, conflict);
+    // A commit needs the current state, so a snapshot helps only a run that commits nothing.
+    snapshot = "value" in result && !run.isReadOnly ? null : await readSet.snapshotAfter(
+      run.ranges,
+      (request) => deadline.paced(() => store.snapshot(request, deadline.forCommit())),
+    );
   }
 }
 
 /** One run of the function. Its methods that end it resolve to what has changed since it was read, or null. */
 class Run implements api.Transaction {
+  /** What it has asked to read. */
+  readonly ranges: KeyRange[] = [];
   readonly #store: Store;
+  readonly #clock: Timers;
   readonly #deadline: Deadline;
+  readonly #snapshot: Snapshot | null;
+  /** Whether some read was not served from the snapshot. */
+  #hasReadCurrent = false;
   readonly #entries = new Map<string, Promise<api.Entry | null>>();
   readonly #nesting: Nesting;
   readonly #checks: Check[] = [];
   /** The reads in progress, each with a promise of its end. */
   readonly #pending = new Map<Read<unknown>, Promise<unknown>>();
-  readonly #writes: ((txn: api.Txn) => void)[] = [];
-  readonly #written: KeyRange[] = [];
+  readonly #writes = new Writes();
   /** Never committed. It makes an invalid write throw where the function makes it. */
   readonly #trial: api.Txn;
   readonly #failedReads = new Set<unknown>();
@@ -121,11 +139,17 @@ class Run implements api.Transaction {
   #state: "running" | "returned" | "unfinished" | "over" = "running";
   #checksRenewals = true;
 
-  constructor(store: Store, deadline: Deadline, nesting: Nesting) {
+  constructor(store: Store, clock: Timers, deadline: Deadline, nesting: Nesting, snapshot: Snapshot | null) {
+    this.#clock = clock;
+    this.#snapshot = snapshot;
     this.#nesting = nesting;
     this.#store = store;
     this.#deadline = deadline;
     this.#trial = store.txn();
+  }
+
+  get isReadOnly(): boolean {
+    return this.#writes.isEmpty;
   }
 
   get(key: api.Key): Promise<api.Entry | null> {
@@ -133,17 +157,21 @@ class Run implements api.Transaction {
   }
 
   async #get(key: api.Key): Promise<api.Entry | null> {
-    const range = rangeOfKey(key);
-    this.#checkReadable(range);
-    const { from: binary } = range;
-    if (!this.#entries.has(binary)) this.#entries.set(binary, this.#load(binary));
-    return await this.#entries.get(binary)!;
+    const binary = binaryOf(key);
+    this.#checkOpen();
+    // Writes that follow this call must not change its result.
+    const write = this.#writes.of(binary);
+    const needsStored = write === undefined || write.keepTtl;
+    if (needsStored && !this.#entries.has(binary)) this.#entries.set(binary, this.#load(binary));
+    const stored = needsStored ? await this.#entries.get(binary)! : null;
+    return write === undefined ? stored : entryAfter(binary, write, stored, { nowMs: this.#clock.unixMs() });
   }
 
   async #load(binary: string): Promise<api.Entry | null> {
     const key = binaryBytes(binary);
-    const { entry, position } = await this.#read((options) =>
-      this.#store.kv.read(key, { ...options, ...current })
+    const { entry, position } = await this.#readRange(
+      { from: binary, to: `${binary}\0` },
+      (state) => this.#read((options) => this.#store.kv.read(key, { ...options, ...state })),
     );
     const check: Check = { name: quoted(binary), addTo: (txn, options) => txn.check(key, entry, options) };
     this.#addCheck(check, entry === null ? [] : [entry], position);
@@ -159,26 +187,62 @@ class Run implements api.Transaction {
   }
 
   async #scan(wanted: api.TransactionScan): Promise<api.Entry[]> {
-    let range = parseBounds(wanted, limits);
-    this.#checkReadable(range);
+    const range = parseBounds(wanted, limits);
+    this.#checkOpen();
     const { reverse = false, keysOnly = false } = wanted;
     const limit = parseCount(wanted.limit, Infinity, Infinity, "limit");
-    const name = `the range from ${quoted(range.from)}`;
-    const entries: api.Entry[] = [];
-    const next = async (state: api.ScanOptions): Promise<api.Page> => {
-      const scan = { ...boundsOf(range), reverse, keysOnly, ...state };
-      const some = Math.min(limit - entries.length, limits.pageItemsMax);
-      const page = await this.#read((options) => this.#store.kv.scan({ ...options, ...scan, limit: some }));
-      entries.push(...page.entries);
-      return page;
-    };
-    let { cursor, position } = await next(current);
-    try {
-      while (cursor !== null && entries.length < limit) ({ cursor } = await next({ cursor, at: position }));
-    } catch (error) {
-      if (error instanceof CarillonError && error.code === "compacted") this.#lost = name;
-      throw error;
+    const [writes, parts] = [this.#writes.within(range), this.#writes.remainsOf(range)];
+    // Each own deletion may hide one stored entry.
+    const needed = limit + [...writes.values()].filter(({ value }) => value === null).length;
+    let stored: api.Entry[] = [];
+    for (const part of reverse ? parts.reverse() : parts) {
+      const left = needed - stored.length;
+      if (left > 0) stored = stored.concat(await this.#scanStored(part, left, { reverse, keysOnly }));
     }
+    if (writes.size === 0) return stored;
+    const byKey = new Map(stored.map((entry) => [binaryString(entry.keyBytes), entry]));
+    const keys = [...new Set([...byKey.keys(), ...writes.keys()])]
+      .filter((key) => writes.get(key)?.value !== null).sort();
+    const shown = { nowMs: this.#clock.unixMs(), keysOnly };
+    return (reverse ? keys.reverse() : keys).slice(0, limit).map((key) => {
+      const [write, entry = null] = [writes.get(key), byKey.get(key)];
+      return (write === undefined ? entry : entryAfter(key, write, entry, shown))!;
+    });
+  }
+
+  async #scanStored(
+    range: KeyRange,
+    limit: number,
+    { reverse, keysOnly }: { readonly reverse: boolean; readonly keysOnly: boolean },
+  ): Promise<api.Entry[]> {
+    const name = `the range from ${quoted(range.from)}`;
+    const scan = { ...boundsOf(range), reverse, keysOnly };
+    const next = (state: api.ScanOptions, left: number): Promise<api.Page> => {
+      const some = Math.min(left, limits.pageItemsMax);
+      return this.#read((options) => this.#store.kv.scan({ ...options, ...scan, ...state, limit: some }));
+    };
+    const { entries, position } = await this.#readRange(range, async (state) => {
+      let page = await next(state, limit);
+      const entries = [...page.entries];
+      const hasMore = (): boolean => page.cursor !== null && entries.length < limit;
+      // The position of a page is linearizable only for that page's keys.
+      const whole = state === current && hasMore() ? await this.#positionOf(range) : null;
+      const position = whole ?? page.position;
+      if (whole !== null) entries.length = 0;
+      try {
+        for (let isFirst = whole !== null; isFirst || hasMore(); isFirst = false) {
+          page = await next(
+            { at: position, ...!isFirst && { cursor: page.cursor! } },
+            limit - entries.length,
+          );
+          entries.push(...page.entries);
+        }
+      } catch (error) {
+        if (state === current && hasCode(error, "compacted")) this.#lost = name;
+        throw error;
+      }
+      return { entries, position };
+    });
     // The keys beyond the limit have no effect on the result.
     if (entries.length === limit) {
       const last = binaryString(entries.at(-1)!.keyBytes);
@@ -193,36 +257,61 @@ class Run implements api.Transaction {
     return entries;
   }
 
-  put(...args: Parameters<api.Transaction["put"]>): void {
-    this.#write(rangeOfKey(args[0]), (txn) => txn.put(...args));
+  /** Null if snapshots are refused: by an earlier release, the merge `rr`, or a proxy. */
+  #positionOf(range: KeyRange): Promise<api.Version | null> {
+    return this.#read((options) => this.#store.snapshot({ ranges: [range], optional: [] }, options))
+      .then(({ position }) => position, (error: unknown) => {
+        if (error instanceof CarillonError && (!error.retryable || error.code === "joining")) return null;
+        throw error;
+      });
+  }
+
+  /** Reads from the snapshot if that covers the range and is still retained, and otherwise the current state. */
+  async #readRange<T>(range: KeyRange, read: (state: api.KvReadOptions) => Promise<T>): Promise<T> {
+    this.ranges.push(range);
+    const snapshot = this.#snapshot;
+    if (snapshot !== null && covers(snapshot.ranges, range)) {
+      try {
+        return await read({ at: snapshot.position });
+      } catch (error) {
+        if (!hasCode(error, "compacted", "behind")) throw error;
+      }
+    }
+    this.#hasReadCurrent = true;
+    return await read(current);
+  }
+
+  put(key: api.Key, value: api.Value, options?: api.PutOptions): void {
+    this.#writes.put(this.#tryOn(key, (txn) => txn.put(key, value, options)), value, options ?? {});
   }
 
   delete(key: api.Key): void {
-    this.#write(rangeOfKey(key), (txn) => txn.delete(key));
+    this.#writes.delete(this.#tryOn(key, (txn) => txn.delete(key)));
+  }
+
+  increment(...[key, by, options]: Parameters<api.Transaction["increment"]>): void {
+    this.#writes.increment(this.#tryOn(key, (txn) => txn.increment(key, by, options)), by, options?.ttlMs);
   }
 
   deleteRange(range: api.DeletedRange): void {
-    this.#write(parseErased(range, limits), (txn) => txn.deleteRange(range));
+    this.#writes.deleteRange(parseErased(range, limits), this.#try((txn) => txn.deleteRange(range)));
   }
 
   add(...args: Parameters<api.Transaction["add"]>): void {
-    this.#write(addedRange(parseBound(args[0], limits.keyBytesMax)), (txn) => txn.add(...args));
-  }
-
-  increment(...args: Parameters<api.Transaction["increment"]>): void {
-    this.#write(rangeOfKey(args[0]), (txn) => txn.increment(...args));
+    const added = addedRange(parseBound(args[0], limits.keyBytesMax));
+    this.#writes.other({ added, addTo: this.#try((txn) => txn.add(...args)) });
   }
 
   append(log: string, value: api.Value): void {
-    this.#write(null, (txn) => txn.append(log, value));
+    this.#writes.other({ addTo: this.#try((txn) => txn.append(log, value)) });
   }
 
   async commit(idempotencyKey: string): Promise<string | null> {
     await this.#finish();
-    if (this.#writes.length === 0 || this.#lost !== null) return await this.#validate();
+    if (this.isReadOnly || this.#lost !== null) return await this.#validate();
     for (let isDoubtful = false;;) {
       try {
-        const conflict = await this.#send(this.#writes, { idempotencyKey });
+        const conflict = await this.#send(this.#writes.addTo, { idempotencyKey });
         if (conflict === null) this.#nesting.noteCommit();
         return conflict;
       } catch (error) {
@@ -253,7 +342,7 @@ class Run implements api.Transaction {
     // A read that was started in advance, and then not needed, is no mistake.
     const awaited = pending.filter(([read]) => read.isAwaited).map(([, end]) => end);
     // Without writes there is no half to commit, so the loser of a race may end. Its code must not use `tx` again.
-    const isReadOnly = this.#writes.length === 0;
+    const { isReadOnly } = this;
     if (isReadOnly && awaited.length > 0) {
       warnOnce(
         "a function of transact has returned while its code waits for a read; that code can no longer use tx",
@@ -271,13 +360,13 @@ class Run implements api.Transaction {
   }
 
   async #send(
-    writes: readonly ((txn: api.Txn) => void)[],
+    addWrites: AddTo,
     options: api.IdempotentOptions,
   ): Promise<string | null> {
     const txn = this.#store.txn();
     const checksRenewals = this.#checksRenewals && this.#checks.some((check) => "unrenewedSince" in check);
     for (const check of this.#checks) check.addTo(txn, checksRenewals ? check : {});
-    for (const addTo of writes) addTo(txn);
+    addWrites(txn);
     try {
       const result = await txn.commit({ ...this.#deadline.forCommit(), ...options });
       return result.ok ? null : this.#checks[result.failed[0]!.check]!.name;
@@ -285,14 +374,14 @@ class Run implements api.Transaction {
       if (!checksRenewals || !isFromEarlierRelease(error)) throw error;
       warnOnce("transact cannot detect a concurrent renewal of a TTL until all nodes run 0.3.0 or later");
       this.#checksRenewals = false;
-      return await this.#send(writes, options);
+      return await this.#send(addWrites, options);
     }
   }
 
   async #validate(): Promise<string | null> {
-    // One linearizable read is a transaction already.
-    if (this.#checks.length < 2 || this.#lost !== null) return this.#lost;
-    return await this.#deadline.paced(() => this.#send([], {})).catch((error: unknown) => {
+    // One linearizable read is a transaction already, and so are all reads of one snapshot.
+    if (this.#checks.length < 2 || !this.#hasReadCurrent || this.#lost !== null) return this.#lost;
+    return await this.#deadline.paced(() => this.#send(() => {}, {})).catch((error: unknown) => {
       if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
       const message =
         "Cannot check what a transaction has read: its groups did not respond; nothing was written";
@@ -333,24 +422,18 @@ class Run implements api.Transaction {
     }
   }
 
-  #write(range: KeyRange | null, addTo: (txn: api.Txn) => void): void {
+  /** Validates a write. */
+  #try(addTo: AddTo, txn: api.Txn = this.#trial): AddTo {
     this.#checkOpen();
-    addTo(this.#trial);
-    this.#writes.push(addTo);
-    if (range !== null) this.#written.push(range);
+    addTo(txn);
+    return addTo;
   }
 
-  #checkReadable(range: KeyRange): void {
-    this.#checkOpen();
-    const written = this.#written.find((one) => overlap(one, range));
-    if (written === undefined) return;
-    throw new CarillonError(
-      "bad-request",
-      `Cannot read ${
-        quoted(written.from)
-      } after writing it: a transaction writes only when its function has ` +
-        "returned, so read first",
-    );
+  /** Validates a write to one key, which counts only once towards the limits. Returns the key as a binary string. */
+  #tryOn(key: api.Key, addTo: AddTo): string {
+    const binary = binaryOf(key);
+    this.#try(addTo, this.#writes.has(binary) ? this.#store.txn() : this.#trial);
+    return binary;
   }
 
   #checkOpen(): void {
@@ -450,9 +533,12 @@ function isFromEarlierRelease(error: unknown): boolean {
 /** Also in a session, where reads are weaker by default. */
 const current = { consistency: "linearizable" } as const;
 
-function rangeOfKey(key: api.Key): KeyRange {
-  const from = parseKey(key, limits.keyBytesMax);
-  return { from, to: `${from}\0` };
+function hasCode(error: unknown, ...codes: readonly CarillonError["code"][]): boolean {
+  return error instanceof CarillonError && codes.includes(error.code);
+}
+
+function binaryOf(key: api.Key): string {
+  return parseKey(key, limits.keyBytesMax);
 }
 
 function boundsOf({ from, to }: KeyRange): api.KeyBounds {

@@ -24,7 +24,7 @@ export interface Txn<Results extends Outcomes = Outcomes> {
    */
   checkRange(range: KeyBounds, since: Version, options?: CheckOptions): this;
   /** Creates or overwrites an entry. */
-  put: Adds<this, [key: Key, value: Value, options?: Expiring], "put">;
+  put: Adds<this, [key: Key, value: Value, options?: PutOptions], "put">;
   /** Deletes an entry, if it exists. */
   delete: Adds<this, [key: Key], "delete">;
   /**
@@ -33,7 +33,7 @@ export interface Txn<Results extends Outcomes = Outcomes> {
    */
   deleteRange: Adds<this, [range: DeletedRange], "deleteRange">;
   /** Creates an entry whose key is `prefix`, the position of the transaction, and `suffix`, like `kv.add`. */
-  add: Adds<this, [prefix: Key, value: Value, options?: Expiring & { readonly suffix?: Key }], "add">;
+  add: Adds<this, [prefix: Key, value: Value, options?: AddOptions], "add">;
   /** Adds to the number in an entry, like `kv.increment`. */
   increment: Adds<this, [key: Key, by?: number | bigint, options?: Expiring], "number">;
   /** An alias of `increment`. */
@@ -58,18 +58,21 @@ export interface Txn<Results extends Outcomes = Outcomes> {
 
 /**
  * What the function of `Carillon.transact` reads and writes with. Reads are checked at the commit. Writes take effect only
- * then, so reading a key after writing it throws `bad-request`. They are those of `Txn`, and have its limits.
+ * then, but the function's later reads show them, with the version "pending". A key may be written several times, which
+ * counts once towards the limits of `Txn`.
  */
 export interface Transaction {
-  /** A second get of a key returns the same entry. */
+  /** A second get of a key returns the same entry, unless the function has written it since. */
   get(key: Key): Promise<Entry | null>;
   getMany(keys: readonly Key[]): Promise<(Entry | null)[]>;
   /** The entries of a range in key order: all, or the first `limit`. An entry that is inserted among them is a conflict. */
   scan(range?: TransactionScan): Promise<Entry[]>;
-  put(key: Key, value: Value, options?: Expiring): void;
+  put(key: Key, value: Value, options?: PutOptions): void;
   delete(key: Key): void;
   deleteRange(range: DeletedRange): void;
+  /** The key is not known until the commit, so a later scan that would include it throws `bad-request`. */
   add(prefix: Key, value: Value, options?: Expiring & { readonly suffix?: Key }): void;
+  /** It conflicts with no other write, unless the function reads the key. */
   increment(key: Key, by?: number | bigint, options?: Expiring): void;
   append(log: string, value: Value): void;
 }
@@ -91,6 +94,17 @@ export interface CheckOptions {
    * renewals no longer reaches back that far.
    */
   readonly unrenewedSince?: Version;
+}
+
+export interface PutOptions extends Expiring {
+  /** The entry keeps the expiry time that it has at the commit. `ttlMs` then applies only if it has none. */
+  readonly keepTtl?: boolean;
+}
+
+interface AddOptions extends Expiring {
+  readonly suffix?: Key;
+  /** A new entry has no TTL to keep. The field lets a program call `put` or `add` through one expression. */
+  readonly keepTtl?: never;
 }
 
 interface Expiring {

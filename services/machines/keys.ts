@@ -21,6 +21,10 @@ export function overlap(a: KeyRange, b: KeyRange): boolean {
   return (a.to === null || b.from < a.to) && (b.to === null || b.to > a.from);
 }
 
+export function encloses(outer: KeyRange, inner: KeyRange): boolean {
+  return outer.from <= inner.from && (outer.to === null || inner.to !== null && inner.to <= outer.to);
+}
+
 /** The common part of two ranges, which must overlap. */
 export function within(a: KeyRange, b: KeyRange): KeyRange {
   return {

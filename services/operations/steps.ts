@@ -1,5 +1,5 @@
 /** The methods that add a step to a transaction. Its rights and scope follow from the steps when it is committed. */
-import type { CheckOptions, Txn } from "../api.ts";
+import type { CheckOptions, PutOptions, Txn } from "../api.ts";
 import { bounds, deletedRange } from "./kv.ts";
 import type { Parameter, Signature } from "./operation.ts";
 import type { Known, Names } from "./options.ts";
@@ -8,7 +8,7 @@ export interface StepSignature extends Signature {
   readonly writes: boolean;
 }
 
-const ttl: Known<NonNullable<Parameters<Txn["put"]>[2]>> = { ttlMs: true };
+const ttl: Known<Omit<PutOptions, "keepTtl">> = { ttlMs: true };
 const unrenewed: Known<CheckOptions> = { unrenewedSince: true };
 
 export const stepSignatures: Readonly<Record<Exclude<keyof Txn, "commit">, StepSignature>> = {
@@ -17,7 +17,7 @@ export const stepSignatures: Readonly<Record<Exclude<keyof Txn, "commit">, StepS
   checkRange: step("checkRange", "reads", [bounds, "version"], unrenewed),
   get: step("get", "reads", ["key"]),
   list: step("list", "reads", ["key", "other"]),
-  put: step("put", "writes", ["key", "value"], ttl),
+  put: step("put", "writes", ["key", "value"], { ...ttl, keepTtl: true }),
   add: step("add", "writes", ["key", "value"], { ...ttl, suffix: true }),
   increment: step("increment", "writes", ["key", "by"], ttl),
   sum: step("sum", "writes", ["key", "by"], ttl),

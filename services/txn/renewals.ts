@@ -21,13 +21,15 @@ interface Asked {
   readonly after: Position;
 }
 
-/** Throws `joining` if a node of an earlier release might ignore such a check. */
+/** Throws `joining` if a node of an earlier release might ignore such a check, or `keepTtl`. */
 export function requireRenewalChecks(
   { upgraded }: Context,
   steps: readonly Step[],
   options: CallOptions | undefined,
 ): Promise<void> | undefined {
-  if (upgraded.reached(4) || !steps.some((step) => "unrenewedSince" in step)) return undefined;
+  if (upgraded.reached(4)) return undefined;
+  if (steps.some((step) => "keepTtl" in step)) return upgraded.check(() => "keep a TTL", options, 4);
+  if (!steps.some((step) => "unrenewedSince" in step)) return undefined;
   return upgraded.check(() => "check for renewals", options, 4);
 }
 

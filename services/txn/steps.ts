@@ -11,6 +11,7 @@ import type {
   IdempotentOptions,
   Key,
   KeyBounds,
+  PutOptions,
   Txn,
   TxnResult,
   Value,
@@ -51,7 +52,7 @@ export type Step =
   & (
     | { readonly kind: "check"; readonly version: Position | null } & Unrenewed
     | { readonly kind: "value"; readonly content: Content }
-    | { readonly kind: "put"; readonly micros: number; readonly content: Content }
+    | { readonly kind: "put"; readonly micros: number; readonly content: Content; readonly keepTtl?: true }
     | { readonly kind: "unchanged"; readonly to: string | null; readonly since: Position } & Unrenewed
     | { readonly kind: "add"; readonly micros: number; readonly content: Content; readonly suffix: string }
     | { readonly kind: "erase"; readonly to: string | null }
@@ -128,9 +129,13 @@ export abstract class Steps implements Txn<never> {
     });
   }
 
-  put(key: Key, value: Value, options?: { readonly ttlMs?: number }): this {
-    const micros = microsOf(options);
-    return this.#add({ kind: "put", key: this.#key(key), content: this.#content(value), micros });
+  put(key: Key, value: Value, options?: PutOptions): this {
+    const [micros, keepTtl] = [microsOf(options), options?.keepTtl ?? false];
+    if (typeof keepTtl !== "boolean") {
+      throw new CarillonError("bad-request", "Cannot use this keepTtl: it must be true or false");
+    }
+    const step = { kind: "put", key: this.#key(key), content: this.#content(value), micros } as const;
+    return this.#add(keepTtl ? { ...step, keepTtl } : step);
   }
 
   update(key: Key, rule: RuleName, operand: Content, options?: { readonly ttlMs?: number }): this {

@@ -156,6 +156,8 @@ test("every method works, and stores nothing on the node that is called", async 
   expect(await service.txn().put("ap/t", "1").put("us/t", "1").commit()).toMatchObject({ ok: true });
   const at = (await service.linearizablePosition([{ from: "", to: null }]))!;
   expect((await kv.get("us/t", { at }))!.text()).toBe("1");
+  const snapshot = await service.snapshot({ ranges: [{ from: "", to: null }], optional: [] });
+  expect((await kv.get("ap/t", { at: snapshot.position }))!.text()).toBe("1");
   const { position } = await service.multicast(["ap", "us"], "hello");
   expect(await take(service.deliveries(["ap", "us"], { after: "start" }), 1)).toMatchObject([{ position }]);
   const isMessage = (event: { kind: string }): boolean => event.kind === "message";
@@ -172,7 +174,15 @@ test("every method works, and stores nothing on the node that is called", async 
     .flatMap((operations) =>
       Object.values(operations).map(({ label }) => label === "commit" ? "txn" : label)
     );
-  const methods = [...labels, "commands", "linearizablePosition", "backup", "status", "telemetry"];
+  const methods = [
+    ...labels,
+    "commands",
+    "linearizablePosition",
+    "snapshot",
+    "backup",
+    "status",
+    "telemetry",
+  ];
   expect(methods.filter((name) => !called.has(name))).toEqual([]);
   expect(ownState()).toEqual(before);
   await until(

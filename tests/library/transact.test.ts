@@ -274,8 +274,10 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     const carillon = await handleOf(cluster);
     const refusal = async (body: (tx: Transaction) => unknown, options?: object): Promise<string> =>
       (await failure(carillon.transact(body, options))).message;
-    expect(await refusal((tx) => (tx.put("b", "1"), tx.get("b")))).toContain('read "b" after writing it');
-    expect(await refusal((tx) => (tx.put("b", "1"), tx.scan()))).toContain('read "b" after writing it');
+    expect(await refusal((tx) => (tx.add("b", "1"), tx.scan()))).toContain('after adding to "b"');
+    expect(await refusal((tx) => (tx.put("b", "x"), tx.increment("b")))).toContain('"b" holds no number');
+    expect(await refusal((tx) => (tx.increment("b", 2 ** 53 - 1), tx.increment("b")))).toContain("rounded");
+    expect(await refusal((tx) => tx.put("b", "1", { keepTtl: 1 } as object))).toContain("true or false");
     expect(await refusal((tx) => tx.put("b", "1", { ifVersion: null } as object))).toContain("ifVersion");
     using warn = spyOn(console, "warn");
     const keyed: object = { idempotencyKey: "k" };
@@ -305,8 +307,9 @@ async function withErrors(
     };
     return made;
   };
+  const snapshot = () => Promise.reject(new Error("a function that writes takes no snapshot"));
   let runs = 0;
-  const result = await transact({ kv, txn }, globalPlatform, (tx) => (runs++, transfer(tx)), {})
+  const result = await transact({ kv, txn, snapshot }, globalPlatform, (tx) => (runs++, transfer(tx)), {})
     .catch(({ code, outcome }: CarillonError) => `${code} ${outcome}`);
   return { runs, result, a: numberOf(await kv.get("a")) };
 }

@@ -39,6 +39,10 @@ export const txnCommands: readonly Command[] = [
         value: "TIME",
         help: "TTL for the keys of --put and --add, and for those of --sum that have none",
       },
+      {
+        name: "keep-ttl",
+        help: "the keys of --put keep their TTL; --ttl then applies to those that have none",
+      },
       { name: "record", value: "LOG=RECORD", many: true, help: "append a record to a log" },
       { name: "get", value: "KEY", many: true, help: "print a key, including this transaction's writes" },
       {

@@ -101,6 +101,8 @@ function typedIn(call: Call): Typed[] {
     call.fail("--ttl applies only to --put, --add and --sum");
   }
   const expiring = ttlMs === undefined ? {} : { ttlMs };
+  const keepTtl = call.on("keep-ttl");
+  if (keepTtl && call.all("put").length === 0) call.fail("--keep-ttl applies only to --put");
   return [
     ...all("check", (txn, text) => {
       const [key, version] = pair("check", text, "KEY=VERSION");
@@ -112,7 +114,7 @@ function typedIn(call: Call): Typed[] {
     }),
     ...all("delete-prefix", (txn, prefix) => txn.deleteRange({ prefix })),
     ...all("add", (txn, text) => txn.add(...pair("add", text, "PREFIX=VALUE"), expiring)),
-    ...all("put", (txn, text) => txn.put(...pair("put", text, "KEY=VALUE"), expiring)),
+    ...all("put", (txn, text) => txn.put(...pair("put", text, "KEY=VALUE"), { ...expiring, keepTtl })),
     ...all("delete", (txn, key) => txn.delete(key)),
     ...all("sum", (txn, text) => {
       const [key, by] = text.includes("=") ? pair("sum", text, "KEY=NUMBER") : [text, "1"];

@@ -36,7 +36,7 @@ import {
   unfit,
 } from "../../txn/errors.ts";
 import type { Done, TxnResult as Applied } from "../../machines/txn/machine.ts";
-import { isSafe, parseExact } from "../../machines/txn/numbers.ts";
+import { isSafe, numberText, parseExact } from "../../machines/txn/numbers.ts";
 import { isSameType, placeEtcd, splitEtcd } from "./etcd.ts";
 import { headOf, type KnownHead, rules } from "../../machines/txn/updates.ts";
 import {
@@ -204,6 +204,7 @@ export class Transaction extends Steps {
           key,
           micros: step.micros,
           content: step.content,
+          ...step.keepTtl && { keepTtl: true },
         };
       case "add":
         return { ...step, kind: "put", group: groupOfAdded(partitions, key) };
@@ -500,12 +501,6 @@ function resultsOf({ result }: Reply<{ readonly kind: string }>): readonly Done[
 function isSameContent(key: string, a: Content, b: Content): boolean {
   return isSameType(key, a.type, b.type) && a.bytes.byteLength === b.bytes.byteLength &&
     a.bytes.every((byte, index) => byte === b.bytes[index]);
-}
-
-/** Null unless the value is a number in JSON. */
-function numberText(bytes: Uint8Array): string | null {
-  const number = /^[ \t\r\n]*(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][-+]?\d+)?)[ \t\r\n]*$/;
-  return number.exec(new TextDecoder().decode(bytes))?.[1] ?? null;
 }
 
 function tellFailed({ check, version }: Failed): { check: number; version: Version | null } {

@@ -29,9 +29,10 @@
  *   update 15:         rule u8 · ttl 7 bytes (0: none) · content · known u8 · (version 10 bytes · head)
  *   etcd 16:           action (see etcd_action.ts) · known u8 · (version 10 bytes · head)
  *
- * Level 4 extends kind 12:
+ * Level 4 extends kinds 12 and 2:
  *
  *   unrenewed 17: sum of the deadlines 7 bytes
+ *   put that keeps the TTL 18: no further field
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
@@ -70,8 +71,15 @@ export type Operation =
       /** Their `deadlineSum`, if they must not be renewed either. */
       readonly deadlines?: number;
     }
-    /** With `suffix`, the key is only the prefix: the position and the suffix follow. */
-    | { readonly kind: "put"; readonly micros: Micros; readonly content: Content; readonly suffix?: string }
+    | {
+      readonly kind: "put";
+      readonly micros: Micros;
+      readonly content: Content;
+      /** With it, the key is only the prefix: the position and the suffix follow. */
+      readonly suffix?: string;
+      /** `micros` applies only if the entry has no TTL. */
+      readonly keepTtl?: true;
+    }
     /** `part` is stored with the result, so that a retry counts it once, wherever moves have copied it. */
     | { readonly kind: "erase"; readonly to: string | null; readonly part?: RangePart }
     | { readonly kind: "delete" }
@@ -123,6 +131,7 @@ const kinds = [
   "etcd",
   "unchanged",
 ] as const;
+const putKeepingTtl = 18;
 const float = new DataView(new ArrayBuffer(8));
 
 /** In ascending order. */
@@ -193,7 +202,9 @@ function contentBytes({ type, bytes }: Content): number {
 function write(writer: Writer, operation: Operation): void {
   const { kind, number, group, key } = operation;
   const index = extensionBytes(operation) === 0 ? kinds.indexOf(kind) : kinds.lastIndexOf(kind);
-  writer.u8(index + 1).u16(number).u16(group).u16(key.length).binary(key);
+  writer.u8("keepTtl" in operation ? putKeepingTtl : index + 1).u16(number).u16(group).u16(key.length).binary(
+    key,
+  );
   switch (kind) {
     case "check":
       writer.u8(operation.version === null ? 0 : 1);
@@ -272,17 +283,23 @@ export function readTxn(reader: Reader, position?: Position): readonly Operation
   const operations: Operation[] = [];
   for (let i = 0; i < count && reader.ok; i++) {
     const code = reader.u8();
-    const operation = read(reader, kinds[code - 1]);
+    const operation = read(reader, code === putKeepingTtl ? "put" : kinds[code - 1]);
     if (operation === null) return null;
     operations.push(
-      kinds.indexOf(operation.kind) === code - 1 ? operation : extended(reader, operation, position),
+      kinds.indexOf(operation.kind) === code - 1 ? operation : extended(reader, code, operation, position),
     );
   }
   return reader.done && count > 0 ? operations : null;
 }
 
-function extended(reader: Reader, operation: Operation, position: Position | undefined): Operation {
+function extended(
+  reader: Reader,
+  code: number,
+  operation: Operation,
+  position: Position | undefined,
+): Operation {
   if (operation.kind === "put") {
+    if (code === putKeepingTtl) return { ...operation, keepTtl: true };
     const suffix = reader.binary(reader.u16());
     return position === undefined
       ? { ...operation, suffix }

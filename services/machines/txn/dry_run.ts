@@ -105,7 +105,9 @@ export function dryRun(
       case "update": {
         const { micros } = operation;
         const content = kind === "put" ? operation.content : updatedBy(operation);
-        const deadline = micros === 0 ? null : deadlineAfter(version, micros);
+        // An earlier change of the key is its deletion with a range.
+        const kept = "keepTtl" in operation && !changes.has(name) ? draftedIn(kv, draft, key).deadline : null;
+        const deadline = kept ?? (micros === 0 ? null : deadlineAfter(version, micros));
         changes.set(
           name,
           kind === "put" ? { version, deadline } : { version, deadline, computed: headOf(content) },

@@ -315,7 +315,8 @@ export class TxnMachine implements Machine {
         };
       case "put": {
         const { content: { type, bytes }, micros } = operation;
-        kv.write(position, key, type, bytes, micros === 0 ? null : deadlineAfter(position, micros));
+        const kept = operation.keepTtl ? kv.deadlines.of(key) : null;
+        kv.write(position, key, type, bytes, kept ?? (micros === 0 ? null : deadlineAfter(position, micros)));
         return { kind, number };
       }
       case "update": {

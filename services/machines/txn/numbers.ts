@@ -30,6 +30,12 @@ export function parseExact(text: string): number | null {
   return forms.some((form) => isEqual(decimalOf(form), wanted)) ? value : null;
 }
 
+/** Null unless the value is a number in JSON. */
+export function numberText(bytes: Uint8Array): string | null {
+  const number = /^[ \t\r\n]*(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][-+]?\d+)?)[ \t\r\n]*$/;
+  return number.exec(new TextDecoder().decode(bytes))?.[1] ?? null;
+}
+
 /** An operand as a caller passes it. Throws `bad-request`. */
 export function parseOperand(value: number | bigint): number {
   if (typeof value !== "bigint" && !Number.isFinite(value)) {

@@ -124,6 +124,7 @@ const argumentsOf: Readonly<Record<string, readonly unknown[]>> = {
   "deliveries": [["main"]],
   "commands": [[]],
   "linearizablePosition": [[{ from: "a", to: "b" }]],
+  "snapshot": [{ ranges: [{ from: "a", to: "b" }], optional: [] }],
 };
 
 test("every method of Service refuses a caller without rights", async () => {

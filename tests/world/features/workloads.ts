@@ -23,7 +23,7 @@ const kinds: readonly Feature[] = [
     ...timed,
     favours: ["short-logs", "frequent-checkpoints", "small-files"],
   }),
-  workload("relaxed-reads", 0.12, [3, 5], { favours: ["drift"] }),
+  workload("relaxed-reads", 0.12, [3, 5], { favours: ["drift", "skew"] }),
   workload("eager-reads", 0.05, [2, 3], appendsInTransactions),
   workload("outcomes", 0.1, [1, 4], { ...appendsInTransactions, favours: ["full-disk"] }),
   workload("catalog", 0.08, [3, 6]),

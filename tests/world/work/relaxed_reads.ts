@@ -11,6 +11,8 @@ import type { Kit, Users } from "./kit.ts";
 
 /** They are in different groups, and in the ranges that plans move. */
 const registers: readonly string[] = ["a", "n", "z"].map((letter) => `${letter}-relaxed`);
+/** One client counts in them in turn, through different nodes. So the first equals the second, or is one ahead. */
+const steps = ["z-step", "a-step"] as const;
 const log = "relaxed";
 const boundsMs: readonly Millis[] = [0, 30, 100, 250, 600];
 
@@ -24,13 +26,25 @@ interface User {
 }
 
 export class RelaxedReads implements Users {
-  readonly counts = { boundedReads: 0, staleReads: 0, sessionReads: 0, transacted: 0, transactReruns: 0 };
+  readonly counts = {
+    boundedReads: 0,
+    staleReads: 0,
+    sessionReads: 0,
+    transacted: 0,
+    transactReruns: 0,
+    readOnlyFunctions: 0,
+    readOnlyReruns: 0,
+  };
   readonly #kit: Kit;
   /** Each transaction function adds its id to both. */
   readonly #tallies: readonly string[];
+  /** The length of the tallies. */
+  readonly #total = "a-total";
   readonly #acknowledged: { readonly name: string; readonly level: string; readonly at: Millis }[] = [];
   /** `position` is absent without a response. */
   readonly #deletions: { readonly name: string; position?: string }[] = [];
+  /** For each of `steps`, the highest count that has been acknowledged. */
+  readonly #counted: number[] = [0, 0];
   readonly #outcomes = new Map<string, "applied" | "none" | "unknown">();
 
   constructor(kit: Kit) {
@@ -44,11 +58,13 @@ export class RelaxedReads implements Users {
   }
 
   begin(count: number): Promise<void>[] {
-    return Array.from(
+    const users = Array.from(
       { length: count },
       (_, index) =>
         this.#act({ client: this.#kit.client(`user ${index + 1}`), token: undefined, seen: new Map() }),
     );
+    if (!this.#spansGroups) return users;
+    return [...users, this.#count(this.#kit.client("counter")), this.#compare(this.#kit.client("comparer"))];
   }
 
   async finish(client: Client): Promise<void> {
@@ -135,7 +151,23 @@ export class RelaxedReads implements Users {
       session.transact(async (tx) => {
         if (runs++ > 0) this.counts.transactReruns++;
         const ids = [...await this.#idsIn(tx), id];
-        for (const name of this.#tallies) tx.put(name, { json: ids });
+        for (const name of this.#tallies) {
+          tx.delete(name);
+          tx.increment(name, 2);
+          tx.increment(name, 3);
+          const own = (await tx.get(name))?.text();
+          demand(own === "5", "transact", () => `a function reads ${own} after adding 2 and 3`);
+          tx.put(name, { json: ids });
+        }
+        // Blind, so that their total shows whether each function's increments were applied once.
+        tx.increment(this.#total, 3);
+        tx.increment(this.#total, -2);
+        const [own] = await tx.scan({ prefix: this.#tallies[0]!, limit: 1 });
+        demand(
+          `${idsOf(own ?? null)}` === `${ids}`,
+          "transact",
+          () => `a scan misses its own write of ${id}`,
+        );
         return new Map(this.#tallies.map((name) => [name, lengthLevel(ids.length)]));
       }, options));
     this.#outcomes.set(id, reply.ok ? "applied" : reply.outcome);
@@ -154,7 +186,11 @@ export class RelaxedReads implements Users {
   async #audit({ client }: User): Promise<boolean> {
     const before = new Map(this.#outcomes);
     const reply = await client.ask((api) =>
-      api.transact((tx) => this.#idsIn(tx), { timeoutMs: client.timeoutMs })
+      api.transact(async (tx) => {
+        const [ids, total] = [await this.#idsIn(tx), countOf(await tx.get(this.#total))];
+        this.#demand(total === ids.length, "transact", () => `${ids.length} functions have counted ${total}`);
+        return ids;
+      }, { timeoutMs: client.timeoutMs })
     );
     for (const [id, outcome] of reply.ok ? before : []) {
       const times = reply.ok ? reply.value.filter((one) => one === id).length : 0;
@@ -165,6 +201,50 @@ export class RelaxedReads implements Users {
       );
     }
     return reply.ok;
+  }
+
+  /** `max` makes a write harmless that is repeated, or applied late. */
+  async #count(client: Client): Promise<void> {
+    for (let turn = 0; !client.closing;) {
+      const [index, count] = [turn % 2, Math.floor(turn / 2) + 1];
+      await client.pause(this.#kit.thinkMs);
+      client.moveOn();
+      const reply = await client.ask((api) =>
+        api.txn().max(steps[index]!, count).commit({ timeoutMs: client.timeoutMs })
+      );
+      if (!reply.ok) continue;
+      this.#counted[index] = count;
+      turn++;
+    }
+  }
+
+  /** No transaction writes both steps, so only real time orders their writes. */
+  async #compare(client: Client): Promise<void> {
+    while (!client.closing) {
+      await client.pause(this.#kit.thinkMs);
+      client.moveOn();
+      const [least, order] = [[...this.#counted], client.prng.shuffle([0, 1])];
+      let runs = 0;
+      const reply = await client.ask((api) =>
+        api.transact(async (tx) => {
+          if (runs++ > 0) this.counts.readOnlyReruns++;
+          const counts = [0, 0];
+          for (const index of order) {
+            counts[index] = countOf(await tx.get(steps[index]!));
+            await client.pause(this.#kit.thinkMs);
+          }
+          return counts;
+        }, { timeoutMs: client.timeoutMs })
+      );
+      if (!reply.ok) continue;
+      this.counts.readOnlyFunctions++;
+      const lead = reply.value[0]! - reply.value[1]!;
+      this.#demand(
+        (lead === 0 || lead === 1) && reply.value.every((count, index) => count >= least[index]!),
+        "transact",
+        () => `a function reads the steps ${reply.value} in run ${runs}, after ${least} were acknowledged`,
+      );
+    }
   }
 
   async #read(user: User, name: string): Promise<void> {
@@ -240,6 +320,10 @@ export class RelaxedReads implements Users {
 
 function idsOf(entry: Entry | null): string[] {
   return entry?.json<string[]>() ?? [];
+}
+
+function countOf(entry: Entry | null): number {
+  return entry?.json<number>() ?? 0;
 }
 
 function lengthLevel(length: number): string {

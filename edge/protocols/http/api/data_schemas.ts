@@ -118,6 +118,14 @@ export const dataSchemas = {
   AddedEntry: object({ ...key, version: position, ...expiry }),
   IncrementedEntry: object({ value: number("The new value."), ...expiry, version: position }),
   RenewedEntry: object({ renewed, ...expiry, position }),
+  Snapshot: object({
+    position,
+    included: {
+      type: "array",
+      description: "The parts of the optional ranges that the snapshot includes.",
+      items: object({ "start?": text(), "start64?": text(), "end?": text(), "end64?": text() }),
+    },
+  }),
   CountedEntries: object({ count: count("Number of entries."), position }),
   DeletedEntries: object({ deleted: count("Number of entries."), position }),
   RevertedEntries: object({

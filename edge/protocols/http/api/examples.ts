@@ -89,6 +89,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   AddedEntry: { key: `jobs/${position}`, version: position, expiresAtMs: 1_769_860_800_000 },
   IncrementedEntry: { value: 3, expiresAtMs: 1_769_860_800_000, version: position },
   RenewedEntry: { renewed: true, expiresAtMs: 1_769_860_800_000, position: later },
+  Snapshot: { position, included: [{ start: "item/", end: "item0" }] },
   CountedEntries: { count: 2, position },
   DeletedEntries: { deleted: 2, position: later },
   RevertedEntries: {

@@ -26,7 +26,7 @@ const data: readonly Failure[] = [...guarded, "closed"];
 export const streaming: readonly Failure[] = [...data, "bad-position", "compacted"];
 
 const reading: readonly Failure[] = [...streaming, "timeout", "behind", "disk-full"];
-const writing: readonly Failure[] = [...data, "timeout", "unsupported-type", "draining", "disk-full"];
+export const writing: readonly Failure[] = [...data, "timeout", "unsupported-type", "draining", "disk-full"];
 
 /** The errors of every route that runs this operation. `isKeyed`: the route takes an `Idempotency-Key`. */
 export function failuresOf(

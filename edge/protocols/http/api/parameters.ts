@@ -256,7 +256,7 @@ export const timeoutHeader = {
   "carillon-timeout": timeout("The same as the parameter `timeout`."),
 };
 
-const strictHeader = {
+export const strictHeader = {
   "carillon-strict": plain(
     "With `true`, the response waits until every group has passed its position, so any later request is ordered after it.",
     "true",

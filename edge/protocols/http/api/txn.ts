@@ -1,5 +1,6 @@
-/** The route of transactions. */
+/** The routes of transactions and snapshots. */
 import { positionPattern } from "../../../util/schema.ts";
+import { writing } from "./failures.ts";
 import type { Operation, Schema } from "./operation.ts";
 import * as parameter from "./parameters.ts";
 import { newValue, object } from "./schema_fields.ts";
@@ -61,6 +62,11 @@ export const txnDescription: Operation = {
                 "With `put` and `add`: the TTL in seconds. With `sum`: the same, unless the entry already has a TTL. " +
                 "A duration such as `10m` is also accepted.",
             },
+            "keepTtl?": {
+              type: "boolean",
+              description:
+                "With `put`: the entry keeps its expiry time. `ttl` then applies only if it has none.",
+            },
             "by?": { ...number, description: "With `sum`: 1 by default." },
             "value?": { ...number, description: "With `min` and `max`." },
             "limit?": { type: "integer", description: "With `list`: 100 by default, at most 1 000." },
@@ -83,4 +89,27 @@ export const txnDescription: Operation = {
   },
   errors: ["bad-key", "bad-position", "not-found", "check-failed", "no-partition", "no-spanning-group"],
   curl: `curl localhost:4100/v1/txn -d '{"ops":[{"put":"user/ada","text":"hello"},{"sum":"users"}]}'`,
+};
+
+export const snapshotDescription: Operation = {
+  id: "takeSnapshot",
+  summary: "Get a position at which several key ranges can be read together",
+  details:
+    "Gets, scans and counts `at` this position, within these ranges, are together one linearizable read. " +
+    "`optional` ranges are included only as far as they are in the groups of `ranges`. Each list has at most 1 000 ranges.",
+  query: parameter.writing,
+  headers: { ...parameter.timeoutHeader, ...parameter.strictHeader },
+  needsBody: true,
+  body: {
+    "application/json": {
+      schema: object({
+        ranges: { type: "array", items: object(bounds) },
+        "optional?": { type: "array", items: object(bounds) },
+      }),
+      example: { ranges: [{ prefix: "user/" }] },
+    },
+  },
+  answers: { 200: { description: "The position of the snapshot.", body: { json: "Snapshot" } } },
+  errors: [...writing, "bad-key", "too-large", [408, "timeout"], "no-spanning-group"],
+  curl: `curl localhost:4100/v1/snapshot -d '{"ranges":[{"prefix":"user/"},{"prefix":"acct/"}]}'`,
 };

@@ -1,11 +1,22 @@
-/** POST /v1/txn commits a transaction. */
+/** POST /v1/txn commits a transaction, and POST /v1/snapshot finds a position for several reads. */
 import { CarillonError } from "../../../../core/errors.ts";
-import type { TxnResult } from "../../../../services/api.ts";
+import type { KeyBounds, TxnResult } from "../../../../services/api.ts";
+import { widestServiceLimits } from "../../../../services/limits.ts";
+import { type KeyRange, parseBounds } from "../../../../services/machines/keys.ts";
 import { carillonOperations } from "../../../../services/operations/carillon.ts";
 import { outcomeData } from "../../../formats/documents.ts";
-import { type ParsedTxn, txnOfCbor, txnOfJson, valueCheckAdvice } from "../../../formats/txn_body.ts";
-import { txnDescription } from "../api/txn.ts";
+import {
+  type ParsedTxn,
+  snapshotOfJson,
+  txnOfCbor,
+  txnOfJson,
+  valueCheckAdvice,
+} from "../../../formats/txn_body.ts";
+import { boundsData } from "../../../formats/bounds.ts";
+import { snapshotDescription, txnDescription } from "../api/txn.ts";
 import { isCborBody, readBody } from "../body.ts";
+import { withinDeadline } from "../deadline.ts";
+import { callOptions } from "../params.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 
@@ -16,7 +27,10 @@ export const txnRoutes: Routes = {
     returnsData: true,
     serve: commit,
   }),
+  "POST /v1/snapshot": route({ ...snapshotDescription, serve: snapshot }),
 };
+
+const snapshotRangesMax = 1_000;
 
 async function commit(call: RouteCall): Promise<Reply> {
   const { limits, request, service } = call;
@@ -33,6 +47,28 @@ async function commit(call: RouteCall): Promise<Reply> {
     results: results.map((outcome) => outcomeData(call.format, outcome)),
     replayed,
   });
+}
+
+async function snapshot(call: RouteCall): Promise<Reply> {
+  const { limits, request, query, service } = call;
+  const options = callOptions(request, query, limits);
+  const { ranges, optional } = snapshotOfJson(await readBody(request, limits.batchBodyBytesMax));
+  const { position, included } = await service.snapshot(
+    { ranges: parseRanges(ranges), optional: parseRanges(optional) },
+    withinDeadline(request, options, limits),
+  );
+  return call.answer({ position, included: included.map(boundsData) });
+}
+
+function parseRanges(ranges: readonly KeyBounds[]): KeyRange[] {
+  // The end of the range of one key is a byte longer than that key.
+  const limits = { keyBytesMax: widestServiceLimits.keyBytesMax + 1 };
+  if (ranges.length <= snapshotRangesMax) return ranges.map((bounds) => parseBounds(bounds, limits));
+  throw new CarillonError(
+    "too-large",
+    `Cannot take a snapshot of ${ranges.length} ranges: at most ${snapshotRangesMax} are allowed; use wider ones`,
+    { facts: { limit: snapshotRangesMax } },
+  );
 }
 
 function checkFailed(result: TxnResult & { readonly ok: false }, steps: ParsedTxn): Reply {

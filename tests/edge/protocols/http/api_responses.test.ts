@@ -317,6 +317,14 @@ test("writes that some nodes do not know yet", async () => {
   await askAll(node, called("putEntries"), { body: '{"key":"a","text":"b","expiresAtMs":2000000000000}' });
 });
 
+test("snapshots", async () => {
+  const groups = [{ name: "a", keys: [{ to: "m" }] }, { name: "z", keys: [{ from: "m" }] }];
+  await using cluster = await startNodes({ merge: "rr", nodes: [{ name: "n1" }], groups });
+  for (const range of ["{}", '{"prefix":"\\ud800"}']) {
+    await askAll(cluster.nodes[0]!, called("takeSnapshot"), { body: `{"ranges":[${range}]}` });
+  }
+});
+
 test("callers that are refused", async () => {
   await using locked = await start({ tokens: new Tokens(["open sesame"]) });
   await askAll(locked.node, described);
@@ -389,7 +397,7 @@ test("a node that is overloaded, draining, or out of disk space", async () => {
   await askAll(full.node, writes);
   full.node.orderer.isLeftBehind = () => true;
   await askAll(full.node, described.filter((one) => !writes.includes(one)));
-  await askAll(full.node, called("revertEntries"));
+  await askAll(full.node, called("revertEntries", "takeSnapshot"));
   full.node.orderer.isLeftBehind = () => false;
   await askAll(full.node, called("deleteLog"), { path: { log: "audit" } });
   throttle.forEach((leave) => leave());

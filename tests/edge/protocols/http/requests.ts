@@ -37,6 +37,7 @@ const bodies: Readonly<Record<string, string>> = {
   trimLog: '{"before":0}',
   putEntries: '{"key":"user/ada","text":"hello"}',
   commitTransaction: '{"ops":[{"put":"user/ada","text":"hello"}]}',
+  takeSnapshot: '{"ranges":[{"start":"user/ada","end":"user/ada\\u0000"}]}',
   runBatch: '{"calls":[{"put":"user/ada","text":"hello"}]}',
   appendToLogs: '{"logs":["audit"],"records":[{"text":"a"}]}',
   delayRecords: '{"delays":[{"offset":0,"untilMs":1769860800000}]}',

@@ -14,6 +14,7 @@ import { grants, root } from "./callers.ts";
 const table: readonly (readonly [RegExp, string])[] = [
   [/^GET \/v1\/whoami$/, ""],
   [/^GET \/v1\/(kv|count|watch)/, "keys read"],
+  [/^POST \/v1\/snapshot$/, "keys read"],
   [/^\w+ \/v1\/(kv|add|increment|renew|revert|txn|batch)/, "keys write"],
   [/^GET \/v1\/logs/, "logs read"],
   [/^POST \/v1\/(append|logs\/\{log\}\/records)$/, "logs append"],
