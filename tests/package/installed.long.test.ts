@@ -114,7 +114,7 @@ describe("the package", () => {
         await carillon.close();
       }`,
     );
-    for (const command of [["node"], [bun], [deno, "run", "-A"]]) {
+    for (const command of [["node"], [bun], [deno, "run", "-A", "--unstable-no-legacy-abort"]]) {
       expect(await user.run(...command, "mirrors.js")).toEqual({ code: 0, stdout: "1\n2\n", stderr: "" });
     }
   });

@@ -143,16 +143,17 @@ for (const front of ["embedded", "client"]) {
 }
 
 test(
-  "a sink resumes from its cursor, with the renewals that a restart or a move has hidden",
+  "a sink resumes from its cursor, with the renewals that an eviction or a move has hidden",
   reaching(["mirror: resumes from a cursor", "watch: reports all deadlines"], async () => {
-    await using cluster = await start({ durability: "sync" });
+    await using cluster = await start({ serviceLimits: { historyIndexBytes: 40_000 } });
     const table = new Table();
     const put = await cluster.node("n1").kv.put("b", "1", { ttlMs: 600_000 });
     await once(cluster.node("n3"), "", table);
     const hiders = [async () => {
-      await cluster.stop(...cluster.names);
-      await cluster.open(...cluster.names);
-      await cluster.settled();
+      const { kv } = cluster.node("n1");
+      const { version } = await kv.increment("d", 1, { ttlMs: 600_000 });
+      await Promise.all(Array.from({ length: 200 }, (_, at) => kv.renew("d", version, 700_000 + at * 1_000)));
+      await kv.delete("d");
     }, async () => {
       const { admin } = cluster.node("n1");
       await admin.moveKeys("high", { prefix: "b" });
