@@ -263,3 +263,21 @@ test("the bytes of a check for renewals never change, and need level 4", () => {
     4,
   ]);
 });
+
+test("the bytes of a put that keeps the TTL never change, and need level 4", () => {
+  const content = { type: "", bytes: Uint8Array.of(9) };
+  const bytes = encodeTxn([{
+    number: 1,
+    group: 2,
+    key: "a",
+    kind: "put",
+    micros: 3,
+    content,
+    keepTtl: true,
+  }]);
+  expect([Buffer.from(bytes).toString("hex"), levelOf(txnService, bytes)]).toEqual([
+    "00000000000000" + "0100" + "12" + "0100" + "0200" + "010061" + "03000000000000" + "01000000" + "00" +
+    "09",
+    4,
+  ]);
+});

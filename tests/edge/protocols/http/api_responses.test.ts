@@ -307,6 +307,9 @@ test("writes that some nodes do not know yet", async () => {
   await node.services.log("far").create({ group: "other" });
   peer.isOlder = true;
   await askAll(node, called("addEntry", "incrementEntry", "commitTransaction"));
+  const body = '{"ops":[{"put":"user/ada","text":"x","keepTtl":true}]}';
+  expect(await (await node.request("/v1/txn", { method: "POST", body })).json())
+    .toMatchObject({ code: "joining", outcome: "none" });
   await askAll(node, called("createLog"), { query: { first: "1000" } });
   await askAll(node, called("appendToLogs"), { query: { logs: "audit,far" }, body: "x" });
   await askAll(node, called("multicast"), { query: { groups: "main,other" } });
