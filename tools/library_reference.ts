@@ -21,6 +21,7 @@ const purposes: Readonly<Record<string, string>> = {
   "mod.ts": "the same, and embedded nodes",
   "server.ts": "the HTTP API as a part of your own server",
   "mirror.ts": "a copy of a key range in your own sink",
+  "state-machine.ts": "replicated, partitioned state machines",
 };
 const subjectOf = (title: string, name: string, sources: readonly string[]): Subject => ({
   title,
@@ -43,6 +44,7 @@ const subjects: readonly Subject[] = [
   subjectOf("Mirrors", "mirrors", ["mirror.ts", "edge/mirror/api.ts"]),
   subjectOf("Transactions", "transactions", ["services/api/txn.ts"]),
   subjectOf("Logs and queues", "logs", ["services/api/log.ts", "services/api/queue.ts"]),
+  subjectOf("State machines", "state-machines", ["state-machine.ts", "edge/state_machine/api.ts"]),
   subjectOf("Administration and status", "admin", [
     "edge/admin/api.ts",
     "edge/admin/types/arguments.ts",

@@ -86,3 +86,20 @@ test("the example works in two regions while the third is cut off", async () => 
   expect((await post("iad", "/users", "not a name")).status).toBe(400);
   expect(await demo.stop()).toBe(0);
 }, 180_000);
+
+test("the bank starts with one command, and keeps its money through a restart", async () => {
+  const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+  const { CARILLON_URL: _, ...env } = process.env;
+  await using example = Bun.spawn([process.execPath, scripts["example:bank"].replace(/^bun /, "")], {
+    cwd: root,
+    env,
+  });
+  const lines = (await new Response(example.stdout).text()).trim().split("\n");
+  expect([await example.exited, ...lines.filter((line) => !line.includes(" serves "))]).toEqual([
+    0,
+    "ada pays bob 300: true",
+    "bob pays ada 9000: false",
+    "fra-1.db is stopped, and misses 200 transfers",
+    'fra-2.db is stopped. Totals: {"fra/bank":500,"sin/bank":500}',
+  ]);
+}, 60_000);

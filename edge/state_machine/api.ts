@@ -1,0 +1,126 @@
+/** The interface of replicated state machines. Commands, results and exchanged values are JSON values. */
+import type { Carillon } from "../../services/api.ts";
+
+/** What a state machine needs of a handle that `open` has returned. */
+export type Logs = Pick<Carillon, "log" | "txn">;
+
+export interface StateMachineOptions {
+  /**
+   * The names of the partitions. Each has four logs under `NAME/`, which are placed like keys: `fra/bank` is stored in the
+   * region that owns `fra/`.
+   */
+  readonly partitions: readonly string[];
+}
+
+/** A service whose state is split into partitions. Each partition has any number of replicas, in any processes. */
+export interface StateMachine<Command = unknown, Result = unknown> {
+  /**
+   * Starts a replica of a partition, and creates the partition's logs if they are missing. It resolves once the state is
+   * loaded; the replica then catches up, and applies commands until it is stopped.
+   */
+  serve<Item = unknown>(
+    partition: string,
+    machine: Machine<Command, Result, Item>,
+    options?: ServeOptions,
+  ): Promise<Replica>;
+  /**
+   * Applies a command once at every replica of a partition, and resolves to its result. Calls are linearizable, also across
+   * partitions. If it throws with the outcome `applied`, the command is stored and every replica will apply it.
+   */
+  call(partition: string, command: Command, options?: CommandOptions): Promise<Result>;
+  /** Applies a command in all of these partitions or in none, and resolves to each one's result. */
+  call<const Name extends string>(
+    partitions: readonly Name[],
+    command: Command,
+    options?: CommandOptions,
+  ): Promise<Record<Name, Result>>;
+  /** Like `call`, with a command for each partition. A partition's region stores only its own. */
+  callEach<Name extends string>(
+    commands: Readonly<Record<Name, Command>>,
+    options?: CommandOptions,
+  ): Promise<Record<Name, Result>>;
+}
+
+export interface CommandOptions {
+  /** Cancels the call. The error's `outcome` says whether the command may be applied. */
+  readonly signal?: AbortSignal;
+  /** The call throws `timeout` after this long. Default 10 000. */
+  readonly timeoutMs?: number;
+  /**
+   * Makes the call safe to repeat, from any process: the command is applied once, and each call gets its result. Use a new key
+   * for each command.
+   */
+  readonly idempotencyKey?: string;
+}
+
+/** The state of one replica. Its methods are never called concurrently, except as `Capture` allows. */
+export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
+  /**
+   * Changes the state, and returns the caller's result. It must be deterministic: no clock, randomness or outside data.
+   * Return a refusal as a result. If it throws, the replica stops, and the command is applied again at its next start.
+   */
+  apply(command: Command, context: CommandContext): Result | Promise<Result>;
+  /** Lists the whole state as items, each a JSON value or a `Uint8Array`. They are streamed, and commands wait meanwhile. */
+  snapshot(capture: Capture): Items<Item> | Promise<Items<Item>>;
+  /** Replaces the whole state with the items of a snapshot. It may be called again at any time, even after it has failed. */
+  restore(items: AsyncIterable<Item>): void | Promise<void>;
+  /** For a durable store: the cursor of its last `commit`, from which the replica resumes. Null at the first start. */
+  readonly cursor?: string | null | undefined;
+  /**
+   * For a durable store: atomically saves the cursor, and all that `apply` and `restore` have changed since the last call.
+   * Nothing else may save those changes. It is called about once a second while the state changes.
+   */
+  commit?(cursor: string): void | Promise<void>;
+}
+
+export type Items<Item> = Iterable<Item> | AsyncIterable<Item>;
+
+export interface Capture {
+  /** Lets commands continue before all items are read. Call it only if they can no longer change what is listed. */
+  readonly resume: () => void;
+}
+
+/** What `apply` knows about its command. It is the same at every replica, and at every replay. */
+export interface CommandContext {
+  /** The partition of this replica. */
+  readonly partition: string;
+  /** All partitions of the command, including this one. */
+  readonly partitions: readonly string[];
+  /** Where the command is in the partition's log. Offsets increase, with gaps. */
+  readonly offset: number;
+  /** When the command was ordered, in Unix milliseconds. Use it in place of a clock. Absent with `cluster.merge = "rr"`. */
+  readonly timeMs: number | undefined;
+  /**
+   * Sends a value to the command's other partitions, and resolves to the values of all, including this one. A partition that
+   * finishes the command without this exchange has `undefined`. Later commands wait meanwhile. Do not catch its errors.
+   */
+  readonly exchange: <Value>(value: Value) => Promise<Record<string, Value | undefined>>;
+}
+
+export interface ServeOptions {
+  /**
+   * Takes a snapshot after this many commands. By default, it does so when the commands since the last one are as large as
+   * that snapshot, and at least 4 MiB.
+   */
+  readonly snapshotEvery?: number;
+  /** Stops the replica, like `stop`. */
+  readonly signal?: AbortSignal;
+  /** Called for failures that the replica outlasts, such as an outage or a failed snapshot. Default: a warning on the console. */
+  readonly onError?: (error: Error) => void;
+}
+
+/** A running replica. */
+export interface Replica extends AsyncDisposable {
+  readonly partition: string;
+  /** The offset of the next record that it will apply. */
+  readonly offset: number;
+  /**
+   * Resolves when the replica is stopped, or its handle is closed. Rejects if it cannot continue; `facts.reason` is then
+   * `machine-failed`, `diverged` or `rolled-back`, unless a request has failed for good. Unhandled, that ends the process.
+   */
+  readonly done: Promise<void>;
+  /** Takes a snapshot now. Resolves when one is complete that has all the commands that this replica had applied. */
+  snapshot(): Promise<void>;
+  /** Finishes the current command unless it waits for an exchange, and commits. Never throws; see `done`. */
+  stop(): Promise<void>;
+}

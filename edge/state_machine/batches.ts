@@ -1,0 +1,27 @@
+/** Appends lists of records within the limits of one request. */
+import type { AppendOptions, AppendResult, Log } from "../../services/api.ts";
+
+export interface Text {
+  readonly text: string;
+}
+
+const recordsMax = 1_000;
+/** A character takes at most three bytes, and an append at most 1 MiB. */
+const charactersMax = 300_000;
+
+/** How many of these records go into the next append: at least one. */
+export function batchLength(records: readonly Text[]): number {
+  const lengthMax = Math.min(records.length, recordsMax);
+  let length = 1;
+  for (let characters = records[0]!.text.length; length < lengthMax; length++) {
+    characters += records[length]!.text.length;
+    if (characters > charactersMax) break;
+  }
+  return length;
+}
+
+export function appendTexts(log: Log, batch: readonly Text[], options: AppendOptions): Promise<AppendResult> {
+  // Over HTTP, a single record is not escaped, so even the largest fits.
+  if (batch.length === 1) return log.append(batch[0]!.text, options);
+  return log.appendAll(batch.map(({ text }) => text), options);
+}

@@ -1,0 +1,84 @@
+/** What the parts of a replica share: its logs, its end, and how it outlasts outages. */
+import { CarillonError, restated } from "../../core/errors.ts";
+import { sleep } from "../../services/call/activities.ts";
+import type { Platform } from "../util/timer.ts";
+import type { Logs } from "./api.ts";
+import type { Notice, PartitionLogs } from "./records.ts";
+
+export interface Context {
+  readonly carillon: Logs;
+  readonly partition: string;
+  readonly logs: PartitionLogs;
+  readonly platform: Platform;
+  /** Its reason is what the interrupted work throws. */
+  readonly signal: AbortSignal;
+  readonly report: (error: Error) => void;
+}
+
+const pauseMsMax = 2_000;
+/** A fail-over is shorter, and not worth a warning. */
+const reportAfterMs = 5_000;
+const reportEveryMs = 60_000;
+
+/** Whether the same request may succeed later. A node that stops is temporary; this handle's own `closed` is not. */
+export function isTemporary(error: unknown): error is CarillonError {
+  return error instanceof CarillonError && error.code !== "cancelled" &&
+    (error.retryable || ["timeout", "unreachable", "no-quorum", "disk-full", "behind"].includes(error.code));
+}
+
+export function hasCode(error: unknown, ...codes: readonly CarillonError["code"][]): error is CarillonError {
+  return error instanceof CarillonError && codes.includes(error.code);
+}
+
+/** Repeats a request until it succeeds, fails for good, or the signal aborts. It must be safe to repeat. */
+export async function persistently<T>(
+  { partition, platform: { clock }, signal, report }: Context,
+  request: (options: { readonly signal: AbortSignal }) => Promise<T>,
+  isWorthRetrying: (error: unknown) => error is CarillonError = isTemporary,
+): Promise<T> {
+  let reportAt = clock.mono() + reportAfterMs;
+  for (let pauseMs = 25;; pauseMs = Math.min(2 * pauseMs, pauseMsMax)) {
+    signal.throwIfAborted();
+    try {
+      return await request({ signal });
+    } catch (error) {
+      signal.throwIfAborted();
+      if (!isWorthRetrying(error)) throw error;
+      if (clock.mono() >= reportAt) {
+        reportAt = clock.mono() + reportEveryMs;
+        report(restated(error, `The replica of "${partition}" waits, and keeps trying. ${error.message}`));
+      }
+      await sleep(clock.after, Math.max(pauseMs, error.retryAfterMs ?? 0), signal);
+    }
+  }
+}
+
+/** Best effort: a notice only improves the message of a timeout. */
+export async function postNotice({ logs }: Context, { offset, message }: Notice): Promise<void> {
+  const notice: Notice = { offset, message: message.slice(0, 1_000) };
+  await logs.notices.append(JSON.stringify(notice), { timeoutMs: 2_000 }).catch(() => {});
+}
+
+/** Lets tasks wait until another has changed something, or the signal has aborted. */
+export class Condition {
+  readonly #signal: AbortSignal;
+  #waiting: (() => void)[] = [];
+
+  constructor(signal: AbortSignal) {
+    this.#signal = signal;
+    signal.addEventListener("abort", this.notify, { once: true });
+  }
+
+  readonly notify = (): void => {
+    if (this.#waiting.length > 0) { for (const wake of this.#waiting.splice(0)) wake(); }
+  };
+
+  /** Throws the signal's reason. */
+  async until(isMet: () => boolean): Promise<void> {
+    for (;;) {
+      this.#signal.throwIfAborted();
+      if (isMet()) return;
+      await new Promise<void>((resolve) => this.#waiting.push(resolve));
+    }
+  }
+}

@@ -1,0 +1,58 @@
+/** Turns the items of a snapshot into chunks of bytes, and back. An item is a tag, a length of four bytes, and its content. */
+import type { Items } from "./api.ts";
+import { toJson } from "./json.ts";
+
+/** With its header, a chunk fits into a record of 1 MiB. */
+export const chunkBytes = 1_000_000;
+
+const [jsonTag, bytesTag] = [1, 2];
+const headBytes = 5;
+const encoder = new TextEncoder();
+const decoder = new TextDecoder();
+
+/** The last chunk may be short or empty. `onListed` is called once the items are no longer needed. */
+export async function* chunksOf(items: Items<unknown>, onListed: () => void): AsyncGenerator<Uint8Array> {
+  let chunk = new Uint8Array(chunkBytes);
+  let length = 0;
+  const head = new Uint8Array(headBytes);
+  const view = new DataView(head.buffer);
+  for await (const item of items) {
+    const isBytes = item instanceof Uint8Array;
+    const content = isBytes ? item : encoder.encode(toJson(item, "put this item into a snapshot") ?? "");
+    view.setUint8(0, isBytes ? bytesTag : jsonTag);
+    view.setUint32(1, content.byteLength);
+    for (let rest of [head, content]) {
+      while (rest.byteLength > chunkBytes - length) {
+        chunk.set(rest.subarray(0, chunkBytes - length), length);
+        rest = rest.subarray(chunkBytes - length);
+        yield chunk;
+        [chunk, length] = [new Uint8Array(chunkBytes), 0];
+      }
+      chunk.set(rest, length);
+      length += rest.byteLength;
+    }
+  }
+  onListed();
+  yield chunk.subarray(0, length);
+}
+
+export async function* itemsOf(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<unknown> {
+  const head = new Uint8Array(headBytes);
+  const view = new DataView(head.buffer);
+  /** The head or the content that is being read. */
+  let part = head;
+  let filled = 0;
+  for await (const chunk of chunks) {
+    for (let at = 0; at < chunk.byteLength || filled === part.byteLength;) {
+      const piece = chunk.subarray(at, at + part.byteLength - filled);
+      part.set(piece, filled);
+      at += piece.byteLength;
+      filled += piece.byteLength;
+      if (filled < part.byteLength) break;
+      if (part !== head) {
+        yield head[0] === bytesTag ? part : filled === 0 ? undefined : JSON.parse(decoder.decode(part));
+      }
+      [part, filled] = [part === head ? new Uint8Array(view.getUint32(1)) : head, 0];
+    }
+  }
+}

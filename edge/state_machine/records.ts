@@ -1,0 +1,135 @@
+/** The logs of a partition, and the formats of their records (docs/reference/state-machine-logs.md). */
+import type { Log } from "../../services/api.ts";
+import { Hash } from "../../services/memory/hash.ts";
+import type { Logs } from "./api.ts";
+
+export interface PartitionLogs {
+  /** Commands, and the values that other partitions send for them. */
+  readonly commands: Log;
+  /** One record for each record of `commands`, at the same offset. */
+  readonly results: Log;
+  readonly snapshots: Log;
+  /** Why a replica has stopped or waits, for the callers that time out. */
+  readonly notices: Log;
+}
+
+export function logsOf(carillon: Logs, partition: string): PartitionLogs {
+  const log = (name: keyof PartitionLogs): Log => carillon.log(`${partition}/${name}`);
+  return {
+    commands: log("commands"),
+    results: log("results"),
+    snapshots: log("snapshots"),
+    notices: log("notices"),
+  };
+}
+
+/** The longest name of a log, less "/snapshots". */
+export const partitionLengthMax = 118;
+
+export function isPartitionName(name: unknown): name is string {
+  return typeof name === "string" && name.length <= partitionLengthMax && /^[\w.-]+(\/[\w.-]+)*$/.test(name);
+}
+
+export interface CommandRecord {
+  readonly kind: "command";
+  readonly id: string;
+  /** Absent if there is only one. */
+  readonly partitions?: readonly string[];
+  readonly command: unknown;
+}
+
+/** `value`: what a partition gives to an exchange. `ask`: it still waits for the receiver's value. */
+export interface ExchangeRecord {
+  readonly kind: "value" | "ask";
+  /** See `exchangeId`. */
+  readonly of: string;
+  /** The number of the exchange within its command, from 0. */
+  readonly round: number;
+  readonly from: string;
+  readonly value?: unknown;
+}
+
+/** `newer`: it has a format version that this release does not know. */
+export type Parsed = CommandRecord | ExchangeRecord | { readonly kind: "malformed" | "newer" };
+
+export interface ResultRecord {
+  /** That of the command. Absent for the other records. */
+  readonly id?: string;
+  readonly result?: unknown;
+  /** Why there is no result. */
+  readonly error?: "malformed" | "too-large" | "unsupported-type";
+}
+
+export interface Notice {
+  /** The command that a replica cannot finish. */
+  readonly offset: number;
+  readonly message: string;
+}
+
+/** The arguments `command`, `value` and `result` of these functions are JSON text. */
+export function commandRecord(
+  id: string,
+  partitions: readonly string[],
+  command: string | undefined,
+): string {
+  const shared = partitions.length > 1 ? JSON.stringify(partitions) : undefined;
+  return `{"id":${JSON.stringify(id)}${field("partitions", shared)}${field("command", command)}}`;
+}
+
+export function exchangeRecord({ kind, of, round, from }: ExchangeRecord, value?: string): string {
+  return `${JSON.stringify({ kind, of, round, from }).slice(0, -1)}${field("value", value)}}`;
+}
+
+export function resultRecord(id: string, result: string | undefined): string {
+  return `{"id":${JSON.stringify(id)}${field("result", result)}}`;
+}
+
+function field(name: string, json: string | undefined): string {
+  return json === undefined ? "" : `,"${name}":${json}`;
+}
+
+/** Any client may append to the log, so nothing is assumed. */
+export function parseRecord(text: string): Parsed {
+  const { v = 1, kind = "command", id, partitions, command, of, round, from, value } = parseObject(text);
+  if (typeof v === "number" && v > 1) return { kind: "newer" };
+  if (kind === "command" && typeof id === "string" && id.length <= 100) {
+    if (partitions === undefined) return { kind, id, command };
+    if (Array.isArray(partitions) && partitions.every(isPartitionName)) {
+      return { kind, id, partitions, command };
+    }
+  }
+  const isExchange = kind === "value" || kind === "ask";
+  if (isExchange && typeof of === "string" && typeof round === "number" && isPartitionName(from)) {
+    return { kind, of, round, from, value };
+  }
+  return { kind: "malformed" };
+}
+
+/** Empty unless the text is a JSON object. */
+export function parseObject(text: string): Readonly<Record<string, unknown>> {
+  try {
+    const parsed: unknown = JSON.parse(text);
+    return typeof parsed === "object" && parsed !== null ? parsed as Record<string, unknown> : {};
+  } catch {
+    return {};
+  }
+}
+
+/** Names a command in all its partitions. The time is needed because an idempotency key, and so an id, can be used again. */
+export function exchangeId(id: string, appendedAtMs: number | undefined): string {
+  return `${id}@${appendedAtMs ?? 0}`;
+}
+
+export function digestOf(...texts: readonly string[]): string {
+  return texts.reduce((hash, text) => hash.text(text), new Hash()).digest();
+}
+
+/** How much of the log of commands a state contains. */
+export interface Progress {
+  /** The offset of the first record that it lacks. */
+  readonly next: number;
+  /** The size of all earlier records, by which snapshots are scheduled. */
+  readonly bytes: number;
+  /** The digest of the record before `next`. If the log has another record there, the state is from another history. */
+  readonly last: string;
+}

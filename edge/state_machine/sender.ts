@@ -1,0 +1,116 @@
+/**
+ * Appends commands to the logs of their partitions, each once. Concurrent calls to one partition share an append, and a call to
+ * several is a transaction. Both are strictly serializable, which is what makes calls linearizable.
+ */
+import { CarillonError } from "../../core/errors.ts";
+import type { Appended, IdempotentOptions, Log, Txn, Version } from "../../services/api.ts";
+import { type Platform, randomId, sleep } from "../util/timer.ts";
+import type { Logs } from "./api.ts";
+import type { Call } from "./call.ts";
+import { isTemporary } from "./context.ts";
+import { appendTexts, batchLength } from "./batches.ts";
+
+/** Where a partition's log has a command. */
+export type OnStored = (call: Call, partition: string, offset: number, position: Version) => void;
+
+interface Queued {
+  readonly call: Call;
+  readonly text: string;
+}
+
+const resendMs = 50;
+
+export class Sender {
+  readonly #carillon: Logs;
+  readonly #platform: Platform;
+  readonly #logOf: (partition: string) => Log;
+  readonly #onStored: OnStored;
+  /** The partitions with an append in flight, and the calls that wait for the next. */
+  readonly #queues = new Map<string, Queued[]>();
+
+  constructor(carillon: Logs, platform: Platform, logOf: (partition: string) => Log, onStored: OnStored) {
+    this.#carillon = carillon;
+    this.#platform = platform;
+    this.#logOf = logOf;
+    this.#onStored = onStored;
+  }
+
+  /** `texts`: a record for each of the call's partitions. */
+  send(call: Call, texts: readonly string[]): void {
+    const { partitions, idempotencyKey } = call.terms;
+    if (call.isOver) return;
+    if (partitions.length > 1) return void this.#transact(call, texts);
+    const [partition, queued] = [partitions[0]!, { call, text: texts[0]! }];
+    // A retry must be the same request, so a call with its own key shares none.
+    if (idempotencyKey !== undefined) return void this.#append(partition, [queued]);
+    const queue = this.#queues.get(partition);
+    if (queue === undefined) void this.#drain(partition, [queued]);
+    else queue.push(queued);
+  }
+
+  async #drain(partition: string, queue: Queued[]): Promise<void> {
+    this.#queues.set(partition, queue);
+    // Calls that start together leave together.
+    await null;
+    while (queue.length > 0) {
+      const batch = queue.splice(0, batchLength(queue)).filter(({ call }) => !call.isOver);
+      if (batch.length > 0) await this.#append(partition, batch);
+    }
+    this.#queues.delete(partition);
+  }
+
+  async #append(partition: string, batch: readonly Queued[]): Promise<void> {
+    const calls = batch.map(({ call }) => call);
+    const stored = await this.#once(calls, (options) => appendTexts(this.#logOf(partition), batch, options));
+    if (stored === null) return;
+    const { first, position } = stored as Appended;
+    calls.forEach((call, index) => this.#onStored(call, partition, first + index, position));
+  }
+
+  async #transact(call: Call, texts: readonly string[]): Promise<void> {
+    const { partitions } = call.terms;
+    const stored = await this.#once([call], (options) => {
+      const txn: Txn = this.#carillon.txn();
+      partitions.forEach((partition, index) => txn.append(this.#logOf(partition).name, texts[index]!));
+      return txn.commit(options);
+    });
+    if (!stored?.ok) return;
+    stored.results.forEach((result, index) => {
+      if (result.kind === "append") this.#onStored(call, partitions[index]!, result.offset, stored.position);
+    });
+  }
+
+  /** Repeats the write while its outcome is unknown and a call still waits. Null if the calls have failed. */
+  async #once<T>(
+    calls: readonly Call[],
+    write: (options: IdempotentOptions) => Promise<T>,
+  ): Promise<T | null> {
+    const { clock } = this.#platform;
+    const idempotencyKey = calls[0]!.terms.idempotencyKey ?? randomId(this.#platform);
+    const deadline = Math.max(...calls.map((call) => call.deadline));
+    for (const call of calls) call.outcome = "unknown";
+    for (let mayBeStored = false; calls.some(({ isOver }) => !isOver); await sleep(clock, resendMs)) {
+      try {
+        // It ends a little earlier than the call, since its error knows more.
+        const timeoutMs = Math.max(1, Math.floor((deadline - clock.mono()) * 0.95));
+        const stored = await write({ idempotencyKey, timeoutMs });
+        for (const call of calls) call.outcome = "applied";
+        return stored;
+      } catch (error) {
+        mayBeStored ||= !(error instanceof CarillonError) || error.outcome !== "none";
+        if (mayBeStored && isTemporary(error) && deadline - clock.mono() > 2 * resendMs) continue;
+        for (const call of calls) refuse(call, error, mayBeStored);
+      }
+    }
+    return null;
+  }
+}
+
+function refuse(call: Call, error: unknown, mayBeStored: boolean): void {
+  call.outcome = mayBeStored ? "unknown" : "none";
+  if (!(error instanceof CarillonError)) return call.fail("internal", String(error), error);
+  const hint = error.code === "not-found"
+    ? "a partition has never had a replica; start one with `serve`"
+    : null;
+  call.fail(error.code, hint === null ? error.message : `${hint} (${error.message})`, error);
+}

@@ -1,0 +1,192 @@
+/** Decides when a replica takes a snapshot, takes it, and trims the logs behind it. */
+import { CarillonError } from "../../core/errors.ts";
+import { mark } from "../../core/mark.ts";
+import { sleep } from "../../services/call/activities.ts";
+import type { Machine } from "./api.ts";
+import { type Context, hasCode } from "./context.ts";
+import { chunksOf } from "./items.ts";
+import type { Progress } from "./records.ts";
+import { type Latest, type Manifest, readLatest, SnapshotWriter } from "./snapshots.ts";
+
+/** What the snapshotter asks of its replica. */
+export interface Snapshotted {
+  readonly machine: Machine;
+  readonly snapshotEvery: number | undefined;
+  /** Resolves to the state's progress once its results are recorded, so that no diverged state becomes a snapshot. */
+  settle(): Promise<Progress>;
+  /** Throws unless the log still has the last command of that state. */
+  verify(progress: Progress): Promise<void>;
+  /** Called when `isDue` may have changed. */
+  wake(): void;
+}
+
+type Extent = Pick<Progress, "next" | "bytes">;
+
+interface Request {
+  readonly next: number;
+  readonly resolve: () => void;
+  readonly reject: (error: unknown) => void;
+}
+
+const intervalBytesMin = 4 << 20;
+/** The replica that responds to callers waits this much longer, so that a standby pauses in its place. */
+const leaderFactor = 1.25;
+/** A writer that has appended nothing for this long is taken for dead. */
+const abandonedMs = 30_000;
+const recheckMs = 1_000;
+
+export class Snapshotter {
+  readonly #context: Context;
+  readonly #replica: Snapshotted;
+  /** The newest snapshot that this replica knows of. */
+  #known: Manifest | null;
+  /** Where its last attempt has failed. The next comes an interval later, since each may leave chunks behind. */
+  #failedAt: Extent = { next: 0, bytes: 0 };
+  /** It is writing, or waits for another writer. */
+  #busy: Promise<void> | null = null;
+  /** The end of the log when this replica first saw it there, by the monotonic clock. */
+  #seen = { next: -1, atMs: 0 };
+  /** Doubles whenever this replica is fenced off, or two slow writers would stop each other for ever. */
+  #abandonedMs = abandonedMs;
+  #lastWriter = "";
+  #requests: Request[] = [];
+
+  constructor(context: Context, replica: Snapshotted, known: Manifest | null) {
+    this.#context = context;
+    this.#replica = replica;
+    this.#known = known;
+  }
+
+  isDue(now: Extent, isStandby: boolean): boolean {
+    if (this.#busy !== null) return false;
+    if (this.#requests.length > 0) return true;
+    const { snapshotEvery } = this.#replica;
+    const unit = snapshotEvery === undefined ? "bytes" : "next";
+    const interval = snapshotEvery ?? Math.max(intervalBytesMin, this.#known?.bytes ?? 0);
+    const since = now[unit] - Math.max(this.#known?.progress[unit] ?? 0, this.#failedAt[unit]);
+    return since >= interval * (isStandby ? 1 : leaderFactor);
+  }
+
+  /** Resolves when a snapshot has the records before `next`. */
+  request(next: number): Promise<void> {
+    const done = new Promise<void>((resolve, reject) => this.#requests.push({ next, resolve, reject }));
+    this.#learn(this.#known);
+    this.#replica.wake();
+    return done;
+  }
+
+  /**
+   * Call it between two commands, if `isDue`. It resolves when commands may continue, and the snapshot is completed in the
+   * background. `timeMs` is that of the latest command.
+   */
+  async take(now: Extent, isStandby: boolean, timeMs: number | undefined): Promise<void> {
+    const latest = await readLatest(this.#context);
+    this.#learn(latest.complete);
+    if (!this.isDue(now, isStandby)) return;
+    if (this.#isBeingWritten(latest, timeMs)) return this.#wait();
+    const progress = await this.#replica.settle();
+    await new Promise<void>((resume) => {
+      const written = this.#write(latest, progress, resume).catch((error) => this.#onFailure(error, now));
+      this.#occupy(written.finally(resume));
+    });
+  }
+
+  /** Call it once the signal has aborted. It resolves when the machine is no longer read. */
+  async close(reason: unknown): Promise<void> {
+    await this.#busy;
+    for (const { reject } of this.#requests.splice(0)) reject(reason);
+  }
+
+  #isBeingWritten({ unfinished, next }: Latest, timeMs: number | undefined): boolean {
+    if (unfinished === null || unfinished.writer === this.#lastWriter) return false;
+    const now = this.#context.platform.clock.mono();
+    if (this.#seen.next !== next) this.#seen = { next, atMs: now };
+    // The cluster's times also work for a replica that restarts often.
+    const byCluster = timeMs === undefined || unfinished.atMs === undefined ? 0 : timeMs - unfinished.atMs;
+    const isAlive = Math.max(now - this.#seen.atMs, byCluster) < this.#abandonedMs;
+    MARK: mark?.("state machine: an abandoned snapshot is replaced", !isAlive);
+    return isAlive;
+  }
+
+  async #write(latest: Latest, progress: Progress, resume: () => void): Promise<void> {
+    const writer = new SnapshotWriter(this.#context, latest);
+    this.#lastWriter = writer.id;
+    try {
+      await writer.begin();
+    } catch (error) {
+      // Another replica has begun at the same moment.
+      if (hasCode(error, "unexpected-offset")) return;
+      throw error;
+    }
+    const items = await this.#replica.machine.snapshot({ resume });
+    if (
+      typeof items !== "object" || items === null ||
+      !(Symbol.iterator in items || Symbol.asyncIterator in items)
+    ) {
+      throw new CarillonError("bad-request", "`snapshot` must return an iterable of items, such as [state]");
+    }
+    // The next chunk is encoded while the previous one is sent.
+    let writing: Promise<void> = Promise.resolve();
+    for await (const chunk of chunksOf(items instanceof Uint8Array ? [items] : items, resume)) {
+      await writing;
+      (writing = writer.write(chunk)).catch(() => {});
+    }
+    await writing;
+    // A later rollback that loses these commands also loses the chunks, and then the last append is refused.
+    await this.#replica.verify(progress);
+    const manifest = await writer.complete(progress);
+    MARK: mark?.("state machine: a snapshot is complete");
+    await this.#trim(manifest, latest.complete);
+    this.#learn(manifest);
+  }
+
+  /**
+   * The commands since the previous snapshot stay, so that a replica that lags a little need not restore. Nothing is retried:
+   * the next snapshot trims further, and a late trim could follow a rollback.
+   */
+  async #trim(manifest: Manifest, previous: Manifest | null): Promise<void> {
+    const { logs: { commands, snapshots }, signal } = this.#context;
+    if ((await readLatest(this.#context)).complete?.writer !== manifest.writer) return;
+    await Promise.allSettled([
+      snapshots.trim(manifest.first, { signal }),
+      // The snapshot's last command stays in any case, since a new replica checks it.
+      previous &&
+      commands.trim(Math.max(0, Math.min(previous.progress.next, manifest.progress.next - 1)), { signal }),
+    ]);
+    MARK: mark?.("state machine: the logs are trimmed");
+  }
+
+  #onFailure(error: unknown, now: Extent): void {
+    const { partition, signal, report } = this.#context;
+    if (signal.aborted) return;
+    if (hasCode(error, "unexpected-offset")) return void (this.#abandonedMs *= 2);
+    this.#failedAt = now;
+    const failure = new CarillonError(
+      error instanceof CarillonError ? error.code : "internal",
+      `Cannot take a snapshot of "${partition}": ${error instanceof Error ? error.message : error}. ` +
+        "The replica continues, and its log grows until a snapshot succeeds",
+      { cause: error, facts: { partition } },
+    );
+    if (this.#requests.length === 0) report(failure);
+    for (const { reject } of this.#requests.splice(0)) reject(failure);
+  }
+
+  #learn(manifest: Manifest | null): void {
+    if (manifest === null) return;
+    this.#known = manifest;
+    const isMet = ({ next }: Request): boolean => next <= manifest.progress.next;
+    for (const { resolve } of this.#requests.filter(isMet)) resolve();
+    this.#requests = this.#requests.filter((request) => !isMet(request));
+  }
+
+  #wait(): void {
+    this.#occupy(sleep(this.#context.platform.clock.after, recheckMs, this.#context.signal));
+  }
+
+  #occupy(work: Promise<void>): void {
+    this.#busy = work.finally(() => {
+      this.#busy = null;
+      this.#replica.wake();
+    });
+  }
+}

@@ -1,0 +1,160 @@
+/** Replicated state machines, on logs and transactions alone (docs/design/state-machines.md). This file checks the arguments. */
+import { CarillonError } from "../../core/errors.ts";
+import { checkDuration } from "../../services/call/duration.ts";
+import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
+import { type Platform, randomId } from "../util/timer.ts";
+import { checkOptions, warnOnce } from "../util/warnings.ts";
+import type * as api from "./api.ts";
+import { Call } from "./call.ts";
+import { toLimitedJson } from "./json.ts";
+import { Receiver } from "./receiver.ts";
+import {
+  commandRecord,
+  digestOf,
+  isPartitionName,
+  logsOf,
+  partitionLengthMax,
+  type PartitionLogs,
+} from "./records.ts";
+import { startReplica } from "./replica.ts";
+import { Sender } from "./sender.ts";
+
+const defaultTimeoutMs = 10_000;
+const timeoutMsMax = 600_000;
+const commandOptions = { signal: true, timeoutMs: true, idempotencyKey: true } as const;
+const serveOptions = { signal: true, snapshotEvery: true, onError: true } as const;
+
+interface Partition {
+  readonly logs: PartitionLogs;
+  readonly receiver: Receiver;
+}
+
+export class LoggedStateMachine<Command, Result> implements api.StateMachine<Command, Result> {
+  readonly #carillon: api.Logs;
+  readonly #platform: Platform;
+  readonly #partitions = new Map<string, Partition>();
+  readonly #sender: Sender;
+  /** With a counter, this gives each call an id. */
+  readonly #caller: string;
+  #calls = 0;
+
+  constructor(carillon: api.Logs, options: api.StateMachineOptions, platform: Platform) {
+    if (typeof carillon?.log !== "function") {
+      refuse("create a state machine: pass the result of `await open(…)` first");
+    }
+    const names = options?.partitions;
+    if (!Array.isArray(names) || names.length === 0) {
+      refuse('create a state machine: name its partitions, such as { partitions: ["fra/bank"] }');
+    }
+    for (const name of names) {
+      if (!isPartitionName(name)) {
+        refuse(
+          `use ${
+            JSON.stringify(name)
+          } as the name of a partition: it takes 1 to ${partitionLengthMax} letters, digits, ` +
+            '"_", "." or "-", with single slashes between them',
+        );
+      }
+      const logs = logsOf(carillon, name);
+      this.#partitions.set(name, { logs, receiver: new Receiver(name, logs, platform.clock) });
+    }
+    this.#carillon = carillon;
+    this.#platform = platform;
+    this.#caller = digestOf(randomId(platform));
+    this.#sender = new Sender(
+      carillon,
+      platform,
+      (name) => this.#partition(name).logs.commands,
+      (call, name, offset, position) => this.#partition(name).receiver.await(call, offset, position),
+    );
+  }
+
+  async serve<Item>(
+    partition: string,
+    machine: api.Machine<Command, Result, Item>,
+    options: api.ServeOptions = {},
+  ): Promise<api.Replica> {
+    const { logs } = this.#partition(partition);
+    checkOptions("serve", options, serveOptions);
+    const { snapshotEvery, signal, onError = ({ message }) => warnOnce(message) } = options;
+    const what = `serve "${partition}"`;
+    for (const method of ["apply", "snapshot", "restore"] as const) {
+      if (typeof machine?.[method] !== "function") {
+        refuse(`${what}: the machine has no function \`${method}\``);
+      }
+    }
+    if ("cursor" in machine !== (typeof machine.commit === "function")) {
+      refuse(
+        `${what}: a durable machine needs both \`commit\` and \`cursor\`, which is null at the first start`,
+      );
+    }
+    if (snapshotEvery !== undefined && !(Number.isInteger(snapshotEvery) && snapshotEvery > 0)) {
+      refuse(`${what}: snapshotEvery must be a number of commands, at least 1`);
+    }
+    const context = { carillon: this.#carillon, partition, logs, platform: this.#platform, report: onError };
+    return await startReplica(context, machine as api.Machine, { snapshotEvery, signal });
+  }
+
+  call(partition: string, command: Command, options?: api.CommandOptions): Promise<Result>;
+  call<const Name extends string>(
+    partitions: readonly Name[],
+    command: Command,
+    options?: api.CommandOptions,
+  ): Promise<Record<Name, Result>>;
+  async call(
+    to: string | readonly string[],
+    command: Command,
+    options?: api.CommandOptions,
+  ): Promise<unknown> {
+    const json = toLimitedJson(command, "send this command");
+    if (!Array.isArray(to)) return (await this.#call([to as string], () => json, options))[0];
+    // A transfer within one partition names it twice.
+    const partitions = [...new Set<string>(to)];
+    return byPartition(partitions, await this.#call(partitions, () => json, options));
+  }
+
+  async callEach<Name extends string>(
+    commands: Readonly<Record<Name, Command>>,
+    options?: api.CommandOptions,
+  ): Promise<Record<Name, Result>> {
+    const partitions = Object.keys(commands ?? {});
+    const jsonOf = (name: string) => toLimitedJson(commands[name as Name], `send the command for "${name}"`);
+    return byPartition(partitions, await this.#call(partitions, jsonOf, options)) as Record<Name, Result>;
+  }
+
+  /** Sorts `partitions`, so that a retry is the same request in whatever order it names them. */
+  #call(
+    partitions: string[],
+    jsonOf: (partition: string) => string | undefined,
+    options: api.CommandOptions | undefined,
+  ): Promise<unknown[]> {
+    if (partitions.length === 0) refuse("call a state machine: no partition is named");
+    for (const name of partitions.sort()) this.#partition(name);
+    checkOptions("call", options, commandOptions);
+    const { signal, idempotencyKey, timeoutMs: given = defaultTimeoutMs } = options ?? {};
+    const timeoutMs = checkDuration(given, "timeoutMs", { minMs: 1, maxMs: timeoutMsMax });
+    const commands = partitions.map(jsonOf);
+    const id = idempotencyKey === undefined
+      ? `${this.#caller}.${(this.#calls++).toString(36)}`
+      : digestOf(parseIdempotencyKey(idempotencyKey), ...commands.map(String));
+    const call = new Call(this.#platform.clock, { id, partitions, idempotencyKey, timeoutMs, signal });
+    this.#sender.send(call, commands.map((command) => commandRecord(id, partitions, command)));
+    return call.results;
+  }
+
+  #partition(name: string): Partition {
+    const partition = this.#partitions.get(name);
+    if (partition !== undefined) return partition;
+    const known = [...this.#partitions.keys()];
+    const listed = `${known.slice(0, 10).join(", ")}${known.length > 10 ? ", …" : ""}`;
+    return refuse(`use partition ${JSON.stringify(name)}: this state machine has ${listed}`);
+  }
+}
+
+function byPartition(partitions: readonly string[], results: readonly unknown[]): Record<string, unknown> {
+  return Object.fromEntries(partitions.map((name, index) => [name, results[index]]));
+}
+
+function refuse(what: string): never {
+  throw new CarillonError("bad-request", `Cannot ${what}`);
+}
