@@ -15,7 +15,7 @@ const localReads: readonly LocalReads[] = ["none", "home", "all", "all"];
 const spare = "spare";
 /** The logs of the clients in work/. */
 const selections: readonly LogSelection[] = [
-  ...["first-", "second-", "saved-", "f"].map((prefix) => ({ prefix })),
+  ...["first-", "second-", "saved-", "f", "a/bank/"].map((prefix) => ({ prefix })),
   ...["first-g1", "second-g2", "queue", "fleeting", "saved-ledger"].map((name) => ({ name })),
 ];
 

@@ -210,6 +210,7 @@ export const settings: readonly Feature[] = [
     chance: 0.3,
     excludes: {
       "their idempotency keys would evict those that other clients rely on": [
+        "bank",
         "deno-kv",
         "eager-reads",
         "relaxed-reads",

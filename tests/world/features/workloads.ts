@@ -16,6 +16,7 @@ const kinds: readonly Feature[] = [
   workload("sinks", 0.08, [2, 3], { ...timed, favours: ["key-moves", "short-history"] }),
   workload("messages", 0.15, [1, 3]),
   workload("transfers", 0.3, [3, 6], timed),
+  workload("bank", 0.05, [2, 4], { ...appendsInTransactions, favours: ["log-moves", "skew"] }),
   workload("counts", 0.12, [1, 3], timed),
   workload("ranges", 0.1, [2, 3], timed),
   workload("sequences", 0.1, [2, 3], { ...timed, favours: ["skew"] }),

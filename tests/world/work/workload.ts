@@ -11,6 +11,7 @@ import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
 import { Adapter } from "./adapters.ts";
 import { Backups } from "./backups.ts";
+import { Bank } from "./bank.ts";
 import { Counts } from "./counts.ts";
 import { Durations } from "./durations.ts";
 import { EagerUsers } from "./eager_users.ts";
@@ -54,6 +55,7 @@ const kinds = {
   "watches": (kit: Kit): Users => new Watches(kit),
   "messages": (kit: Kit): Users => new Messages(kit),
   "transfers": (kit: Kit): Users => new Transfers(kit),
+  "bank": (kit: Kit): Users => new Bank(kit),
   "counts": (kit: Kit): Users => new Counts(kit),
   "ranges": (kit: Kit): Users => new Ranges(kit),
   "sequences": (kit: Kit): Users => new Sequences(kit),
