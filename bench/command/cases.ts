@@ -13,6 +13,7 @@ export const cases = {
   large: "CPU time per KB of large puts",
   locks: "lock hand-over with thousands of waiting clients",
   queue: "CPU time per job, and the throughput of consume",
+  "state-machine": "calls of a replicated state machine compared with appends, and a snapshot of 1 GB",
   watches: "put throughput with many open watches and message streams",
   "many-watches": "memory and CPU time of 100 000 watches of the library",
   overload: "three nodes under ten times their peak load",
