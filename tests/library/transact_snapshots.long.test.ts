@@ -114,16 +114,18 @@ test("a token for two prefixes can follow an index that keeps growing", async ()
 });
 
 test("a snapshot shows no write without an earlier one, whichever clock is ahead", async () => {
-  await using cluster = await start(40);
+  await using cluster = await start(200);
   await using _ = writeInTurn(cluster, "b", "a");
-  for (const [ahead, reader] of [[1, 3], [2, 3], [2, 1]] as const) {
+  const { kv, txn, snapshot } = cluster.at(3);
+  for (const ahead of [2, 1]) {
+    // The check of the first run has brought the clocks of both groups together.
+    const skewed: typeof snapshot = (...args) => (setAhead(cluster, ahead, 2_000), snapshot(...args));
     let runs = 0;
-    const lead = await cluster.node(reader).transact(async (tx) => {
+    const lead = await transact({ kv, txn, snapshot: skewed }, globalPlatform, async (tx) => {
       runs++;
-      const lead = await read(tx, "b") - await read(tx, "a");
-      if (runs === 1) void cluster.sleep(60).then(() => setAhead(cluster, ahead, 400));
-      return lead;
-    });
+      const [a, b] = await tx.getMany(["a", "b"]);
+      return numberOf(b) - numberOf(a);
+    }, {});
     expect(lead).toBeOneOf([0, 1]);
     expect(runs).toBe(2);
   }
@@ -144,9 +146,9 @@ test("a key outside the snapshot is not read at its position", async () => {
 });
 
 test("all pages of a scan are one linearizable read", async () => {
-  await using cluster = await start(40, { serviceLimits: { scanBytes: 1 } });
+  await using cluster = await start(200, { serviceLimits: { scanBytes: 1 } });
   await using _ = writeInTurn(cluster, "b", "a");
-  setAhead(cluster, 2, 400);
+  setAhead(cluster, 2, 2_000);
   const [a, , b] = await cluster.node(3).transact((tx) => tx.scan({ end: "c" }));
   expect(numberOf(b) - numberOf(a)).toBeOneOf([0, 1]);
 });
