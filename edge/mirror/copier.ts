@@ -5,7 +5,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
-import type { Kv, KvReadOptions, Page, ScanOptions, Version, WatchRange } from "../../services/api.ts";
+import type { Entry, Kv, KvReadOptions, Page, ScanOptions, Version, WatchRange } from "../../services/api.ts";
 import type { Platform } from "../util/timer.ts";
 import type { MirrorChange, MirrorSink, MirrorStatus } from "./api.ts";
 import { digestOf, formatCursor, parseCursor, untrusted, type Witness } from "./cursor.ts";
@@ -85,12 +85,12 @@ export class Copier {
 
   /** Returns false if the sink has nothing to resume from. */
   async #resume(): Promise<boolean> {
-    const { kv, sink, signal } = this.#given;
+    const { sink } = this.#given;
     const text = await sink.cursor?.();
     if (text === undefined || text === null) return false;
     const { position, witness } = await this.#read(() => Promise.resolve(parseCursor(text, this.#digest)));
     if (witness === null) return false;
-    const entry = await this.#read(() => kv.get(witness.keyBytes, { at: position, signal }));
+    const entry = await this.#read(() => this.#entryAt(witness.keyBytes, position));
     if (entry?.version !== witness.version) {
       throw new Stale("", { cause: untrusted("it belongs to another cluster, or to history that was lost") });
     }
@@ -98,6 +98,20 @@ export class Copier {
     [this.position, this.#witness] = [position, witness];
     this.#watchAfter(position);
     return true;
+  }
+
+  /** Also null if the cluster itself has not got that far, and may never: the position is then another cluster's. */
+  async #entryAt(key: Uint8Array, at: Version): Promise<Entry | null> {
+    const { kv, signal } = this.#given;
+    try {
+      return await kv.get(key, { at, signal });
+    } catch (error) {
+      const isBehind = error instanceof CarillonError && error.code === "behind";
+      if (isBehind && (await kv.read(key, { consistency: "linearizable", signal })).position < at) {
+        return null;
+      }
+      throw error;
+    }
   }
 
   async #load(): Promise<void> {
@@ -177,6 +191,8 @@ export class Copier {
     for (;;) {
       signal.throwIfAborted();
       this.#report(this.#follower!.problem, isLoaded && !this.#requests.has(0));
+      // `onStatus` may have closed the mirror.
+      signal.throwIfAborted();
       const batch = this.#take();
       if (batch !== null) return batch;
       await new Promise<void>((resolve) => this.#wake = resolve);

@@ -315,3 +315,28 @@ test("keys that are not UTF-8 stay apart in a Map, and wrong arguments are refus
   expect(() => mirror(carillon, {}, [] as never)).toThrow("the sink must be a Map");
   expect(await mirror(carillon, { key: "" }, map).done.catch(({ code }) => code)).toBe("bad-key");
 });
+
+test("a mirror that its own onStatus closes ends immediately", async () => {
+  await using cluster = await start({}, single);
+  const stop = new AbortController();
+  const onStatus = ({ state }: MirrorStatus) => state === "live" && stop.abort();
+  const copy = mirror(cluster.node("n1"), {}, new Map(), { onStatus, signal: stop.signal });
+  expect(await cluster.time(() => copy.done)).toBeLessThan(1_000);
+});
+
+for (const merge of ["ts", "rr"] as const) {
+  test(`${merge}: a cursor that is ahead of the cluster causes a new load`, async () => {
+    await using cluster = await start({}, { ...single, merge });
+    await cluster.node("n1").kv.put("a", "1");
+    for (const carillon of [cluster.node("n1"), await cluster.client("n1")]) {
+      const table = new Table();
+      await once(carillon, "", table);
+      // Under `ts`, this is over an hour ahead.
+      const ahead = (high: string) => (parseInt(high, 16) + 1).toString(16).padStart(6, "0");
+      table.stored = table.stored!.replace(/(?<=^m1\.)\w{6}/, ahead);
+      await using copy = mirror(carillon, { prefix: "" }, table, { onStatus() {} });
+      await copy.sync({ timeoutMs: 30_000 });
+      expect(table.loads).toBe(2);
+    }
+  });
+}
