@@ -16,7 +16,7 @@ export interface StateMachineOptions {
 export interface StateMachine<Command = unknown, Result = unknown> {
   /**
    * Starts a replica of a partition, and creates the partition's logs if they are missing. It resolves once the state is
-   * loaded; the replica then catches up, and applies commands until it is stopped.
+   * loaded; the replica then catches up, and applies commands until it is stopped. Each replica needs a new `machine`.
    */
   serve<Item = unknown>(
     partition: string,
@@ -47,8 +47,8 @@ export interface CommandOptions {
   /** The call throws `timeout` after this long. Default 10 000. */
   readonly timeoutMs?: number;
   /**
-   * Makes the call safe to repeat, from any process: the command is applied once, and each call gets its result. Use a new key
-   * for each command.
+   * Makes the call safe to repeat, from any process with the same credential: the command is applied once, and each call gets
+   * its result. Use a new key for each command.
    */
   readonly idempotencyKey?: string;
 }

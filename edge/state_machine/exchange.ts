@@ -89,9 +89,9 @@ export class Exchanger {
     const stopAsking = this.#askWhileWaiting(command.offset, sent, missing);
     try {
       // A result is recorded only after the values are sent.
-      if (others.length > 0 && !await this.#results.hasResultOf(command.id, command.offset)) {
+      if (others.length > 0 && !(this.#results.has(command.offset) && await this.#isFinished(command))) {
         await Promise.all(
-          others.map((to) => this.#send(to, exchangeRecord(sent, json), sent, command.offset)),
+          others.map((to) => this.#send(to, exchangeRecord(sent, json), sent, command)),
         );
       }
       MARK: mark?.("state machine: values are sent");
@@ -106,22 +106,36 @@ export class Exchanger {
   }
 
   /** All replicas use one idempotency key, so the value is usually stored once, and a different one is refused. */
-  async #send(to: string, text: string, { of, round, from }: ExchangeRecord, offset: number): Promise<void> {
+  async #send(
+    to: string,
+    text: string,
+    { of, round, from }: ExchangeRecord,
+    command: OpenCommand,
+  ): Promise<void> {
     const { commands } = logsOf(this.#context.carillon, to);
     const idempotencyKey = `exchange ${digestOf(of)} ${round} ${digestOf(from, to)}`;
     // The logs of a region that was given up return with its next replica.
     const mayPass = (error: unknown): error is CarillonError =>
       isTemporary(error) || hasCode(error, "not-found");
+    let tries = 0;
     try {
-      await persistently(
-        this.#context,
-        (options) => commands.append(text, { ...options, idempotencyKey }),
-        mayPass,
-      );
+      await persistently(this.#context, async (options) => {
+        // A replica that lags must not wait for a lost region which another has reached in time.
+        if (tries++ > 0 && await this.#isFinished(command)) return;
+        await commands.append(text, { ...options, idempotencyKey });
+      }, mayPass);
     } catch (error) {
       if (!hasCode(error, "key-reused")) throw error;
-      throw diverged(from, offset, `it would send "${to}" another value than another replica has sent`);
+      throw diverged(
+        from,
+        command.offset,
+        `it would send "${to}" another value than another replica has sent`,
+      );
     }
+  }
+
+  #isFinished({ id, offset }: OpenCommand): Promise<boolean> {
+    return this.#results.hasResultOf(id, offset, this.#context.signal);
   }
 
   /** A partition that has restarted does not remember what it has left out, but responds when asked. */

@@ -5,7 +5,7 @@ import type { CommandContext, Machine } from "./api.ts";
 import { CommandReader, type Fetched } from "./commands.ts";
 import { type Context, hasCode, postNotice } from "./context.ts";
 import { Exchanger, type OpenCommand } from "./exchange.ts";
-import { machineFailed } from "./failures.ts";
+import { isMachineFailure, machineFailed } from "./failures.ts";
 import { toLimitedJson } from "./json.ts";
 import { type CommandRecord, digestOf, type Progress, resultRecord } from "./records.ts";
 import { ResultRecorder } from "./results.ts";
@@ -66,9 +66,12 @@ export class Execution {
     const { signal, platform: { clock } } = this.#context;
     const applying = this.#applying.signal;
     let cancelGrace = (): void => {};
-    applying.addEventListener("abort", () => {
+    const beginGrace = (): void => {
+      cancelGrace();
       cancelGrace = clock.after(lastResultsMs, () => this.#recording.abort(applying.reason));
-    });
+    };
+    // Between two commands, the loop may itself be waiting for the results.
+    applying.addEventListener("abort", () => this.#isWhole && beginGrace());
     const end = (reason: unknown): void => this.#applying.abort(reason);
     const stop = (): void => end(signal.reason);
     signal.addEventListener("abort", stop);
@@ -81,8 +84,11 @@ export class Execution {
     this.#reader.run().catch((error: unknown) => applying.aborted || fail(error));
     this.#results.run().catch(fail);
     try {
-      await this.#applyAll().catch(end);
-      await this.#finish(applying.reason);
+      const thrown: unknown = await this.#applyAll().catch((error: unknown) => error);
+      end(thrown);
+      beginGrace();
+      // The machine may fail while the replica stops.
+      await this.#finish(isMachineFailure(thrown) ? thrown : applying.reason);
     } finally {
       this.#recording.abort(applying.reason);
       cancelGrace();
@@ -123,7 +129,7 @@ export class Execution {
     await this.snapshotter.close(reason);
     const isSettled = await this.#results.settle().then(() => true, () => false);
     // The results may turn out to differ while the replica stops.
-    const failure = isSettled ? reason : this.#recording.signal.reason;
+    const failure = isSettled || isMachineFailure(reason) ? reason : this.#recording.signal.reason;
     if (failure !== this.#context.signal.reason || !this.#context.signal.aborted) {
       if (failure instanceof CarillonError && typeof failure.facts["offset"] === "number") {
         await postNotice(this.#context, { offset: failure.facts["offset"], message: failure.message });

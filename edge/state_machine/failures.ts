@@ -18,6 +18,10 @@ export function machineFailed(
   );
 }
 
+export function isMachineFailure(error: unknown): boolean {
+  return error instanceof CarillonError && error.facts["reason"] === "machine-failed";
+}
+
 /** `what` names a result or a value that is not that of another replica. */
 export function diverged(partition: string, offset: number, what: string, advice = ""): CarillonError {
   return new CarillonError(

@@ -77,9 +77,16 @@ export async function startReplica(
     done: ended.then((failure) => failure === null ? undefined : Promise.reject(failure.error)),
     async snapshot() {
       const { offset } = execution;
-      const { snapshotter } = await current;
-      if (!isOver) return await snapshotter.request(offset);
-      throw new CarillonError("closed", `Cannot take a snapshot of "${partition}": the replica has stopped`);
+      try {
+        await (await current).snapshotter.request(offset);
+      } catch (error) {
+        if (!isOver && !stopping.signal.aborted) throw error;
+        throw new CarillonError(
+          "closed",
+          `Cannot take a snapshot of "${partition}": the replica has stopped`,
+          { cause: error },
+        );
+      }
     },
     stop: stopAndWait,
     [Symbol.asyncDispose]: stopAndWait,

@@ -54,11 +54,10 @@ export class ResultRecorder {
     return offset < this.#recorded;
   }
 
-  /** Like `has`, but it also checks that the result is this command's. After a rollback, it may be that of a lost one. */
-  async hasResultOf(id: string, offset: number): Promise<boolean> {
-    if (!this.has(offset)) return false;
-    const { records: [record] } = await this.#read(offset, 1, 0);
-    return record?.offset !== offset || parseObject(record.text())["id"] === id;
+  /** Like `has`, but it asks the log, and checks that the result is this command's. After a rollback, it may be that of a lost one. */
+  async hasResultOf(id: string, offset: number, signal: AbortSignal): Promise<boolean> {
+    const { records: [record], tail } = await this.#read(offset, 1, 0, signal);
+    return offset < tail && (record?.offset !== offset || parseObject(record.text())["id"] === id);
   }
 
   /** Adds the result of the next offset. */
@@ -135,7 +134,7 @@ export class ResultRecorder {
     }
   }
 
-  async #read(from: number, limit: number, waitMs: number): Promise<LogPage> {
+  async #read(from: number, limit: number, waitMs: number, signal?: AbortSignal): Promise<LogPage> {
     const terms = {
       from,
       limit: Math.min(limit, pendingMax),
@@ -144,8 +143,10 @@ export class ResultRecorder {
       clamp: true,
     };
     const known = this.#first;
-    const page = await this.#request((options) =>
-      this.#context.logs.results.read({ ...options, ...terms, consistency: "session", after: this.#position })
+    const { results } = this.#context.logs;
+    const page = await this.#request(
+      (options) => results.read({ ...options, ...terms, consistency: "session", after: this.#position }),
+      signal,
     );
     this.#learn(known, page.tail, page.position);
     return page;
@@ -165,8 +166,11 @@ export class ResultRecorder {
     }
   }
 
-  #request<T>(request: (options: { readonly signal: AbortSignal }) => Promise<T>): Promise<T> {
-    return persistently(this.#context, request)
+  #request<T>(
+    request: (options: { readonly signal: AbortSignal }) => Promise<T>,
+    signal: AbortSignal = this.#context.signal,
+  ): Promise<T> {
+    return persistently({ ...this.#context, signal }, request)
       .catch((error: unknown) => Promise.reject(explainLoss(this.#context.partition, error)));
   }
 }

@@ -67,8 +67,10 @@ export class Snapshotter {
     return since >= interval * (isStandby ? 1 : leaderFactor);
   }
 
-  /** Resolves when a snapshot has the records before `next`. */
+  /** Resolves when a snapshot has the records before `next`. Rejects with the signal's reason. */
   request(next: number): Promise<void> {
+    const { signal } = this.#context;
+    if (signal.aborted) return Promise.reject(signal.reason);
     const done = new Promise<void>((resolve, reject) => this.#requests.push({ next, resolve, reject }));
     this.#learn(this.#known);
     this.#replica.wake();

@@ -103,9 +103,13 @@ async function isContinued(context: Context, own: Cursor): Promise<boolean> {
     return true;
   } catch (error) {
     if (!hasCode(error, "trimmed")) throw error;
-    MARK: mark?.("state machine: a cursor is older than the log");
-    return false;
   }
+  MARK: mark?.("state machine: a cursor is older than the log");
+  // A snapshot must not silently replace a state that has lost commands.
+  const terms = { from: "tail-1", limit: 1, consistency: "session", after: own.position } as const;
+  await persistently(context, (options) => context.logs.commands.read({ ...options, ...terms }))
+    .catch((error: unknown) => Promise.reject(explainLoss(context.partition, error)));
+  return false;
 }
 
 async function load(context: Context, machine: Machine): Promise<[Cursor, Manifest | null]> {

@@ -23,6 +23,8 @@ const defaultTimeoutMs = 10_000;
 const timeoutMsMax = 600_000;
 const commandOptions = { signal: true, timeoutMs: true, idempotencyKey: true } as const;
 const serveOptions = { signal: true, snapshotEvery: true, onError: true } as const;
+/** The partitions of each machine. A second replica would apply commands to a state that has them already. */
+const served = new WeakMap<object, Set<string>>();
 
 interface Partition {
   readonly logs: PartitionLogs;
@@ -92,7 +94,19 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
       refuse(`${what}: snapshotEvery must be a number of commands, at least 1`);
     }
     const context = { carillon: this.#carillon, partition, logs, platform: this.#platform, report: onError };
-    return await startReplica(context, machine as api.Machine, { snapshotEvery, signal });
+    const partitions = served.get(machine) ?? new Set();
+    if (partitions.has(partition)) {
+      refuse(
+        `${what}: this machine has been served before, and would apply commands twice; create a new one`,
+      );
+    }
+    served.set(machine, partitions.add(partition));
+    try {
+      return await startReplica(context, machine as api.Machine, { snapshotEvery, signal });
+    } catch (error) {
+      partitions.delete(partition);
+      throw error;
+    }
   }
 
   call(partition: string, command: Command, options?: api.CommandOptions): Promise<Result>;

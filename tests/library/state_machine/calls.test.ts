@@ -29,7 +29,7 @@ test("a call that has timed out is applied once, and its retry from another proc
   using process = new Process(cluster.node("na"));
   const b = listing();
   await process.serve("a/m", listing());
-  await (await process.serve("b/m", b)).replica.stop();
+  await (await process.serve("b/m", listing())).replica.stop();
   const options = { idempotencyKey: "order 1", timeoutMs: 2_000 };
   expect(await failure(process.machine.call(["a/m", "b/m"], "once", options))).toMatchObject({
     code: "timeout",

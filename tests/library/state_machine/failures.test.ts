@@ -135,11 +135,18 @@ test("after a recovery from a lagging copy, replicas with lost commands stop, an
 
   // The log grows past the lost offsets before the durable replica returns.
   const fresh = listing();
-  await process.serve("a/m", fresh);
+  const { replica } = await process.serve("a/m", fresh);
   await process.callAll("a/m", 3, "new");
   expect(fresh.list).toEqual(["kept0", "kept1", "new0", "new1", "new2"]);
   const rolledBack = { code: "compacted", facts: { reason: "rolled-back" } };
   expect(await errorOf(running)).toMatchObject(rolledBack);
+  expect(await failure(process.serve("a/m", durable(store)))).toMatchObject(rolledBack);
+
+  // A snapshot must not silently replace that state either, once the log no longer reaches back to it.
+  for (let snapshots = 0; snapshots < 2; snapshots++) {
+    await process.callAll("a/m", 1, "later");
+    await replica.snapshot();
+  }
   expect(await failure(process.serve("a/m", durable(store)))).toMatchObject(rolledBack);
 });
 
@@ -217,4 +224,41 @@ test("closing the handle ends its replicas without an error", async () => {
     await handle.close();
     expect(await replica.done).toBeUndefined();
   }
+});
+
+test("a machine is not served twice, since it would apply its commands again", async () => {
+  await using cluster = await startNode();
+  using process = new Process(cluster.node("n1"));
+  const machine = listing();
+  await failure(process.serve("a/m", machine, { signal: AbortSignal.abort() }));
+  const { replica } = await process.serve("a/m", machine);
+  await process.callAll("a/m", 1);
+  await replica.stop();
+  expect((await failure(process.serve("a/m", machine))).message).toContain("create a new one");
+});
+
+test("a replica that is stopped finishes a slow command, reports a failed commit, and refuses a snapshot", async () => {
+  await using cluster = await startNode();
+  using process = new Process(cluster.node("n1"));
+  const store: Store = { cursor: null, list: [] };
+  const machine = durable(store);
+  const slow = await process.serve("a/m", {
+    ...machine,
+    apply: (command) => cluster.sleep(5_000).then(() => machine.list.push(command)),
+  });
+  const call = process.machine.call("a/m", "slow").catch(({ code }) => code);
+  await cluster.sleep(100);
+  await slow.replica.stop();
+  expect([await call, store.list]).toEqual([1, ["slow"]]);
+
+  const commit = () => cluster.sleep(1_000).then(() => Promise.reject(new Error("disk full")));
+  const served = await process.serve("a/m", { ...durable(store), commit });
+  await process.callAll("a/m", 1);
+  await cluster.sleep(1_500);
+  const stopped = served.replica.stop();
+  await cluster.sleep(100);
+  const snapshot = served.replica.snapshot().catch(({ code }) => code);
+  await stopped;
+  expect(await Promise.race([snapshot, cluster.sleep(5_000)])).toBe("closed");
+  expect(served.error?.message).toContain("`commit` has failed (disk full)");
 });

@@ -269,3 +269,24 @@ test("the logs and the cursor of format 1 open", async () => {
     [1, 0].map((n) => [[...fixture.list, "new"], n]),
   );
 });
+
+test("a replica that lags does not wait for a lost region, if another has finished their command", async () => {
+  await using cluster = await startRegions();
+  using near = new Process(cluster.node("na"));
+  using far = new Process(cluster.node("nb"));
+  await far.serve("b/m", listing());
+  await near.serve("a/m", listing());
+  const [lagging, blocked] = [listing(), Promise.withResolvers<void>()];
+  await near.serve("a/m", {
+    ...lagging,
+    apply: (...args) => blocked.promise.then(() => lagging.apply(...args)),
+  });
+  await near.machine.call(["a/m", "b/m"], { say: 1 });
+  await cluster.sleep(1_000);
+  cluster.kill("nb");
+  far.kill();
+  blocked.resolve();
+  await near.callAll("a/m", 1);
+  await cluster.sleep(15_000);
+  expect(lagging.list).toEqual([{ "a/m": 1, "b/m": 1 }, "c0"]);
+});
