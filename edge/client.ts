@@ -184,7 +184,8 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin {
       if (from === undefined && opened) return null;
       return from === undefined ? base : `${base}&after=${encodeURIComponent(from)}`;
     };
-    for await (const { event, data } of follow(this.#transport, { path, signal, onBegin })) {
+    const begins = onBegin && ((id: string): void => onBegin(id === "start" ? "0".repeat(20) : id));
+    for await (const { event, data } of follow(this.#transport, { path, signal, onBegin: begins })) {
       const document = parseDocument(data);
       if (event === "message") yield messageOf(document);
       else if (event === "caught-up") yield { kind: "caught-up", position: textOf(document, "position") };

@@ -49,6 +49,9 @@ export interface ServiceLimits {
   readonly historiesBytes: number;
   /** The memory of the index of one partition's history. A change takes its key and 35 to 60 bytes. */
   readonly historyIndexBytes: number;
+  /** The newest messages that a replica retains in its data files for listeners, and their bytes. */
+  readonly retainedMessages: number;
+  readonly retainedMessageBytes: number;
   /**
    * The size at which a replica's data file is full. With many groups, files are smaller: they total
    * `dataFilesBytes`, but none is below 1 MiB. Nodes with different limits cannot share their files.
@@ -95,6 +98,8 @@ export const defaultServiceLimits: ServiceLimits = {
   historyBytes: 64 << 20,
   historiesBytes: 1 << 30,
   historyIndexBytes: 32 << 20,
+  retainedMessages: 100_000,
+  retainedMessageBytes: 32 << 20,
   dataFileBytes: 16 << 20,
   dataFilesBytes: 128 << 20,
   idempotencyKeys: 100_000,

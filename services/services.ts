@@ -174,6 +174,8 @@ export interface Services
   readonly movingMachines: Pick<Replicas, "kvs" | "logMoves">;
   /** The history of each group of which this node has a store. */
   histories(): ReadonlyMap<GroupId, History>;
+  /** See `Replicas.shedMessages`. */
+  shedMessages(): void;
   /** The estimated memory of all key indexes. */
   keyBytes(): number;
   /**
@@ -255,6 +257,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const upgraded = new Upgraded(orderer, cluster, options.after, options.levelHold);
   upgraded.onLevel((level) => level >= 3 && replicas.storeHistory());
   upgraded.onLevel((level) => level >= 4 && replicas.storeScopes());
+  upgraded.onLevel((level) => level >= 4 && replicas.storeMessages());
   const restoreGate = new RestoreGate();
   restoreGate.adopt(orderer.topology, replicas.all);
   const applications = { ...context, restoreGate };
@@ -342,6 +345,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     movingMachines: replicas,
     rangeSizes: () => rangeSizes(context),
     histories: () => new Map(Array.from(replicas.kvs, ([group, { machine }]) => [group, machine.history])),
+    shedMessages: () => replicas.shedMessages(),
     keyBytes: () => [...replicas.kvs.values()].reduce((sum, { machine }) => sum + machine.keyBytes, 0),
     digest: () => replicas.digest(),
     endActivities: () => context.activities.close(options.after),

@@ -144,7 +144,10 @@ export function withHistory(budget: Budget, groups: number, store: StoreSettings
     services: {
       ...own,
       historyIndexBytes,
-      ...!hasDisk && { historyBytes: Math.min(services.historyBytes, eachOf(16)) },
+      ...!hasDisk && {
+        historyBytes: Math.min(services.historyBytes, eachOf(16)),
+        retainedMessageBytes: Math.min(services.retainedMessageBytes, eachOf(32)),
+      },
     },
   };
 }

@@ -187,7 +187,10 @@ export class LocalNode implements LocalCarillon {
       limit: (group, bytes) => this.#history.limit(group, bytes),
     });
     node.onAdvisories.push((_, one) => one.topic === "data" && forPeers.onAdvisory(one));
-    node.disks.dropHistory = () => this.#history.onDiskFull();
+    node.disks.dropHistory = () => {
+      this.#services.shedMessages();
+      return this.#history.onDiskFull();
+    };
     this.#checkpoints = new Checkpoints({
       ...resolved,
       node: node.checkpointing,

@@ -5,7 +5,7 @@
  *   version u8 · sections · 0 u8
  *   section: kind u8 · group or service number u16 · items, then an end mark
  *   kinds:   1: idempotency table, 2: machine, 3: data files, 4: adopted idempotency records, if there are any,
- *            5: the history of the machine before it, 6: gaps and borrowed positions
+ *            5: the history of the machine before it, 6: gaps and borrowed positions, 7: retained messages
  *
  * The sections and their order depend on the replica's groups and machines, so a replica rejects the checkpoint of a
  * different one. Version 3 (0.1.2) has no history. Version 2 (0.1.0) has no data files: the machine sections contain all values.
@@ -15,8 +15,16 @@ import { Reader, type Writer } from "../memory/bytes.ts";
 import type { DataFile, Room, StoredItems } from "./store/data_file.ts";
 import type { DataFiles } from "./store/data_files.ts";
 import { FilesItems, FilesLoader, isDead, isMarked, type Needed } from "./store/snapshot.ts";
+import { multicastService } from "./command.ts";
 import type { State } from "./machine.ts";
-import { corrupt, type HistoryLoader, type ItemLoader, type Loader, type Restore } from "./restore.ts";
+import {
+  corrupt,
+  type HistoryLoader,
+  type ItemLoader,
+  type Loader,
+  type Restore,
+  type RetainedLoader,
+} from "./restore.ts";
 import type { Items } from "./snapshot.ts";
 
 export const idempotencyKind = 1;
@@ -25,6 +33,7 @@ const filesKind = 3;
 export const adoptedKind = 4;
 const historyKind = 5;
 export const positionsKind = 6;
+export const messagesKind = 7;
 
 /** One part of a replica's state. */
 export interface Section {
@@ -146,6 +155,7 @@ export class CheckpointLoader implements Loader {
   /** The loader of data file items, by service number. */
   readonly #takers: (ItemLoader | undefined)[] = [];
   #history: HistoryLoader | null = null;
+  #messages: RetainedLoader | null = null;
   readonly #reader = new Reader();
 
   /** `files` must be empty. */
@@ -164,6 +174,10 @@ export class CheckpointLoader implements Loader {
   /** Whether the checkpoint has the version with history. */
   get hasHistory(): boolean {
     return this.#list.hasHistory;
+  }
+
+  get hasMessages(): boolean {
+    return this.#messages !== null;
   }
 
   measure(bytes: Uint8Array, at: number, end: number): number {
@@ -196,6 +210,7 @@ export class CheckpointLoader implements Loader {
     if (kind === 0 && part === undefined) return false;
     if (part === undefined || !isNext(part)) throw corrupt("it belongs to a different replica");
     if (kind === historyKind) this.#history = part.loader as HistoryLoader;
+    if (kind === messagesKind) this.#messages = part.loader as RetainedLoader;
     this.#head = false;
     return true;
   }
@@ -273,8 +288,9 @@ export class CheckpointLoader implements Loader {
 
   #takeItem(head: Reader, address: number, size: number): void {
     if (this.#files.isRetained(address)) {
-      // A blank machine is left out with its history.
-      return this.#history === null ? this.#files.free(address) : this.#history.takeRetained(head, address);
+      const loader = head.bytes[head.at] === multicastService ? this.#messages : this.#history;
+      // A blank machine is left out with its history, and messages are left out below command level 4.
+      return loader === null ? this.#files.free(address) : loader.takeRetained(head, address);
     }
     const service = head.u8();
     (this.#takers[service] ??= this.#taker(service)).takeItem(head, address, size);

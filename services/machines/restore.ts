@@ -33,10 +33,13 @@ export interface ItemLoader extends Loader {
   readonly history?: HistoryLoader;
 }
 
-/** Loads the section of a history, and the items that only it needs. */
-export interface HistoryLoader extends Loader {
+/** Loads a section, and the retained items that only it needs. */
+export interface RetainedLoader extends Loader {
   /** `head` includes the service number. */
   takeRetained(head: Reader, address: number): void;
+}
+
+export interface HistoryLoader extends RetainedLoader {
   /** Call after the last item. Yields between short steps. May throw `corrupt`. */
   link(): Generator<void, void>;
 }

@@ -1,44 +1,62 @@
 /**
  * Streams the messages of some groups in merged order. A stream reads everything ordered in those groups and
- * in the groups that span them, and emits the messages addressed to them.
+ * in the groups that span them, and emits the messages addressed to them. Where the journal has been trimmed, it
+ * reads the messages that the replicas retain.
  */
 import type { Delivery } from "../../core/effects.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { hasCommitVotes, multiGroupBatch } from "../../core/multi_group.ts";
-import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
+import { comparePositions, formatPosition, latest, type Position } from "../../core/position.ts";
 import { groupById, groupName } from "../../core/topology.ts";
 import type { Delivered, DeliveryEvent } from "../api.ts";
 import { Reader } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
-import { type MergedFeed, type MergedOptions, openMerged, startPointOf } from "../stream/merged.ts";
-import { messagesClaim } from "../machines/parking/claims.ts";
-import type { Parked } from "../machines/parking/parked.ts";
+import {
+  type MergedFeed,
+  type MergedOptions,
+  type Merging,
+  openMerged,
+  startPointOf,
+  type Trimmed,
+} from "../stream/merged.ts";
 import { eachDelivered, headerBytes, keyedBit, multicastService, readKey } from "../machines/command.ts";
-import type { Replica } from "../replica/replica.ts";
 import { type Filter, refill, shareOf } from "../stream/source.ts";
 import { type Cbor, Reading } from "../call/values.ts";
-import { parseMessage } from "../machines/multicast/command.ts";
+import { type Message as Sent, parseMessage } from "../machines/multicast/command.ts";
 import type { StreamContext } from "../stream/shared.ts";
+import { Recall } from "./recall.ts";
+import { ReplicaWait } from "./replica_wait.ts";
 
-type Message = Extract<DeliveryEvent, { readonly kind: "message" }>;
+export type Message = Extract<DeliveryEvent, { readonly kind: "message" }>;
 
-/** The messages in the logs of `groups` that are sent to one of `addressed`. */
+/** The messages in the logs of `groups` that are sent to one of `addressed`. `onLag`: see `Merging`. */
 export function openMessages(
   context: StreamContext,
   groups: readonly GroupId[],
   addressed: readonly GroupId[],
   options: MergedOptions | undefined,
+  onLag: NonNullable<Merging<Message>["onLag"]>,
 ): MergedFeed<Message> {
   // Only a spanning group has messages for other groups than itself.
   const dependsOnGroupsAlone = groups === addressed ||
     groups.every((id) => groupById(context.orderer.topology, id).spans.length === 0);
+  const after = startPointOf(options?.after);
   return openMerged(context, {
     groups,
-    after: startPointOf(options?.after),
-    filter: () => new Messages(context, new Set(addressed)),
+    after,
+    filter: (trimmed) => new Messages(context, new Set(addressed), trimmed),
+    recalls: true,
+    ...after === null && { oldest: groups.map((group) => unknownUpTo(context, group)).reduce(latest) },
+    onLag,
     joinable: dependsOnGroupsAlone ? context.sources.messages : null,
   }, options);
+}
+
+/** Up to this position, the group's replica cannot tell which messages of the journal are duplicates. */
+function unknownUpTo({ replicas }: StreamContext, group: GroupId): Position {
+  const { repeats: { forgotten }, retained: { evictedUpTo } } = replicas.messages(group).machine;
+  return comparePositions(forgotten, evictedUpTo) < 0 ? forgotten : evictedUpTo;
 }
 
 /**
@@ -73,19 +91,18 @@ class Messages implements Filter<Arrived> {
   readonly #reader = new Reader();
   /** Bytes of the messages in `#queue`. */
   #bytes = 0;
-  /** Whether the filter is waiting for a replica to reach the first message in `#queue`. */
-  #waits = false;
-  #cancelWait = () => {};
-  /** The undecided message for which it waits. */
-  #parked: Parked | null = null;
+  readonly #wait = new ReplicaWait();
+  /** The messages that precede the first delivery; null once all have been taken. */
+  #recall: Recall | null;
 
-  constructor(context: StreamContext, addressed: ReadonlySet<GroupId>) {
+  constructor(context: StreamContext, addressed: ReadonlySet<GroupId>, trimmed: Trimmed | undefined) {
     this.#context = context;
     this.#addressed = addressed;
+    this.#recall = trimmed === undefined ? null : new Recall(context, trimmed, this.#wait);
   }
 
   stop(): void {
-    this.#cancelWait();
+    this.#wait.cancel();
   }
 
   /** While a message is buffered, demand is limited as if every command had the maximum size. */
@@ -101,11 +118,11 @@ class Messages implements Filter<Arrived> {
   }
 
   get isEmpty(): boolean {
-    return this.#queue.length === 0;
+    return this.#queue.length === 0 && this.#recall === null;
   }
 
   get blockedBy(): GroupId | undefined {
-    return this.#parked?.blockedBy?.[0];
+    return this.#wait.blockedBy ?? this.#recall?.awaited;
   }
 
   sizeOf({ byteLength }: Arrived): number {
@@ -113,6 +130,13 @@ class Messages implements Filter<Arrived> {
   }
 
   take(wake: () => void): Arrived | null {
+    while (this.#recall !== null) {
+      const recalled = this.#recall.take(wake);
+      if (this.#recall.isDone) this.#recall = null;
+      else if (recalled === null) return null;
+      const event = recalled && this.#eventOf(recalled.position, recalled.message);
+      if (event !== null) return event;
+    }
     for (let queued = this.#queue[0]; queued !== undefined; queued = this.#queue[0]) {
       const repeated = queued.keyed !== null && this.#isDuplicate(queued.keyed, wake);
       if (repeated === null) return null;
@@ -129,47 +153,20 @@ class Messages implements Filter<Arrived> {
    */
   #isDuplicate({ group, position }: Origin, wake: () => void): boolean | null {
     const { replicas } = this.#context;
-    const { replica, machine: { repeats } } = replicas.messages(group);
+    const { replica, machine: { repeats, retained } } = replicas.messages(group);
     if (comparePositions(replica.applied, position) < 0) {
-      this.#waitFor(replica, position, wake);
+      this.#wait.forPosition(replica, position, wake);
       return null;
     }
-    const parked = replica.parking.firstWriter(messagesClaim);
-    if (parked !== undefined && comparePositions(parked.position, position) <= 0) {
-      this.#waitUntilLeft(parked, wake);
-      return null;
-    }
+    if (this.#wait.forDecision(replica, position, wake)) return null;
     if (comparePositions(position, repeats.forgotten) > 0) return repeats.has(position);
-    const oldest = formatPosition(repeats.forgotten);
+    if (comparePositions(position, retained.evictedUpTo) > 0) return !retained.has(position);
+    const oldest = formatPosition(unknownUpTo(this.#context, group));
     throw new CarillonError(
       "compacted",
       `Cannot continue these deliveries: it is unknown which messages up to ${oldest} are duplicates`,
       { facts: { oldest } },
     );
-  }
-
-  #waitFor(replica: Replica, position: Position, wake: () => void): void {
-    if (this.#waits) return;
-    this.#waits = true;
-    const reached = () => {
-      this.#waits = false;
-      wake();
-    };
-    this.#cancelWait = replica.confirm([], reached, position);
-  }
-
-  #waitUntilLeft(parked: Parked, wake: () => void): void {
-    if (this.#waits) return;
-    this.#waits = true;
-    const { waiters } = this.#parked = parked;
-    const changed = (): void => {
-      waiters.delete(changed);
-      this.#parked = null;
-      this.#waits = false;
-      wake();
-    };
-    waiters.add(changed);
-    this.#cancelWait = () => void waiters.delete(changed);
   }
 
   /** Buffers the messages addressed to the subscriber, and discards all other commands. */
@@ -182,16 +179,21 @@ class Messages implements Filter<Arrived> {
       if (end - at < headerBytes || !keyed && bytes[at] !== multicastService) return;
       const reader = this.#reader.reset(bytes, at + headerBytes, end);
       if (keyed && readKey(reader) === null) return;
-      const message = parseMessage(reader);
-      if (message === null || !message.groups.some((id) => this.#addressed.has(id))) return;
-      const groups = message.groups.map((id) => groupName(topology, id));
-      const event = new Arrived(position, groups, message, this.#context.cbor);
+      const event = this.#eventOf(position, parseMessage(reader));
+      if (event === null) return;
       this.#queue.push({
         event,
         keyed: keyed || hasParticipants ? { group: delivery.group, position } : null,
       });
       this.#bytes += event.byteLength;
     });
+  }
+
+  /** Null unless the message is addressed to the subscriber. */
+  #eventOf(position: Position, message: Sent | null): Arrived | null {
+    if (message === null || !message.groups.some((id) => this.#addressed.has(id))) return null;
+    const { orderer: { topology }, cbor } = this.#context;
+    return new Arrived(position, message.groups.map((id) => groupName(topology, id)), message, cbor);
   }
 }
 

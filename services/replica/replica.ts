@@ -26,6 +26,7 @@ import {
   CheckpointItems,
   CheckpointLoader,
   machineKind,
+  messagesKind,
   positionsKind,
   type ReplicaRestore,
   type Section,
@@ -37,6 +38,7 @@ import {
   type Keyed,
   keyedBit,
   kvService,
+  multicastService,
   parkingService,
   readKey,
   requestOf,
@@ -83,12 +85,16 @@ export class Replica {
     number: 0,
     state: new KnownPositions(this.gaps, this.borrowed),
   };
+  /** The section of the retained messages, if this replica has them. */
+  readonly #messages: readonly Section[];
   /** Called when the replica needs a checkpoint to continue. */
   onLost: () => void = () => {};
   /** Called when the replica is blocked before transactions with groups of which this node has no replica. */
   onBlocked: NonNullable<SubscribeOptions["onBlocked"]> = () => {};
   /** Whether its checkpoints include the history, which 0.1.2 cannot read. Never becomes false again. */
   storesHistory = false;
+  /** The same for the retained messages, which 0.2.0 cannot read. */
+  storesMessages = false;
   /** Why callers must not get this replica now; null if they may. */
   withheld: string | null = null;
   /** Called when a reason to withhold it has been added. */
@@ -190,6 +196,8 @@ export class Replica {
           : this.#requests.settle(request, reply, this.home),
       report: (error) => this.#orderer.report(error),
     });
+    const retained = machines[multicastService]?.retained;
+    this.#messages = retained === undefined ? [] : [{ kind: messagesKind, number: 0, state: retained }];
     const revisions = this.#machines[kvService]?.revisions;
     this.sections = [
       ...this.idempotency.sections,
@@ -258,7 +266,8 @@ export class Replica {
         formatPosition(this.#applied)
       }`,
     );
-    const sections = this.storesHistory ? [...this.sections, this.#known] : this.sections;
+    const messages = this.storesMessages ? this.#messages : [];
+    const sections = this.storesHistory ? [...this.sections, this.#known, ...messages] : this.sections;
     const items = new CheckpointItems(sections, position, this.#files, this.storesHistory);
     const chunker = new Chunker(items);
     return {
@@ -284,7 +293,7 @@ export class Replica {
       }`,
     );
     const files = this.#files.another();
-    const loader = new CheckpointLoader([...this.sections, this.#known], position, files);
+    const loader = new CheckpointLoader([...this.sections, this.#known, ...this.#messages], position, files);
     const assembler = new Assembler(loader);
     return {
       files,
@@ -310,6 +319,7 @@ export class Replica {
         this.#files = files;
         // After a restart, the node learns the cluster's level only a moment later.
         this.storesHistory ||= loader.hasHistory;
+        this.storesMessages ||= loader.hasMessages;
         // The state must not be treated as current until the replica has subscribed again.
         this.#isLost = this.#started || this.#isSuspended;
         if (this.#started && !this.#isSuspended) this.#subscribe();

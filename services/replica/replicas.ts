@@ -72,6 +72,8 @@ type Limits = Pick<
   | "historiesBytes"
   | "historyIndexBytes"
   | "idempotencyKeys"
+  | "retainedMessages"
+  | "retainedMessageBytes"
   | "parkedCommands"
   | "parkedBytes"
   | "dataFileBytes"
@@ -80,6 +82,7 @@ type Limits = Pick<
 
 /** The smallest data file size when the budget is divided among many groups, unless `dataFileBytes` is smaller. */
 const leastFileBytes = 1 << 20;
+const leastMessageBytes = 64 << 10;
 
 export class Replicas {
   readonly all: Replica[] = [];
@@ -114,6 +117,7 @@ export class Replicas {
   readonly #files: DataFilesOptions;
   #storesHistory = false;
   #storesScopes = false;
+  #storesMessages = false;
   /** The groups that this node served at the last call of `haveLeft`. */
   #served: readonly GroupId[];
 
@@ -158,6 +162,17 @@ export class Replicas {
   storeScopes(): void {
     this.#storesScopes = true;
     for (const replica of this.all) replica.idempotency.storeScopes();
+  }
+
+  /** Like `storeHistory`, for the retained messages and command level 4. */
+  storeMessages(): void {
+    this.#storesMessages = true;
+    for (const replica of this.all) replica.storesMessages = true;
+  }
+
+  /** Frees space on a full disk. Each group keeps enough for listeners that merely reconnect. */
+  shedMessages(): void {
+    for (const { machine } of this.#messages.values()) machine.retained.shrink(leastMessageBytes);
   }
 
   /** Creates replicas for groups that are new to this node. */
@@ -345,7 +360,7 @@ export class Replicas {
     });
 
     // Machines are listed by service number. The replica adds the parking machine itself.
-    const messages = new MulticastMachine(this.#limits.idempotencyKeys);
+    const messages = new MulticastMachine(files, this.#limits);
     const replica = this.#add(
       group.name,
       group.id,
@@ -428,6 +443,7 @@ export class Replicas {
       limits: this.#limits,
     });
     replica.storesHistory = this.#storesHistory;
+    replica.storesMessages = this.#storesMessages;
     if (this.#storesScopes) replica.idempotency.storeScopes();
     replica.parking.events = {
       onCommitVote: (command, vote) => this.parkingEvents.onCommitVote(command, vote),

@@ -18,7 +18,7 @@ interface Pending<T> {
 }
 
 export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
-  readonly #source: FeedSource<T>;
+  #source: FeedSource<T>;
   readonly #feeds: Set<Endable>;
   readonly #signal: AbortSignal | undefined;
   readonly #pending: Pending<T>[] = [];
@@ -90,6 +90,12 @@ export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
         this.fail(error);
       }
     };
+  }
+
+  /** Stops the source, and continues with another. */
+  replace(source: FeedSource<T>): void {
+    this.#source.stop();
+    this.#source = source;
   }
 
   /** Call when the source may have a new item. */

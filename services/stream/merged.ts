@@ -1,12 +1,13 @@
 /**
  * A stream of the merged commands of some groups. It reports when it has caught up and when its merge stalls,
- * and fails when its next command has been trimmed.
+ * and fails when its next command has been trimmed, unless its filter can recall the events.
  *
  * It starts with its own source. Once caught up, it shares one with all equivalent streams. If its reader
  * falls behind them, it uses its own source until it has caught up again.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import {
   comparePositions,
   formatPosition,
@@ -15,10 +16,12 @@ import {
   type Position,
   start,
 } from "../../core/position.ts";
+import { metaId } from "../../core/topology.ts";
 import type { Version } from "../api.ts";
 import { Feed } from "./feed.ts";
 import { followHistory } from "../call/history_check.ts";
 import { parseAfter } from "../call/parse.ts";
+import { boundary } from "../call/peers/positions.ts";
 import { type Loss, type Losses, lostError } from "../machines/kv/losses.ts";
 import { learns, unreachableGroup } from "../replica/replicas.ts";
 import { type Joinable, Shared, type StreamContext, type Subscriber } from "./shared.ts";
@@ -35,12 +38,36 @@ export interface Merging<E extends Positioned> {
   readonly groups: readonly GroupId[];
   readonly after: StartPoint;
   /** Creates the filter of an unshared source. It is called again whenever the stream falls behind. */
-  readonly filter: () => Filter<E>;
+  readonly filter: (trimmed?: Trimmed) => Filter<E>;
+  /** Whether filters can recall the events of a trimmed part of the order. */
+  readonly recalls?: boolean;
+  /** A stream from the oldest event begins after this position at the earliest. */
+  readonly oldest?: Position;
+  /** Called repeatedly while this node's replica of one of the groups lags. It may replace the feed's source, or end it. */
+  readonly onLag?: (handover: Handover<E>) => void;
   /** The sources that this stream may share, by their groups. Null if its events depend on where it began. */
   readonly joinable: Joinable<E> | null;
 }
 
+/** A part of the order that the journal no longer has. The filter emits its events before those of the first delivery. */
+export interface Trimmed {
+  readonly groups: readonly GroupId[];
+  readonly after: Position;
+  readonly upTo: Position;
+  /** Lets the stream begin after this position instead. Returns false if its reader has a position to keep. */
+  readonly skip: (position: Position) => boolean;
+}
+
+/** What another source needs to continue a stream. */
+export interface Handover<E> {
+  readonly feed: Feed<E | Notice>;
+  readonly after: Version | "start";
+  readonly hasCaughtUp: boolean;
+}
+
 export interface MergedFeed<E> extends Feed<E | Notice> {
+  /** For a stream from the oldest event: the position after which it has all events. Final after the first event. */
+  begunAfter(): Position;
   /** Emits another `caught-up`, at this position or later, without asking a quorum. Call it only after the last one. */
   advance(position: Position): void;
 }
@@ -65,12 +92,17 @@ export function openMerged<E extends Positioned>(
     if (!learns(context.orderer, id)) throw unreachableGroup(context.orderer, id);
   }
   const merged = new Merged(context, merging, options);
-  return Object.assign(merged.open(), { advance: (position: Position) => merged.advance(position) });
+  return Object.assign(merged.open(), {
+    advance: (position: Position) => merged.advance(position),
+    begunAfter: () => merged.begunAfter,
+  });
 }
 
 class Merged<E extends Positioned> implements Subscriber {
   position: Version = "";
   next = 0;
+  /** See `MergedFeed`. */
+  begunAfter: Position = start;
   readonly #context: StreamContext;
   readonly #merging: Merging<E>;
   readonly #feed: Feed<E | Notice>;
@@ -80,6 +112,10 @@ class Merged<E extends Positioned> implements Subscriber {
   #shared: Shared<E> | null = null;
   /** Where to restart when the reader next asks for an event; null unless the stream has been dropped. */
   #droppedAfter: Position | null = null;
+  /** Where the stream's own source has begun. */
+  #ownAfter: StartPoint = null;
+  /** Where the reader has begun, or its last `caught-up`. Null while a stream from the oldest event has emitted nothing. */
+  #reported: Position | null = null;
   /** The lowest position that `caught-up` may report. */
   #floor: Position = start;
   /** The position up to which events must be read before `caught-up` is emitted; null while unknown. */
@@ -114,7 +150,7 @@ class Merged<E extends Positioned> implements Subscriber {
   }
 
   open(): Feed<E | Notice> {
-    const { after, groups } = this.#merging;
+    const { after, groups, oldest, onLag } = this.#merging;
     if (after !== null && after !== "now" && !this.#stopped) {
       this.#cancelHistoryCheck = followHistory(this.#context, after, (error) => this.#feed.fail(error));
     }
@@ -124,7 +160,13 @@ class Merged<E extends Positioned> implements Subscriber {
     this.#floor = after === "now" ? latest(this.#behindNow(groups), lastLoss) : after ?? start;
     // A reader that asks for the oldest command has seen nothing that could have been lost.
     this.#followLosses(losses, comparePositions(this.#floor, start) === 0 ? lastLoss : this.#floor);
-    this.#begin(after);
+    this.#reported = after === null ? null : this.#floor;
+    if (oldest !== undefined) this.#skip(oldest);
+    this.#begin(after ?? (this.begunAfter === start ? null : this.begunAfter));
+    if (onLag !== undefined) {
+      const stop = this.#context.lagPoll.listen(this.#feed.guard(() => this.#checkLag(onLag)));
+      this.#unlisten = [...this.#unlisten, stop];
+    }
     this.#onBegin(formatPosition(this.#floor));
     return this.#feed;
   }
@@ -150,6 +192,7 @@ class Merged<E extends Positioned> implements Subscriber {
   #begin(after: StartPoint): void {
     const { joinable, groups, filter } = this.#merging;
     const shared = joinable?.get(this.#key);
+    this.#ownAfter = after;
     if (shared !== undefined && this.#canJoin(shared, after)) {
       const position = after === "now" ? shared.source.position : after;
       this.#join(shared, position === null ? "" : formatPosition(position));
@@ -161,6 +204,32 @@ class Merged<E extends Positioned> implements Subscriber {
       this.#join(new Shared(this.#context, source, { joinable, key: this.#key, hasCaughtUp: true }), "");
     } else this.#own = source;
     this.#ask(source);
+  }
+
+  /** The reader has every event up to this position. */
+  get #passed(): Position {
+    const emitted = this.position === "" ? start : parsePosition(this.position)!;
+    return [emitted, this.#reported ?? this.begunAfter, this.#droppedAfter ?? start].reduce(latest);
+  }
+
+  /** See `Trimmed.skip`. */
+  #skip(position: Position): boolean {
+    if (this.#reported !== null) return false;
+    if (comparePositions(position, this.begunAfter) > 0) this.begunAfter = this.#boundary(position);
+    return true;
+  }
+
+  /** There may have been no command at the position, and a reader that resumed from it would fail the history check. */
+  #boundary(position: Position): Position {
+    return parsePosition(boundary(this.#context, formatPosition(position)))!;
+  }
+
+  #checkLag(onLag: (handover: Handover<E>) => void): void {
+    const lags = this.#merging.groups.some((group) => group !== metaId && this.#context.peers.lags(group));
+    // `position` is past an event that the reader has yet to take.
+    if (!lags || this.#first.length > 0 || this.#stopped) return;
+    const after = this.#reported === null ? "start" : formatPosition(this.#passed);
+    onLag({ feed: this.#feed, after, hasCaughtUp: this.#sentCaughtUp });
   }
 
   get #key(): string {
@@ -227,14 +296,19 @@ class Merged<E extends Positioned> implements Subscriber {
       if (this.#droppedAfter !== null) this.#restart(this.#droppedAfter);
       const before = this.position;
       const event = this.#shared === null ? this.#own!.take() : this.#shared.take(this);
-      if (event !== null) this.position = event.position;
+      if (event !== null) {
+        this.position = event.position;
+        this.#reported ??= start;
+      }
       const caughtUpAt = this.#caughtUpAt;
       if (caughtUpAt !== null && (event === null ? this.#isEmpty : event.position > caughtUpAt)) {
         this.#caughtUpAt = null;
         this.#sentCaughtUp = true;
         this.#isAdvancing = false;
         if (event !== null) this.#first.push(event);
-        return { kind: "caught-up", position: caughtUpAt > before ? caughtUpAt : before };
+        const position = caughtUpAt > before ? caughtUpAt : before;
+        this.#reported = parsePosition(position);
+        return { kind: "caught-up", position };
       }
       if (event !== null || this.#shared !== null || !this.#share()) return event;
     }
@@ -301,11 +375,13 @@ class Merged<E extends Positioned> implements Subscriber {
   }
 
   lose(oldest: Position): void {
-    // Under `ts`, this must not look like the position of a command. There may have been none at `oldest`,
-    // and a reader that resumed from there would fail the history check.
-    const position = formatPosition(
-      this.#context.orderer.topology.order.merge === "ts" ? { ...oldest, minor: 255 } : oldest,
-    );
+    const upTo = this.#boundary(oldest);
+    const began = this.#own === null || this.#ownAfter === "now" ? null : this.#ownAfter ?? start;
+    // A source that began in what the journal still has was not lost by a trim: its commands are being rolled back.
+    if (this.#merging.recalls && (began === null || comparePositions(began, oldest) < 0)) {
+      return this.#feed.guard(() => this.#cross(upTo))();
+    }
+    const position = formatPosition(upTo);
     this.#feed.fail(
       new CarillonError(
         "compacted",
@@ -313,6 +389,24 @@ class Merged<E extends Positioned> implements Subscriber {
         { facts: { oldest: position } },
       ),
     );
+  }
+
+  /** Continues with a source that begins where the journal does. Its filter recalls the events before that. */
+  #cross(upTo: Position): void {
+    MARK: mark?.("deliveries: cross a trimmed part of the journal");
+    const { groups, filter } = this.#merging;
+    const [own, shared] = [this.#own, this.#shared];
+    const after = latest(this.#passed, own?.filter.isEmpty ? own.position ?? start : start);
+    const skip = (position: Position): boolean => this.#skip(position);
+    const trimmed = comparePositions(after, upTo) < 0 ? { groups, after, upTo, skip } : undefined;
+    this.#cancelConfirm();
+    own?.close();
+    [this.#shared, this.#droppedAfter, this.#caughtUpAt] = [null, null, null];
+    shared?.leave(this);
+    this.#ownAfter = latest(after, upTo);
+    this.#own = new Source(this.#context, filter(trimmed), { groups, after: this.#ownAfter }, this);
+    this.#ask(this.#own);
+    this.#feed.wake();
   }
 
   /** The restart is deferred until the reader asks for an event, so an idle stream costs nothing. */

@@ -153,6 +153,7 @@ export class Shared<E extends Positioned> implements Sink {
   }
 
   lose(oldest: Position): void {
+    this.#unlist();
     for (const stream of [...this.#streams, ...this.#dropped]) stream.lose(oldest);
   }
 

@@ -95,6 +95,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
 
   "Changes kept": history,
   "Index of the history": () => [services.historyIndexBytes],
+  "Messages retained": () => [services.retainedMessageBytes, services.retainedMessages],
   "Checkpointed commands": () => [core.retainBytes, core.retainEntries],
   "Idempotency keys per group": () => [services.idempotencyKeys, idempotencyMs()],
   "Duplicate messages": () => [services.idempotencyKeys],

@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import { comparePositions, formatPosition, latest, start } from "../../../core/position.ts";
 import { groupName, groupsReaching } from "../../../core/topology.ts";
 import type { DeliveryEvent, Stall, Version } from "../../api.ts";
@@ -11,16 +12,17 @@ import type { Context } from "../../call/context.ts";
 import { parseAfter, parseGroups } from "../../call/parse.ts";
 import { peerStream, type Served } from "../../call/peers/operations.ts";
 import { trailOf } from "../../call/peers/trail.ts";
-import { type Arrived, openMessages } from "../../multicast/deliveries.ts";
+import { type Arrived, type Message, openMessages } from "../../multicast/deliveries.ts";
 import { type CommandEvent, type CommandOptions, openCommands, Periods } from "../../stream/commands.ts";
 import { Feed } from "../../stream/feed.ts";
-import { type MergedFeed, type MergedOptions, startPointOf } from "../../stream/merged.ts";
+import { type Handover, type MergedFeed, type MergedOptions, startPointOf } from "../../stream/merged.ts";
 import { Merger } from "../../stream/merger.ts";
 import type { StreamContext } from "../../stream/shared.ts";
 import type { Notice, Positioned } from "../../stream/source.ts";
 import type { Stalled } from "../../stream/stalls.ts";
 import { joinSummaries } from "../../summary.ts";
 import {
+  type GroupItem,
   type GroupReply,
   type GroupRequest,
   isReadHere,
@@ -37,15 +39,19 @@ export function deliveries(
 ): Feed<DeliveryEvent> {
   const wanted = parseGroups(context, names).map(({ id }) => id);
   const groups = [...new Set(wanted.flatMap((id) => groupsReaching(context.orderer.topology, id)))];
-  if (groups.every((id) => isReadHere(context, id))) return openMessages(context, groups, groups, options);
-  return new Gathered(context, options, {
+  const gathering: Gathering<Message, Addressed> = {
     what: () => "stream deliveries",
     groups,
     stream: messagesStream,
-    args: { addressed: groups },
+    args: { addressed: groups, takesLaterStart: true },
     // A message to several groups is in each of them.
     combine: (messages) => messages.slice(0, 1),
-  }).feed;
+  };
+  if (!groups.every((id) => isReadHere(context, id))) return new Gathered(context, options, gathering).feed;
+  return openMessages(context, groups, groups, options, (handover) => {
+    MARK: mark?.("deliveries: leave a lagging replica");
+    new Gathered(context, { after: handover.after }, gathering, handover);
+  });
 }
 
 /** `names`: the groups that order the commands; empty for all that this node replicates, or all if it has none. */
@@ -114,8 +120,15 @@ class Gathered<E extends Event, Args> {
   /** In reverse order. */
   #ready: (E | Notice)[] = [];
   #cancelStall: (() => void) | null = null;
+  /** The reader has got its `caught-up` from the source that this one replaces. */
+  readonly #hasCaughtUp: boolean;
 
-  constructor(context: Context, options: MergedOptions, gathering: Gathering<E, Args>) {
+  constructor(
+    context: Context,
+    options: MergedOptions,
+    gathering: Gathering<E, Args>,
+    handover?: Handover<E>,
+  ) {
     if (context.requests.closed) {
       throw new CarillonError("closed", "Cannot stream deliveries: this node is closed");
     }
@@ -130,7 +143,10 @@ class Gathered<E extends Event, Args> {
       merger.stop();
       this.#cancelStall?.();
     };
-    const feed = this.feed = new Feed({ take: () => this.#take(), stop }, context.feeds, signal);
+    const source = { take: () => this.#take(), stop };
+    const feed = this.feed = handover?.feed ?? new Feed(source, context.feeds, signal);
+    handover?.feed.replace(source);
+    this.#hasCaughtUp = handover?.hasCaughtUp ?? false;
     if (feed.hasEnded) return;
     const trail = groups.length === 1 ? trailOf(options) : undefined;
     const wake = feed.guard(() => {
@@ -144,6 +160,9 @@ class Gathered<E extends Event, Args> {
     merger.sources.push(...this.#sources);
     if (from === "now") this.#onBegin = onBegin;
     else feed.guard(onBegin)(formatPosition(first));
+    if (from === null) this.#onBegin = () => {};
+    // The reader may be waiting, and must be told if a group does not respond.
+    if (handover !== undefined) feed.wake();
   }
 
   /**
@@ -175,6 +194,7 @@ class Gathered<E extends Event, Args> {
         this.#watchForStall();
         return null;
       }
+      if (event.kind === "caught-up" && this.#hasCaughtUp) continue;
       if (event.kind === "caught-up") return { kind: "caught-up", position: resumeFrom(event.position) };
       const events = [event as E];
       while (merger.continues) events.push(merger.take() as E);
@@ -212,16 +232,31 @@ class Gathered<E extends Event, Args> {
   }
 }
 
+interface Addressed {
+  readonly addressed: readonly GroupId[];
+  /** The reader handles `begun` after `"start"`. 0.2.0 would merge groups that begin at different positions, with gaps. */
+  readonly takesLaterStart?: boolean;
+}
+
 const messagesStream = peerStream(
   "messages",
-  (context, request: GroupRequest & { addressed: readonly GroupId[] }, signal) =>
-    served(
-      request,
+  (context, request: GroupRequest & Addressed, signal) => {
+    const { group, addressed, after, takesLaterStart } = request;
+    return served(
+      after === "start" && !takesLaterStart ? { ...request, after: formatPosition(start) } : request,
       (options) =>
-        openMessages(context as StreamContext, [request.group], request.addressed, { ...options, signal }),
+        openMessages(context as StreamContext, [group], addressed, { ...options, signal }, sendAway),
       (message) => (message as Arrived).byteLength,
-    ),
+    );
+  },
 );
+
+/** The reader's node resumes at another replica. */
+function sendAway({ feed }: Handover<Message>): void {
+  feed.fail(
+    new CarillonError("joining", "Cannot continue this stream: its replica lags", { retryable: true }),
+  );
+}
 
 const commandsStream = peerStream(
   "commands",
@@ -249,12 +284,19 @@ function served<E extends Event>(
   const feed = open(after === undefined ? { onBegin: (position) => begun = position } : { after });
   async function* items(): AsyncGenerator<GroupReply<E>> {
     if (begun !== null) yield { kind: "begun", position: begun };
+    let mayBeginLater = after === "start";
+    const listOf = (items: GroupItem<E>[]): GroupItem<E>[] => {
+      if (!mayBeginLater || items.every(({ kind }) => kind === "stalled")) return items;
+      mayBeginLater = false;
+      const position = feed.begunAfter();
+      return position === start ? items : [{ kind: "begun", position: formatPosition(position) }, ...items];
+    };
     yield* repliesOf<E | Notice, E>(feed, (event) => {
       if (event.kind === "stalled") return takesStalls ? event as Stalled : null;
       const { position } = event as Positioned;
       if (event.kind === "caught-up") return { kind: "caught-up", position };
       return { kind: "events", position, events: [event as E], bytes: sizeOf(event as E) };
-    });
+    }, listOf);
   }
   return { items: items(), receive: (position) => feed.advance(parseAfter(position)) };
 }

@@ -27,7 +27,7 @@ export type GroupItem<E> =
     readonly events: readonly E[];
     readonly bytes: number;
   }
-  /** The first item of a stream that begins now. */
+  /** The first item of a stream that begins now, or with the oldest event if earlier ones are gone. */
   | { readonly kind: "begun"; readonly position: Version }
   | CaughtUp
   | Renewal
@@ -93,7 +93,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
   furthest: Position = start;
   hasCaughtUp = false;
   isStalled = false;
-  /** Where a stream that begins now has begun; null until that is known. */
+  /** Where a stream that was given no position has begun; null until that is known. */
   begun: Position | null = null;
   readonly #context: Context;
   readonly #options: RemoteOptions<E, Args>;
@@ -229,6 +229,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
     if (item.kind === "renew") return void this.#renewals.push({ renewal: item, after: this.passed });
     const position = parseAfter(item.position);
     const isNew = comparePositions(position, this.passed) > 0;
+    if (after === "start") this.begun ??= start;
     if (item.kind === "events") {
       this.#queue.push({ position, events: item.events, bytes: item.bytes });
       this.#bytes += item.bytes;

@@ -8,6 +8,7 @@
 import { assert } from "../../../core/assert.ts";
 import type { Micros, Millis } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
+import { kvService } from "../command.ts";
 import { binaryBytes, binaryString, Reader } from "../../memory/bytes.ts";
 import { readType } from "../../memory/content.ts";
 import type { KeyRange } from "../keys.ts";
@@ -356,12 +357,12 @@ export class History {
   }
 
   #attach(changes: Changes): Changes {
-    changes.files.keeper = {
+    changes.files.keepers.set(kvService, {
       fill: () => changes.close(),
       leave: (file) => changes.leave(file),
       lose: (address) =>
         changes === this.#changes && this.#evictor.force("damage", changes.endOfNeed(address)),
-    };
+    });
     return changes;
   }
 

@@ -34,6 +34,15 @@ export function parseMessage(reader: Reader): Message | null {
   return reader.ok && groups.length > 0 ? { groups, type, bytes: reader.slice(reader.left) } : null;
 }
 
+/** A view of the whole message at the reader; null if it is malformed. */
+export function viewMessage(reader: Reader): Uint8Array | null {
+  const body = reader.bytes.subarray(reader.at, reader.at + reader.left);
+  const groups = reader.u8();
+  reader.skip(2 * groups);
+  skipType(reader);
+  return reader.ok && groups > 0 ? body : null;
+}
+
 /** Names of the groups that a message goes to, and how large it is. */
 export interface MessageSummary {
   readonly kind: "message";

@@ -1,6 +1,6 @@
 /**
  * The multicast machine of one group. It tells the sender that the message has been ordered, and listeners
- * whether a message with an idempotency key is a repetition.
+ * whether a message with an idempotency key is a repetition. It also retains the newest messages for them.
  */
 import type { Position } from "../../../core/position.ts";
 import type { Reader } from "../../memory/bytes.ts";
@@ -10,8 +10,10 @@ import type { CommitVote } from "../parking/parked.ts";
 import { type BadRequest, badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
-import { parseMessage } from "./command.ts";
+import type { DataFiles } from "../store/data_files.ts";
+import { viewMessage } from "./command.ts";
 import { RepeatedPositions } from "./repeats.ts";
+import { type RetainedLimits, RetainedMessages } from "./retained.ts";
 
 export type MulticastResult = { readonly kind: "sent" } | BadRequest;
 
@@ -26,14 +28,18 @@ const multicastOutcomes: Outcomes = {
 export class MulticastMachine implements Machine {
   readonly outcomes: Outcomes = multicastOutcomes;
   readonly repeats: RepeatedPositions;
+  readonly retained: RetainedMessages;
 
-  constructor(countMax: number) {
-    this.repeats = new RepeatedPositions(countMax);
+  constructor(files: DataFiles, limits: RetainedLimits & { readonly idempotencyKeys: number }) {
+    this.repeats = new RepeatedPositions(limits.idempotencyKeys);
+    this.retained = new RetainedMessages(files, limits);
   }
 
-  apply(_position: Position, reader: Reader, reply: boolean): MulticastResult | null {
-    if (!reply) return null;
-    return parseMessage(reader) === null ? badRequest : sent;
+  apply(position: Position, reader: Reader): MulticastResult {
+    const body = viewMessage(reader);
+    if (body === null) return badRequest;
+    this.retained.add(position, body);
+    return sent;
   }
 
   passOver(position: Position): void {
@@ -49,7 +55,8 @@ export class MulticastMachine implements Machine {
     return { isYes: true, result: sent };
   }
 
-  commit(): MulticastResult {
+  commit(position: Position, reader: Reader): MulticastResult {
+    this.apply(position, reader);
     return sent;
   }
 

@@ -25,13 +25,13 @@ export interface Storage {
   pin(files: readonly DataFile[]): () => void;
 }
 
-/** The history that retains items. It finds them by address alone. */
+/** What retains items: the history, or the messages. It finds them by address alone. */
 export interface Keeper {
   /** See `DataFiles.beforeFull`. */
-  fill(): void;
+  fill?(): void;
   /** A compacted file is about to be dropped, after which `follow` no longer knows its addresses. */
   leave(file: DataFile): void;
-  /** A retained item cannot be read, and must be freed. */
+  /** A retained item cannot be read, and must be freed by the keeper that has it. */
   lose(address: number): void;
 }
 
@@ -55,7 +55,8 @@ export class DataFiles implements Room {
   filled = 0;
   /** Pending compactions, which reclaim the space of dead items. */
   jobs: readonly Job[] = [];
-  keeper: Keeper | null = null;
+  /** By service number. */
+  readonly keepers = new Map<number, Keeper>();
   readonly #options: DataFilesOptions;
   #storage: Storage | null = null;
   /** By slot. */
@@ -147,7 +148,7 @@ export class DataFiles implements Room {
   giveUp(file: DataFile, item: number, error: unknown): boolean {
     const code = (error as { readonly code?: unknown } | null)?.code;
     if (code !== "corrupt" && code !== "EIO" || !file.isRetained(item)) return false;
-    this.keeper?.lose(this.address(file, item));
+    for (const keeper of this.keepers.values()) keeper.lose(this.address(file, item));
     return !file.isLive(item);
   }
 
@@ -194,7 +195,7 @@ export class DataFiles implements Room {
       return;
     }
     this.#fill();
-    this.keeper?.fill();
+    for (const keeper of this.keepers.values()) keeper.fill?.();
     const file = this.#open;
     file.seal();
     this.#full = [...this.#full, file];
@@ -254,7 +255,7 @@ export class DataFiles implements Room {
   /** Drops a file without live items. */
   drop(file: DataFile): void {
     assert(file.liveBytes === 0 && file !== this.#open, "Cannot drop a data file: it is still needed");
-    if (file.copies !== null) this.keeper?.leave(file);
+    if (file.copies !== null) this.keepers.forEach((keeper) => keeper.leave(file));
     file.copies = null;
     file.isDropped = true;
     this.#files[file.slot] = null;

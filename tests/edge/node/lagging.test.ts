@@ -6,6 +6,7 @@ import { withMeta } from "../../../edge/cluster/document.ts";
 import { startMove } from "../../../edge/cluster/keys.ts";
 import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
 
 /** n1 sends no entries of the group until the returned function is called. */
 function withhold(cluster: Cluster, group: GroupId): () => void {
@@ -111,6 +112,35 @@ test("an idle watch moves to another replica when its own starts to lag", async 
   await put("z3", "a4");
   expect(seen.slice(5)).toEqual(["z3", "a4"]);
 });
+
+test(
+  "an idle listener moves to another replica when its own starts to lag",
+  reaching(["deliveries: leave a lagging replica"], async () => {
+    await using cluster = await startMirrored();
+    await cluster.sleep(4_000);
+    const seen: string[] = [];
+    void (async () => {
+      for await (const event of cluster.at(2).deliveries(["low", "high"])) {
+        if (event.kind !== "stalled") seen.push(event.kind === "message" ? event.text() : event.kind);
+      }
+    })().catch(() => {});
+    await cluster.sleep(1_000);
+    const send = async (...texts: string[]): Promise<void> => {
+      for (const text of texts) await cluster.at(1).multicast([text.slice(0, -1)], text);
+      await cluster.sleep(5_000);
+    };
+    await send("low1", "high1");
+    let release = withhold(cluster, 1);
+    await send("low2", "high2", "low3");
+    expect(seen).toEqual(["caught-up", "low1", "high1", "low2", "high2", "low3"]);
+    release();
+    // This group is still read from the node's own replica.
+    release = withhold(cluster, 2);
+    await send("high3", "low4");
+    expect(seen.slice(6)).toEqual(["high3", "low4"]);
+    release();
+  }),
+);
 
 test("a transaction over several groups does not take its numbers from a lagging replica", async () => {
   await using cluster = await startMirrored();

@@ -175,7 +175,7 @@ test("a stream that is ahead of its node's replica holds back keyed messages unt
 test("a stream fails rather than deliver a duplicate once the record of duplicates is compacted", async () => {
   const { sequencer, timers } = cluster({ nodes: 1 });
   // One is remembered, not a hundred thousand.
-  const limits = { idempotencyKeys: 1 };
+  const limits = { idempotencyKeys: 1, retainedMessages: 1 };
   const evicting = createServices(sequencer.node(1, 2), {
     after: timers.after,
     encodeCbor,
@@ -192,18 +192,23 @@ test("a stream fails rather than deliver a duplicate once the record of duplicat
     kind: "caught-up",
   }]);
   await send();
+  // While the message is retained, it is known to be the original.
+  const fromZero = () => take(evicting.deliveries(["main"], { after: "0".repeat(20) }));
+  expect((await fromZero()).map(shown)).toEqual(["once@main", "caught-up"]);
   await evicting.multicast(["main"], "without a key");
-  const error = await failure(take(evicting.deliveries(["main"], { after: "start" })));
+  const error = await failure(fromZero());
   expect(error).toMatchObject({
     code: "compacted",
     message: expect.stringContaining("it is unknown which messages"),
   });
   const { oldest } = error.facts as { readonly oldest: string };
-  expect(oldest > position).toBe(true);
-  expect((await take(evicting.deliveries(["main"], { after: oldest }))).map(shown)).toEqual([
-    "without a key@main",
-    "caught-up",
-  ]);
+  expect(oldest >= position).toBe(true);
+  for (const after of [oldest, "start"]) {
+    expect((await take(evicting.deliveries(["main"], { after }))).map(shown)).toEqual([
+      "without a key@main",
+      "caught-up",
+    ]);
+  }
   await evicting.close();
 });
 

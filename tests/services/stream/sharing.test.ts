@@ -163,8 +163,8 @@ test("streams of all commands share as well", async () => {
   for (const stream of streams) await stream.return!();
 });
 
-test("what the log no longer has ends the slow stream, and no other", async () => {
-  const { services: [a], sequencer } = cluster({ nodes: 1, limits: { summaries: 5 } });
+test("what is no longer retained ends the slow stream, and no other", async () => {
+  const { services: [a], sequencer } = cluster({ nodes: 1, limits: { summaries: 5, retainedMessages: 9 } });
   const seen: DeliveryEvent[] = [];
   follow(listen(a!, ["main"]), seen);
   const slow = listen(a!, ["main"]);

@@ -202,7 +202,11 @@ export const settings: readonly Feature[] = [
     name: "short-history",
     chance: 0.25,
     apply: ({ serviceLimits }, prng) => ({
-      serviceLimits: { ...serviceLimits, historyBytes: prng.pick([prng.between(500, 8_000), 8_000, 30_000]) },
+      serviceLimits: {
+        ...serviceLimits,
+        historyBytes: prng.pick([prng.between(500, 8_000), 8_000, 30_000]),
+        retainedMessages: prng.pick([3, 30, serviceLimits.retainedMessages]),
+      },
     }),
   },
   {

@@ -1,11 +1,13 @@
 /**
  * Clients that multicast, and two subscribers on every node that resume across restarts: one receives all groups from
  * the first message, the other only some. Every delivered message was sent, and reaches every subscriber once, in one
- * order.
+ * order. `compacted` needs a reason: a lost history, a damaged file, or a message that the listener lacks and a node may evict.
  */
+import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { spanningGroup } from "../../../core/topology.ts";
 import type { DeliveryEvent } from "../../../services/api.ts";
+import { defaultServiceLimits } from "../../../services/limits.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
 import type { Incarnation } from "../machine.ts";
@@ -26,10 +28,16 @@ interface Sent {
 interface Listener {
   readonly who: string;
   readonly groups: readonly string[];
-  /** Where it began: "" for the start; null for "now", after its next messages had been trimmed. */
+  /** Where it began: "" for the start; null for "now", after its next messages had been evicted. */
   from: string | null;
   readonly heard: { readonly position: string; readonly mark: string }[];
   upTo: string;
+}
+
+/** A `compacted` that is justified only if the listener has missed a message up to `oldest`. */
+interface Eviction {
+  readonly listener: Listener;
+  readonly oldest: string;
 }
 
 export class Messages implements Users {
@@ -41,6 +49,9 @@ export class Messages implements Users {
   /** By machine, the listeners that resume across restarts. `#listeners` has all that ever existed. */
   readonly #persistent = new Map<number, Listener[]>();
   readonly #listeners: Listener[] = [];
+  readonly #evictions: Eviction[] = [];
+  /** A message was sent before all nodes had the command level at which checkpoints include messages. */
+  #hasSentEarly = false;
   /** The latest message that has been acknowledged for each group, and acknowledged or delivered by each process. */
   readonly #latest = new Map<object | string, string>();
 
@@ -76,6 +87,7 @@ export class Messages implements Users {
   check(): void {
     const marks = new Map<string, string>();
     for (const listener of this.#listeners) this.#checkListener(listener, marks);
+    for (const eviction of this.#evictions) this.#checkEviction(eviction, marks);
     this.#compare();
     this.#checkOrder();
   }
@@ -121,6 +133,7 @@ export class Messages implements Users {
     const carriers = carrier === null ? ids : [carrier.id];
     const sent: Sent = { who: client.name, groups, position: "" };
     this.#sent.set(mark, sent);
+    this.#hasSentEarly ||= world.retention.since === null;
     const options = { timeoutMs: client.timeoutMs, ...(answers === null ? {} : { idempotencyKey: mark }) };
     using key = answers === null ? null : await keys.use(client);
     let [told, unknown, last, isRepeated] = [0, false, "", false];
@@ -201,12 +214,54 @@ export class Messages implements Users {
       if (event.kind === "message") this.#reach(incarnation.local!, event.position);
       return this.#hear(listener, event);
     }).then((error) => {
-      if (error?.code === "compacted") return this.#listenAnew(incarnation, listener);
-      if (error !== null) wait();
-    }, (error) => world.loop.fail(error));
+      if (error?.code === "compacted") {
+        this.#judge(listener, error);
+        this.#listenAnew(incarnation, listener);
+      } else if (error !== null) wait();
+    }).catch((error) => world.loop.fail(error));
   }
 
-  /** The listener's next messages have been trimmed. A new listener starts from now. */
+  get #mayEvict(): boolean {
+    const { plan, faults } = this.#kit.world;
+    return plan.serviceLimits.retainedMessages < defaultServiceLimits.retainedMessages ||
+      faults.counts["full-disk"] !== undefined;
+  }
+
+  get #isDamaged(): boolean {
+    const { flip, rot, spoil } = this.#kit.world.faults.counts;
+    return (flip ?? rot ?? spoil) !== undefined;
+  }
+
+  #judge(listener: Listener, error: CarillonError): void {
+    const { faults, wipes, retention: { since } } = this.#kit.world;
+    const { who, from, upTo } = listener;
+    const { oldest } = error.facts;
+    const isEviction = error.message.includes("no longer retained") || error.message.includes("duplicates");
+    if (!isEviction && (faults.dataLoss.mayLoseWrites || wipes?.hasStruck)) return;
+    const why = () =>
+      `${who} gets \`compacted\` after ${upTo || (from === null ? "now" : "start")}: ${error.message}`;
+    demand(isEviction && (upTo !== "" || from === null), "retention", why);
+    // Then a replica may not know which messages it lacks.
+    if (this.#isDamaged || since === null || upTo < since) return;
+    demand(this.#mayEvict, "retention", why);
+    this.#evictions.push({ listener, oldest: oldest as string });
+  }
+
+  #checkEviction({ listener: { who, groups, upTo }, oldest }: Eviction, marks: Map<string, string>): void {
+    const hasMissed = [...this.#sent].some(([mark, sent]) => {
+      const position = sent.position || marks.get(mark);
+      // A spanning group evicts its messages together, whichever groups they address.
+      return (!this.#chains || this.#reaches(groups, sent.groups)) && !this.#refused.has(mark) &&
+        (position === undefined || position > upTo && position <= oldest);
+    });
+    demand(
+      hasMissed,
+      "retention",
+      () => `${who} got \`compacted\`, and missed nothing from ${upTo} to ${oldest}`,
+    );
+  }
+
+  /** The listener's next messages have been evicted. A new listener starts from now. */
   #listenAnew(incarnation: Incarnation, old: Listener): void {
     this.counts.restarted++;
     const listener = this.#newListener(old.who, old.groups, null);
@@ -221,6 +276,10 @@ export class Messages implements Users {
   #hear(listener: Listener, event: DeliveryEvent): boolean {
     if (event.kind === "stalled") return true;
     const { who, upTo } = listener;
+    if (upTo === "" && listener.from === "" && (this.#mayEvict || this.#isDamaged || this.#hasSentEarly)) {
+      // It begins at the oldest retained message. The suffix excludes a message at the position of `caught-up`.
+      listener.from = event.kind === "message" ? event.position : `${event.position}+`;
+    }
     if (event.kind === "caught-up") {
       if (event.position > upTo) listener.upTo = event.position;
       return true;

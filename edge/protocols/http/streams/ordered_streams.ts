@@ -33,7 +33,8 @@ export function orderedStream<E extends Ordered>(
   // Where "now" is may have to be asked of other nodes, and a client resumes from there.
   const opened = new Promise<void>((resolve) => onOpened = resolve);
   const onBegin = (position: string): void => {
-    last = begun = position;
+    begun = position;
+    if (after !== "start") last = position;
     onOpened();
   };
   return streamReply({
@@ -43,7 +44,8 @@ export function orderedStream<E extends Ordered>(
     get position() {
       return begun;
     },
-    initialId: () => begun ?? null,
+    // The oldest event may be gone by the time the client resumes.
+    initialId: () => after === "start" ? after : begun ?? null,
     resume: () => last === undefined ? undefined : { after: last },
     open: async function* (signal) {
       let left = limit;

@@ -11,6 +11,8 @@ import { DataStore, type DataStoreOptions } from "../../../../edge/storage/data/
 import type { Changed, Cursor, History } from "../../../../services/machines/kv/history.ts";
 import { KvMachine } from "../../../../services/machines/kv/machine.ts";
 import { LogMachine } from "../../../../services/machines/log/machine.ts";
+import { MulticastMachine } from "../../../../services/machines/multicast/machine.ts";
+import type { RetainedLimits } from "../../../../services/machines/multicast/retained.ts";
 import { stamp } from "../../../../services/machines/command.ts";
 import { Replica } from "../../../../services/replica/replica.ts";
 import { Requests } from "../../../../services/replica/requests.ts";
@@ -43,14 +45,16 @@ export class Written {
   readonly replica: Replica;
   readonly kv: KvMachine;
   readonly logs: LogMachine;
+  readonly messages: MulticastMachine | null;
   major = 0;
   #deliver: (delivery: Delivery) => void = () => {};
 
-  constructor(store: DataStore, fileBytes = 4_000, historyBytes = 1) {
+  constructor(store: DataStore, fileBytes = 4_000, historyBytes = 1, retained?: RetainedLimits) {
     const files = new DataFiles({ fileBytes, checksum: runtime.crc32 });
     files.storeIn(store);
     this.kv = new KvMachine({ historyBytes }, files);
     this.logs = new LogMachine(1, files);
+    this.messages = retained ? new MulticastMachine(files, { ...retained, idempotencyKeys: 1 }) : null;
     const orderer = new IdleOrderer(1, parseTopology({ nodes: [{ name: "n1" }] }), origin(1, 1));
     orderer.subscribe = ({ onDelivery }) => {
       this.#deliver = onDelivery;
@@ -62,7 +66,7 @@ export class Written {
       requests: new Requests(() => () => {}, { timeoutMs: 1, timeoutMsMax: 1 }),
       home: 1,
       groups: [1],
-      machines: [this.kv, this.logs],
+      machines: [this.kv, this.logs, this.messages],
       files,
       keysMax: 1,
     });

@@ -1,0 +1,41 @@
+/** The stored format of retained messages. */
+import { expect, test } from "bun:test";
+import { start } from "../../../../core/position.ts";
+import { multicastService } from "../../../../services/machines/command.ts";
+import { encodeMessage } from "../../../../services/machines/multicast/command.ts";
+import fixture from "../../../data/messages_1.json";
+import { checkpointOf, install, storeOn, Written } from "./kit.ts";
+
+function open(...texts: string[]) {
+  const store = storeOn();
+  const node = new Written(store, 4_000, 1, { retainedMessages: 9, retainedMessageBytes: 16 });
+  node.replica.storesHistory = true;
+  for (const text of texts) {
+    node.apply(multicastService, encodeMessage({ groups: [1], type: "", bytes: Buffer.from(text) }));
+  }
+  const { retained } = node.messages!;
+  const held = async (): Promise<string[]> => {
+    const all = [`after ${retained.evictedUpTo.major}`];
+    for (let one = retained.firstAfter(start); one !== undefined; one = retained.firstAfter(one.position)) {
+      all.push(Buffer.from((await retained.read(one)).bytes).toString());
+    }
+    return all;
+  };
+  return { store, node, held };
+}
+
+test("a checkpoint has the newest messages that fit the bound, in the format of 0.3.0", async () => {
+  const { store, node } = open("one", "two", "six");
+  node.replica.storesMessages = true;
+  const { position, bytes } = await checkpointOf(node, store);
+  expect(Buffer.from(bytes).toString("base64")).toBe(fixture.checkpoint);
+  const other = open();
+  await install(other.node, store, { position, bytes: Buffer.from(fixture.checkpoint, "base64") });
+  expect([await other.held(), other.node.replica.storesMessages]).toEqual([["after 1", "two", "six"], true]);
+});
+
+test("below command level 4, a checkpoint has no section for messages, and a restore frees them", async () => {
+  const { store, node, held } = open("one", "two");
+  await install(node, store, await checkpointOf(node, store));
+  expect([await held(), node.replica.files.newest.liveBytes]).toEqual([["after 2"], 0]);
+});
