@@ -122,6 +122,8 @@ class Gathered<E extends Event, Args> {
   #cancelStall: (() => void) | null = null;
   /** The reader has got its `caught-up` from the source that this one replaces. */
   readonly #hasCaughtUp: boolean;
+  /** The stream is from the oldest event, and has emitted none. */
+  #mayBeginAgain = false;
 
   constructor(
     context: Context,
@@ -153,14 +155,17 @@ class Gathered<E extends Event, Args> {
       if (this.#onBegin !== null) this.#begin();
       feed.wake();
     });
-    const reader = { wake, fail: (error: unknown) => feed.fail(error) };
     const onStalled = (stall: Stall): void => this.#stall(stall);
-    const remote = { merger, reader, after, stream, args, what, trail, repeatsCaughtUp: false, onStalled };
-    this.#sources = groups.map((group) => new RemoteSource(context, group, remote));
+    const remote = { merger, after, stream, args, what, trail, repeatsCaughtUp: false, onStalled };
+    this.#sources = groups.map((group, index) => {
+      const fail = feed.guard((error: unknown) => this.#fail(this.#sources[index]!, error));
+      return new RemoteSource(context, group, { ...remote, reader: { wake, fail } });
+    });
     merger.sources.push(...this.#sources);
     if (from === "now") this.#onBegin = onBegin;
     else feed.guard(onBegin)(formatPosition(first));
     if (from === null) this.#onBegin = () => {};
+    this.#mayBeginAgain = from === null;
     // The reader may be waiting, and must be told if a group does not respond.
     if (handover !== undefined) feed.wake();
   }
@@ -185,6 +190,18 @@ class Gathered<E extends Event, Args> {
     onBegin(formatPosition(position));
   }
 
+  /** While the stream waited for another group, this one may have evicted the events with which it began. */
+  #fail({ begun }: RemoteSource<E, Args>, error: unknown): void {
+    const { feed } = this;
+    const isOvertaken = begun !== null && error instanceof CarillonError && error.code === "compacted";
+    if (!isOvertaken || !this.#mayBeginAgain || feed.hasEnded) return feed.fail(error);
+    new Gathered(this.#context, { after: "start" }, this.#gathering, {
+      feed,
+      after: "start",
+      hasCaughtUp: false,
+    });
+  }
+
   #take(): E | Notice | null {
     const merger = this.#merger;
     const { combine, resumeFrom = (position) => position } = this.#gathering;
@@ -194,6 +211,7 @@ class Gathered<E extends Event, Args> {
         this.#watchForStall();
         return null;
       }
+      this.#mayBeginAgain = false;
       if (event.kind === "caught-up" && this.#hasCaughtUp) continue;
       if (event.kind === "caught-up") return { kind: "caught-up", position: resumeFrom(event.position) };
       const events = [event as E];

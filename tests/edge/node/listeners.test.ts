@@ -11,15 +11,15 @@ import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 
-/** The first `replicas` nodes have the groups `a` and `b`. Their journals keep nothing that is checkpointed. */
-async function start(nodes: number, replicas = nodes, serviceLimits = {}): Promise<Cluster> {
+/** The first `replicas` nodes have the group `a`, and by default `b`. Their journals keep nothing that is checkpointed. */
+async function start(nodes: number, replicas = nodes, serviceLimits = {}, ofB?: string[]): Promise<Cluster> {
   const names = Array.from({ length: nodes }, (_, n) => `n${n + 1}`);
   const members = { acceptors: names.slice(0, replicas), learners: names.slice(0, replicas) };
   const topology = parseTopology({
     nodes: names.map((name) => ({ name })),
     groups: [
       { name: "a", ...members, keys: [{ from: "", to: "b" }] },
-      { name: "b", ...members, keys: [{ from: "b", to: null }] },
+      { name: "b", ...ofB ? { acceptors: ofB, learners: ofB } : members, keys: [{ from: "b", to: null }] },
     ],
   });
   const checkpoints = { everyMs: 500, restMs: 100, wantedMs: 200, reclaimMs: 200, lookMs: 100 };
@@ -36,9 +36,9 @@ async function start(nodes: number, replicas = nodes, serviceLimits = {}): Promi
 }
 
 /** Overwrites keys until the journals have nothing that was ordered before. */
-async function trim(cluster: Cluster): Promise<void> {
+async function trim(cluster: Cluster, keys = ["a", "b"]): Promise<void> {
   for (let round = 0; round < 4; round++) {
-    for (const key of ["a", "b", "a", "b"]) await cluster.node("n1").kv.put(key, "x".repeat(700));
+    for (const key of [...keys, ...keys]) await cluster.node("n1").kv.put(key, "x".repeat(700));
     await cluster.sleep(700);
   }
 }
@@ -109,6 +109,21 @@ test("only a listener that has missed a message gets `compacted`, and `start` le
   });
   const events = await (await (await cluster.client("n1")).fetch(request)).text();
   expect(events.match(/^id: .*/gm)).toEqual(["id: start", `id: ${positions[4]}`]);
+});
+
+test("`start` begins again if one group evicts messages while the stream waits for another", async () => {
+  await using cluster = await start(3, 1, { retainedMessages: 2 }, ["n2"]);
+  await cluster.stop("n2");
+  const texts = heard(cluster.node("n3"), ["a", "b"], "start");
+  await cluster.sleep(500);
+  const heal = cluster.cut(["n3"], ["n1"]);
+  await cluster.sleep(5_000);
+  for (const text of ["1", "2", "3"]) await cluster.node("n1").multicast(["a"], text);
+  await trim(cluster, ["a"]);
+  heal();
+  await cluster.sleep(5_000);
+  await cluster.open("n2");
+  expect(await texts).toEqual(["2", "3"]);
 });
 
 test("a trimmed message is not delivered before an earlier one that is undecided", async () => {
