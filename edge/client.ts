@@ -40,7 +40,7 @@ import { remotePlacement } from "./client/placement.ts";
 import { callOf, send } from "./client/request.ts";
 import { parseToken, type TokenFunction } from "./client/token.ts";
 import { Transport } from "./client/transport.ts";
-import { RemoteTransaction } from "./client/txn.ts";
+import { RemoteTransaction, takeSnapshot } from "./client/txn.ts";
 import { type Calls, TrackedSession } from "./library/sessions.ts";
 import { validated } from "./library/validated_admin.ts";
 import { globalPlatform, isFetchWrapped } from "./requests/platform.ts";
@@ -149,6 +149,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placem
       callers: transport,
       kv: clientKv(transport),
       txn: () => new RemoteTransaction(transport),
+      snapshot: (...args) => takeSnapshot(transport, ...args),
       log: (name) => new ClientLog(transport, name),
       logs: (options = {}) => listLogs(transport, options),
       append: (logs, values, options = {}) =>
@@ -185,7 +186,8 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placem
       if (from === undefined && opened) return null;
       return from === undefined ? base : `${base}&after=${encodeURIComponent(from)}`;
     };
-    for await (const { event, data } of follow(this.#transport, { path, signal, onBegin })) {
+    const begins = onBegin && ((id: string): void => onBegin(id === "start" ? "0".repeat(20) : id));
+    for await (const { event, data } of follow(this.#transport, { path, signal, onBegin: begins })) {
       const document = parseDocument(data);
       if (event === "message") yield messageOf(document);
       else if (event === "caught-up") yield { kind: "caught-up", position: textOf(document, "position") };

@@ -27,6 +27,7 @@ import type { Move } from "./machines/kv/moves.ts";
 import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./limits.ts";
 import { CatalogMove } from "./log/catalog_move.ts";
 import { linearizablePosition } from "./dispatch/gather/reads.ts";
+import { type TakeSnapshot, takeSnapshot } from "./dispatch/gather/snapshot.ts";
 import type { History } from "./machines/kv/history.ts";
 import type { KeyRange } from "./machines/keys.ts";
 import { LogMover } from "./move/logs/mover.ts";
@@ -111,6 +112,8 @@ export interface Services
     ranges: readonly KeyRange[],
     options?: CallOptions & { readonly candidate?: string },
   ): Promise<string | null>;
+  /** For `transact` and the HTTP API. */
+  readonly snapshot: TakeSnapshot;
   /** Call when the topology has changed: there may be new groups, and keys may have moved. */
   remap(): void;
   /** Closes the replicas of groups that this node no longer replicates, except `kept`. Returns false if there are none. */
@@ -176,6 +179,8 @@ export interface Services
   readonly movingMachines: Pick<Replicas, "kvs" | "logMoves">;
   /** The history of each group of which this node has a store. */
   histories(): ReadonlyMap<GroupId, History>;
+  /** See `Replicas.shedMessages`. */
+  shedMessages(): void;
   /** The estimated memory of all key indexes. */
   keyBytes(): number;
   /**
@@ -267,6 +272,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const upgraded = new Upgraded(orderer, cluster, options.after, options.levelHold);
   upgraded.onLevel((level) => level >= 3 && replicas.storeHistory());
   upgraded.onLevel((level) => level >= 4 && replicas.storeScopes());
+  upgraded.onLevel((level) => level >= 4 && replicas.storeMessages());
   const restoreGate = new RestoreGate();
   restoreGate.adopt(orderer.topology, replicas.all);
   const applications = { ...context, restoreGate };
@@ -335,6 +341,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     ...dispatched(applications),
     deliveries: (groups, options) => deliveries(context, groups, options),
     linearizablePosition: (ranges, options) => linearizablePosition(applications, ranges, options),
+    snapshot: (request, options) => takeSnapshot(applications, request, options),
     commands: (groups, options) => commands(context, groups, options),
     backup: (options) => takeBackup(applications, options),
     applyRetention: (now, coordinatorOf) => applyRetention(context, coordinatorOf, now),
@@ -353,6 +360,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     movingMachines: replicas,
     rangeSizes: () => rangeSizes(context),
     histories: () => new Map(Array.from(replicas.kvs, ([group, { machine }]) => [group, machine.history])),
+    shedMessages: () => replicas.shedMessages(),
     keyBytes: () => [...replicas.kvs.values()].reduce((sum, { machine }) => sum + machine.keyBytes, 0),
     digest: () => replicas.digest(),
     endActivities: () => context.activities.close(options.after),

@@ -24,7 +24,7 @@ export interface ServiceCalls
   extends
     Pick<Carillon, "logs" | "append" | "multicast" | "deliveries" | "status">,
     Placement,
-    Pick<Services, "commands" | "linearizablePosition"> {
+    Pick<Services, "commands" | "linearizablePosition" | "snapshot"> {
   backup(options?: BackupOptions): Promise<BackupFile>;
   /** This node's figures, for metrics. */
   telemetry(): Promise<Telemetry>;

@@ -31,6 +31,8 @@ export interface GroupConfig {
     readonly from: string;
     readonly to: string | null;
   }[];
+  /** The number of all ranges, if `Carillon-Ranges-Max` has shortened the list. */
+  readonly rangeCount?: number;
   /** The backup for which this group was closed when it was given up. Absent once it is open. */
   readonly restoring?: string;
   /** The nodes that should hold a read lease. Absent if there are none. */
@@ -58,6 +60,8 @@ export interface RegionConfig {
     readonly from: string;
     readonly to: string | null;
   }[];
+  /** The number of all ranges, if `Carillon-Ranges-Max` has shortened the list. */
+  readonly rangeCount?: number;
   /** The farthest region that a write waits for, and the round trip to it. */
   readonly write: {
     readonly region: string;
@@ -83,6 +87,8 @@ export interface GlobalConfig {
     readonly from: string;
     readonly to: string | null;
   }[];
+  /** The number of all ranges, if `Carillon-Ranges-Max` has shortened the list. */
+  readonly rangeCount?: number;
   /** The region of the preferred coordinator, from which `write` is measured. */
   readonly home: string;
   /** The farthest region that a write waits for, and the round trip to it. */

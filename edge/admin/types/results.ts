@@ -113,6 +113,8 @@ export interface UsageReport {
   readonly node: string;
   /** In the order of their keys. */
   readonly ranges: readonly RangeUsage[];
+  /** The number of all ranges, if `Carillon-Ranges-Max` has kept only the most used. */
+  readonly rangeCount?: number;
   /** The most used, and those with the most conflicts. */
   readonly prefixes: readonly PrefixUsage[];
 }

@@ -8,6 +8,7 @@
 import { assert } from "../../../core/assert.ts";
 import type { Micros, Millis } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
+import { kvService } from "../command.ts";
 import { binaryBytes, binaryString, Reader } from "../../memory/bytes.ts";
 import { readType } from "../../memory/content.ts";
 import type { KeyRange } from "../keys.ts";
@@ -61,6 +62,7 @@ export interface Remains extends KeyRange {
 interface Listener extends KeyRange {
   readonly cursor: Cursor;
   readonly changed: () => void;
+  readonly wantsRenewals: boolean;
 }
 
 /** A history is full after this many steps. */
@@ -300,11 +302,12 @@ export class History {
     else this.#changes.keepWritten(writer);
   }
 
-  /** Call before the deadline of the entry that the index has found is extended. */
+  /** Call before the deadline of the entry that the index has found is extended, and `publish` afterwards. */
   renew(entries: Entries, position: Position, key: string): void {
     const flags = deadlineKind | (this.#late === null ? 0 : isLate);
     this.#renewals.note(flags, position, this.#reader.reset(binaryBytes(key)), key.length, entries);
     this.#renewals.evictDownTo(this.#evictor.renewalsBytes);
+    this.#listeners.eachOf(key, (listener) => listener.wantsRenewals && this.#schedule(listener));
   }
 
   #keepAlive(entries: Entries, position: Position, entry: Reader, keyLength: number): void {
@@ -458,12 +461,12 @@ export class History {
   }
 
   #attach(changes: Changes): Changes {
-    changes.files.keeper = {
+    changes.files.keepers.set(kvService, {
       fill: () => changes.close(),
       leave: (file) => changes.leave(file),
       lose: (address) =>
         changes === this.#changes && this.#evictor.force("damage", changes.endOfNeed(address)),
-    };
+    });
     return changes;
   }
 
@@ -481,9 +484,9 @@ export class History {
    * Calls `changed` after each command with a change in the cursor's range, and occasionally without one. The
    * listener must `seek` each time, because eviction does not wait for it. A listener that keeps up misses nothing.
    */
-  listen(cursor: Cursor, changed: () => void): () => void {
+  listen(cursor: Cursor, changed: () => void, wantsRenewals = false): () => void {
     cursor.state = "reads";
-    return this.#listeners.add({ from: cursor.from, to: cursor.to, cursor, changed });
+    return this.#listeners.add({ from: cursor.from, to: cursor.to, cursor, changed, wantsRenewals });
   }
 
   /**

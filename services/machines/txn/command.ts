@@ -29,9 +29,10 @@
  *   update 15:         rule u8 · ttl 7 bytes (0: none) · content · known u8 · (version 10 bytes · head)
  *   etcd 16:           action (see etcd_action.ts) · known u8 · (version 10 bytes · head)
  *
- * Level 4 extends kind 12:
+ * Level 4 extends kinds 12 and 2:
  *
  *   unrenewed 17: sum of the deadlines 7 bytes
+ *   put that keeps the TTL 18: no further field
  *
  * and kind 11:
  *
@@ -84,6 +85,8 @@ export type Operation =
       readonly suffix?: string;
       /** The group's part of the keys that this may give, if it does not own them all. */
       readonly bounds?: KeyRange;
+      /** `micros` applies only if the entry has no TTL. */
+      readonly keepTtl?: true;
     }
     /** `part` is stored with the result, so that a retry counts it once, wherever moves have copied it. */
     | { readonly kind: "erase"; readonly to: string | null; readonly part?: RangePart }
@@ -136,6 +139,7 @@ const kinds = [
   "etcd",
   "unchanged",
 ] as const;
+const putKeepingTtl = 18;
 const boundedAddCode = 24;
 const float = new DataView(new ArrayBuffer(8));
 
@@ -210,9 +214,8 @@ function contentBytes({ type, bytes }: Content): number {
 function write(writer: Writer, operation: Operation): void {
   const { kind, number, group, key } = operation;
   const index = extensionBytes(operation) === 0 ? kinds.indexOf(kind) : kinds.lastIndexOf(kind);
-  writer.u8("bounds" in operation ? boundedAddCode : index + 1).u16(number).u16(group).u16(key.length).binary(
-    key,
-  );
+  const code = "bounds" in operation ? boundedAddCode : "keepTtl" in operation ? putKeepingTtl : index + 1;
+  writer.u8(code).u16(number).u16(group).u16(key.length).binary(key);
   switch (kind) {
     case "check":
       writer.u8(operation.version === null ? 0 : 1);
@@ -291,18 +294,24 @@ export function readTxn(reader: Reader, position?: Position): readonly Operation
   const operations: Operation[] = [];
   for (let i = 0; i < count && reader.ok; i++) {
     const code = reader.u8();
-    const operation = read(reader, code === boundedAddCode ? "put" : kinds[code - 1]);
+    const operation = read(reader, code === boundedAddCode || code === putKeepingTtl ? "put" : kinds[code - 1]);
     if (operation === null) return null;
     const whole = kinds.indexOf(operation.kind) === code - 1
       ? operation
-      : extended(reader, operation, position);
+      : extended(reader, code, operation, position);
     operations.push(code === boundedAddCode ? { ...whole, bounds: readBounds(reader) } as Operation : whole);
   }
   return reader.done && count > 0 ? operations : null;
 }
 
-function extended(reader: Reader, operation: Operation, position: Position | undefined): Operation {
+function extended(
+  reader: Reader,
+  code: number,
+  operation: Operation,
+  position: Position | undefined,
+): Operation {
   if (operation.kind === "put") {
+    if (code === putKeepingTtl) return { ...operation, keepTtl: true };
     const suffix = reader.binary(reader.u16());
     return position === undefined
       ? { ...operation, suffix }

@@ -210,7 +210,11 @@ export const settings: readonly Feature[] = [
     name: "short-history",
     chance: 0.25,
     apply: ({ serviceLimits }, prng) => ({
-      serviceLimits: { ...serviceLimits, historyBytes: prng.pick([prng.between(500, 8_000), 8_000, 30_000]) },
+      serviceLimits: {
+        ...serviceLimits,
+        historyBytes: prng.pick([prng.between(500, 8_000), 8_000, 30_000]),
+        retainedMessages: prng.pick([3, 30, serviceLimits.retainedMessages]),
+      },
     }),
   },
   {
@@ -218,6 +222,7 @@ export const settings: readonly Feature[] = [
     chance: 0.3,
     excludes: {
       "their idempotency keys would evict those that other clients rely on": [
+        "bank",
         "deno-kv",
         "eager-reads",
         "relaxed-reads",

@@ -11,6 +11,7 @@ import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
 import { Adapter } from "./adapters.ts";
 import { Backups } from "./backups.ts";
+import { Bank } from "./bank.ts";
 import { Counts } from "./counts.ts";
 import { Durations } from "./durations.ts";
 import { EagerUsers } from "./eager_users.ts";
@@ -33,6 +34,7 @@ import { RelaxedReads } from "./relaxed_reads.ts";
 import { CatalogUsers } from "./catalog.ts";
 import { Restores } from "./restores.ts";
 import { Sequences } from "./sequences.ts";
+import { Sinks } from "./sinks.ts";
 import { Survivals } from "./survivals.ts";
 import { Tenants } from "./tenants.ts";
 import { Transfers } from "./transfers.ts";
@@ -53,6 +55,7 @@ const kinds = {
   "watches": (kit: Kit): Users => new Watches(kit),
   "messages": (kit: Kit): Users => new Messages(kit),
   "transfers": (kit: Kit): Users => new Transfers(kit),
+  "bank": (kit: Kit): Users => new Bank(kit),
   "counts": (kit: Kit): Users => new Counts(kit),
   "ranges": (kit: Kit): Users => new Ranges(kit),
   "sequences": (kit: Kit): Users => new Sequences(kit),
@@ -70,6 +73,7 @@ const kinds = {
   "restore": (kit: Kit): Users => new Restores(kit),
   "survivals": (kit: Kit): Users => new Survivals(kit),
   "mirrors": (kit: Kit): Users => new Mirrors(kit),
+  "sinks": (kit: Kit): Users => new Sinks(kit),
   "full-restore": (kit: Kit): Users => new FullRestore(kit),
   "etcd": (kit: Kit): Users => new Adapter(kit, "etcd"),
   "deno-kv": (kit: Kit): Users => new Adapter(kit, "deno"),

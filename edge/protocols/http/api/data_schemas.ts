@@ -118,6 +118,14 @@ export const dataSchemas = {
   AddedEntry: object({ ...key, version: position, ...expiry }),
   IncrementedEntry: object({ value: number("The new value."), ...expiry, version: position }),
   RenewedEntry: object({ renewed, ...expiry, position }),
+  Snapshot: object({
+    position,
+    included: {
+      type: "array",
+      description: "The parts of the optional ranges that the snapshot includes.",
+      items: object({ "start?": text(), "start64?": text(), "end?": text(), "end64?": text() }),
+    },
+  }),
   CountedEntries: object({ count: count("Number of entries."), position }),
   DeletedEntries: object({ deleted: count("Number of entries."), position }),
   PurgedEntries: object({
@@ -155,6 +163,10 @@ export const dataSchemas = {
     oneOf: [
       object({ kind: one("put"), ...key, version: position, ...expiry, ...payload, ...more }),
       object({ kind: one("delete"), ...key, position, ...more }),
+      object(
+        { kind: one("renew"), ...key, version: position, expiresAtMs: number() },
+        "Only with `renewals`: the current expiry time of the entry with this version.",
+      ),
       caughtUp,
       object(
         { kind: one("stalled"), group: text(), forMs: number(), ...keyOrBytes },

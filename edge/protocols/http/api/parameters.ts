@@ -264,7 +264,7 @@ export const rangesHeader = {
   ),
 };
 
-const strictHeader = {
+export const strictHeader = {
   "carillon-strict": plain(
     "With `true`, the response waits until every group has passed its position, so any later request is ordered after it.",
     "true",

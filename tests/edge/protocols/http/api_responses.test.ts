@@ -317,6 +317,9 @@ test("writes that some nodes do not know yet", async () => {
   await node.services.log("far").create({ group: "other" });
   peer.isOlder = true;
   await askAll(node, called("addEntry", "incrementEntry", "commitTransaction"));
+  const body = '{"ops":[{"put":"user/ada","text":"x","keepTtl":true}]}';
+  expect(await (await node.request("/v1/txn", { method: "POST", body })).json())
+    .toMatchObject({ code: "joining", outcome: "none" });
   await askAll(node, called("createLog"), { query: { first: "1000" } });
   await askAll(node, called("appendToLogs"), { query: { logs: "audit,far" }, body: "x" });
   await askAll(node, called("multicast"), { query: { groups: "main,other" } });
@@ -325,6 +328,14 @@ test("writes that some nodes do not know yet", async () => {
     headers: { "carillon-ttl": "1" },
   });
   await askAll(node, called("putEntries"), { body: '{"key":"a","text":"b","expiresAtMs":2000000000000}' });
+});
+
+test("snapshots", async () => {
+  const groups = [{ name: "a", keys: [{ to: "m" }] }, { name: "z", keys: [{ from: "m" }] }];
+  await using cluster = await startNodes({ merge: "rr", nodes: [{ name: "n1" }], groups });
+  for (const range of ["{}", '{"prefix":"\\ud800"}']) {
+    await askAll(cluster.nodes[0]!, called("takeSnapshot"), { body: `{"ranges":[${range}]}` });
+  }
 });
 
 test("callers that are refused", async () => {
@@ -399,7 +410,7 @@ test("a node that is overloaded, draining, or out of disk space", async () => {
   await askAll(full.node, writes);
   full.node.orderer.isLeftBehind = () => true;
   await askAll(full.node, described.filter((one) => !writes.includes(one)));
-  await askAll(full.node, called("revertEntries"));
+  await askAll(full.node, called("revertEntries", "takeSnapshot"));
   full.node.orderer.isLeftBehind = () => false;
   await askAll(full.node, called("deleteLog"), { path: { log: "audit" } });
   throttle.forEach((leave) => leave());
