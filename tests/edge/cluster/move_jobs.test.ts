@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { covers } from "../../../core/key_ranges.ts";
 import type { Change } from "../../../edge/cluster/changes.ts";
 import { type ClusterDocument, isActive, movesOf, withMeta } from "../../../edge/cluster/document.ts";
+import { giveUpGroups } from "../../../edge/cluster/give_up.ts";
 import { assertChange } from "../../../edge/cluster/invariants.ts";
 import { advanceMove, cancelMoves, endMove, openMovesMax, switchKeys } from "../../../edge/cluster/keys.ts";
 import { cancelLogMoves, endBatch, waitsForKeys } from "../../../edge/cluster/log_moves.ts";
@@ -74,14 +75,17 @@ test("a region with 300 tenants is emptied a few ranges at a time, and its logs 
   expect(after(document, endBatch(document.logMoves![0]!, false)).moveJobs).toEqual([]);
 });
 
-test("a job takes the ranges of all groups, and repeating its request changes nothing", () => {
-  const started = after(withTenants(20), startJob(request("t/", "sin")));
-  expect(startJob(request("t/", "sin"))(started)).toBe(started);
-  expect(() => startJob(request("t/1019/", "fra"))(started)).toThrow("still moving to group sin");
-  const done = drained(started);
-  expect([owns(done, "sin", "t/"), done.moves, done.moveJobs]).toEqual([true, 41, []]);
-  expect(startJob(request("t/", "sin"))(done)).toBe(done);
-});
+test(
+  "a job takes the ranges of all groups, and repeating its request changes nothing",
+  reaching(["job: starts further moves"], () => {
+    const started = after(withTenants(20), startJob(request("t/", "sin")));
+    expect(startJob(request("t/", "sin"))(started)).toBe(started);
+    expect(() => startJob(request("t/1019/", "fra"))(started)).toThrow("still moving to group sin");
+    const done = drained(started);
+    expect([owns(done, "sin", "t/"), done.moves, done.moveJobs]).toEqual([true, 41, []]);
+    expect(startJob(request("t/", "sin"))(done)).toBe(done);
+  }),
+);
 
 test("a cancelled or failed job starts nothing more, and what has been committed completes", () => {
   const started = after(withTenants(20), startJob(request("t/", "sin", [2])));
@@ -106,24 +110,29 @@ test(
   }),
 );
 
-test("a job looks for logs after its keys, until none is elsewhere or their move is cancelled", () => {
-  const started = after(
-    withTenants(1),
-    queueJob(request("x/", "sin", [])),
-    queueJob(request("x/", "iad", [])),
-  );
-  expect(jobsAtLogs(started)).toEqual([]);
-  const moved = drained(started);
-  const [job] = jobsAtLogs(moved);
-  // The second job has not begun, or the logs of the first would follow keys that have left.
-  expect([moved.moves, moved.logMoves]).toEqual([1, undefined]);
-  const found = after(moved, settleLogs(job!, [1, 3]));
-  expect(found.logMoves).toMatchObject([{ source: 1, target: 3, job: 1 }]);
-  expect(settleLogs(job!, [3])(found)).toBe(found);
-  const ended = after(found, endBatch(found.logMoves![0]!, false), settleLogs(job!, [3]));
-  const cancelled = after(found, cancelLogMoves({ prefix: "x/" }, "sin"));
-  for (const document of [ended, cancelled]) expect(document.moveJobs).toMatchObject([{ id: 2, started: 1 }]);
-});
+test(
+  "a job looks for logs after its keys, until none is elsewhere or their move is cancelled",
+  reaching(["job: has found logs"], () => {
+    const started = after(
+      withTenants(1),
+      queueJob(request("x/", "sin", [])),
+      queueJob(request("x/", "iad", [])),
+    );
+    expect(jobsAtLogs(started)).toEqual([]);
+    const moved = drained(started);
+    const [job] = jobsAtLogs(moved);
+    // The second job has not begun, or the logs of the first would follow keys that have left.
+    expect([moved.moves, moved.logMoves]).toEqual([1, undefined]);
+    const found = after(moved, settleLogs(job!, [1, 3]));
+    expect(found.logMoves).toMatchObject([{ source: 1, target: 3, job: 1 }]);
+    expect(settleLogs(job!, [3])(found)).toBe(found);
+    const ended = after(found, endBatch(found.logMoves![0]!, false), settleLogs(job!, [3]));
+    const cancelled = after(found, cancelLogMoves({ prefix: "x/" }, "sin"));
+    for (const document of [ended, cancelled]) {
+      expect(document.moveJobs).toMatchObject([{ id: 2, started: 1 }]);
+    }
+  }),
+);
 
 test("jobs beyond the limit of moves wait, and those beyond their own limit get a retryable error", () => {
   const full = tenants(moveJobsMax).reduce(
@@ -137,6 +146,18 @@ test("jobs beyond the limit of moves wait, and those beyond their own limit get 
   const turns = Array.from({ length: 9 }, (_, at) => queueJob(request("y/", at % 2 === 0 ? "sin" : "iad")));
   expect(() => after(withTenants(1), ...turns)).toThrow(overloaded);
 });
+
+test(
+  "a job ends when one of its groups is given up",
+  reaching(["job: cancelled"], () => {
+    const started = after(withTenants(20), startJob(request("t/", "sin")));
+    const survivor = { self: 1, now: 0, incarnations: new Map([[1, 1], [2, 1], [3, 1]]) };
+    for (const lost of [2, 3]) {
+      const next = after(started, giveUpGroups([lost], survivor, (document) => document));
+      expect([next.moveJobs, drained(next).moves]).toEqual([[], movesPerJob]);
+    }
+  }),
+);
 
 test("a change that breaks a job's invariants is caught", () => {
   const before = after(withTenants(20), startJob(request("t/", "sin")));

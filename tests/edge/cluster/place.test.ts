@@ -15,7 +15,8 @@ const topology = withMeta(parseCluster({
   nodes: nodesIn({ fra: 1, iad: 1, sin: 1 }),
   regions: [{ name: "fra" }, { name: "iad" }, { name: "sin" }],
 }));
-const [fra, iad, sin] = ["fra", "iad", "sin"].map((name) => ({ region: name, group: name }));
+const homeIn = (name: string) => ({ region: name, group: name });
+const [fra, iad, sin] = [homeIn("fra"), homeIn("iad"), homeIn("sin")];
 
 async function start(): Promise<Cluster> {
   const cluster = await Cluster.start(topology);
@@ -100,7 +101,7 @@ for (const flavour of ["embedded", "client"]) {
       message: expect.stringContaining("the move was cancelled, or another one has followed it"),
     });
     heal();
-    expect(await other).toMatchObject(sin!);
+    expect(await other).toMatchObject(sin);
   });
 }
 
@@ -119,7 +120,7 @@ test(
     heal();
     const placed = await Promise.all(calls);
     expect(placed.map(({ region }) => region)).toEqual(["sin", "iad", "fra"]);
-    expect((await carillon.locate("t/1/")).homes).toEqual([fra!]);
+    expect((await carillon.locate("t/1/")).homes).toEqual([fra]);
   }),
 );
 
@@ -130,7 +131,7 @@ test("a prefix that is cut moves as a whole, and its global part stays global", 
   await carillon.admin.addGlobal("t/1/public/");
   await until("it is global", async () => (await carillon.admin.config()).pending.length === 0);
   await carillon.log("t/1/public/news").create();
-  expect((await carillon.place("t/1/", "sin")).from).toEqual([fra!, iad!]);
+  expect((await carillon.place("t/1/", "sin")).from).toEqual([fra, iad]);
   expect(await carillon.locate("t/1/")).toMatchObject({ region: "sin", hasGlobalData: true });
   expect((await carillon.admin.config()).global!.keys).toEqual([{ from: "t/1/public/", to: "t/1/public0" }]);
   expect((await carillon.logs())[0]!.group).toBe("global");
@@ -140,23 +141,26 @@ test("a prefix that is cut moves as a whole, and its global part stays global", 
   expect((await failure(carillon.place("t/2/", "global"))).message).toContain("cannot be the home");
 });
 
-test("a tenant without logs starts no log move, but one that is created during the move follows", async () => {
-  await using cluster = await start();
-  const carillon = cluster.node(2);
-  await carillon.place("t/0/", "sin");
-  // No step waits for the reconciler's poll.
-  expect(await cluster.time(() => carillon.place("t/1/", "sin"))).toBeLessThan(125);
-  expect(cluster.node(2).components.topology).not.toHaveProperty("logBatches");
-  const paused = cluster.pauseAt("move: about to hand over");
-  const placing = carillon.place("t/2/", "sin");
-  const { resume } = await paused;
-  const creating = carillon.log("t/2/late").create();
-  await cluster.sleep(100);
-  resume();
-  await creating;
-  await placing;
-  expect((await carillon.logs()).map(({ group }) => group)).toEqual(["sin"]);
-});
+test(
+  "a tenant without logs starts no log move, but one that is created during the move follows",
+  reaching(["job: has listed its logs"], async () => {
+    await using cluster = await start();
+    const carillon = cluster.node(2);
+    await carillon.place("t/0/", "sin");
+    // No step waits for the reconciler's poll.
+    expect(await cluster.time(() => carillon.place("t/1/", "sin"))).toBeLessThan(125);
+    expect(cluster.node(2).components.topology).not.toHaveProperty("logBatches");
+    const paused = cluster.pauseAt("move: about to hand over");
+    const placing = carillon.place("t/2/", "sin");
+    const { resume } = await paused;
+    const creating = carillon.log("t/2/late").create();
+    await cluster.sleep(100);
+    resume();
+    await creating;
+    await placing;
+    expect((await carillon.logs()).map(({ group }) => group)).toEqual(["sin"]);
+  }),
+);
 
 test(
   "a log follows its prefix although its creator learns of the move only after the job has ended",
