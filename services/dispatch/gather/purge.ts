@@ -8,11 +8,14 @@ import type { Context } from "../../call/context.ts";
 import { order } from "../../call/order.ts";
 import { partitionsOf } from "../../call/partitions.ts";
 import { peerCall } from "../../call/peers/operations.ts";
-import { ready } from "../../call/ready.ts";
+import { passed, ready } from "../../call/ready.ts";
 import { kvService } from "../../machines/command.ts";
 import { type KeyRange, overlap, parseErased } from "../../machines/keys.ts";
 import { encodePurge } from "../../machines/kv/command.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
+
+/** A replica that takes longer is cut off or far behind, and must not keep the purge from succeeding. */
+const replicasWaitMs = 2_000;
 
 const what = (): string => "purge these keys";
 
@@ -32,14 +35,23 @@ export async function purge(
   const owners = new Set(partitionsOf(topology).covering(keys.from, keys.to).map(({ group }) => group));
   // Only a group itself knows whether it once had the keys.
   const groups = topology.groups.filter(({ spans }) => spans.length === 0);
-  const results = await Promise.allSettled(groups.map(({ id: group }) => {
+  const results = await Promise.allSettled(groups.map(async ({ id: group, learners }) => {
     const asked = { group, keys, isOwner: owners.has(group), strict: options?.strict === true };
-    return context.peers.call(purgeCall, [group], asked, {
-      what,
-      options,
-      effect: "repeatable",
-      avoidsLag: true,
-    });
+    const calling = { what, options, effect: "repeatable", avoidsLag: true } as const;
+    const position = await context.peers.call(purgeCall, [group], asked, calling);
+    if (position === null) return null;
+    // A read at a position asks no quorum, so a replica serves the old values until it has applied the purge itself.
+    const timeoutMs = Math.min(replicasWaitMs, Math.ceil((options?.timeoutMs ?? Infinity) / 2));
+    await Promise.allSettled(
+      learners.map((node) =>
+        context.peers.call(appliedCall, [group], { group, keys, position }, {
+          what,
+          node,
+          options: { timeoutMs },
+        })
+      ),
+    );
+    return position;
   }));
   const positions = results.map((result) => result.status === "fulfilled" ? result.value : null);
   const purged = groups.filter((_, at) => positions[at] !== null).map(({ name }) => name);
@@ -90,5 +102,19 @@ const purgeCall = peerCall(
       options: { ...options, strict },
     };
     return (await order(context, command)).position;
+  },
+);
+
+const appliedCall = peerCall(
+  "purge.applied",
+  async (
+    context,
+    { group, keys, position }: Pick<Asked, "group" | "keys"> & { position: Position },
+    options,
+  ) => {
+    const { replica } = context.replicas.kv(group);
+    await passed(context, replica, position, options, what);
+    await executed(context, replica, rangeClaim(keys), position, options, what);
+    return null;
   },
 );

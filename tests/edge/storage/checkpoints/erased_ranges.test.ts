@@ -111,6 +111,19 @@ test("a purge refuses readers immediately, and erases at former owners, whatever
   expect(await reportsAt(cluster, "eu1")).toBe(1);
 });
 
+test("a purge waits for a replica that is slightly behind", async () => {
+  await using cluster = await start({ eu: 3 }, { groups: (groups) => groups });
+  const at = await fill(cluster);
+  const resume = cluster.pause("eu3");
+  let isPurged = false;
+  const purging = cluster.node("eu1").kv.purge({ prefix: "tenant/" }).then(() => isPurged = true);
+  await cluster.sleep(100);
+  expect(isPurged).toBe(false);
+  resume();
+  await purging;
+  expect((await failure(cluster.node("eu3").kv.get("tenant/a", { at }))).code).toBe("compacted");
+});
+
 exhaustiveTest("a replica that has missed a purge erases after it has installed a checkpoint", async () => {
   await using cluster = await start({ eu: 3 }, { groups: (groups) => groups });
   const at = await fill(cluster);
