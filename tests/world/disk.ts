@@ -104,6 +104,12 @@ export class SimDisk {
     return this.#files.get(name)?.safe.get(sector) ?? null;
   }
 
+  /** What processes see of a file, one character for each byte. */
+  text(name: string): string {
+    const { seen } = this.#file(name);
+    return Buffer.from(seen.buffer, seen.byteOffset, seen.byteLength).toString("latin1");
+  }
+
   /** Removes everything, as if the disk had been replaced. */
   wipe(): void {
     [this.#replaced, this.#files] = [this.#files, new Map()];

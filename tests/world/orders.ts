@@ -62,10 +62,11 @@ export function beginOrders(world: World): void {
 }
 
 /** Whether a node may come to vote in a group in which its configuration file gives it no vote. */
-export function mayGainVotes({ orders, founding, loss, wipe, topology }: Plan): boolean {
+export function mayGainVotes({ orders, founding, loss, wipe, topology, work }: Plan): boolean {
   const isNew = (group: string): boolean => topology.groups.every(({ name }) => name !== group);
   // Once the configuration is stored, policies move votes by themselves.
   return (founding ?? loss ?? wipe) !== undefined ||
+    work.clients.placements !== undefined && topology.regions !== undefined ||
     orders.some((order) =>
       topology.regions !== undefined || order.kind === "votes" || "group" in order && isNew(order.group)
     );

@@ -139,7 +139,7 @@ export class World {
   /** Whether the configuration changes during the run. */
   get #changes(): boolean {
     const { orders, founding, loss, wipe } = this.plan;
-    return orders.length > 0 || (founding ?? loss ?? wipe) !== undefined;
+    return orders.length > 0 || (founding ?? loss ?? wipe) !== undefined || has(this.plan, "placements");
   }
 
   /** Once acknowledged writes may be lost, earlier responses no longer prove a later one wrong. */

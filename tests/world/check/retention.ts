@@ -17,6 +17,8 @@ import type { World } from "../world.ts";
 export interface Lookback {
   readonly who: string;
   readonly position: string;
+  /** Default: all keys. */
+  readonly range?: KeyRange;
   /** At least the size of all changes since the position, if the caller knows that. */
   readonly bytes?: number;
 }
@@ -61,16 +63,16 @@ export class Retention {
     this.#world.coverage.add("history: compacted");
   }
 
-  promises({ position, bytes }: Lookback): boolean {
+  promises({ position, bytes, range = everything[0]! }: Lookback): boolean {
     const { plan, residency, faults: { counts, dataLoss } } = this.#world;
     const { historyBytes } = plan.serviceLimits;
     const fits = historyBytes >= defaultServiceLimits.historyBytes || (bytes ?? Infinity) <= historyBytes / 2;
     const isHarmed = counts["full-disk"] ?? counts.flip ?? counts.rot ?? counts.spoil ??
       (dataLoss.mayLoseWrites || this.#world.wipes?.hasStruck);
     const removesGroups = residency.counts.groupsRemoved > 0;
-    // Erasure evicts all of a group's history up to the last change of the keys that have left it.
+    // Erasure takes the history of the keys that have left, and of no others.
     const mayBeErased = plan.checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs &&
-      this.haveMoved(everything[0]!, position);
+      this.haveMoved(range, position);
     return this.since !== null && position >= this.since && fits && !isHarmed && !removesGroups &&
       !mayBeErased;
   }

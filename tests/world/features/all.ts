@@ -4,6 +4,7 @@ import { changes } from "./changes.ts";
 import { conditions, faults } from "./faults.ts";
 import type { Feature, Layout } from "./feature.ts";
 import { layouts } from "./layouts.ts";
+import { placements } from "./placements.ts";
 import { recoveries } from "./recoveries.ts";
 import { fronts, settings } from "./settings.ts";
 import { shuttles } from "./shuttles.ts";
@@ -30,7 +31,7 @@ const sections: readonly (readonly [readonly Feature[], factors: readonly number
   [changes, [0, 1, 1, 1, 1.5]],
   [recoveries, [1]],
   [[...conditions, ...faults], [0, 0.5, 0.5, 1, 1, 1, 1, 1, 1, 2]],
-  [[shuttles], [1]],
+  [[shuttles, placements], [1]],
 ];
 const favouredChance = 0.4;
 

@@ -169,7 +169,7 @@ export class History implements Users {
       for (const what of [...ordeals, ...moves]) world.coverage.add(`history: ${kind} across ${what}`);
     }
     if (error?.code !== "compacted") return span.upTo;
-    world.retention.compacted(this.#lookback(span.who, span.upTo), error);
+    world.retention.compacted(this.#lookback(span.who, span.upTo, range), error);
     return null;
   }
 
@@ -209,8 +209,10 @@ export class History implements Users {
     }, ["compacted"]);
     if (!reply.ok) {
       if (reply.code !== "compacted") return;
-      if (kind === "get" || tracesMoves) return retention.compacted(this.#lookback(who, at), reply.error!);
-      return this.#rangeCompacted(this.#lookback(who, at), range, reply.error!);
+      if (kind === "get" || tracesMoves) {
+        return retention.compacted(this.#lookback(who, at, range), reply.error!);
+      }
+      return this.#rangeCompacted(this.#lookback(who, at, range), range, reply.error!);
     }
     const moves = retention.haveMoved(range, at) ? ["a move"] : [];
     for (const what of [...ordeals, ...moves]) coverage.add(`history: reads across ${what}`);
@@ -274,12 +276,12 @@ export class History implements Users {
     );
   }
 
-  #lookback(who: string, position: string): Lookback {
+  #lookback(who: string, position: string, range: KeyRange): Lookback {
     const { work } = this.#kit.world.plan;
-    if (Object.keys(work.clients).length > 1) return { who, position };
+    if (Object.keys(work.clients).length > 1) return { who, position, range };
     // Each known change may stand for two writes, and an expiry or a renewal. Any entry may have expired.
     const changes = 3 * this.#timeline.countAfter(position) + this.#unknown + keys.length;
-    return { who, position, bytes: changes * (work.valueBytes + overheadBytes) };
+    return { who, position, range, bytes: changes * (work.valueBytes + overheadBytes) };
   }
 }
 

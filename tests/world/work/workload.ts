@@ -26,6 +26,7 @@ import { Mirrors } from "./mirrors.ts";
 import { ExpiringEntries } from "./expiry.ts";
 import { Outcomes } from "./outcomes.ts";
 import { Pipelines } from "./pipelines.ts";
+import { Placements } from "./placements.ts";
 import { Queues } from "./queues.ts";
 import { Ranges } from "./ranges.ts";
 import { Registers } from "./registers.ts";
@@ -67,6 +68,7 @@ const kinds = {
   "expiry": (kit: Kit): Users => new ExpiringEntries(kit),
   "durations": (kit: Kit): Users => new Durations(kit),
   "tenants": (kit: Kit): Users => new Tenants(kit),
+  "placements": (kit: Kit): Users => new Placements(kit),
   "restore": (kit: Kit): Users => new Restores(kit),
   "survivals": (kit: Kit): Users => new Survivals(kit),
   "mirrors": (kit: Kit): Users => new Mirrors(kit),

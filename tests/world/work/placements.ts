@@ -1,0 +1,172 @@
+/**
+ * Tenants that write, move to another group and purge their old values, without a break. In the end, no disk outside a
+ * tenant's region has one of its values, and none has a purged one. A tenant that stays must keep its history meanwhile.
+ */
+import type { NodeId } from "../../../core/ids.ts";
+import { allGroups, hasRole } from "../../../core/topology.ts";
+import { demand } from "../../sim/oracle/violation.ts";
+import { ownerOf } from "../check/residency.ts";
+import type { Client } from "../client.ts";
+import { homesOf } from "../features/feature.ts";
+import type { Kit, Users } from "./kit.ts";
+
+interface Written {
+  readonly key: string;
+  readonly value: string;
+  readonly version: string;
+}
+
+const prefixes = ["b-home1/", "y-home2/", "b-home3/"];
+/** It lies between two of them. */
+const staying = "b-home2/k";
+const outages = ["a restart", "a partition", "a stall", "a bad network", "a full disk"] as const;
+const erasedWithinMs = 12_000;
+
+export class Placements implements Users {
+  readonly counts = { placements: 0, purges: 0, purgedValues: 0, valuesLookedFor: 0 };
+  readonly #kit: Kit;
+  /** The key of each value that was sent. */
+  readonly #sent = new Map<string, string>();
+  readonly #purged = new Set<string>();
+  /** The value of each key, unless a write with an unknown outcome may have replaced it. */
+  readonly #current = new Map<string, Written>();
+  readonly #uncertain = new Set<string>();
+  #erased: Promise<void> | null = null;
+
+  constructor(kit: Kit) {
+    this.#kit = kit;
+  }
+
+  begin(count: number): Promise<void>[] {
+    return [
+      ...prefixes.slice(0, count).map((prefix) => this.#live(this.#kit.client(`tenant ${prefix}`), prefix)),
+      this.#stay(this.#kit.client("staying tenant")),
+    ];
+  }
+
+  async finish(client: Client): Promise<void> {
+    for (const { key, value } of this.#current.values()) {
+      if (this.#uncertain.has(key)) continue;
+      const ask = () => client.ask(({ kv }) => kv.get(key, { timeoutMs: client.timeoutMs }));
+      let reply = await ask();
+      for (; !reply.ok; reply = await ask()) await client.pause(20);
+      demand(reply.value?.text() === value, "erasure", () => `${key} has lost its current value ${value}`);
+    }
+    await (this.#erased ??= this.#awaitErasure());
+  }
+
+  check(): void {}
+
+  async #live(client: Client, prefix: string): Promise<void> {
+    const { prng, timeoutMs } = client;
+    const { world } = this.#kit;
+    const replaced: Written[] = [];
+    while (!world.isHealed) {
+      for (let left = prng.between(1, 3); left > 0; left--) {
+        await client.pause(20);
+        await this.#write(client, prefix + prng.int(3), replaced);
+      }
+      if (prng.chance(0.4)) await this.#purge(client, prefix, replaced);
+      const target = prng.pick(homesOf(world.plan.topology));
+      const placed = await client.askEmbedded((node) => node.place(prefix, target, { timeoutMs }), [
+        "timeout",
+        "bad-request",
+      ]);
+      if (placed.ok && placed.value.from.length > 0) this.counts.placements++;
+    }
+  }
+
+  async #write(client: Client, key: string, replaced: Written[]): Promise<void> {
+    const options = { timeoutMs: client.timeoutMs };
+    const value = client.prng.chance(0.2) ? null : `<home ${this.#sent.size}>`;
+    if (value !== null) this.#sent.set(value, key);
+    else this.#kit.versions.unknownDeletion(key, 0);
+    const reply = await client.ask(async ({ kv }) => {
+      if (value === null) return void await kv.delete(key, options);
+      const result = await kv.put(key, value, options);
+      return result.ok ? { key, value, version: result.version } : undefined;
+    });
+    if (!reply.ok) return void (reply.outcome === "unknown" && this.#uncertain.add(key));
+    const before = this.#current.get(key);
+    if (before !== undefined) replaced.push(before);
+    if (reply.value === undefined) this.#current.delete(key);
+    else this.#current.set(key, reply.value);
+  }
+
+  async #purge(client: Client, prefix: string, replaced: Written[]): Promise<void> {
+    const { timeoutMs } = client;
+    const reply = await client.askEmbedded(({ kv }) => kv.purge({ prefix }, { timeoutMs }));
+    if (!reply.ok) return;
+    this.counts.purges++;
+    const purged = replaced.splice(0);
+    for (const { value } of purged) this.#purged.add(value);
+    this.counts.purgedValues += purged.length;
+    // A purge waits for each replica, but not for one that is cut off or slow.
+    const { causes } = this.#kit.world.errors;
+    const hasWaited = reply.answeredAt - reply.calledAt < Math.min(2_000, timeoutMs / 2) &&
+      outages.every((cause) => causes.lastAt(cause) < reply.calledAt - 1_000);
+    if (purged.length === 0 || !hasWaited) return;
+    const { key, value, version: at } = client.prng.pick(purged);
+    client.moveOn();
+    const read = await client.ask(({ kv }) => kv.get(key, { at, timeoutMs }), ["compacted"]);
+    demand(!read.ok, "erasure", () => `n${read.node} has read ${key} at ${at}, after ${value} was purged`);
+  }
+
+  async #stay(client: Client): Promise<void> {
+    const { retention } = this.#kit.world;
+    const options = { timeoutMs: client.timeoutMs };
+    const written: Written[] = [];
+    while (!client.closing) {
+      await client.pause(100);
+      const value = String(written.length);
+      const put = await client.ask(({ kv }) => kv.put(staying, value, options));
+      if (put.ok && put.value.ok) written.push({ key: staying, value, version: put.value.version });
+      if (written.length === 0) continue;
+      const { value: old, version: at } = client.prng.pick(written);
+      const read = await client.ask(({ kv }) => kv.get(staying, { ...options, at }), ["compacted"]);
+      if (read.ok) demand(read.value?.text() === old, "history", () => `${staying} was not ${old} at ${at}`);
+      else if (read.code === "compacted") {
+        const range = { from: staying, to: `${staying}\0` };
+        retention.compacted({ who: client.name, position: at, range }, read.error!);
+      }
+    }
+  }
+
+  async #awaitErasure(): Promise<void> {
+    const { world } = this.#kit;
+    // The journal is not trimmed while a group lacks the majority of its replicas.
+    const isMost = (nodes: readonly NodeId[]): boolean =>
+      2 * nodes.filter((node) => world.reachable().includes(node)).length > nodes.length;
+    if (!allGroups(world.topology).every(({ learners }) => isMost(learners))) return;
+    this.counts.valuesLookedFor += this.#sent.size;
+    const deadline = world.loop.queue.now + erasedWithinMs;
+    for (let left = this.#left(); left !== null; left = this.#left()) {
+      demand(world.loop.queue.now < deadline, "erasure", () => left!);
+      await world.loop.sleep(250);
+    }
+  }
+
+  /** Describes a value that is on a disk where it must not stay. */
+  #left(): string | null {
+    const { world } = this.#kit;
+    const { topology } = world;
+    const regionOf = (node: NodeId) => topology.nodes.find(({ id }) => id === node)?.region;
+    for (const node of world.reachable()) {
+      const { disk, incarnation } = world.machines.get(node)!;
+      // The operator deletes these.
+      for (const file of disk.names.filter((name) => !/^(aside|damaged)-/.test(name))) {
+        for (const value of new Set(disk.text(file).match(/<home \d+>/g))) {
+          const key = this.#sent.get(value)!;
+          const owner = topology.groups.find(({ id }) => id === ownerOf(topology, key))!;
+          const isHome = hasRole(owner, node) || regionOf(node) !== "local" &&
+              [...owner.acceptors, ...owner.learners].some((member) => regionOf(member) === regionOf(node));
+          if (isHome && !this.#purged.has(value)) continue;
+          const why = isHome ? "was purged" : `has moved to ${owner.name}`;
+          const state = JSON.stringify(incarnation?.checkpoints?.erasure());
+          return `n${node} has ${value} of ${key}, which ${why}, in ${file}; its erasure: ${state}`;
+        }
+      }
+    }
+    return null;
+  }
+}
