@@ -137,6 +137,7 @@ export class ErasureLedger {
     if (kv?.replica !== replica) return;
     const backlog = this.backlogs.get(replica.home)!;
     const added = kv.machine.history.remains.splice(0);
+    if (this.#options.node.disk === null) return;
     if (isInstalled) backlog.addAll();
     for (const range of added) backlog.add(range);
     if (!backlog.isEmpty && (isInstalled || added.length > 0 || kv.machine.departures > seen.keys)) {
