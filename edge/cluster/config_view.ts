@@ -155,7 +155,7 @@ export type FailedMove = Static<typeof FailedMove>;
 export const FailedMove = object({
   kind: one("keys", "logs"),
   number: about(count, "As in `moves` or `logMoves`."),
-  job: maybe(count, "The job that was cancelled with it."),
+  job: maybe(count, "The job that had started it."),
   message: text,
 });
 

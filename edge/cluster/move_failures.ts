@@ -37,6 +37,7 @@ export function failBatch({ number }: LogMove, reason: string): Change {
     return withFailure(cancelled(document, (one) => one === move), {
       kind: "logs",
       number: move.id,
+      ...move.job !== undefined && { job: move.job },
       message,
     });
   };

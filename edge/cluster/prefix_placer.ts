@@ -102,6 +102,14 @@ export class PrefixPlacer {
       const now = await this.#options.homesOf({ prefix }, { signal });
       const { homes: found } = locationOf(configStore.document ?? document, prefix, now);
       if (found.length === 1 && found[0]!.group === placed.group) return placed;
+      // A job moves nothing outside its prefix, so the message names no other tenant.
+      const failure = configStore.document?.failedMoves?.find((one) => job !== undefined && one.job === job);
+      if (failure !== undefined) {
+        throw new CarillonError("exists-differently", failure.message, {
+          outcome: "unknown",
+          facts: { prefix },
+        });
+      }
       throw new CarillonError(
         "exists-differently",
         `Cannot ${what}: the move was cancelled, or another one has followed it. Its keys and logs are in ${

@@ -35,7 +35,8 @@ export class Permissions {
     this.listsLogs = rights.allows({ resource: "catalog", right: "read" });
     this.createsLogs = has("manage");
     this.writesKeys = has("write");
-    this.keyGrants = grants.filter((grant) => grant.kind === "keys");
+    this.keyGrants = grants.filter((grant) => grant.kind === "keys")
+      .filter(({ rights }) => rights.some((right) => right !== "place"));
     this.homePrefix = this.readsPrefix("")
       ? ""
       : this.keyGrants.find(({ name }) => name === undefined)?.prefix ?? null;

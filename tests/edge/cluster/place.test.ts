@@ -4,6 +4,7 @@ import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { CarillonWithAdmin, Placement } from "../../../mod.ts";
+import { MoveMismatch } from "../../../services/call/move_steps.ts";
 import { Upgraded } from "../../../services/call/upgraded.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
@@ -78,7 +79,7 @@ for (const flavour of ["embedded", "client"]) {
       .toEqual(["iad", "sin", "fra", "sin"].map((region) => `place t/42/ region=${region}`));
   });
 
-  test(`${flavour}: bad arguments are refused, a timeout says that the move continues, and a cancellation ends the wait`, async () => {
+  test(`${flavour}: bad arguments are refused, a timeout says that the move continues, and a cancellation or failure ends the wait`, async () => {
     await using cluster = await start();
     const carillon = await handle(cluster);
     await refusesBadArguments(carillon);
@@ -102,6 +103,11 @@ for (const flavour of ["embedded", "client"]) {
     });
     heal();
     expect(await other).toMatchObject(sin);
+    using _ = spyOn(cluster.at(1), "moveKeys").mockRejectedValue(new MoveMismatch("keys"));
+    expect(await failure(carillon.place("t/4/", "sin"))).toMatchObject({
+      code: "exists-differently",
+      message: expect.stringContaining("The move was cancelled, and group fra keeps the keys"),
+    });
   });
 }
 
