@@ -167,7 +167,7 @@ export interface FailedMove {
   readonly kind: "keys" | "logs";
   /** As in `moves` or `logMoves`. */
   readonly number: number;
-  /** The job that was cancelled with it. */
+  /** The job that had started it. */
   readonly job?: number;
   readonly message: string;
 }
