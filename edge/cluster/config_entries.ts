@@ -130,13 +130,13 @@ export class ConfigEntries {
 export async function contentsOf(
   json: unknown,
   known: Stored | null,
-  fetch: (name: string, part: number) => Promise<Uint8Array | null>,
+  readPart: (name: string, part: number) => Promise<Uint8Array | null>,
 ): Promise<Map<string, Uint8Array> | null> {
   const contents = new Map(known?.contents);
   for (const layer of layersOf(json).filter(({ name }) => !contents.has(name))) {
     const content = new Uint8Array(layer.bytes);
     await inBatches(partsOf(layer), async (part) => {
-      const bytes = await fetch(layer.name, part);
+      const bytes = await readPart(layer.name, part);
       if (bytes?.length === partOf(content, part).length) content.set(bytes, part * partBytes);
     });
     if (!isIntact(layer, content)) return null;

@@ -46,6 +46,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
     "edge/access/needs.ts",
     "edge/access/rights.ts",
     "edge/admin/cluster_usage.ts",
+    "edge/cluster/range_lists.ts",
     "edge/admin/results.ts",
     "edge/util/units.ts",
     "edge/cluster/config_view.ts",
