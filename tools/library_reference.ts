@@ -40,7 +40,11 @@ const subjects: readonly Subject[] = [
     "edge/requests/send.ts",
     "edge/runtime.ts",
   ]),
-  subjectOf("Keys, watches and locks", "keys", ["services/api/kv.ts", "services/api/revert.ts"]),
+  subjectOf("Keys, watches and locks", "keys", [
+    "services/api/kv.ts",
+    "services/api/purge.ts",
+    "services/api/revert.ts",
+  ]),
   subjectOf("Mirrors", "mirrors", ["mirror.ts", "edge/mirror/api.ts"]),
   subjectOf("Transactions", "transactions", ["services/api/txn.ts"]),
   subjectOf("Logs and queues", "logs", ["services/api/log.ts", "services/api/queue.ts"]),
