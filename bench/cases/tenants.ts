@@ -15,6 +15,7 @@ const options = parseFlags(
   {
     only: flag.choices(["sizes", "key", "path"], "the parts"),
     sizes: flag.counts("numbers of tenants, ascending", "500,5000,50000"),
+    nodes: flag.count("nodes in each region", 3),
     calls: flag.count("puts in a round; there are half as many scans, and a tenth as many watches", 10_000),
     rounds: flag.count("rounds of each call", 3),
     placed: flag.count("tenants that are added in each measurement of placing", 300),
@@ -24,7 +25,7 @@ const options = parseFlags(
     binary: flag.binary,
     dir: flag.directory,
   },
-  `sizes and key run nine nodes in three regions with the demo's latencies, and count the CPU time of all. One cluster grows
+  `sizes and key run nodes in three regions with the demo's latencies, and count the CPU time of all. One cluster grows
 through the sizes by calls of place. Homes alternate, so a third of the tenants is at home already and is not counted as
 placed. Each has three keys, and every tenth a log. At each size the nodes restart, so that all are equally warm.
 path has a round trip of 160 ms, and needs what the case lossy needs. The exit code is 1 if a required bar is missed.`,
@@ -65,7 +66,7 @@ async function measureAt(tenants: Tenants, size: number) {
 
 async function measureSizes(): Promise<void> {
   type Measured = Awaited<ReturnType<typeof measureAt>>;
-  await using tenants = await Tenants.start({ command, parent });
+  await using tenants = await Tenants.start({ command, parent, nodesEach: options.nodes });
   const all: Measured[] = [];
   for (const size of options.sizes) all.push(await measureAt(tenants, size));
   const row = (title: string, figure: (one: Measured) => number): string[] => [
@@ -106,7 +107,7 @@ async function measureSizes(): Promise<void> {
 }
 
 async function measureKey(): Promise<void> {
-  await using tenants = await Tenants.start({ command, parent });
+  await using tenants = await Tenants.start({ command, parent, nodesEach: options.nodes });
   const { put, move } = await tenants.movingCost(options.keys);
   printTable(["a key", "CPU µs"], [["put", decimal(1e6 * put)], ["moved", decimal(1e6 * move)]]);
   bar("a moved key ÷ a put", move / put, "≤", 1.2, "aim");

@@ -1,4 +1,4 @@
-/** Tenants with a home region each, on nine real nodes in three regions. All costs are the CPU time of all nodes. */
+/** Tenants with a home region each, on real nodes in three regions. All costs are the CPU time of all nodes. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { type CarillonWithAdmin, open, type Placement } from "../../mod.ts";
@@ -23,6 +23,8 @@ type Client = CarillonWithAdmin & Placement;
 export interface TenantsOptions {
   readonly command: readonly string[];
   readonly parent: string;
+  /** In each region. */
+  readonly nodesEach: number;
 }
 
 /** Scatters the tenants, so that later ones lie between earlier ones. */

@@ -1,13 +1,11 @@
 /**
- * Real processes in several regions, with the demo's distances. Each region has three nodes and one group of its name, which
- * owns the keys `region/…`. No group spans others, and every node has replicas of all groups, unless `isSparse`.
+ * Real processes in several regions, with the demo's distances. Each region has `nodesEach` nodes and one group of its name,
+ * which owns the keys `region/…`. No group spans others, and every node has replicas of all groups, unless `isSparse`.
  */
 import { roundTripMs } from "../../edge/cli/demo/distances.ts";
 import { type Carillon, open } from "../../mod.ts";
 import { type ClusterOptions, RealCluster, type RealNode } from "./real_cluster.ts";
 import { until } from "./until.ts";
-
-const nodesEach = 3;
 
 export class Regions implements AsyncDisposable {
   readonly names: readonly string[];
@@ -22,8 +20,9 @@ export class Regions implements AsyncDisposable {
   /** `names`: in alphabetical order. */
   static async start(
     names: readonly string[],
-    { isSparse, ...options }: Pick<ClusterOptions, "command" | "middlebox" | "parent"> & {
+    { isSparse, nodesEach = 3, ...options }: Pick<ClusterOptions, "command" | "middlebox" | "parent"> & {
       isSparse?: boolean;
+      nodesEach?: number;
     },
   ): Promise<Regions> {
     const groups = names.map((name, index) => {
@@ -59,6 +58,7 @@ export class Regions implements AsyncDisposable {
   }
 
   nodesOf(region: string): readonly RealNode[] {
+    const nodesEach = this.cluster.nodes.length / this.names.length;
     const first = this.names.indexOf(region) * nodesEach;
     return this.cluster.nodes.slice(first, first + nodesEach);
   }
