@@ -101,12 +101,25 @@ function search<Range extends KeyRange>(
 
 function inserted<Range extends KeyRange>(root: Node<Range> | null, node: Node<Range>): Node<Range> {
   if (root === null) return node;
-  const [near, far] = precedes(node, root) ? ["left", "right"] as const : ["right", "left"] as const;
-  const child = root[near] = inserted(root[near], node);
-  if (child.priority <= root.priority) return updated(root);
-  root[near] = child[far];
-  child[far] = updated(root);
+  if (precedes(node, root)) {
+    const child = root.left = inserted(root.left, node);
+    if (child.priority <= root.priority) return reaching(root, node);
+    root.left = child.right;
+    child.right = updated(root);
+    return updated(child);
+  }
+  const child = root.right = inserted(root.right, node);
+  if (child.priority <= root.priority) return reaching(root, node);
+  root.right = child.left;
+  child.left = updated(root);
   return updated(child);
+}
+
+/** Cheaper than `updated`, if only one node has been added below. */
+function reaching<Range extends KeyRange>(root: Node<Range>, { range }: Node<Range>): Node<Range> {
+  const end = range.to ?? noEnd;
+  if (end > root.reach) root.reach = end;
+  return root;
 }
 
 function removed<Range extends KeyRange>(root: Node<Range>, node: Indexed<Range>): Node<Range> | null {
