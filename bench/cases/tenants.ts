@@ -15,6 +15,9 @@ const options = parseFlags(
   {
     only: flag.choices(["sizes", "key", "path"], "the parts"),
     sizes: flag.counts("numbers of tenants, ascending", "500,5000,50000"),
+    configured: flag.toggle(
+      "set each size up from a file, which is quick but leaves the groups no record of moves",
+    ),
     nodes: flag.count("nodes in each region", 3),
     calls: flag.count("puts in a round; there are half as many scans, and a tenth as many watches", 10_000),
     rounds: flag.count("rounds of each call", 3),
@@ -66,9 +69,13 @@ async function measureAt(tenants: Tenants, size: number) {
 
 async function measureSizes(): Promise<void> {
   type Measured = Awaited<ReturnType<typeof measureAt>>;
-  await using tenants = await Tenants.start({ command, parent, nodesEach: options.nodes });
   const all: Measured[] = [];
-  for (const size of options.sizes) all.push(await measureAt(tenants, size));
+  for (const sizes of options.configured ? options.sizes.map((size) => [size]) : [options.sizes]) {
+    // The first moves store the configuration.
+    const configured = options.configured ? Math.max(0, sizes[0]! - 3) : 0;
+    await using tenants = await Tenants.start({ command, parent, nodesEach: options.nodes }, configured);
+    for (const size of sizes) all.push(await measureAt(tenants, size));
+  }
   const row = (title: string, figure: (one: Measured) => number): string[] => [
     title,
     ...all.map((one) => decimal(figure(one))),

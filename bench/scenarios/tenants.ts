@@ -32,10 +32,30 @@ function prefixOf(tenant: number): string {
   return `tenant/${(Math.imul(tenant, 0x9e3779b1) >>> 0).toString(16).padStart(8, "0")}/`;
 }
 
+/** The ranges that a group has once this many tenants are placed, in TOML. */
+function keysOf(home: string, tenants: number): string {
+  const starts: [from: string, home: string][] = [
+    ["", homes[0]],
+    ...homes.slice(1).map((name): [string, string] => [`${name}/`, name]),
+  ];
+  const last = homes.at(-1)!;
+  for (let tenant = 0; tenant < tenants; tenant++) {
+    const [prefix, its] = [prefixOf(tenant), homes[tenant % homes.length]!];
+    if (its !== last) starts.push([prefix, its], [`${prefix.slice(0, -1)}0`, last]);
+  }
+  starts.sort(([a], [b]) => a < b ? -1 : 1);
+  const ranges = starts.flatMap(([from, owner], at) =>
+    owner !== home
+      ? []
+      : `{ from = "${from}"${at + 1 < starts.length ? `, to = "${starts[at + 1]![0]}"` : ""} }`
+  );
+  return `[${ranges.join(", ")}]`;
+}
+
 /** The calls of one tenant, whose home is Frankfurt. `n` counts them. */
 export const calls = {
   put: ({ kv }: Client, prefix: string, n: number) => kv.put(`${prefix}${n % keysEach}`, value, patient),
-  scan: ({ kv }: Client, prefix: string) => kv.scan({ prefix }, patient),
+  scan: ({ kv }: Client, prefix: string) => kv.scan({ prefix, ...patient }),
   async watch({ kv }: Client, prefix: string): Promise<void> {
     for await (const change of kv.watch({ prefix })) if (change.kind === "caught-up") return;
   },
@@ -56,10 +76,15 @@ export class Tenants implements AsyncDisposable {
     this.#clients = clients;
   }
 
-  static async start(options: TenantsOptions): Promise<Tenants> {
-    const regions = await Regions.start(homes, { ...options, isSparse: true });
+  /** `configured` tenants have their home from the configuration file. The groups then have no record of their moves. */
+  static async start(options: TenantsOptions, configured = 0): Promise<Tenants> {
+    const regions = await Regions.start(homes, {
+      ...options,
+      isSparse: true,
+      keysOf: (home) => keysOf(home, configured),
+    });
     const clients = await Promise.all(homes.map((home) => open(regions.nodesOf(home).map(({ url }) => url))));
-    return new Tenants(options, regions, clients);
+    return Object.assign(new Tenants(options, regions, clients), { size: configured });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

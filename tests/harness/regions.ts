@@ -20,15 +20,19 @@ export class Regions implements AsyncDisposable {
   /** `names`: in alphabetical order. */
   static async start(
     names: readonly string[],
-    { isSparse, nodesEach = 3, ...options }: Pick<ClusterOptions, "command" | "middlebox" | "parent"> & {
-      isSparse?: boolean;
-      nodesEach?: number;
-    },
+    { isSparse, nodesEach = 3, keysOf, ...options }:
+      & Pick<ClusterOptions, "command" | "middlebox" | "parent">
+      & {
+        isSparse?: boolean;
+        nodesEach?: number;
+        /** Other keys for each group, in TOML. */
+        keysOf?: (name: string) => string;
+      },
   ): Promise<Regions> {
     const groups = names.map((name, index) => {
       const acceptors = Array.from({ length: nodesEach }, (_, place) => `n${index * nodesEach + place + 1}`);
       const to = index + 1 < names.length ? `, to = "${names[index + 1]}/"` : "";
-      const keys = `{ from = "${index === 0 ? "" : `${name}/`}"${to} }`;
+      const keys = keysOf?.(name) ?? `{ from = "${index === 0 ? "" : `${name}/`}"${to} }`;
       const learners = isSparse ? `\nlearners = ${JSON.stringify(acceptors)}` : "";
       return `[groups.${name}]\nacceptors = ${JSON.stringify(acceptors)}${learners}\nkeys = ${keys}`;
     });
