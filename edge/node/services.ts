@@ -36,11 +36,9 @@ export function servicesOf(
     keySpace: memory.indexes,
     async freeBytes() {
       const { disk } = node.checkpointing;
-      const diskBytes = disk === null
-        ? null
-        : node.orderer.full
-        ? 0
-        : (await disk.space?.())?.freeBytes ?? Infinity;
+      const space = await disk?.space?.();
+      // A disk that cannot be measured is not checked. One that is at a quota reports space that the node cannot use.
+      const diskBytes = disk === null ? null : !space ? Infinity : node.orderer.full ? 0 : space.freeBytes;
       const { keyBytes, keyBytesMax, residentBytes, budgetBytes } = memory.status();
       return { index: keyBytesMax - keyBytes, memory: budgetBytes - residentBytes, disk: diskBytes };
     },
