@@ -153,8 +153,13 @@ export class Placements implements Users {
     const regionOf = (node: NodeId) => topology.nodes.find(({ id }) => id === node)?.region;
     for (const node of world.reachable()) {
       const { disk, incarnation } = world.machines.get(node)!;
-      // The operator deletes these.
-      for (const file of disk.names.filter((name) => !/^(aside|damaged)-/.test(name))) {
+      const checkpoints = incarnation?.checkpoints;
+      // A transfer pins data files for 30 seconds, which is longer than a run can wait.
+      const isPinned = checkpoints?.erasure()?.waitsFor === "backups or transfers" &&
+        checkpoints.stats().served > 0;
+      // The operator deletes the others.
+      const spared = isPinned ? /^(data|aside|damaged)-/ : /^(aside|damaged)-/;
+      for (const file of disk.names.filter((name) => !spared.test(name))) {
         for (const value of new Set(disk.text(file).match(/<home \d+>/g))) {
           const key = this.#sent.get(value)!;
           const owner = topology.groups.find(({ id }) => id === ownerOf(topology, key))!;
@@ -162,7 +167,7 @@ export class Placements implements Users {
               [...owner.acceptors, ...owner.learners].some((member) => regionOf(member) === regionOf(node));
           if (isHome && !this.#purged.has(value)) continue;
           const why = isHome ? "was purged" : `has moved to ${owner.name}`;
-          const state = JSON.stringify(incarnation?.checkpoints?.erasure());
+          const state = JSON.stringify(checkpoints?.erasure());
           return `n${node} has ${value} of ${key}, which ${why}, in ${file}; its erasure: ${state}`;
         }
       }

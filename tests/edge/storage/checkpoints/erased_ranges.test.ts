@@ -35,7 +35,8 @@ async function fill(cluster: Cluster): Promise<string> {
   const { kv } = cluster.node("eu1");
   await kv.put("other/a", "old");
   await kv.put("tenant/gone", secret);
-  const { version } = await kv.put("tenant/a", secret);
+  await kv.put("tenant/a", secret);
+  const { version } = (await kv.get("tenant/a"))!;
   for (let at = 0; at < 5; at++) await kv.put("other/a", "new".repeat(300));
   await kv.put("tenant/a", secret);
   await kv.delete("tenant/gone");

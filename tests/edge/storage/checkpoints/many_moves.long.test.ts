@@ -26,7 +26,8 @@ test(
       ...!isExhaustive && { options: hurried() },
     });
     const node = cluster.node("eu1");
-    const { version } = await node.kv.put("tenant/5-stays/a", "first");
+    await node.kv.put("tenant/5-stays/a", "first");
+  const { version } = (await node.kv.get("tenant/5-stays/a"))!;
     const sizes: number[] = [];
     for (let number = 0; number < moves; number++) {
       const prefix = `tenant/${number}/`;

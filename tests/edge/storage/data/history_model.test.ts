@@ -325,7 +325,7 @@ class Trial {
       rest = page.rest;
     }
     expect(found.map(exact)).toEqual((reverse ? wanted.toReversed() : wanted).map(exact));
-    expect(kv.at(position, { from, to }).count({ from, to })).toBe(wanted.length);
+    expect(kv.at(position, { from, to }).count([{ from, to }])).toBe(wanted.length);
     if (!key.startsWith(moving.from)) {
       expect(exact(await kv.at(position, { from: key, to: `${key}\0` }).get(key))).toEqual(exact(then));
     }
