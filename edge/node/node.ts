@@ -211,9 +211,7 @@ export class LocalNode implements LocalCarillon, Placement {
       limits: { ...budget.checkpoints, ...options.checkpoints },
       log: (message) => options.onNotice?.(message),
     });
-    node.onAdvisories.push((from, one) =>
-      (one.topic === "erase" || one.topic === "erasing") && this.#checkpoints.onErasureAdvisory(from, one)
-    );
+    node.onAdvisories.push((from, one) => this.#checkpoints.onAdvisory(from, one));
     this.#services.onNewReplica((replica) => {
       this.#checkpoints.add(replica);
       this.#history.retain();

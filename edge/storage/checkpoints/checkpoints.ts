@@ -282,7 +282,7 @@ export class Checkpoints {
     return this.#erasure.health();
   }
 
-  onErasureAdvisory(...args: Parameters<Erasure["onAdvisory"]>): void {
+  onAdvisory(...args: Parameters<Erasure["onAdvisory"]>): void {
     this.#erasure.onAdvisory(...args);
   }
 

@@ -4,6 +4,7 @@
  *
  * An erasure that is not complete begins again after a restart.
  */
+import type { Advisory } from "../../../core/advisory.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { start } from "../../../core/position.ts";
@@ -15,7 +16,7 @@ import type { ErasureHealth } from "../../health/health.ts";
 import type { Clock } from "../../runtime.ts";
 import type { DataStore } from "../data/store.ts";
 import type { Backlog, Taken } from "./backlog.ts";
-import { type ErasureAdvisory, ErasureLedger, type LedgerOptions, type Reason } from "./erasure_ledger.ts";
+import { ErasureLedger, type LedgerOptions, type Reason } from "./erasure_ledger.ts";
 import { Leftovers } from "./leftovers.ts";
 import type { CheckpointLimits } from "./limits.ts";
 import type { TrackedReplica } from "./tracked.ts";
@@ -100,7 +101,8 @@ export class Erasure {
     }));
   }
 
-  onAdvisory(from: NodeId, advisory: ErasureAdvisory): void {
+  onAdvisory(from: NodeId, advisory: Advisory): void {
+    if (advisory.topic !== "erase" && advisory.topic !== "erasing") return;
     this.#ledger.onAdvisory(from, advisory, () => this.notice());
   }
 
