@@ -119,6 +119,12 @@ export class Copier {
     let page = await this.#read(() => this.#page({ consistency: "linearizable" }));
     signal.throwIfAborted();
     const load = await sink.beginLoad();
+    if (typeof load?.write !== "function" || typeof load.commit !== "function") {
+      throw new CarillonError(
+        "bad-request",
+        "Cannot load the mirror: the sink's beginLoad must return the methods write and commit",
+      );
+    }
     const write = async (changes: readonly MirrorChange[]): Promise<void> => {
       signal.throwIfAborted();
       this.#noteWitness(changes);

@@ -10,6 +10,9 @@ import { mapSink } from "./map_sink.ts";
 /** A write in the range arrives by itself within this time. For any other, `sync` then asks the cluster. */
 const arrivalMs = 100;
 
+/** The stop signal of each sink's latest mirror. A load replaces the whole copy, so two mirrors would erase each other's keys. */
+const owners = new WeakMap<object, AbortSignal>();
+
 /** A pending `sync`. */
 interface Waiter {
   isReached(): boolean;
@@ -59,6 +62,10 @@ export class RunningMirror implements Mirror {
         for (const waiter of this.#waiters) if (waiter.isReached()) waiter.end();
       },
     });
+    if (owners.get(sink)?.aborted === false) {
+      throw invalid("another mirror writes to this sink; close that one first, or give each its own");
+    }
+    owners.set(sink, this.#stop.signal);
     this.ready = new Promise((resolve, reject) =>
       [this.#resolveReady, this.#rejectReady] = [resolve, reject]
     );
@@ -161,7 +168,7 @@ export class RunningMirror implements Mirror {
   }
 }
 
-/** Returns a copy. A misspelled field would select all keys. */
+/** Returns a copy. A misspelled or undefined field would select all keys. */
 function parseRange(range: WatchRange): WatchRange {
   const advice = "specify { key }, { prefix }, { start, end }, or {} for all keys";
   if (typeof range !== "object" || range === null || range instanceof Uint8Array) throw invalid(advice);
@@ -173,13 +180,23 @@ function parseRange(range: WatchRange): WatchRange {
     if (bound instanceof Uint8Array) return [name, new Uint8Array(bound)];
     throw invalid(`the range's ${name} is neither a string nor a Uint8Array`);
   });
+  const unset = ["key", "prefix"].find((name) => name in range);
+  if (unset !== undefined && fields.length === 0) {
+    throw invalid(`the range's ${unset} is undefined; ${advice}`);
+  }
   return Object.fromEntries(fields);
 }
 
 function parseSink(sink: MirrorSink | Map<string, Entry>): MirrorSink {
   if (sink instanceof Map) return mapSink(sink);
-  if (typeof sink?.apply === "function" && typeof sink.beginLoad === "function") return sink;
-  throw invalid("the sink must be a Map, or have the methods apply and beginLoad");
+  if (sink instanceof Promise) throw invalid("the sink is a promise; await it");
+  if (typeof sink?.apply !== "function" || typeof sink.beginLoad !== "function") {
+    throw invalid("the sink must be a Map, or have the methods apply and beginLoad");
+  }
+  if (sink.cursor !== undefined && typeof sink.cursor !== "function") {
+    throw invalid("the sink's cursor must be a method that returns the stored cursor");
+  }
+  return sink;
 }
 
 function advised(error: Error): Error {

@@ -313,6 +313,18 @@ test("keys that are not UTF-8 stay apart in a Map, and wrong arguments are refus
   expect(() => mirror(carillon, { prefx: "a" } as object, map)).toThrow('a range has no field "prefx"');
   expect(() => mirror(carillon, "a/" as never, map)).toThrow("specify { key }");
   expect(() => mirror(carillon, {}, [] as never)).toThrow("the sink must be a Map");
+  expect(() => mirror(carillon, { prefix: undefined } as object, new Map())).toThrow("prefix is undefined");
+  expect(() => mirror(carillon, {}, Promise.resolve(new Table()) as never)).toThrow("is a promise");
+  expect(() => mirror(carillon, {}, Object.assign(new Table(), { cursor: null }) as never)).toThrow(
+    "must be a method",
+  );
+  const unloadable = mirror(carillon, {}, { apply() {}, beginLoad() {} } as never);
+  expect(await unloadable.done.catch(({ message }) => message)).toContain(
+    "must return the methods write and commit",
+  );
+  expect(() => mirror(carillon, { prefix: "b/" }, map)).toThrow("another mirror writes to this sink");
+  // The clean-up of a component cannot await.
+  void copy.close();
   expect(await mirror(carillon, { key: "" }, map).done.catch(({ code }) => code)).toBe("bad-key");
 });
 
