@@ -19,6 +19,8 @@ export interface OpenCommand {
   readonly partitions: readonly string[];
   /** The number of exchanges that it has begun. */
   rounds: number;
+  /** How many of them have yet to settle. */
+  pending: number;
   /** Settles when all of them have, and never rejects. */
   exchanged: Promise<unknown> | null;
   /** Why one of them has failed. */
@@ -46,10 +48,11 @@ export class Exchanger {
   exchange(command: OpenCommand, value: unknown): Promise<Record<string, unknown>> {
     const json = toLimitedJson(value, "exchange this value");
     const round = command.rounds++;
+    command.pending++;
     const values = Promise.resolve(command.exchanged).then(() => {
       if (command.failure !== undefined) throw command.failure.error;
       return this.#run(command, round, json);
-    });
+    }).finally(() => command.pending--);
     command.exchanged = values.catch((error: unknown) => command.failure ??= { error });
     return values;
   }

@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import type { CommandContext, Machine } from "./api.ts";
 import { CommandReader, type Fetched } from "./commands.ts";
-import { type Context, hasCode, postNotice } from "./context.ts";
+import { type Context, hasCode } from "./context.ts";
 import { Exchanger, type OpenCommand } from "./exchange.ts";
 import { isMachineFailure, machineFailed } from "./failures.ts";
 import { toLimitedJson } from "./json.ts";
@@ -30,6 +30,7 @@ export class Execution {
   readonly #start: Progress;
   /** How far the state has come. */
   readonly #extent: { next: number; bytes: number };
+  readonly #warned = new Set<string>();
   #last: Fetched | null = null;
   /** False while a command is applied, and for good if it fails: the state may then have a part of its effects. */
   #isWhole = true;
@@ -131,9 +132,6 @@ export class Execution {
     // The results may turn out to differ while the replica stops.
     const failure = isSettled || isMachineFailure(reason) ? reason : this.#recording.signal.reason;
     if (failure !== this.#context.signal.reason || !this.#context.signal.aborted) {
-      if (failure instanceof CarillonError && typeof failure.facts["offset"] === "number") {
-        await postNotice(this.#context, { offset: failure.facts["offset"], message: failure.message });
-      }
       throw failure;
     }
     if (isSettled && this.#isWhole && this.#commitTimer !== null) await this.#commit();
@@ -168,7 +166,7 @@ export class Execution {
   #apply(record: CommandRecord, offset: number, timeMs: number | undefined): string | Promise<string> {
     const { partition } = this.#context;
     const { id, partitions = this.#alone } = record;
-    const open: OpenCommand = { id, offset, timeMs, partitions, rounds: 0, exchanged: null };
+    const open: OpenCommand = { id, offset, timeMs, partitions, rounds: 0, pending: 0, exchanged: null };
     let isOpen = true;
     const exchange = (value: unknown): Promise<unknown> => {
       if (isOpen) return this.#exchanger.exchange(open, value);
@@ -185,7 +183,7 @@ export class Execution {
     const finish = (result: unknown): string => {
       isOpen = false;
       this.#exchanger.finish(open);
-      return recordOf(id, result);
+      return this.#recordOf(id, result);
     };
     let returned: unknown;
     try {
@@ -198,9 +196,32 @@ export class Execution {
     }
     return Promise.resolve(returned).then(async (result) => {
       isOpen = false;
+      if (open.pending > 0) {
+        const message =
+          `Cannot give \`apply\` of "${partition}" the values of its exchange: it has returned before they arrived; await \`exchange\``;
+        this.#warn(new CarillonError("bad-request", message));
+      }
       await open.exchanged;
       return open.failure === undefined ? finish(result) : fail(null);
     }, fail);
+  }
+
+  /** The command is applied even if its result cannot be sent, so that is the caller's error and not the replica's. */
+  #recordOf(id: string, result: unknown): string {
+    try {
+      return resultRecord(id, toLimitedJson(result, `send a result of "${this.#context.partition}"`));
+    } catch (error) {
+      // Replicas compare their records, so the details stay here.
+      if (hasCode(error, "unsupported-type")) this.#warn(error);
+      return JSON.stringify({ id, error: hasCode(error, "too-large") ? error.code : "unsupported-type" });
+    }
+  }
+
+  /** Reports a mistake in `apply`, but not again for each command. */
+  #warn(error: Error): void {
+    if (this.#warned.has(error.message)) return;
+    this.#warned.add(error.message);
+    this.#context.report(error);
   }
 
   #onChange(): void {
@@ -229,14 +250,5 @@ export class Execution {
   async #settle(): Promise<Progress> {
     await this.#results.settle();
     return this.#last === null ? this.#start : { ...this.#extent, last: digestOf(this.#last.text) };
-  }
-}
-
-/** The command is applied even if its result cannot be sent, so that is the caller's error and not the replica's. */
-function recordOf(id: string, result: unknown): string {
-  try {
-    return resultRecord(id, toLimitedJson(result, "send this result"));
-  } catch (error) {
-    return JSON.stringify({ id, error: hasCode(error, "too-large") ? error.code : "unsupported-type" });
   }
 }

@@ -27,7 +27,8 @@ export function diverged(partition: string, offset: number, what: string, advice
   return new CarillonError(
     "corrupt",
     `Cannot continue the replica of "${partition}": at offset ${offset}, ${what}. ` +
-      `\`apply\` is not deterministic, or the replicas run different code; correct that, and start this one without its state${advice}`,
+      "`apply` is not deterministic, the replicas run different code, or `snapshot` and `restore` do not reproduce the state; " +
+      `correct that, and start this one without its state${advice}`,
     { facts: { reason: "diverged", partition, offset } },
   );
 }

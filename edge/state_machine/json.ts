@@ -43,9 +43,19 @@ function problemIn(value: unknown): string | null {
   // By the tag, since another realm has other prototypes, and the rows of some databases have their own.
   const tag = isArray ? "Object" : Object.prototype.toString.call(value).slice(8, -1);
   if (tag !== "Object") return `a value of type ${tag}`;
-  for (const member of isArray ? value : Object.values(value)) {
+  const members: unknown[] = isArray ? value : Object.values(value);
+  if (!isArray && members.length === 0 && isOpaque(value)) {
+    return `an instance of ${value.constructor.name} without public fields`;
+  }
+  for (const member of members) {
     const problem = member === undefined && !isArray ? null : problemIn(member);
     if (problem !== null) return problem;
   }
   return null;
+}
+
+/** An instance of a class may keep its state in private fields, which would silently become `{}`. */
+function isOpaque(value: object): boolean {
+  return typeof value.constructor === "function" && value.constructor.name !== "Object" &&
+    !("toJSON" in value);
 }

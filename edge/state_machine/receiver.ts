@@ -100,7 +100,7 @@ export class Receiver {
       );
     } else if (error === undefined) call.receive(this.#partition, result);
     else if (error === "too-large") call.fail(error, `the result of ${name} has over ${jsonBytesMax} bytes`);
-    else call.fail("unsupported-type", `the result of ${name} is not a JSON value`);
+    else call.fail("unsupported-type", `the result of ${name} is not a JSON value; its replicas report why`);
   }
 
   /** The read is linearizable, so it also makes the client leave a node that is cut off. */

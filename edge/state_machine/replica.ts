@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import type { Machine, Replica } from "./api.ts";
-import { type Context, hasCode } from "./context.ts";
+import { type Context, hasCode, postNotice } from "./context.ts";
 import { Execution } from "./execution.ts";
 import { ensureLogs, parseCursor, start } from "./start.ts";
 
@@ -37,6 +37,7 @@ export async function startReplica(
     execution = new Execution(context, machine, await start(context, machine, own), snapshotEvery);
   } catch (error) {
     release();
+    if (error instanceof CarillonError && "reason" in error.facts) await tellCallers(context, error);
     throw error;
   }
   /** Resolves to the execution that runs next. */
@@ -59,7 +60,11 @@ export async function startReplica(
   let isOver = false;
   const ended = run().then(
     () => null,
-    (error: unknown) => error === stopping.signal.reason || hasCode(error, "closed") ? null : { error },
+    async (error: unknown) => {
+      if (error === stopping.signal.reason || hasCode(error, "closed")) return null;
+      if (error instanceof CarillonError) await tellCallers(context, error);
+      return { error };
+    },
   ).finally(() => {
     isOver = true;
     release();
@@ -91,4 +96,11 @@ export async function startReplica(
     stop: stopAndWait,
     [Symbol.asyncDispose]: stopAndWait,
   };
+}
+
+/** Callers look for a notice about the first command without a result, and a replay may fail long before that one. */
+async function tellCallers(context: Context, { facts: { offset }, message }: CarillonError): Promise<void> {
+  const results = await context.logs.results.info({ timeoutMs: 2_000 }).catch(() => null);
+  const at = results?.next ?? offset;
+  if (typeof at === "number") await postNotice(context, { offset: at, message });
 }

@@ -146,12 +146,19 @@ async function restore(context: Context, machine: Machine, manifest: Manifest): 
     }
   }
   const items = itemsOf(chunks());
-  try {
+  let isIterated = false;
+  const iterate = (): AsyncIterator<unknown> => {
+    isIterated = true;
     // Without `return`, a loop that ends after the last item leaves the rest to be checked here.
-    await machine.restore({ [Symbol.asyncIterator]: () => ({ next: () => items.next() }) });
+    return { next: () => items.next() };
+  };
+  try {
+    await machine.restore({ [Symbol.asyncIterator]: iterate });
     if (!(await items.next()).done) throw new Error("it has returned before the last item; use `for await`");
   } catch (error) {
-    if (reading.failure === undefined) throw machineFailed(context.partition, "`restore`", error);
+    const isMisused = error instanceof TypeError && !isIterated;
+    const what = isMisused ? "`restore`, which must read its items with `for await`," : "`restore`";
+    if (reading.failure === undefined) throw machineFailed(context.partition, what, error);
   }
   // The machine may have caught this.
   if (reading.failure !== undefined) throw reading.failure.error;

@@ -23,8 +23,8 @@ const defaultTimeoutMs = 10_000;
 const timeoutMsMax = 600_000;
 const commandOptions = { signal: true, timeoutMs: true, idempotencyKey: true } as const;
 const serveOptions = { signal: true, snapshotEvery: true, onError: true } as const;
-/** The partitions of each machine. A second replica would apply commands to a state that has them already. */
-const served = new WeakMap<object, Set<string>>();
+/** A second replica would apply commands to a state that has them already, or mix the states of two partitions. */
+const served = new WeakSet<object>();
 
 interface Partition {
   readonly logs: PartitionLogs;
@@ -80,31 +80,16 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
     checkOptions("serve", options, serveOptions);
     const { snapshotEvery, signal, onError = ({ message }) => warnOnce(message) } = options;
     const what = `serve "${partition}"`;
-    for (const method of ["apply", "snapshot", "restore"] as const) {
-      if (typeof machine?.[method] !== "function") {
-        refuse(`${what}: the machine has no function \`${method}\``);
-      }
-    }
-    if ("cursor" in machine !== (typeof machine.commit === "function")) {
-      refuse(
-        `${what}: a durable machine needs both \`commit\` and \`cursor\`, which is null at the first start`,
-      );
-    }
+    checkMachine(machine as api.Machine, what);
     if (snapshotEvery !== undefined && !(Number.isInteger(snapshotEvery) && snapshotEvery > 0)) {
       refuse(`${what}: snapshotEvery must be a number of commands, at least 1`);
     }
     const context = { carillon: this.#carillon, partition, logs, platform: this.#platform, report: onError };
-    const partitions = served.get(machine) ?? new Set();
-    if (partitions.has(partition)) {
-      refuse(
-        `${what}: this machine has been served before, and would apply commands twice; create a new one`,
-      );
-    }
-    served.set(machine, partitions.add(partition));
+    served.add(machine);
     try {
       return await startReplica(context, machine as api.Machine, { snapshotEvery, signal });
     } catch (error) {
-      partitions.delete(partition);
+      served.delete(machine);
       throw error;
     }
   }
@@ -120,11 +105,12 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
     command: Command,
     options?: api.CommandOptions,
   ): Promise<unknown> {
-    const json = toLimitedJson(command, "send this command");
-    if (!Array.isArray(to)) return (await this.#call([to as string], () => json, options))[0];
+    let json: string | undefined;
+    const jsonOf = (): string => json ??= commandJson(command, "send this command");
+    if (!Array.isArray(to)) return (await this.#call([to as string], jsonOf, options))[0];
     // A transfer within one partition names it twice.
     const partitions = [...new Set<string>(to)];
-    return byPartition(partitions, await this.#call(partitions, () => json, options));
+    return byPartition(partitions, await this.#call(partitions, jsonOf, options));
   }
 
   async callEach<Name extends string>(
@@ -132,14 +118,14 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
     options?: api.CommandOptions,
   ): Promise<Record<Name, Result>> {
     const partitions = Object.keys(commands ?? {});
-    const jsonOf = (name: string) => toLimitedJson(commands[name as Name], `send the command for "${name}"`);
+    const jsonOf = (name: string) => commandJson(commands[name as Name], `send the command for "${name}"`);
     return byPartition(partitions, await this.#call(partitions, jsonOf, options)) as Record<Name, Result>;
   }
 
   /** Sorts `partitions`, so that a retry is the same request in whatever order it names them. */
   #call(
     partitions: string[],
-    jsonOf: (partition: string) => string | undefined,
+    jsonOf: (partition: string) => string,
     options: api.CommandOptions | undefined,
   ): Promise<unknown[]> {
     if (partitions.length === 0) refuse("call a state machine: no partition is named");
@@ -150,7 +136,7 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
     const commands = partitions.map(jsonOf);
     const id = idempotencyKey === undefined
       ? `${this.#caller}.${(this.#calls++).toString(36)}`
-      : digestOf(parseIdempotencyKey(idempotencyKey), ...commands.map(String));
+      : digestOf(parseIdempotencyKey(idempotencyKey), ...commands);
     const call = new Call(this.#platform.clock, { id, partitions, idempotencyKey, timeoutMs, signal });
     this.#sender.send(call, commands.map((command) => commandRecord(id, partitions, command)));
     return call.results;
@@ -161,8 +147,48 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
     if (partition !== undefined) return partition;
     const known = [...this.#partitions.keys()];
     const listed = `${known.slice(0, 10).join(", ")}${known.length > 10 ? ", …" : ""}`;
+    if (typeof name !== "string") {
+      refuse(
+        `use a value of type ${typeof name} as a partition: the first argument names it, and this state machine has ${listed}`,
+      );
+    }
     return refuse(`use partition ${JSON.stringify(name)}: this state machine has ${listed}`);
   }
+}
+
+function checkMachine(machine: api.Machine, what: string): void {
+  const missing = (["apply", "snapshot", "restore"] as const).find((name) =>
+    typeof machine?.[name] !== "function"
+  );
+  if (missing !== undefined) {
+    if (typeof machine === "function") {
+      refuse(`${what}: the machine is a class or function; pass the object that it creates`);
+    }
+    if (machine instanceof Promise) refuse(`${what}: the machine is a promise; await it`);
+    refuse(`${what}: the machine has no function \`${missing}\``);
+  }
+  if ("cursor" in machine !== (typeof machine.commit === "function")) {
+    refuse(
+      `${what}: a durable machine needs both \`commit\` and \`cursor\`, which is null at the first start`,
+    );
+  }
+  const cursor: unknown = machine.cursor ?? "";
+  if (typeof cursor !== "string") {
+    const kind = cursor instanceof Promise ? "a promise" : `of type ${typeof cursor}`;
+    refuse(
+      `${what}: the machine's \`cursor\` is ${kind}, and must be the string that \`commit\` was given, or null`,
+    );
+  }
+  if (served.has(machine)) {
+    refuse(
+      `${what}: this machine has been served before, and each replica needs its own state; create a new one`,
+    );
+  }
+}
+
+/** A missing command would be stored for good, and most likely make `apply` throw at every replica. */
+function commandJson(command: unknown, what: string): string {
+  return toLimitedJson(command, what) ?? refuse(`${what}: it is undefined; pass a JSON value, such as null`);
 }
 
 function byPartition(partitions: readonly string[], results: readonly unknown[]): Record<string, unknown> {

@@ -212,8 +212,29 @@ test("scoped tokens suffice for callers and replicas", async () => {
 test("mistakes of a caller are named, and apply nothing", async () => {
   await using cluster = await startNode();
   const machine = stateMachine(cluster.node("n1"), { partitions });
+  class Hidden {
+    #count = 0;
+    next() {
+      return this.#count++;
+    }
+  }
   const cases: [() => Promise<unknown>, string, string][] = [
     [() => machine.call("a/x", 1), "bad-request", "this state machine has a/m, b/m, c/m"],
+    [() => machine.call("a/m", undefined), "bad-request", "it is undefined"],
+    [() => machine.callEach({ "a/m": 1, "b/m": undefined }), "bad-request", 'for "b/m": it is undefined'],
+    [() => machine.call({} as never, undefined), "bad-request", "the first argument names it"],
+    [
+      () => machine.call("a/m", [new Hidden()]),
+      "unsupported-type",
+      "an instance of Hidden without public fields",
+    ],
+    [() => machine.serve("a/m", listing as never), "bad-request", "pass the object that it creates"],
+    [() => machine.serve("a/m", Promise.resolve(listing()) as never), "bad-request", "is a promise"],
+    [
+      () => machine.serve("a/m", { ...listing(), cursor() {}, commit() {} } as never),
+      "bad-request",
+      "`cursor` is of type function",
+    ],
     [() => machine.call([], 1), "bad-request", "no partition is named"],
     [() => machine.call("a/m", { at: new Date(0) }), "unsupported-type", "a value of type Date"],
     [() => machine.call("a/m", [1n]), "unsupported-type", "a bigint"],
@@ -268,6 +289,17 @@ test("a result that cannot be sent fails its call, and a foreign record is repor
   expect(await machine.call("a/m", "most")).toBe(results["most"]);
   expect(await machine.call("a/m", "nothing")).toBeUndefined();
   expect(reported).toEqual([
+    expect.stringContaining('Cannot send a result of "a/m": it contains a value of type Map'),
     'Cannot apply record 2 of "a/m/commands": it is not a command. Every replica passes it',
   ]);
+});
+
+test("an exchange that is not awaited is reported once, and an awaited one never", async () => {
+  await using cluster = await startNode();
+  using process = new Process(cluster.node("n1"));
+  const hasty = await process.serve("a/m", { ...listing(), apply: (_, { exchange }) => void exchange(1) });
+  const patient = await process.serve("b/m", listing());
+  for (const say of [1, 2]) await process.machine.call(["a/m", "b/m"], { say });
+  await process.machine.call("b/m", { say: 3 });
+  expect([hasty.reported, patient.reported]).toEqual([[expect.stringContaining("await `exchange`")], []]);
 });

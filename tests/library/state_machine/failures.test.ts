@@ -233,6 +233,7 @@ test("a machine is not served twice, since it would apply its commands again", a
   await failure(process.serve("a/m", machine, { signal: AbortSignal.abort() }));
   const { replica } = await process.serve("a/m", machine);
   await process.callAll("a/m", 1);
+  expect((await failure(process.serve("b/m", machine))).message).toContain("needs its own state");
   await replica.stop();
   expect((await failure(process.serve("a/m", machine))).message).toContain("create a new one");
 });
@@ -261,4 +262,23 @@ test("a replica that is stopped finishes a slow command, reports a failed commit
   await stopped;
   expect(await Promise.race([snapshot, cluster.sleep(5_000)])).toBe("closed");
   expect(served.error?.message).toContain("`commit` has failed (disk full)");
+});
+
+test("callers are told why the only replica has failed in a replay, or in its restore", async () => {
+  await using cluster = await startNode();
+  using process = new Process(cluster.node("n1"));
+  const told = async () => (await failure(process.machine.call("a/m", "", { timeoutMs: 1_500 }))).message;
+  const { replica } = await process.serve("a/m", listing());
+  await process.callAll("a/m", 2);
+  await replica.snapshot();
+  await process.callAll("a/m", 2);
+  await replica.stop();
+
+  const merging = listing(["stray"]);
+  merging.restore = async (items) => void merging.list.push(...await Array.fromAsync(items));
+  expect(await errorOf(await process.serve("a/m", merging))).toMatchObject({ facts: { offset: 2 } });
+  expect(await told()).toContain("`snapshot` and `restore` do not reproduce the state");
+
+  await failure(process.serve("a/m", { ...listing(), restore: (items) => void new Set(items as never) }));
+  expect(await told()).toContain("must read its items with `for await`");
 });
