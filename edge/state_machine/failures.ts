@@ -56,3 +56,13 @@ export function unusableLogs(partition: string, why: string): CarillonError {
     { facts: { reason: "rolled-back", partition } },
   );
 }
+
+/** It is only reported, since the replica starts once the commands slow down. */
+export function outrun(partition: string, restarts: number): CarillonError {
+  return new CarillonError(
+    "behind",
+    `Cannot start the replica of "${partition}" yet: a newer snapshot has replaced the one that it was restoring, ${restarts} times. ` +
+      "It keeps trying; raise snapshotEvery at the other replicas, or make `restore` faster",
+    { retryable: true, facts: { partition } },
+  );
+}

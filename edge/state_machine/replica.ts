@@ -85,6 +85,8 @@ export async function startReplica(
       try {
         await (await current).snapshotter.request(offset);
       } catch (error) {
+        // The replica has fallen behind the log, which is trimmed only behind a later snapshot.
+        if (hasCode(error, "trimmed")) return;
         if (!isOver && !stopping.signal.aborted) throw error;
         throw new CarillonError(
           "closed",

@@ -5,7 +5,7 @@ import type { Log, LogInfo, LogSettings } from "../../services/api.ts";
 import type { Machine } from "./api.ts";
 import type { History } from "./commands.ts";
 import { type Context, hasCode, persistently } from "./context.ts";
-import { explainLoss, machineFailed, rolledBack, unusableLogs } from "./failures.ts";
+import { explainLoss, machineFailed, outrun, rolledBack, unusableLogs } from "./failures.ts";
 import { itemsOf } from "./items.ts";
 import { digestOf, parseObject, type Progress } from "./records.ts";
 import { type Manifest, readChunks, readLatest } from "./snapshots.ts";
@@ -21,6 +21,7 @@ export interface Start {
   readonly isRestored: boolean;
 }
 
+const restartsPerReport = 3;
 const beginning: Progress = { next: 0, bytes: 0, last: "" };
 
 /** An existing partition needs only its own region. Callers can append once the last log exists. */
@@ -114,7 +115,7 @@ async function isContinued(context: Context, own: Cursor): Promise<boolean> {
 
 async function load(context: Context, machine: Machine): Promise<[Cursor, Manifest | null]> {
   const { partition } = context;
-  for (let { complete } = await readLatest(context);;) {
+  for (let { complete } = await readLatest(context), restarts = 0;;) {
     const progress = complete?.progress ?? beginning;
     try {
       const history = await verify(context, progress, undefined).catch((error: unknown) => {
@@ -131,6 +132,7 @@ async function load(context: Context, machine: Machine): Promise<[Cursor, Manife
         throw unusableLogs(partition, `records that no snapshot replaces were trimmed (${error.message})`);
       }
       complete = newer;
+      if (++restarts % restartsPerReport === 0) context.report(outrun(partition, restarts));
     }
   }
 }

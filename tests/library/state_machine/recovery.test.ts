@@ -116,19 +116,22 @@ test(
     await process.callAll("a/m", 1);
     await replica.snapshot();
     const slow = listing();
-    await process.serve("a/m", {
+    const { reported } = await process.serve("a/m", {
       ...slow,
       async restore(items) {
         slow.list.length = 0;
         for await (const item of items) {
           slow.list.push(item);
-          if (slow.restores++ > 0) continue;
+          if (slow.list.length > 1 || slow.restores++ >= 3) continue;
           await process.callAll("a/m", 1, "meanwhile");
           await replica.snapshot();
         }
       },
     });
-    expect(slow.list).toEqual([...blocks, "c0", "meanwhile0"]);
+    expect(slow.list).toEqual([...blocks, "c0", ...Array(3).fill("meanwhile0")]);
+    expect(reported).toEqual([
+      expect.stringContaining("has replaced the one that it was restoring, 3 times"),
+    ]);
   }),
 );
 
