@@ -27,7 +27,8 @@ export function diverged(partition: string, offset: number, what: string, advice
   return new CarillonError(
     "corrupt",
     `Cannot continue the replica of "${partition}": at offset ${offset}, ${what}. ` +
-      `\`apply\` is not deterministic, or the replicas run different code; correct that, and start this one without its state${advice}`,
+      "`apply` is not deterministic, the replicas run different code, or `snapshot` and `restore` do not reproduce the state; " +
+      `correct that, and start this one without its state${advice}`,
     { facts: { reason: "diverged", partition, offset } },
   );
 }
@@ -53,5 +54,15 @@ export function unusableLogs(partition: string, why: string): CarillonError {
     "corrupt",
     `Cannot start a replica of "${partition}": ${why}. Restore all logs under "${partition}/" from one backup`,
     { facts: { reason: "rolled-back", partition } },
+  );
+}
+
+/** It is only reported, since the replica starts once the commands slow down. */
+export function outrun(partition: string, restarts: number): CarillonError {
+  return new CarillonError(
+    "behind",
+    `Cannot start the replica of "${partition}" yet: a newer snapshot has replaced the one that it was restoring, ${restarts} times. ` +
+      "It keeps trying; raise snapshotEvery at the other replicas, or make `restore` faster",
+    { retryable: true, facts: { partition } },
   );
 }

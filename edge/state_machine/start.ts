@@ -5,7 +5,7 @@ import type { Log, LogInfo, LogSettings } from "../../services/api.ts";
 import type { Machine } from "./api.ts";
 import type { History } from "./commands.ts";
 import { type Context, hasCode, persistently } from "./context.ts";
-import { explainLoss, machineFailed, rolledBack, unusableLogs } from "./failures.ts";
+import { explainLoss, machineFailed, outrun, rolledBack, unusableLogs } from "./failures.ts";
 import { itemsOf } from "./items.ts";
 import { digestOf, parseObject, type Progress } from "./records.ts";
 import { type Manifest, readChunks, readLatest } from "./snapshots.ts";
@@ -21,6 +21,7 @@ export interface Start {
   readonly isRestored: boolean;
 }
 
+const restartsPerReport = 3;
 const beginning: Progress = { next: 0, bytes: 0, last: "" };
 
 /** An existing partition needs only its own region. Callers can append once the last log exists. */
@@ -114,7 +115,7 @@ async function isContinued(context: Context, own: Cursor): Promise<boolean> {
 
 async function load(context: Context, machine: Machine): Promise<[Cursor, Manifest | null]> {
   const { partition } = context;
-  for (let { complete } = await readLatest(context);;) {
+  for (let { complete } = await readLatest(context), restarts = 0;;) {
     const progress = complete?.progress ?? beginning;
     try {
       const history = await verify(context, progress, undefined).catch((error: unknown) => {
@@ -131,6 +132,7 @@ async function load(context: Context, machine: Machine): Promise<[Cursor, Manife
         throw unusableLogs(partition, `records that no snapshot replaces were trimmed (${error.message})`);
       }
       complete = newer;
+      if (++restarts % restartsPerReport === 0) context.report(outrun(partition, restarts));
     }
   }
 }
@@ -146,12 +148,19 @@ async function restore(context: Context, machine: Machine, manifest: Manifest): 
     }
   }
   const items = itemsOf(chunks());
-  try {
+  let isIterated = false;
+  const iterate = (): AsyncIterator<unknown> => {
+    isIterated = true;
     // Without `return`, a loop that ends after the last item leaves the rest to be checked here.
-    await machine.restore({ [Symbol.asyncIterator]: () => ({ next: () => items.next() }) });
+    return { next: () => items.next() };
+  };
+  try {
+    await machine.restore({ [Symbol.asyncIterator]: iterate });
     if (!(await items.next()).done) throw new Error("it has returned before the last item; use `for await`");
   } catch (error) {
-    if (reading.failure === undefined) throw machineFailed(context.partition, "`restore`", error);
+    const isMisused = error instanceof TypeError && !isIterated;
+    const what = isMisused ? "`restore`, which must read its items with `for await`," : "`restore`";
+    if (reading.failure === undefined) throw machineFailed(context.partition, what, error);
   }
   // The machine may have caught this.
   if (reading.failure !== undefined) throw reading.failure.error;
