@@ -91,13 +91,13 @@ export function shortageText(node: string, { of, neededBytes, freeBytes, reserve
   const remedy = of === "disk"
     ? "Give that node a larger disk"
     : "Give that node more memory (node.memoryMb)";
-  return `node ${node} needs ${mebibytes(neededBytes)} more of ${resource}, and has ${
-    mebibytes(freeBytes)
+  return `node ${node} needs ${sizeText(neededBytes)} more of ${resource}, and has ${
+    sizeText(freeBytes)
   } free${
-    reservedBytes === 0 ? "" : `, of which other moves need ${mebibytes(reservedBytes)}`
+    reservedBytes === 0 ? "" : `, of which other moves need ${sizeText(reservedBytes)}`
   }. ${remedy}, delete data there, or move less`;
 }
 
-function mebibytes(bytes: number): string {
-  return `${(bytes / 2 ** 20).toFixed(1)} MiB`;
+function sizeText(bytes: number): string {
+  return bytes < 100 << 10 ? `${Math.ceil(bytes / 2 ** 10)} KiB` : `${(bytes / 2 ** 20).toFixed(1)} MiB`;
 }
