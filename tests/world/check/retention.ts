@@ -1,6 +1,6 @@
 /**
  * Decides whether a node may answer `compacted`. From command level 3, history survives restarts, checkpoint transfers, lost
- * disks and moves. Only its bound, a full or damaged disk, erasure and the loss of a group may shorten it.
+ * disks and moves. Only its bound, a full or damaged disk, erasure, a purge and the loss of a group may shorten it.
  */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
@@ -31,6 +31,8 @@ export class Retention {
   readonly #world: World;
   /** The ranges that have moved, by the position of their arrival. */
   readonly #arrivals = new Map<string, KeyRange>();
+  /** The purges that clients have sent. One without a position has not succeeded, and may be applied at any time. */
+  readonly #purges: { readonly range: KeyRange; position?: string }[] = [];
 
   /** The cache misses of each process, and the oldest position of each history, at the last sample. */
   readonly #sampled = new WeakMap<object, string | number>();
@@ -53,6 +55,12 @@ export class Retention {
     if (isUpgraded) this.since = all.map((one) => one!.services!.position()).sort().at(-1)!;
   }
 
+  /** Call before a purge is sent, and call the result with its position if it succeeds. */
+  purging(range: KeyRange): (position: string) => void {
+    const index = this.#purges.push({ range }) - 1;
+    return (position) => this.#purges[index]!.position = position;
+  }
+
   /** Call when a node has answered `compacted`. */
   compacted(lookback: Lookback, error: CarillonError): void {
     demand(
@@ -73,8 +81,11 @@ export class Retention {
     // Erasure takes the history of the keys that have left, and of no others.
     const mayBeErased = plan.checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs &&
       this.haveMoved(range, position);
+    const mayBePurged = this.#purges.some((purge) =>
+      overlap(purge.range, range) && (purge.position === undefined || purge.position > position)
+    );
     return this.since !== null && position >= this.since && fits && !isHarmed && !removesGroups &&
-      !mayBeErased;
+      !mayBeErased && !mayBePurged;
   }
 
   /** Whether some of the keys have arrived in a group after the position, and not later than `upTo`. */

@@ -4,6 +4,7 @@
  */
 import type { NodeId } from "../../../core/ids.ts";
 import { allGroups, hasRole } from "../../../core/topology.ts";
+import { prefixEnd } from "../../../services/machines/keys.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
@@ -95,8 +96,10 @@ export class Placements implements Users {
 
   async #purge(client: Client, prefix: string, replaced: Written[]): Promise<void> {
     const { timeoutMs } = client;
+    const purgedAt = this.#kit.world.retention.purging({ from: prefix, to: prefixEnd(prefix) });
     const reply = await client.askEmbedded(({ kv }) => kv.purge({ prefix }, { timeoutMs }));
     if (!reply.ok) return;
+    purgedAt(reply.value.position);
     this.counts.purges++;
     const purged = replaced.splice(0);
     for (const { value } of purged) this.#purged.add(value);

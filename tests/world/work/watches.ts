@@ -5,6 +5,8 @@
  */
 import type { NodeId } from "../../../core/ids.ts";
 import type { Change, WatchRange } from "../../../services/api.ts";
+import { defaultServiceLimits } from "../../../services/limits.ts";
+import { parseRange } from "../../../services/machines/keys.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Versions } from "../check/versions.ts";
 import type { Client } from "../client.ts";
@@ -105,7 +107,11 @@ export class Watches implements Users {
       world.loop.queue.cancel(alarm);
       if (error?.code === "compacted") {
         world.retention.compacted(
-          { who: `${history.who} at n${client.node}`, position: history.upTo },
+          {
+            who: `${history.who} at n${client.node}`,
+            position: history.upTo,
+            range: parseRange(history.range, defaultServiceLimits),
+          },
           error,
         );
         history = this.#newHistory(client, history.range);
