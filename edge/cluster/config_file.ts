@@ -12,6 +12,8 @@ import { isIntact, jsonOf, layersOf, outlineOf, type Stored, unpack } from "./ra
 
 const clusterFile = "cluster";
 const layerPrefix = "cluster-";
+/** Includes what an interrupted write leaves, but no file of an operator, such as a copy of `cluster`. */
+const layerFile = /^cluster-\d{12}-[0-9a-f]{8}(\.tmp)?$/;
 
 export interface Saved extends Stored {
   /** The node that owns this directory. */
@@ -66,7 +68,7 @@ export class ConfigFile {
   /** Calls must not overlap. */
   async save(saved: Saved): Promise<void> {
     const disk = this.#disk;
-    const files = this.#files ??= new Set((await disk.list()).filter((file) => file.startsWith(layerPrefix)));
+    const files = this.#files ??= new Set((await disk.list()).filter((file) => layerFile.test(file)));
     const needed = new Map([...saved.contents ?? []].map(([name, content]) => [layerPrefix + name, content]));
     // After a failure, any of these files may or may not exist.
     this.#files = null;

@@ -117,6 +117,17 @@ test("after a failure at any step of saving, the files hold the old or the new c
   }
 });
 
+test("saving deletes unused layers, but no other file with a similar name", async () => {
+  using data = folder();
+  const foreign = ["cluster-ca.pem", "cluster-old"];
+  for (const file of [...foreign, "cluster-000000000009-0123abcd", "cluster-000000000009-4567cdef.tmp"]) {
+    writeFileSync(join(data.path, file), "");
+  }
+  const stored = first(1, Infinity);
+  await new ConfigFile(await runtime.openDisk(data.path), runtime.crc32).save({ ...stored, self: 1 });
+  expect(readdirSync(data.path).sort()).toEqual(["cluster", ...foreign]);
+});
+
 test("format 2 opens, but not with a damaged or missing layer", async () => {
   using data = folder();
   cpSync(join(import.meta.dir, "../../data/cluster_2"), data.path, { recursive: true });
