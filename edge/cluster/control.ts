@@ -213,8 +213,9 @@ export class ClusterControl {
     return await this.change(addGlobal(prefix, global, homes, this.#incarnations, this.#start), dryRun);
   }
 
-  removeGlobal(prefix: string, removal: GlobalRemoval, dryRun: boolean): Promise<ClusterConfig> {
-    return this.change(removeGlobal(prefix, removal, this.#start), dryRun);
+  async removeGlobal(prefix: string, removal: GlobalRemoval, dryRun: boolean): Promise<ClusterConfig> {
+    const homes = await this.#options.homesOf?.({ prefix }) ?? [];
+    return await this.change(removeGlobal(prefix, removal, homes, this.#start), dryRun);
   }
 
   /** Returns a function from a key, as a binary string, to the name of its group; null if it has none. */

@@ -19,8 +19,8 @@ import {
   startMove,
   withNewMove,
 } from "./keys.ts";
-import { canMoveLogs, followKeys, isLogPrefix, logsMustWait, startLogMoves } from "./log_moves.ts";
-import { allWithin, countWithin, firstWithin, isBefore, overlap } from "./ranges.ts";
+import { canMoveLogs, followKeys, isLogPrefix, logsMustWait, logsText, startLogMoves } from "./log_moves.ts";
+import { allWithin, contains, countWithin, firstWithin, isBefore, overlap } from "./ranges.ts";
 import { quote, refuse } from "./refusals.ts";
 import { isGlobal } from "./regions/policy.ts";
 
@@ -53,11 +53,22 @@ export const startJob: StartMoves = (request) => (document) => {
   );
   if (rival !== undefined) {
     const group = groupName(document, rival.target);
-    refuse(`some of these keys are still moving to group ${group}`, keysCommand("cancel", group, request));
+    // The request may have a wider range, and cancelling that would end other jobs too.
+    refuse(`some of these keys are still moving to group ${group}`, keysCommand("cancel", group, rival));
   }
   const next = withJob(document, wanted, request);
   const { logs, source, target } = request;
   if (next === document || logs === undefined || !isLogPrefix(logs.prefix)) return next;
+  // That job would wait for this one's log moves, which wait for this one's keys.
+  const blocker = document.moveJobs?.find((one) => one.logs !== undefined && waitsFor(wanted, one));
+  if (blocker !== undefined) {
+    refuse(
+      `${logsText({ prefix: blocker.logs! })} are still moving to group ${
+        groupName(document, blocker.target)
+      }; retry when that move is complete`,
+      "keys ls",
+    );
+  }
   // Known logs are announced immediately, so that a move that cannot take them is refused.
   const homes = source === undefined ? logs.homes.filter(isSourceOf(next, wanted)) : [source];
   return startLogMoves({ prefix: logs.prefix }, homes, target, true, wanted.id)(next);
@@ -161,9 +172,12 @@ export function sourcesLeft(document: ClusterDocument, job: MoveJob): readonly G
   return document.groups.filter(({ id, keys }) => isSource(id) && overlapsAny(keys, { from, to }));
 }
 
-function hasYetToStart(document: ClusterDocument, job: MoveJob, range: KeyRange): boolean {
-  if (job.next === undefined || !overlap({ from: job.next, to: job.to }, range)) return false;
-  return sourcesLeft(document, job).some(({ keys }) => overlapsAny(keys, range));
+/** Whether the job will move keys that `other` is about. */
+function hasYetToStart(document: ClusterDocument, job: MoveJob, other: MoveJob): boolean {
+  if (job.next === undefined || !overlap({ from: job.next, to: job.to }, other)) return false;
+  return sourcesLeft(document, job).some(({ id, keys }) =>
+    overlapsAny(keys, other) && [id, job.target].includes(other.source ?? id)
+  );
 }
 
 /** Validates the request. The job is not in the document yet. */
@@ -208,7 +222,7 @@ function withJob(document: ClusterDocument, job: MoveJob, request: MoveRequest):
     (job.logs === undefined ||
       !logsMustWait(document, { prefix: job.logs }, request.logs!.homes, job.target));
   if (isDone && (job.source === undefined || request.logs === undefined)) return document;
-  if (moveJobs.length >= moveJobsMax || earlier.length >= queuedMax && job.ranges <= 1) {
+  if (moveJobs.length >= moveJobsMax || earlier.filter((one) => contains(one, job)).length >= queuedMax) {
     const why = moveJobs.length >= moveJobsMax
       ? `${moveJobsMax} moves are in progress or waiting`
       : `${queuedMax} earlier moves of these keys are in progress or waiting`;
@@ -229,7 +243,7 @@ function advanced(
   earlier: readonly MoveJob[],
   open: number,
 ): [ClusterDocument, MoveJob] {
-  if (earlier.some((one) => one.target !== job.target && precedes(one, job))) {
+  if (earlier.some((one) => waitsFor(job, one))) {
     MARK: mark?.("job: waits for an earlier one");
     return [document, job];
   }
@@ -260,6 +274,12 @@ function advanced(
 
 function hasRoom(document: ClusterDocument, open: number): boolean {
   return open < movesPerJob && movesOf(document).length < openMovesMax;
+}
+
+/** A job that empties a group waits only for those that fill it. */
+function waitsFor(job: MoveJob, earlier: MoveJob): boolean {
+  return earlier.target !== job.target && earlier.target === (job.source ?? earlier.target) &&
+    precedes(earlier, job);
 }
 
 /** Whether later jobs for these keys wait for this one. One that empties a group takes what is still there. */

@@ -44,6 +44,10 @@ export function planPlacement(
   }
   const request = { ...range, target: target.name, keepsGlobal: true, logs: { prefix, homes } } as const;
   const sources = sourcesOf(document, request);
+  // The prefix would be closed there too, and the restore would overwrite it.
+  if (target.restoring !== undefined && sources.length > 0) {
+    refuse(`group ${quote(target.name)} is closed for a restore, so restore or open it first`, "doctor");
+  }
   const fixed = sources.find(({ id, restoring }) =>
     homes.includes(id) && restoring === undefined && !canMoveLogs(document, id, target.id)
   );

@@ -7,6 +7,7 @@ import type { GroupSpec, KeyRange } from "../../../core/topology.ts";
 import type { Change } from "../changes.ts";
 import { type ClusterDocument, isMoving } from "../document.ts";
 import { checkLearnersMutable } from "../learners.ts";
+import { canMoveLogs } from "../log_moves.ts";
 import { startAtOnce, type StartMoves } from "../move_jobs.ts";
 import { prefixRange } from "../prefixes.ts";
 import { allWithin, contains, overlap } from "../ranges.ts";
@@ -37,10 +38,11 @@ export function addGlobal(
   };
 }
 
-/** The last prefix takes the group with it. */
+/** `homes`: the groups that have logs with the prefix. The last prefix takes the group with it. */
 export function removeGlobal(
   prefix: string,
   { to, keepGroup = false }: GlobalRemoval,
+  homes: readonly GroupId[] = [],
   start: StartMoves = startAtOnce,
 ): Change {
   return (document) => {
@@ -73,7 +75,9 @@ export function removeGlobal(
       refuse("the keys and logs need another group to move to", "global remove --keep-group");
     }
     if (isLast) return removeRegion(policy.name, { to: target.name }, [], start)(document);
-    const logs = { prefix, homes: [group.id] };
+    // A group that cannot take logs may still take the keys of a prefix that has none.
+    const withLogs = homes.includes(group.id) || canMoveLogs(document, group.id, target.id);
+    const logs = withLogs ? { prefix, homes: [group.id] } : undefined;
     return start({ ...range, source: group.id, target: target.name, logs })(document);
   };
 }

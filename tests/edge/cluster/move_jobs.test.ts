@@ -18,9 +18,13 @@ import {
   startJob,
 } from "../../../edge/cluster/move_jobs.ts";
 import { jobStatuses } from "../../../edge/cluster/move_status.ts";
+import { planPlacement } from "../../../edge/cluster/prefix_homes.ts";
 import { prefixRange } from "../../../edge/cluster/prefixes.ts";
 import { removeRegion } from "../../../edge/cluster/regions/changes.ts";
+import { removeGlobal } from "../../../edge/cluster/regions/global.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { isGlobal } from "../../../edge/cluster/regions/policy.ts";
+import { close } from "../../../edge/cluster/restoring.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -134,6 +138,54 @@ test(
   }),
 );
 
+test("a job's logs do not wait for a later job that waits for it", () => {
+  const moved = drained(after(withTenants(1), queueJob(request("x/1/", "sin", []))));
+  const [job] = jobsAtLogs(moved);
+  // Its log move would follow its keys, and block that of the first job.
+  expect(() => startJob(request("x/", "iad", [1]))(moved)).toThrow(
+    'the logs with prefix "x/1/" are still moving to group sin',
+  );
+
+  // A log of the first job is in the region that is being removed.
+  const emptied = drained(after(moved, removeRegion("iad", { to: "fra" }, [], startJob)));
+  expect(emptied.groups[1]!.keys).toEqual([]);
+  expect(waitsForKeys(emptied, emptied.logMoves![0]!)).toBe(false);
+  const found = after(emptied, endBatch(emptied.logMoves![0]!, false), settleLogs(job!, [1]));
+  expect(found.logMoves).toMatchObject([{ source: 1, target: 3, job: 1 }]);
+});
+
+test("a region is removed while a job between two others has ranges left", () => {
+  const topology = { regions: [...regions(20), { name: "syd" }] };
+  const busy = after(founded({ fra: 1, iad: 1, sin: 1, syd: 1 }, topology), startJob(request("t/", "sin")));
+  const done = drained(after(busy, removeRegion("syd", { to: "fra" }, [], startJob)));
+  expect([owns(done, "fra", "syd/"), owns(done, "sin", "t/")]).toEqual([true, true]);
+  // The advice cancels that job alone.
+  expect(() => startJob({ from: "t/1019/", to: null, target: "fra" })(busy)).toThrow(
+    /keys cancel sin --from t\/ --before t0$/,
+  );
+});
+
+test("global keys without logs return to a group that cannot take logs", () => {
+  const global = founded({ fra: 1, iad: 1, sin: 1 }, {
+    regions: regions(1),
+    global: { prefixes: ["a/", "b/"] },
+  });
+  const [first] = global.groups;
+  const spanning = { ...first!, id: 9, name: "all", keys: [], spans: [first!.id] };
+  const document = { ...global, groups: [...global.groups, spanning] };
+  const { group } = global.regions!.find(isGlobal)!;
+  expect(owns(drained(after(document, removeGlobal("a/", {}, [], startJob))), "fra", "a/")).toBe(true);
+  expect(() => removeGlobal("a/", {}, [group], startJob)(document)).toThrow("logs cannot move");
+});
+
+test("a prefix is not placed in a group that is closed for a restore", () => {
+  const closed = after(withTenants(1), close("backup", ["iad"]));
+  const plan = (prefix: string) => () =>
+    planPlacement(closed, { prefix, region: "iad", keepHistory: false, homes: [] });
+  expect(plan("x/")).toThrow('group "iad" is closed for a restore');
+  expect(plan("t/1000/")).not.toThrow();
+});
+
 test("jobs beyond the limit of moves wait, and those beyond their own limit get a retryable error", () => {
   const full = tenants(moveJobsMax).reduce(
     (next, prefix) => queueJob(request(`x${prefix}`, "sin"))(next),
@@ -145,6 +197,11 @@ test("jobs beyond the limit of moves wait, and those beyond their own limit get 
   expect(() => queueJob(request("y/", "sin"))(full)).toThrow(overloaded);
   const turns = Array.from({ length: 9 }, (_, at) => queueJob(request("y/", at % 2 === 0 ? "sin" : "iad")));
   expect(() => after(withTenants(1), ...turns)).toThrow(overloaded);
+  // The limit also holds for a prefix that is cut, and not for one around the keys of other jobs.
+  const cut = drained(after(withTenants(1), queueJob(request("y/1/", "iad"))));
+  expect(() => after(cut, ...turns)).toThrow(overloaded);
+  const inner = tenants(8).map((prefix) => queueJob(request(`y/${prefix}`, "sin")));
+  expect(after(withTenants(1), ...inner, startJob(request("y/", "sin"))).moveJobs).toHaveLength(9);
 });
 
 test(
