@@ -65,13 +65,15 @@ export function earlierAttempt(
   const keyAt = (position: Position): string => adding.key + formatPosition(position);
   const from = keyAt({ ...start, major: Math.max(0, now.major - lookBackMicros) });
   if (bounds.from <= from) return null;
-  // A move after the boundary's time has brought the idempotency records along.
-  const arrival = context.replicas.kvs.get(group)?.machine.history.movedInAt(bounds.from, bounds.to);
-  if (arrival !== undefined && keyAt(arrival) >= bounds.from) return null;
+  // A move after the boundary's time has brought the idempotency records of its source along.
+  const arrivals = context.replicas.kvs.get(group)?.machine.history.arrivals.after(start, [bounds]) ?? [];
+  const copied = new Set(arrivals.filter(({ at }) => keyAt(at) >= bounds.from).map(({ source }) => source));
+  const parts = partitions.within(from, bounds.from, false).filter(({ group }) => !copied.has(group));
+  if (parts.length === 0) return null;
   const key = parseIdempotencyKey(options.idempotencyKey);
   const { signal, timeoutMs } = options;
   const limits = { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
-  const attempts = partitions.within(from, bounds.from, false).map(({ group, ...range }) =>
+  const attempts = parts.map(({ group, ...range }) =>
     context.anywhere.addAttempt({ group, range, key, upTo: now }, limits)
   );
   return Promise.all(attempts).then((positions) => positions.find((one) => one !== null) ?? undefined);

@@ -83,6 +83,19 @@ test.each(Object.entries(adders))("add follows the time across a boundary: %s", 
   expect(await state(eu.kv, "eu/o/")).toEqual({ [early.key]: "early", [late.key]: "delayed" });
 });
 
+test("a retried add is found across a boundary after its group has received other keys of the prefix", async () => {
+  await using cluster = await startRegional({ regions: { eu: 1, us: 1, ap: 1 } });
+  const us = cluster.node("us1");
+  const boundary = await keyIn(us, "eu/o/", 8);
+  await move(cluster, "us", boundary, "eu/p");
+  await move(cluster, "ap", "eu/o/e/", "eu/o/e0");
+  const early = await adders.alone(us, "early", { idempotencyKey: "early" });
+  expect(early.key < boundary).toBe(true);
+  while (await keyIn(us, "eu/o/", 0) < boundary) await cluster.sleep(500);
+  await move(cluster, "us", "eu/o/e/", "eu/o/e0");
+  expect(await adders.alone(us, "early", { idempotencyKey: "early" })).toMatchObject({ key: early.key });
+});
+
 test("a group refuses a generated key that is outside its part of the prefix", async () => {
   const probe = await started();
   const boundary = await keyIn(probe.node("eu1"), "eu/o/", 6);
