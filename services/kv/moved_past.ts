@@ -10,6 +10,7 @@ import { executed } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
 import { passed } from "../call/ready.ts";
 import type { KeyRange } from "../machines/keys.ts";
+import type { Arrival } from "../machines/kv/arrivals.ts";
 import { compactedError } from "../machines/kv/historical_entries.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
@@ -24,15 +25,15 @@ export interface Trace {
   readonly former: readonly FormerPart[];
   /** The owner has changed none of the keys up to this position, so it needs no earlier history. */
   readonly since: Position;
-  /** The last arrival that was traced. */
-  readonly upTo: Position;
+  /** Not only the last one's position, since a parked arrival is executed after later ones. */
+  readonly arrivals: ReadonlySet<Arrival>;
 }
 
 export const readingBeforeMoves = (): string => "read these keys before their move";
 
 /** Whether some of the keys have arrived after the position, and the trace does not cover that. */
 export function needsTrace(machine: KvMachine, owned: OwnedKeys, at: Position, trace: Trace | null): boolean {
-  return owned.arrivalsIn(machine, trace?.upTo ?? at).length > 0;
+  return owned.arrivalsIn(machine, at).some((arrival) => !trace?.arrivals.has(arrival));
 }
 
 /** Null if no key has arrived after the position. Throws `compacted`. */
@@ -44,8 +45,7 @@ export async function traceMoves(
 ): Promise<Trace | null> {
   const arrivals = owned.arrivalsIn(context.replicas.kv(owned.group).machine, at);
   if (arrivals.length === 0) return null;
-  const upTo = arrivals.at(-1)!.at;
-  if (!await context.upgraded.supports(4, options)) throw compactedError(at, upTo, true);
+  if (!await context.upgraded.supports(4, options)) throw compactedError(at, arrivals.at(-1)!.at, true);
   const moved = arrivals.flatMap((arrival) =>
     owned.within(arrival).map((range) => ({ ...arrival, ...range }))
   );
@@ -53,7 +53,7 @@ export async function traceMoves(
   const former = parts.filter(({ group }) => group !== owned.group);
   const arrived = new RangeSet(moved);
   const isNew = former.length === parts.length && owned.ranges.every((range) => arrived.covers(range));
-  return { former, since: isNew ? arrivals[0]!.at : at, upTo };
+  return { former, since: isNew ? arrivals[0]!.at : at, arrivals: new Set(arrivals) };
 }
 
 /** What each former owner has replaced since the position: a page, or without `scan` the count. */

@@ -1,6 +1,9 @@
 /** The steps of key moves in one machine: pages of copies, and the record of many moves. */
 import { expect, test } from "bun:test";
 import { type Position, start } from "../../../core/position.ts";
+import type { Context } from "../../../services/call/context.ts";
+import { needsTrace, traceMoves } from "../../../services/kv/moved_past.ts";
+import { OwnedKeys } from "../../../services/kv/owned_keys.ts";
 import { headerBytes, kvService } from "../../../services/machines/command.ts";
 import { returnsMax } from "../../../services/machines/kv/arrivals.ts";
 import { KvMachine, type KvPage } from "../../../services/machines/kv/machine.ts";
@@ -134,4 +137,23 @@ test("the stored ranges keep the order of their hand-overs, as earlier releases 
     done: 0,
     finished: [{ from: "g/m/", to: "g/m0", number: 4 }],
   }));
+});
+
+test("a trace of former owners is outdated once a parked arrival is executed, also an earlier one", async () => {
+  const group = new Group();
+  const { machine } = group;
+  const context = {
+    replicas: { kv: () => ({ machine }) },
+    upgraded: { supports: () => true },
+    anywhere: { formerParts: () => [] },
+  } as unknown as Context;
+  const owned = OwnedKeys.of(context, 1, { from: "", to: null })!;
+  const parked = moveOf(1, "a");
+  group.open(parked);
+  const position = at(++group.major);
+  group.receive(moveOf(2, "b"));
+  const trace = await traceMoves(context, owned, at(1), undefined);
+  expect(needsTrace(machine, owned, at(1), trace)).toBe(false);
+  group.apply(position, encodeStep(opOwn, parked), true);
+  expect(needsTrace(machine, owned, at(1), trace)).toBe(true);
 });
