@@ -163,3 +163,10 @@ test("a replica whose topology gives a group other ranges does not accept its sh
     45,
   ]);
 });
+
+test("a guessed range adds no group to a snapshot, although the groups' ranges alternate within it", async () => {
+  const { bare } = await cluster(4, () => true);
+  const ranges = [{ from: tenant(0), to: tenant(1) }];
+  const { included } = await bare.snapshot({ ranges, optional: [{ from: "t/", to: "t0" }] });
+  expect(included).toEqual([...ranges, { from: tenant(2), to: tenant(3) }]);
+});

@@ -5,6 +5,7 @@ import type { CallOptions, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
 import { checkStrict, passedByAll } from "../../call/strict.ts";
+import { rangesIn } from "../../kv/shares.ts";
 import type { KeyRange } from "../../machines/keys.ts";
 import { needsTimestamps } from "../../txn/errors.ts";
 import { partsOf } from "./linearizable.ts";
@@ -39,6 +40,8 @@ export async function takeSnapshot(
   checkStrict(context, options);
   await context.upgraded.check(what, options, 3);
   const included = partsOf(context, optional).filter(({ group }) => groups.has(group))
+    // The bounds of a share enclose the keys of other groups.
+    .flatMap((share) => share.digest === undefined ? share : rangesIn(context, share.group, share).ranges)
     .map(({ from, to }) => ({ from, to }));
   const position = await linearizablePosition(context, [...ranges, ...included], options);
   if (position === null) {
