@@ -116,9 +116,9 @@ export class MoveSteps {
       case opClear:
         return this.#clear(move, entries);
       case opAdopt:
-        return moves.check(move) ?? this.#adopt(readCopy(move.from, reader), position, entries);
+        return moves.check(move) ?? this.#adopt(move, readCopy(move.from, reader), position, entries);
       case opAdoptPage:
-        return moves.check(move) ?? this.#adopt(readPage(move, reader), position, entries);
+        return moves.check(move) ?? this.#adopt(move, readPage(move, reader), position, entries);
       case opRemember:
       case opRememberScoped:
         return moves.check(move) ?? this.#remember(reader);
@@ -192,11 +192,12 @@ export class MoveSteps {
   }
 
   /** Applies all copies or none. A newer local entry wins. A copy of the same version may still change the deadline. */
-  #adopt(copies: readonly Adopted[] | null, position: Position, entries: Entries): KvResult {
+  #adopt(move: Move, copies: readonly Adopted[] | null, position: Position, entries: Entries): KvResult {
     if (copies === null) return badRequest;
     // Later writes here must have later versions.
     if (copies.some(({ version }) => comparePositions(version, position) >= 0)) return { kind: "early" };
     const { index } = entries;
+    let hasDeleted = false;
     for (const { key, version, entry, deadline } of copies) {
       const exists = index.find(key);
       const order = exists ? comparePositions(index.version, version) : -1;
@@ -205,9 +206,14 @@ export class MoveSteps {
       if (entry !== null) {
         entries.put(exists, version, this.#part.reset(entry), key.length, deadline);
         this.onAdopt(position, key, version, entry);
-      } else if (exists) entries.delete();
+      } else if (exists) {
+        entries.delete();
+        hasDeleted = true;
+      }
       this.changedAt = position;
     }
+    // The history has no change of these values, so the range could later pass for one that never had any.
+    if (hasDeleted) this.#history.depart(this.#moves.openedRange(move) ?? move, true);
     return taken;
   }
 

@@ -327,6 +327,11 @@ export class Moves {
     return this.#incoming.of(number).length > 0;
   }
 
+  /** All keys of a move that this group has opened. A single copy names only its own. */
+  openedRange({ number }: Move): KeyRange | undefined {
+    return this.#incoming.of(number)[0]?.range;
+  }
+
   dropCopies({ number }: Move): void {
     this.#incoming.removeMove(number);
     this.#changed();

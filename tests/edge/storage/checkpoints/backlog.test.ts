@@ -5,6 +5,14 @@ import { Backlog } from "../../../../edge/storage/checkpoints/backlog.ts";
 import { headerBytes } from "../../../../services/machines/command.ts";
 import { encodeDelete, encodePut } from "../../../../services/machines/kv/command.ts";
 import { KvMachine } from "../../../../services/machines/kv/machine.ts";
+import {
+  encodeAdoptPage,
+  encodeConcurrentStep,
+  encodeStep,
+  opHandOver,
+  opOpen,
+  opOwn,
+} from "../../../../services/machines/kv/moves.ts";
 import { Reader } from "../../../../services/memory/bytes.ts";
 import { isExhaustive } from "../../../harness/exhaustive.ts";
 
@@ -53,4 +61,26 @@ test("a backlog has one entry for each range that has had keys and is not erased
   machine.history.shed(Infinity);
   expect(backlog.isEmpty).toBe(true);
   expect(machine.history.stored.changes.erased.write()!.length).toBeLessThan(200);
+});
+
+test("a range that arrived empty is erased if its move has copied an entry and then its deletion", () => {
+  const machine = new KvMachine();
+  const [arrival, departure] = [1, 2].map((number) => ({ ...tenants[0]!, number, attempt: 1 }));
+  const copies = [{ type: "", bytes: new Uint8Array(100) }, null].map((content, at) => ({
+    key: arrival!.from,
+    version: { major: 1 + at, group: 2, minor: 0 },
+    content,
+    deadline: null,
+  }));
+  [
+    encodeConcurrentStep(opOpen, arrival!, 0, 2),
+    encodeAdoptPage(arrival!, copies),
+    encodeStep(opOwn, arrival!),
+    encodeConcurrentStep(opHandOver, departure!, 0, 1),
+  ].forEach((command, at) =>
+    machine.apply({ major: 10 + at, group: 1, minor: 0 }, new Reader().reset(command, headerBytes), false)
+  );
+  const backlog = new Backlog(topologyWith("far"), 1, machine);
+  for (const range of machine.history.remains) backlog.add(range);
+  expect(finished(backlog.take()).pending).toMatchObject([tenants[0]!]);
 });
