@@ -1,17 +1,20 @@
 /** carillon place and locate. */
-import type { Home } from "../../../services/api.ts";
+import type { Home, Placed, Placement } from "../../../services/api.ts";
 import { quote } from "../../cluster/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
+import { alsoCovered, lacksSeparator, refuseWildcard } from "../prefixes.ts";
 import { warnOfHistory, withinMs } from "./cluster.ts";
 
 export function place(call: Call): Promise<number> {
   const [prefix, region] = call.operands as [string, string];
   const { output } = call;
   const options = { timeoutMs: withinMs, ...timeoutOf(call), keepHistory: call.on("keep-history") };
+  refuseWildcard(call, prefix);
   return withNode(call, async (carillon) => {
     const planned = await carillon.place(prefix, region, { ...options, dryRun: true });
+    if (planned.from.length > 0 && lacksSeparator(prefix)) await checkNeighbours(call, carillon, planned);
     if (planned.endsHistory) await warnOfHistory(call);
     const isDry = call.on("dry-run");
     const placed = isDry ? planned : await interruptible(
@@ -40,6 +43,18 @@ export function locate(call: Call): Promise<number> {
     }
     return exits.fine;
   });
+}
+
+/** Several homes show that other tenants begin with the prefix, unless the command repeats a move that has begun. */
+async function checkNeighbours(call: Call, carillon: Placement, { prefix, region }: Placed): Promise<void> {
+  const { homes, movingTo } = await carillon.locate(prefix, timeoutOf(call));
+  if (homes.length > 1 && movingTo !== region) {
+    call.fail(
+      `${alsoCovered(prefix)}. Its keys and logs are in ${homes.map(homeText).join(" and ")}. ` +
+        `Add the slash, or use "keys move" to move them all`,
+    );
+  }
+  await call.output.note(`warning: ${alsoCovered(prefix)}`);
 }
 
 function homeText({ region, group }: Home): string {

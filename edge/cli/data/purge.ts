@@ -1,9 +1,17 @@
 /** carillon kv purge: erases the deleted and replaced values of a range of keys. */
 import type { PurgingKv } from "../../../services/api.ts";
+import { refuseWildcard } from "../prefixes.ts";
 import type { Connected } from "./on_node.ts";
 import { rangeOf } from "./revert.ts";
 
 export async function purge({ call, kv, options: { timeoutMs }, output }: Connected): Promise<void> {
+  refuseWildcard(call, call.text("prefix"));
+  const [key] = call.operands;
+  if (key !== undefined && /[/*]$/.test(key)) {
+    await output.note(
+      `warning: this purges only the key ${JSON.stringify(key)}; for all keys of a prefix, use --prefix`,
+    );
+  }
   const result = await (kv as PurgingKv).purge(rangeOf(call), timeoutMs === undefined ? {} : { timeoutMs });
   await output.result(
     result,
@@ -12,6 +20,6 @@ export async function purge({ call, kv, options: { timeoutMs }, output }: Connec
       : result.position,
   );
   await output.note(
-    "The nodes erase them from their files within 30 minutes, and then report the event erased. Backups still have them",
+    "The nodes erase the old values from their files within 30 minutes, and then report the event erased. Backups still have them",
   );
 }
