@@ -1,4 +1,5 @@
 /** An authenticated caller. Making one compiles its grants, so it is cached for as long as its token is valid. */
+import type { CarillonError } from "../../core/errors.ts";
 import { toBase64Url } from "../../services/memory/text.ts";
 import {
   anonymousName,
@@ -8,7 +9,8 @@ import {
   rootName,
 } from "../security/credentials/record.ts";
 import { sha256 } from "../security/credentials/secret.ts";
-import type { ClaimValues } from "../security/credentials/subjects.ts";
+import { type ClaimValues, omissionHint } from "../security/credentials/subjects.ts";
+import { forbidden, type Need } from "./needs.ts";
 import { adminGrants, Rights } from "./rights.ts";
 
 export interface Caller {
@@ -59,6 +61,16 @@ export function atAdapter(caller: Caller): Caller {
     adapterCallers.set(caller, { ...caller, rights: new Rights(caller.rights.grants, true) });
   }
   return adapterCallers.get(caller)!;
+}
+
+/** The error for a missing right. It names a claim that has cost a JWT such a grant. */
+export function forbiddenTo({ name, credential, claims }: Caller, need: Need): CarillonError {
+  if (credential === null || claims === null) return forbidden(need, name);
+  const kind = ({ keys: "keys", log: "logs", catalog: "logs", group: "groups", cluster: "cluster" } as const)[
+    need.resource
+  ];
+  const { grants, issuer } = credential;
+  return forbidden(need, name, omissionHint(grants, kind, claims.subject, claims.values, issuer?.claims));
 }
 
 /** Infinity if it never expires. */

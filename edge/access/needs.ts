@@ -22,10 +22,10 @@ export type Need =
 
 export type LogRight = "read" | "append" | "consume" | "manage";
 
-/** It depends only on the request and the caller's name, so it reveals nothing that is stored. */
-export function forbidden(need: Need, credential: string): CarillonError {
+/** It depends only on the request and the caller's token, so it reveals nothing that is stored. */
+export function forbidden(need: Need, credential: string, cause = ""): CarillonError {
   const isInternal = need.resource === "keys" && need.from.startsWith("etcd/") && touchesInternal(need);
-  const hint = isInternal ? ". Grants on etcd's leases and compaction hold only on the etcd port" : "";
+  const hint = isInternal ? ". Grants on etcd's leases and compaction hold only on the etcd port" : cause;
   const right = need.right === "locate" ? "read" : need.right;
   return new CarillonError(
     "forbidden",

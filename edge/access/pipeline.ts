@@ -6,11 +6,11 @@ import type { ServiceLimits } from "../../services/limits.ts";
 import type { PhaseTimer } from "../../services/phases.ts";
 import type { Admission, Admitted } from "./admission.ts";
 import type { Authenticator } from "./authenticator.ts";
-import type { Caller } from "./caller.ts";
+import { type Caller, forbiddenTo } from "./caller.ts";
 import { withScopedKey } from "./idempotency.ts";
 import { type Intent, isWrite } from "./intents.ts";
 import type { KeySamples } from "./key_samples.ts";
-import { forbidden, type Need } from "./needs.ts";
+import type { Need } from "./needs.ts";
 import type { Policy } from "./policy.ts";
 import type { Quotas } from "./quotas.ts";
 import type { Backend, Service } from "./service.ts";
@@ -216,7 +216,7 @@ export class Pipeline {
     const caller = this.#caller;
     if (!this.#isAuthorized) this.#needs = needs;
     if (policy.allowsAll?.(caller) === true) return;
-    for (const need of needs) if (!policy.allows(caller, need)) throw forbidden(need, caller.name);
+    for (const need of needs) if (!policy.allows(caller, need)) throw forbiddenTo(caller, need);
   }
 
   #run<T>(args: readonly unknown[], run: Run<T>): T {

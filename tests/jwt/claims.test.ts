@@ -1,5 +1,6 @@
 /** Claims in the grants of an issuer, and the right `place`. No value of a claim widens a prefix. */
 import { expect, test } from "bun:test";
+import { forbiddenTo } from "../../edge/access/caller.ts";
 import { Rights } from "../../edge/access/rights.ts";
 import { grantsText } from "../../edge/security/credentials/grants.ts";
 import { literalWarnings } from "../../edge/security/credentials/subjects.ts";
@@ -51,6 +52,24 @@ test("a claim that could widen a prefix grants nothing", async () => {
   ) {
     expect(await granted(payload, claim)).toBe(own);
   }
+});
+
+test("a refusal names the claim that has cost the JWT its grant", async () => {
+  const verifier = await verifierOf({ keys, grants: templates, claims: { org: "org_id" } });
+  const key = { resource: "keys", right: "place", from: "t/42/", to: "t/420" } as const;
+  const cause = async (org_id: unknown, need: Parameters<typeof forbiddenTo>[1] = key) =>
+    forbiddenTo((await verifier.verify(await signer.sign({ org_id })))!, need).message.split(
+      ". This JWT ",
+    )[1];
+  expect(await cause(42)).toBe(
+    'does not get the grants on keys with {org}, because its claim "org_id" is missing, or is not a string of at most 255 characters',
+  );
+  expect(await cause("a/b")).toContain('has no "/"');
+  expect(await cause("a.b", { resource: "log", right: "read", name: "t/a.b/x" })).toContain(
+    "letters, digits",
+  );
+  expect(await cause("a.b")).toBeUndefined();
+  expect(await cause(42, { resource: "cluster", right: "admin" })).toBeUndefined();
 });
 
 test("a value is taken literally", async () => {

@@ -67,17 +67,46 @@ export function grantsOfSubject(
   return grants.flatMap((grant): Grant[] => {
     if (grant.kind === "cluster") return [grant];
     const field = grant.name === undefined ? "prefix" : "name";
-    const fits = grant.kind === "keys" ? /^[^/\p{Surrogate}]+$/u : /^[\w-]+$/;
     let isGranted = true;
     // One pass, so that a value that looks like a placeholder stays as it is.
     const text = grant[field]!.replace(placeholders, (placeholder, name: string) => {
       const value = name === "sub" ? subject : values?.get(name);
       if (value === undefined) return placeholder;
-      isGranted &&= value !== null && fits.test(value);
+      isGranted &&= fits(value, grant.kind);
       return value ?? "";
     });
     return !isGranted ? [] : [text === grant[field] ? grant : { ...grant, [field]: text }];
   });
+}
+
+/** Explains why a JWT lacks some of its issuer's grants of this kind. Empty if it has them all. */
+export function omissionHint(
+  grants: readonly Grant[],
+  kind: Grant["kind"],
+  subject: string,
+  values?: ClaimValues,
+  claims: ClaimNames = {},
+): string {
+  for (const grant of grants) {
+    if (grant.kind === "cluster" || grant.kind !== kind) continue;
+    for (const { 1: name } of (grant.name ?? grant.prefix).matchAll(placeholders)) {
+      const value = name === "sub" ? subject : values?.get(name!);
+      if (value === undefined || fits(value, kind)) continue;
+      const rule = value === null
+        ? `is missing, or is not a string of at most ${subjectLengthMax} characters`
+        : kind === "keys"
+        ? 'must be text that is not empty and has no "/"'
+        : 'must consist of letters, digits, "_" and "-"';
+      return `. This JWT does not get the grants on ${kind} with {${name}}, because its claim ${
+        shown(name === "sub" ? name : claims[name!])
+      } ${rule}`;
+    }
+  }
+  return "";
+}
+
+function fits(value: string | null, kind: Grant["kind"]): boolean {
+  return value !== null && (kind === "keys" ? /^[^/\p{Surrogate}]+$/u : /^[\w-]+$/).test(value);
 }
 
 function isKnown(name: string, claims: ClaimNames): boolean {
