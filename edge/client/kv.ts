@@ -73,6 +73,7 @@ import {
   withContent,
 } from "./items.ts";
 import { laneOf } from "./lanes.ts";
+import { explainMissingRoute } from "./missing_route.ts";
 import {
   type Body,
   callOf,
@@ -266,6 +267,8 @@ class RemoteKv implements PurgingKv {
       path: withQuery("/v1/purge", rangeQuery(keys)),
       lane: laneOf(keys.from),
       result: (result) => ({ position: textOf(result, "position"), groups: result["groups"] as string[] }),
+    }).catch((error: unknown) => {
+      throw explainMissingRoute(error, "purge these keys", "joining");
     });
   }
 

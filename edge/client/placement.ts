@@ -5,6 +5,7 @@ import { checkDuration } from "../../services/call/duration.ts";
 import { changeTimeoutMs } from "../admin/api.ts";
 import { checkedPlacement } from "../library/placement.ts";
 import { documentIn, documentsOf, textOf } from "./items.ts";
+import { explainMissingRoute } from "./missing_route.ts";
 import type { Transport } from "./transport.ts";
 
 /** The longest time that a node waits in one request. */
@@ -36,7 +37,9 @@ async function place(
       textOf(document, "group");
       documentsOf(document, "from");
       return document as unknown as Placed;
-    } catch (error) {
+    } catch (thrown) {
+      const what = `place ${JSON.stringify(prefix)} in ${JSON.stringify(region)}`;
+      const error = explainMissingRoute(thrown, what, "joining");
       if (!(error instanceof CarillonError)) throw error;
       if (error.outcome === "none") {
         if (!mayHaveBegun) throw error;
@@ -57,7 +60,12 @@ async function locate(
   { signal, timeoutMs, local }: LocateOptions,
 ): Promise<Located> {
   const path = `/v1/placement?${new URLSearchParams({ prefix, ...local && { local: "1" } })}`;
-  const document = documentIn(await transport.callNow({ method: "GET", path, signal, timeoutMs }));
+  const response = await transport.callNow({ method: "GET", path, signal, timeoutMs }).catch(
+    (error: unknown) => {
+      throw explainMissingRoute(error, `locate ${JSON.stringify(prefix)}`, "joining");
+    },
+  );
+  const document = documentIn(response);
   documentsOf(document, "homes");
   return document as unknown as Located;
 }

@@ -1,5 +1,4 @@
 /** A revert over HTTP: one request for each step, so that no request outlasts its timeout. */
-import { CarillonError } from "../../core/errors.ts";
 import type { Kv, Reverted, RevertedKey } from "../../services/api.ts";
 import { carrying, Effects } from "../../services/call/effects.ts";
 import { momentText } from "../../services/call/moment.ts";
@@ -10,6 +9,7 @@ import { binaryBytes } from "../../services/memory/bytes.ts";
 import { inSteps, parseReverted } from "../../services/revert/steps.ts";
 import { type Document, documentsOf, keyIn, maybeNumber, numberOf, textOf } from "./items.ts";
 import { laneOf } from "./lanes.ts";
+import { explainMissingRoute } from "./missing_route.ts";
 import { callOf, withQuery } from "./request.ts";
 import type { Transport } from "./transport.ts";
 
@@ -32,9 +32,7 @@ export async function remoteRevert(
         request: () => ({ method: "POST", path, onlyReads: Boolean(dryRun) }),
         fromResult: revertedOf,
       })).catch((error: unknown) => {
-        if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-        const why = "the node runs an earlier release; upgrade all nodes";
-        throw new CarillonError("bad-request", `Cannot revert these keys: ${why}`, { cause: error });
+        throw explainMissingRoute(error, "revert these keys", "bad-request");
       });
   });
 }

@@ -1,0 +1,33 @@
+/** A client at a node that lacks the routes of later releases. */
+import { expect, test } from "bun:test";
+import { open } from "../../mod.ts";
+import { failure } from "../harness/failure.ts";
+import { startServer } from "../harness/server.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+onVirtualTime();
+
+test("place, locate and purge tell that the node needs an upgrade", async () => {
+  await using server = await startServer((request) => {
+    const { pathname } = new URL(request.url);
+    if (pathname === "/readyz") return Response.json({ ready: true });
+    const detail = `Cannot serve "${pathname}": there is no such path`;
+    return Response.json({ status: 404, code: "not-found", detail, outcome: "none", retryable: false }, {
+      status: 404,
+      headers: { "content-type": "application/problem+json" },
+    });
+  });
+  await using carillon = await open(server.url);
+  const calls = {
+    'place "t/" in "sin"': () => carillon.place("t/", "sin"),
+    'locate "t/"': () => carillon.locate("t/"),
+    "purge these keys": () => carillon.kv.purge({ prefix: "t/" }),
+  };
+  for (const [what, call] of Object.entries(calls)) {
+    expect(await failure(call())).toMatchObject({
+      code: "joining",
+      outcome: "none",
+      message: `Cannot ${what}: the node runs an earlier release; upgrade all nodes`,
+    });
+  }
+});
