@@ -264,7 +264,9 @@ test("the cluster that made the backup keeps a later move", async () => {
   expect((await must(cluster, "backup restore own --existing replace"))[0]).toContain(
     "so it keeps its layout",
   );
-  // Now nothing shows that it is older than the backup.
+  // The history of the moved key shows that the cluster is older than the backup, until it is erased.
+  expect((await run(cluster, "backup restore own")).stderr).not.toContain("--layout");
+  await cluster.node(1).kv.purge({ prefix: "tenant/42/" });
   expect((await run(cluster, "backup restore own")).stderr).toContain("--layout restore --dry-run");
 });
 
