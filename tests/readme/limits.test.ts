@@ -75,7 +75,9 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Items per CBOR page": () => [constant("edge/", "cborPageItems")],
   "Bytes per scan page": () => [services.pageBytesMax],
   "Bytes per log page": () => [services.pageBytesMax, services.pageBytes],
-  "Atomic range deletion": () => [constant("services/", "erasedPerCommand")],
+  "Atomic range deletion": () =>
+    ["erasedPerCommand", "erasedRangesMax"].map((name) => constant("services/", name)),
+  "Placed ranges within one range of a transaction": () => [constant("services/txn/ranges", "partsMax")],
   "Idempotency key": () => [constant("services/", "idempotencyKeyMax")],
 
   "Checks and operations":
@@ -148,10 +150,18 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
 
   "Cluster, node or group name": () => [1 + find("core/", /const nameRule = .*\{0,(\d+)\}/)],
   "Node or group id": () => [find("core/", /id < 1 \|\| id > ([\d_]+)/)],
+  "Key ranges in a cluster": () => [
+    constant("edge/cluster/document_size", "rangesMax"),
+    constant("edge/cluster/document_size", "boundsSizeMax") / 1e6,
+    // Each such prefix is in four bounds of 44 characters.
+    Math.floor(constant("edge/cluster/document_size", "boundsSizeMax") / (4 * 44) / 1e4) * 1e4,
+  ],
+  "The configuration without its key ranges": () => [],
   "Acceptors": () => [constant("edge/", "metaAcceptorsMax")],
   "Unfinished key moves": () => [constant("edge/", "openMovesMax"), constant("edge/", "movesPerJob")],
   "Unfinished jobs, such as calls of `place`":
     () => [constant("edge/", "moveJobsMax"), constant("edge/cluster/", "queuedMax")],
+  "Size of a move": () => [constant("services/call/room", "journalBytes")],
   "Unfinished log moves": () => [constant("edge/", "logMovesMax"), constant("services/", "logsPerBatch")],
   "Slow requests in the log": () =>
     ["slowBurst", "slowIntervalMs", "slowRequestsMax"].map((name) => constant("edge/", name)),
@@ -260,7 +270,8 @@ const rows = [
   .filter(([, name]) => name !== "Limit" && name !== "---")
   .map(([, name, value]) => ({
     value: value!,
-    name: Object.keys(expected).find((start) => new RegExp(`^${start}(?![a-z])`).test(name!)) ?? name!,
+    name: Object.keys(expected).filter((start) => new RegExp(`^${start}(?![a-z])`).test(name!))
+      .sort((a, b) => b.length - a.length)[0] ?? name!,
   }));
 
 test("the page has one row for each limit", () => {
