@@ -9,6 +9,9 @@ import { groupsNeeded, keysCommand, rangeText } from "./keys.ts";
 import { cancelCommand, logsText, waitsForKeys } from "./log_moves.ts";
 import { sourcesLeft } from "./move_jobs.ts";
 
+/** More cleanups than this share one sentence. */
+const cleanupsNamedMax = 3;
+
 export function moveStatuses(document: ClusterDocument, view: NodeView): MoveStatus[] {
   return movesOf(document).map((move) => {
     const { number, from, to } = move;
@@ -23,6 +26,8 @@ export function moveStatuses(document: ClusterDocument, view: NodeView): MoveSta
 
 export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
   const active = movesOf(document).filter(isActive);
+  // A job whose own moves are being cleaned up does not wait for others.
+  const working = new Set(movesOf(document).map(({ job }) => job));
   return (document.moveJobs ?? []).map((job) => {
     const { id, from, to, next, started, logs } = job;
     const moving = active.filter((move) => move.job === id);
@@ -42,7 +47,7 @@ export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
     const description = moved === ranges
       ? `${logsText({ prefix: logs ?? from })} are following their keys to group ${target}`
       : `${keys} ${
-        moving.length > 0 ? "are moving" : "wait for other moves, and will then move"
+        working.has(id) ? "are moving" : "wait for other moves, and will then move"
       } to group ${target}: ` +
         `${moved} of ${ranges} ${ranges === 1 ? "range has" : "ranges have"} moved`;
     return {
@@ -74,7 +79,15 @@ export function pendingMoves(
     jobs.filter(({ ranges }) => ranges > 1).map(({ number }) => number),
   );
   const others = moves.filter(({ job, blockedBy }) => !large.has(job) || blockedBy.length > 0);
-  return [...jobs, ...[...others, ...logMoves].filter(isPending)].map(({ description }) => description);
+  const pending = others.filter(isPending);
+  const cleanups = pending.filter(({ state }) => state === "moved").length;
+  const named = cleanups > cleanupsNamedMax
+    ? [
+      ...pending.filter(({ state }) => state !== "moved"),
+      { description: `${cleanups} ranges have moved; the old copies are being deleted` },
+    ]
+    : pending;
+  return [...jobs, ...named, ...logMoves.filter(isPending)].map(({ description }) => description);
 }
 
 export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogMoveStatus[] {

@@ -17,7 +17,7 @@ import {
   settleLogs,
   startJob,
 } from "../../../edge/cluster/move_jobs.ts";
-import { jobStatuses } from "../../../edge/cluster/move_status.ts";
+import { jobStatuses, pendingMoves } from "../../../edge/cluster/move_status.ts";
 import { planPlacement } from "../../../edge/cluster/prefix_homes.ts";
 import { prefixRange } from "../../../edge/cluster/prefixes.ts";
 import { removeRegion } from "../../../edge/cluster/regions/changes.ts";
@@ -77,6 +77,23 @@ test("a region with 300 tenants is emptied a few ranges at a time, and its logs 
   expect(document.groups[1]!.keys).toEqual([]);
   expect(waitsForKeys(document, document.logMoves![0]!)).toBe(false);
   expect(after(document, endBatch(document.logMoves![0]!, false)).moveJobs).toEqual([]);
+});
+
+test("between its batches a job blames no other move, and many cleanups share a sentence", () => {
+  const started = after(withTenants(40), startJob(request("t/", "sin")));
+  const batch = movesOf(started);
+  const switched = after(
+    started,
+    ...batch.flatMap((move) => [advanceMove(move, "committed"), switchKeys(move)]),
+  );
+  expect(movesOf(switched).filter(isActive)).toEqual([]);
+  expect(jobStatuses(switched)[0]!.description).toContain(`are moving to group sin: ${batch.length} of`);
+  const status = { source: "iad", target: "sin", state: "moved", cancellable: false, blockedBy: [] } as const;
+  const moves = batch.map(({ number, from, to }) => ({ ...status, number, from, to, description: from }));
+  expect(pendingMoves({ moves })).toEqual([
+    `${batch.length} ranges have moved; the old copies are being deleted`,
+  ]);
+  expect(pendingMoves({ moves: moves.slice(0, 2) })).toEqual([batch[0]!.from, batch[1]!.from]);
 });
 
 test(
