@@ -65,6 +65,10 @@ const wholes: Readonly<
     usual: { prefix: "user/none/" },
     others: ["key", "key64", "prefix", "prefix64", "start", "start64", "end", "end64", "everything"],
   },
+  purgeEntries: {
+    usual: { prefix: "user/none/" },
+    others: ["key", "key64", "prefix", "prefix64", "start", "start64", "end", "end64", "everything"],
+  },
   deleteEntries: {
     usual: { key64: btoa("user/ada") },
     others: ["key64", "prefix", "prefix64", "start", "start64", "end", "end64", "everything"],
