@@ -98,7 +98,7 @@ export function omissionHint(
         ? 'must be text that is not empty and has no "/"'
         : 'must consist of letters, digits, "_" and "-"';
       return `. This JWT does not get the grants on ${kind} with {${name}}, because its claim ${
-        shown(name === "sub" ? name : claims[name!])
+        shown(claims[name!] ?? name!)
       } ${rule}`;
     }
   }
