@@ -185,6 +185,21 @@ test("without its region, data is named before it is written elsewhere, and --la
   expect((await target.node(1).log("audit").info()).next).toBe(1);
 });
 
+test("a restore counts the changes that it does not list", async () => {
+  const prefixes = Array.from({ length: 102 }, (_, at) => `t/${at}/`);
+  const two = { fra: 1, sin: 1 };
+  {
+    await using source = await start(two, { regions: [{ name: "fra" }, { name: "sin", prefixes }] });
+    await source.at(1).kv.put("t/1/name", "Ada");
+    await must(source, "backup save many");
+  }
+  await using target = await start(two, { regions: [{ name: "fra" }, { name: "sin" }] });
+  const lines = (await must(target, "backup restore many")).filter((line) => line.startsWith("layout: "));
+  expect(lines).toHaveLength(101);
+  // Besides the prefixes, `sin/` moves, since that region did not have it.
+  expect(lines.at(-1)).toBe("layout: made 3 more changes");
+});
+
 test("a pipe restores the layout too", async () => {
   await using target = await start(three, regions);
   expect((await run(target, "backup restore -", readFileSync(join(directory, "all")))).code).toBe(0);

@@ -123,6 +123,9 @@ export async function restoreLayout(
     });
     plan = await planned(({ text }) => !tried.has(text));
   }
+  if (!isDry && changes.length > notesMax) {
+    await call.output.note(`layout: made ${changes.length - notesMax} more changes`);
+  }
 
   const result = { ...plan, changes, differences: [...failures, ...plan.differences] };
   if (mode === "exact") refuseDifferences(result, changes.length > 0);
