@@ -131,6 +131,9 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
     ["bun", "deno"].map((name) =>
       constant("edge/runtime", `${name}StreamsMax`) - constant("edge/", "requestsPerConnection")
     ),
+  "Streams of a page": () => [constant("edge/client/connections.ts", "connectionsMax") - 1],
+  "Changes that a mirror buffers": () =>
+    ["changesMax", "bytesMax"].map((name) => constant("edge/mirror/follower.ts", name)),
   "Renewals beyond": () => [
     admission.renewalsMax,
     ...["renewalsBytesMax", "renewalBytesMax"].map((name) => constant("edge/access", name)),
