@@ -24,15 +24,18 @@ beforeAll(async () => {
   await services.log("audit").append("one");
   const consumer = services.log("audit").consumer("mailer");
   await consumer.settle({ done: [(await consumer.take()).jobs[0]!.id] });
-  const sent = await services.multicast(["main"], "one");
-  await services.multicast(["main"], "two");
-  real["after"] = real["at"] = real["carillon-position"] = sent.position;
   real["cursor"] = (await (await request("/v1/kv?limit=1")).json()).cursor;
   const firstEvent = async () => (await (await request("/v1/events")).json()).events[0];
   real["event"] = (await until("the node has reported an event", firstEvent)).id;
 });
-// One of the operations deletes it.
-beforeEach(() => cluster.nodes[0]!.services.kv.put("user/ada", "hello"));
+// One of the operations deletes this entry, and another purges the history up to its own position.
+beforeEach(async () => {
+  const { services } = cluster.nodes[0]!;
+  await services.kv.put("user/ada", "hello");
+  const sent = await services.multicast(["main"], "one");
+  await services.multicast(["main"], "two");
+  real["after"] = real["at"] = real["carillon-position"] = sent.position;
+});
 afterAll(() => cluster[Symbol.asyncDispose]());
 
 /** "fine", or the status and the parameter or header that the error is about. */

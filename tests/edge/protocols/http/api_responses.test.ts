@@ -84,8 +84,10 @@ test("keys", async () => {
   await askAll(node, called("watchEntries"), { query: { key64: "***" } });
   await askAll(node, called("putEntries"), { headers: { "content-type": "text/plain" } });
   await askAll(node, called("watchEntries"), { query: { key: "k".repeat(2_177) } });
-  await askAll(node, called("countEntries", "revertEntries"), { query: { prefix64: "***" } });
-  await askAll(node, called("countEntries", "revertEntries"), { query: { prefix: "k".repeat(2_177) } });
+  await askAll(node, called("countEntries", "revertEntries", "purgeEntries"), { query: { prefix64: "***" } });
+  await askAll(node, called("countEntries", "revertEntries", "purgeEntries"), {
+    query: { prefix: "k".repeat(2_177) },
+  });
   await askAll(node, called("scanEntries", "revertEntries"), { query: { cursor: "made-up" } });
   await ways({}, { path: { key: "user/eve" }, query: { key64: btoa("user/eve") } });
   await ask(node, called("putBinaryEntry")[0]!);
