@@ -47,10 +47,12 @@ async function scene(context: Partial<AppContext> = {}): Promise<Scene> {
   return Object.assign(cluster, { node, jobs: jobs.map(({ id }) => id) });
 }
 
-/** All replicated data, with the description of the cluster. */
+/** All replicated data, with the description of the cluster, and the start of each history, which a purge advances. */
 async function stateOf(services: Services): Promise<unknown> {
   const { entries } = await services.cluster!.scan();
-  return [services.digest(), entries.map(({ key, version }) => [key, version])];
+  const allKeys = { from: "", to: null };
+  const retained = [...services.histories().values()].map((history) => history.retainedAfter(allKeys));
+  return [services.digest(), retained, entries.map(({ key, version }) => [key, version])];
 }
 
 /**
