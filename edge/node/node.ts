@@ -6,8 +6,6 @@ import { checkDuration } from "../../services/call/duration.ts";
 import type { Services } from "../../services/services.ts";
 import { Access, type AccessOptions } from "../access/access.ts";
 import { Admission, limitsWithin } from "../access/admission.ts";
-import { SavedKeys } from "../access/jwt/saved_keys.ts";
-import { JwtVerifier } from "../access/jwt/verifier.ts";
 import { KeySamples } from "../access/key_samples.ts";
 import { adminGrants } from "../access/rights.ts";
 import { Tokens } from "../access/tokens.ts";
@@ -19,7 +17,6 @@ import { localPlacement } from "../admin/placement.ts";
 import { inProcessAdmin } from "../client/admin.ts";
 import type { ClusterDocument } from "../cluster/document.ts";
 import { formatAddress, isLoopback } from "../config/read.ts";
-import { checkedTokens, checkRootToken, rootTokens } from "../config/tokens.ts";
 import type { Happening } from "../health/event.ts";
 import { Events } from "../health/events.ts";
 import { clusterMs, type NodeHealth } from "../health/health.ts";
@@ -32,9 +29,7 @@ import { keyText } from "../network/link/keys/key.ts";
 import { type App, createApp } from "../protocols/http/app.ts";
 import type { HttpOptions } from "../protocols/http/context.ts";
 import { type HttpServer, type Runtime, wallMicros } from "../runtime.ts";
-import { AuditTrail } from "../security/credentials/audit.ts";
 import { rootName, type TokenCredential } from "../security/credentials/record.ts";
-import { CredentialStore } from "../security/credentials/store.ts";
 import { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import { sleep } from "../util/timer.ts";
 import { version } from "../version.ts";
@@ -54,6 +49,7 @@ import type { Components } from "./open.ts";
 import type { LocalCarillon, NodeOptions, PublicKeys } from "./options.ts";
 import { Poller } from "./poller.ts";
 import type { ResolvedOptions } from "./resolve.ts";
+import { NodeSecurity } from "./security.ts";
 import type { ServedCertificate } from "./served_certificate.ts";
 import { servicesOf } from "./services.ts";
 import type { RunningNode } from "./start_node.ts";
@@ -90,11 +86,7 @@ export class LocalNode implements LocalCarillon, Placement {
   readonly #memory: NodeMemory;
   readonly #history: HistoryKeeper;
   readonly #samples = new KeySamples(() => this.#clock.mono());
-  readonly #tokens: Tokens;
-  readonly #credentials: CredentialStore;
-  readonly #audit: AuditTrail;
-  readonly #savedKeys: SavedKeys;
-  readonly #verifier: JwtVerifier;
+  readonly #security: NodeSecurity;
   readonly #events: Events;
   readonly #poller: Poller;
   readonly #agent: ClusterAgent;
@@ -113,8 +105,6 @@ export class LocalNode implements LocalCarillon, Placement {
   /** The app behind the HTTP port. Its metrics count the requests. */
   #listener: App | null = null;
   #admin: Admin | null = null;
-  /** An access token that this node currently accepts. */
-  #ownToken: string | undefined;
   #wasReady = false;
   #draining = false;
   #failed: Error | null = null;
@@ -122,8 +112,7 @@ export class LocalNode implements LocalCarillon, Placement {
 
   constructor(options: NodeOptions, resolved: Parts, node: RunningNode) {
     this.#options = options;
-    this.#tokens = new Tokens(typeof options.token === "string" ? [options.token] : options.token);
-    this.#ownToken = [options.token ?? []].flat()[0];
+    const tokens = new Tokens(typeof options.token === "string" ? [options.token] : options.token);
     this.#resolved = resolved;
     this.#node = node;
     const { runtime, budget } = resolved;
@@ -143,33 +132,24 @@ export class LocalNode implements LocalCarillon, Placement {
       log,
       resolved.serviceLimits,
       this.#memory,
-      { admission: this.#admission, tokens: this.#tokens },
+      { admission: this.#admission, tokens },
     );
-    const kv = auditedKv(this.#services.kv, () => this.#audit, { name: rootName });
+    const kv = auditedKv(this.#services.kv, () => this.#security.audit, { name: rootName });
     this.#session = new TrackedSession({ ...this.#services, kv }, runtime, "node");
-    this.#credentials = new CredentialStore(runtime.clock, {
+    this.#security = new NodeSecurity({
+      runtime,
+      options,
+      tokens,
+      ca: resolved.ca,
+      disk: node.checkpointing.disk,
       kv: this.#services.cluster,
       isReplayed: () =>
         this.#agent.isFilled &&
         node.wholeView().subscriptions.some(({ groups, lag }) => groups.includes(metaId) && lag === 0),
-      log: (message) => options.onNotice?.(message),
-    });
-    this.#credentials.configure(checkedTokens(options.credentials ?? []));
-    this.#savedKeys = new SavedKeys(node.checkpointing.disk, runtime.crc32, log);
-    this.#verifier = new JwtVerifier({
-      runtime,
-      ca: resolved.ca,
-      saved: this.#savedKeys,
-      nowMs: this.#nowMs,
-      log: (message) => options.onNotice?.(message),
-    });
-    this.#credentials.onChange(() => this.#verifier.follow(this.#credentials.issuers));
-    this.#audit = new AuditTrail({
-      platform: runtime,
-      kv: this.#services.cluster,
       nodeName: this.#names.node(resolved.self),
       nowMs: this.#nowMs,
-      onRecord: ({ id: _id, at: _at, node: _node, ...record }) => this.tell({ kind: "audit", ...record }),
+      log,
+      tell: (event) => this.tell(event),
     });
     this.#history = new HistoryKeeper({
       topology: resolved.topology,
@@ -285,18 +265,14 @@ export class LocalNode implements LocalCarillon, Placement {
   get admin(): Admin {
     if (this.#admin !== null) return this.#admin;
     const root = { name: rootName, grants: adminGrants };
-    const access = {
-      tokens: this.#tokens,
-      credentials: this.#credentials,
-      audit: this.#audit,
-      supports: this.#services.supports,
-    };
+    const { tokens, credentials, audit } = this.#security;
+    const access = { tokens, credentials, audit, supports: this.#services.supports };
     return this.#admin = embeddedAdmin(
-      audited(localAdmin({ ...this.#parts(), ...access, events: this.#events }, root), this.#audit, root),
+      audited(localAdmin({ ...this.#parts(), ...access, events: this.#events }, root), audit, root),
       inProcessAdmin(
         this.#resolved.runtime,
         (request) => (this.#listener ?? this).fetch(request),
-        () => this.#ownToken,
+        () => this.#security.ownToken,
       ),
       () => this.#closing !== null,
       this.#nowMs,
@@ -309,7 +285,9 @@ export class LocalNode implements LocalCarillon, Placement {
 
   get #placement(): Placement {
     const root = { name: rootName, grants: adminGrants };
-    return checkedPlacement(localPlacement({ cluster: this.#agent.control, audit: this.#audit }, root));
+    return checkedPlacement(
+      localPlacement({ cluster: this.#agent.control, audit: this.#security.audit }, root),
+    );
   }
 
   get url(): string | null {
@@ -336,14 +314,14 @@ export class LocalNode implements LocalCarillon, Placement {
   /** Restores every replica from its newest checkpoint, and resumes it with the commands ordered since. */
   async begin(): Promise<void> {
     this.#memory.guard.start();
-    await this.#savedKeys.load();
+    await this.#security.load();
     this.#history.retain();
     await this.#checkpoints.restore();
     this.#memory.indexes.start();
     this.#services.start();
     this.#checkpoints.start();
     this.#agent.start();
-    if (!this.#tokens.none) this.#credentials.follow();
+    this.#security.start();
   }
 
   /** Resolves when this node has received the full cluster configuration, and that lists its key. */
@@ -355,7 +333,7 @@ export class LocalNode implements LocalCarillon, Placement {
     const newApp = (more: Pick<HttpOptions, "hosts">): App =>
       this.#listener = this.#newApp(this.#access, more);
     this.#server = await openHttpPort(this.#options, this.#resolved, newApp);
-    const ownToken = (): string | null => this.#ownToken ?? null;
+    const ownToken = (): string | null => this.#security.ownToken ?? null;
     this.#etcd = await openEtcdPort(this.#options, this.#resolved, () => this.#access, ownToken);
     const servers = [this.#server, this.#etcd].filter((server) => server !== null);
     const certificate = servers.length === 0 ? null : this.#resolved.certificate;
@@ -418,14 +396,7 @@ export class LocalNode implements LocalCarillon, Placement {
   }
 
   changeTokens(given: readonly string[], credentials?: readonly TokenCredential[]): void {
-    const tokens = rootTokens(given, "changeTokens");
-    const configured = checkedTokens(credentials ?? this.#credentials.configured);
-    checkRootToken(tokens, configured);
-    this.#ownToken = tokens[0];
-    const [root, others] = [this.#tokens.change(tokens), this.#credentials.configure(configured)];
-    const [added, gone] = [root.added + others.added, root.gone + others.gone];
-    if (tokens.length > 0) this.#credentials.follow();
-    if (added + gone > 0) this.tell({ kind: "tokens-changed", added, gone });
+    this.#security.changeTokens(given, credentials);
   }
 
   tell(event: Happening): void {
@@ -468,7 +439,7 @@ export class LocalNode implements LocalCarillon, Placement {
     this.#draining = true;
     this.#etcd?.drain();
     this.#resolved.certificate?.stop();
-    this.#audit.close();
+    this.#security.audit.close();
     const backupsClosed = this.#resolved.backups?.close();
     this.#poller.pollNow();
     // Releasing locks and leases needs a node that still works. After a crash they expire.
@@ -482,8 +453,7 @@ export class LocalNode implements LocalCarillon, Placement {
     this.#events.close();
     await backupsClosed;
     await this.#agent.close();
-    this.#credentials.close();
-    await this.#verifier.close();
+    await this.#security.close();
     await this.#services.close();
     await Promise.all([
       this.#server?.close(responsesWithinMs),
@@ -515,7 +485,8 @@ export class LocalNode implements LocalCarillon, Placement {
       isRemoved: this.#node.isRemoved,
       lost: lostReplicas(this.#node, this.#services),
       withheld: withheldReplicas(this.#node, this.#services),
-      lacksCredentials: !this.#tokens.none && this.#node.standing === "wiped" && !this.#agent.isFilled,
+      lacksCredentials: !this.#security.tokens.none && this.#node.standing === "wiped" &&
+        !this.#agent.isFilled,
       wasReady: this.#wasReady,
     });
     this.#wasReady ||= status.notReady.length === 0;
@@ -580,18 +551,18 @@ export class LocalNode implements LocalCarillon, Placement {
         certificate: this.#resolved.certificate,
         backups: () => this.#resolved.backups?.status() ?? null,
         space: () => this.#history.space,
-        issuers: () => this.#verifier.status(),
+        issuers: () => this.#security.verifier.status(),
         listener: () =>
           this.#server && {
             loopback: isLoopback(this.#server.host),
             tls: this.#resolved.certificate !== null,
-            token: !this.#tokens.none,
+            token: !this.#security.tokens.none,
           },
       }),
-      tokens: this.#tokens,
-      credentials: this.#credentials,
-      verifier: this.#verifier,
-      audit: this.#audit,
+      tokens: this.#security.tokens,
+      credentials: this.#security.credentials,
+      verifier: this.#security.verifier,
+      audit: this.#security.audit,
       checkBackups: () => this.#resolved.backups?.check(),
       sendToNode: (node, path, outgoing) => this.#node.requests.send(node, path, outgoing),
       draining: () => this.#draining,
