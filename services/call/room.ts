@@ -67,10 +67,15 @@ export class Room {
       else others = plus(others, one);
     }
     const [needed, reserved] = [bytesOf(need, free), bytesOf(others, free)];
-    for (const  of of["index", "memory", "disk"] as const) {
-      const freeBytes = free[of] ?? Infinity;
-      if (needed[of] + reserved[of] < freeBytes) continue;
-      return { of, neededBytes: needed[of], freeBytes: Math.max(0, freeBytes), reservedBytes: reserved[of] };
+    for (const resource of ["index", "memory", "disk"] as const) {
+      const freeBytes = free[resource] ?? Infinity;
+      if (needed[resource] + reserved[resource] < freeBytes) continue;
+      return {
+        of: resource,
+        neededBytes: needed[resource],
+        freeBytes: Math.max(0, freeBytes),
+        reservedBytes: reserved[resource],
+      };
     }
     this.#reserved.set(move, { ...need, until: now + reservationMs, isOver });
     return null;

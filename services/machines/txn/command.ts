@@ -294,7 +294,10 @@ export function readTxn(reader: Reader, position?: Position): readonly Operation
   const operations: Operation[] = [];
   for (let i = 0; i < count && reader.ok; i++) {
     const code = reader.u8();
-    const operation = read(reader, code === boundedAddCode || code === putKeepingTtl ? "put" : kinds[code - 1]);
+    const operation = read(
+      reader,
+      code === boundedAddCode || code === putKeepingTtl ? "put" : kinds[code - 1],
+    );
     if (operation === null) return null;
     const whole = kinds.indexOf(operation.kind) === code - 1
       ? operation

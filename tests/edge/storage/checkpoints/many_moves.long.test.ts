@@ -27,7 +27,7 @@ test(
     });
     const node = cluster.node("eu1");
     await node.kv.put("tenant/5-stays/a", "first");
-  const { version } = (await node.kv.get("tenant/5-stays/a"))!;
+    const { version } = (await node.kv.get("tenant/5-stays/a"))!;
     const sizes: number[] = [];
     for (let number = 0; number < moves; number++) {
       const prefix = `tenant/${number}/`;
