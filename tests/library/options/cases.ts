@@ -116,6 +116,15 @@ const own: Record<string, Case> = {
     await s.kv.delete(s.key);
     expect([(await s.call({ dryRun: true })).recreated, await s.kv.get(s.key)]).toEqual([1, null]);
   },
+  async "kv.revert everything"(s) {
+    const rest = await shared.everything!(s);
+    return async () => {
+      // It cannot go back beyond the purges of other cases, the last of which runs now.
+      await s.cluster.sleep(8 * farMs);
+      s.version = (await s.kv.add(s.prefix, "")).version;
+      await rest!();
+    };
+  },
   async "kv.revert paged"(s) {
     await overfill(s);
     expect(await s.call({ paged: true, dryRun: true })).toMatchObject({
@@ -275,7 +284,12 @@ function onlyOnce(condition: (scene: Scene) => object): Case {
 
 function covers(keys: number, rangeOf: (scene: Scene) => object): Case {
   return async (s) => {
-    if (s.operation.method === "revert") await s.kv.deleteRange({ prefix: s.prefix });
+    if (["revert", "purge"].includes(s.operation.method)) await s.kv.deleteRange({ prefix: s.prefix });
+    if (s.operation.method === "purge") {
+      await s.call({}, rangeOf(s));
+      const reads = [..."123"].map((n) => s.kv.get(s.prefix + n, { at: s.version }).catch((error) => error));
+      return expect((await Promise.all(reads)).filter(({ code }) => code === "compacted")).toHaveLength(keys);
+    }
     if (s.operation.method !== "watch") {
       const { entries, count, recreated, deleted } = await s.call({}, rangeOf(s));
       return expect(entries?.length ?? count ?? recreated ?? deleted).toBe(keys);

@@ -13,9 +13,11 @@ import { grants, root } from "./callers.ts";
 /** The right that a route needs, by the first pattern that matches. It is independent of the product's own tables. */
 const table: readonly (readonly [RegExp, string])[] = [
   [/^GET \/v1\/whoami$/, ""],
-  [/^GET \/v1\/(kv|count|watch)/, "keys read"],
+  [/^GET \/v1\/(kv|count|watch|placement)/, "keys read"],
   [/^POST \/v1\/snapshot$/, "keys read"],
   [/^\w+ \/v1\/(kv|add|increment|renew|revert|txn|batch)/, "keys write"],
+  [/^POST \/v1\/purge$/, "keys purge"],
+  [/^PUT \/v1\/placement$/, "keys place"],
   [/^GET \/v1\/logs/, "logs read"],
   [/^POST \/v1\/(append|logs\/\{log\}\/records)$/, "logs append"],
   [/\/consumers\//, "logs consume"],
@@ -36,6 +38,7 @@ function suffices(held: string, route: Described): boolean {
   const needed = neededBy(route);
   return needed === "" || held === needed || held === "cluster admin" ||
     held === "keys write" && needed === "keys read" || held === "logs consume" && needed === "logs read" ||
+    held.startsWith("keys ") && route.operation.id === "locate" ||
     held === "logs manage" && route.method === "GET" && route.path === "/v1/logs";
 }
 
@@ -121,7 +124,7 @@ const onData = routes.filter((route) =>
 );
 const named = (keys: readonly string[], logs: readonly string[], groups: readonly string[]): string =>
   tokenWith(
-    ...keys.map((key) => `keys ${key}=write`),
+    ...keys.map((key) => `keys ${key}=write,purge${key.endsWith("*") ? ",place" : ""}`),
     ...logs.map((log) => `logs ${log}=append,consume,manage`),
     ...groups.map((group) => `groups ${group}=send,listen`),
   );
@@ -138,6 +141,10 @@ test("rights on neighbouring names allow nothing", async () => {
     "jobs/",
     "jobs/0*",
     "hits/ada *",
+    "user/none/",
+    "tenant/42/",
+    "tenant/42/a*",
+    "tenant/420*",
   ];
   await expectRefused(
     onData,
@@ -146,5 +153,8 @@ test("rights on neighbouring names allow nothing", async () => {
 });
 
 test("rights on the requests' own names allow all of them", async () => {
-  await expectAllowed(onData, named(["user/*", "jobs/*", "hits/ada"], ["aud*", "old"], ["main"]));
+  await expectAllowed(
+    onData,
+    named(["user/*", "jobs/*", "hits/ada", "tenant/42/*"], ["aud*", "old"], ["main"]),
+  );
 });
