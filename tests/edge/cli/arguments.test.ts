@@ -248,11 +248,11 @@ describe("a line becomes a command", () => {
       "carillon status --help",
     ]);
     expect(refused("kv got a")).toEqual([
-      'Cannot run "carillon kv got": "kv" has get, put, insert, update, cas, add, increment, renew, del, revert, ls, count, import, watch; did you mean "get"?',
+      'Cannot run "carillon kv got": "kv" has get, put, insert, update, cas, add, increment, renew, del, revert, purge, ls, count, import, watch; did you mean "get"?',
       "carillon kv get --help",
     ]);
     expect(refused("kv")).toEqual([
-      'Cannot run "carillon kv": it needs one of get, put, insert, update, cas, add, increment, renew, del, revert, ls, count, import, watch',
+      'Cannot run "carillon kv": it needs one of get, put, insert, update, cas, add, increment, renew, del, revert, purge, ls, count, import, watch',
       "carillon help kv",
     ]);
     expect(refused("kv get a --jsn")).toEqual([

@@ -295,7 +295,7 @@ describe("inspection", () => {
       );
     }
     expect((await runProgram(["help"])).stdout).toContain(
-      "get · put · insert · update · cas · add · increment · renew · del · revert · ls · count · import · watch",
+      "get · put · insert · update · cas · add · increment · renew · del · revert · purge · ls · count · import · watch",
     );
     expect((await runProgram(["help", "log", "tail"])).stdout).toContain("Usage: carillon log tail LOG");
   });
