@@ -112,6 +112,8 @@ test("every method works, and stores nothing on the node that is called", async 
   expect(await kv.deleteRange({ start: "us/a", end: "us/b" })).toMatchObject({ deleted: 1 });
   expect(await kv.revert({ key: "us/a" }, entry.version)).toMatchObject({ recreated: 1 });
   await kv.delete("us/a");
+  expect(await kv.purge({ key: "us/a" })).toMatchObject({ groups: ["us"] });
+  await expect(kv.get("us/a", { at: entry.version })).rejects.toMatchObject({ code: "compacted" });
 
   const log = recording(service.log("jobs"), "log.", called);
   const consumer = recording(log.consumer("worker"), "consumer.", called);
