@@ -214,6 +214,9 @@ export class World {
     if (this.#changes) await this.#complete("a key move", () => checkCleanedUp(this));
     checkNoFailedMoves(this);
     await this.#complete("the check of the cluster", () => checkCluster(this, begin.pick(this.reachable())));
+    if (has(this.plan, "placements") && !this.faults.dataLoss.mayLoseWrites) {
+      await this.#complete("the search of the disks", () => this.work.checkDisks(), 3 * convergeMsMax);
+    }
   }
 
   get #hasFormed(): boolean {

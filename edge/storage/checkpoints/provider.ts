@@ -32,7 +32,7 @@ const seeksMax = 3;
  * How long the log after a checkpoint is pinned once a peer has fetched a piece of it. The peer needs that log
  * next, and takes a while to start reading it.
  */
-const holdMs = 30_000;
+export const holdMs = 30_000;
 
 /** What is pinned for a peer that installs a checkpoint. */
 interface Hold {

@@ -25,6 +25,8 @@ export interface Users {
   /** After healing, runs the requests that every node must be able to serve, and reads the final state. */
   finish(client: Client): Promise<void>;
   check(): void;
+  /** Runs last, and has a deadline of its own, since files may take longer than all other work. */
+  checkDisks?(): Promise<void>;
 }
 
 export interface Kit {

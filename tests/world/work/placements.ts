@@ -4,6 +4,7 @@
  */
 import type { NodeId } from "../../../core/ids.ts";
 import { allGroups, hasRole } from "../../../core/topology.ts";
+import { holdMs } from "../../../edge/storage/checkpoints/provider.ts";
 import { prefixEnd } from "../../../services/machines/keys.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { ownerOf } from "../check/residency.ts";
@@ -32,7 +33,6 @@ export class Placements implements Users {
   /** The value of each key, unless a write with an unknown outcome may have replaced it. */
   readonly #current = new Map<string, Written>();
   readonly #uncertain = new Set<string>();
-  #erased: Promise<void> | null = null;
 
   constructor(kit: Kit) {
     this.#kit = kit;
@@ -53,7 +53,6 @@ export class Placements implements Users {
       for (; !reply.ok; reply = await ask()) await client.pause(20);
       demand(reply.value?.text() === value, "erasure", () => `${key} has lost its current value ${value}`);
     }
-    await (this.#erased ??= this.#awaitErasure());
   }
 
   check(): void {}
@@ -135,14 +134,18 @@ export class Placements implements Users {
     }
   }
 
-  async #awaitErasure(): Promise<void> {
+  async checkDisks(): Promise<void> {
     const { world } = this.#kit;
     // The journal is not trimmed while a group lacks the majority of its replicas.
     const isMost = (nodes: readonly NodeId[]): boolean =>
       2 * nodes.filter((node) => world.reachable().includes(node)).length > nodes.length;
     if (!allGroups(world.topology).every(({ learners }) => isMost(learners))) return;
     this.counts.valuesLookedFor += this.#sent.size;
-    const deadline = world.loop.queue.now + erasedWithinMs;
+    // A state transfer pins data files and the log, for a time that does not shrink with that of an erasure.
+    const hasServed = [...world.machines.values()].some(({ incarnation }) =>
+      incarnation?.checkpoints?.stats().served
+    );
+    const deadline = world.loop.queue.now + erasedWithinMs + (hasServed ? holdMs : 0);
     for (let left = this.#left(); left !== null; left = this.#left()) {
       demand(world.loop.queue.now < deadline, "erasure", () => left!);
       await world.loop.sleep(250);
@@ -157,12 +160,8 @@ export class Placements implements Users {
     for (const node of world.reachable()) {
       const { disk, incarnation } = world.machines.get(node)!;
       const checkpoints = incarnation?.checkpoints;
-      // A transfer pins data files for 30 seconds, which is longer than a run can wait.
-      const isPinned = checkpoints?.erasure()?.waitsFor === "backups or transfers" &&
-        checkpoints.stats().served > 0;
       // The operator deletes the others.
-      const spared = isPinned ? /^(data|aside|damaged)-/ : /^(aside|damaged)-/;
-      for (const file of disk.names.filter((name) => !spared.test(name))) {
+      for (const file of disk.names.filter((name) => !/^(aside|damaged)-/.test(name))) {
         for (const value of new Set(disk.text(file).match(/<home \d+>/g))) {
           const key = this.#sent.get(value)!;
           const owner = topology.groups.find(({ id }) => id === ownerOf(topology, key))!;

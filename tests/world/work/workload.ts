@@ -166,6 +166,10 @@ export class Workload implements Kit {
     for (const [, users] of this.#users) users.check();
   }
 
+  async checkDisks(): Promise<void> {
+    for (const [, users] of this.#users) await users.checkDisks?.();
+  }
+
   async #finish(node: NodeId, some: readonly (readonly [Kind, Users])[]): Promise<void> {
     await Promise.all(some.map(([kind, users]) => {
       const prng = this.prng.split(`visitor ${node} of ${kind}`);
