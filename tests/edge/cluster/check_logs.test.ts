@@ -4,7 +4,13 @@ import { start } from "../../../core/position.ts";
 import { assignLog } from "../../../services/move/logs/holdings.ts";
 import { headerBytes, logMoveService } from "../../../services/machines/command.ts";
 import { encodeCopy } from "../../../services/machines/log/catalog.ts";
-import { opClear, opHandOver, opOwn, opReclaim } from "../../../services/machines/log/move_command.ts";
+import {
+  opCancel,
+  opClear,
+  opHandOver,
+  opOwn,
+  opReclaim,
+} from "../../../services/machines/log/move_command.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import {
@@ -102,11 +108,14 @@ test("copies that missed a cancel take the log back, and can move it again", asy
   await using cluster = await startLagging();
   const { admin } = cluster.node("fra");
   await create(cluster, "sin", "a");
-  const [handOver, reclaim] = [opHandOver, opReclaim].map((op) => before(cluster, logMoveService, op));
+  const [handOver, cancel, reclaim] = [opHandOver, opCancel, opReclaim].map((op) =>
+    before(cluster, logMoveService, op)
+  );
   await admin.moveLogs("syd", { name: "a" });
   await handOver;
   await admin.cancelLogMoves("syd", { name: "a" });
   (await handOver!)();
+  (await cancel!)();
   await reclaim;
   await stopCopies(cluster);
   (await reclaim!)();
