@@ -57,14 +57,17 @@ async function measureAt(tenants: Tenants, size: number) {
   const measured = {
     size: tenants.size,
     start: await tenants.restart(),
-    ...await tenants.backUpAndRestore(),
     put: await tenants.cost("put", options.calls, options.rounds),
     scan: await tenants.cost("scan", Math.ceil(options.calls / 2), options.rounds),
     watch: await tenants.cost("watch", Math.ceil(options.calls / 10), options.rounds),
   };
   await tenants.placingCost(options.placed);
   const place = await tenants.placingCost(options.placed);
-  return { ...measured, place, ...await tenants.placingRate(options.placed * 3, options.rate) };
+  const all = { ...measured, place, ...await tenants.placingRate(options.placed * 3, options.rate) };
+  // A restore of the largest size takes many minutes.
+  progress(JSON.stringify(all));
+  await tenants.growTo(tenants.size);
+  return { ...all, backedUp: tenants.size, ...await tenants.backUpAndRestore() };
 }
 
 async function measureSizes(): Promise<void> {
@@ -84,6 +87,7 @@ async function measureSizes(): Promise<void> {
     row("place an empty tenant, CPU ms", ({ place }) => 1e3 * place),
     ...(["put", "scan", "watch"] as const).map((name) => row(`${name}, CPU µs`, (one) => 1e6 * one[name])),
     row("start, CPU s", ({ start }) => start.seconds),
+    row("tenants by the time of the backup", ({ backedUp }) => backedUp),
     row("backup, CPU s", ({ backup }) => backup),
     row("restore, CPU s", ({ restore }) => restore),
     row("backup, MB", ({ bytes }) => bytes / 1e6),
@@ -101,9 +105,13 @@ async function measureSizes(): Promise<void> {
   }
   // Against the smallest size, fixed costs would hide a quadratic one.
   const before = all.at(-2)!;
-  const each = (one: Measured) => ({ start: one.start.seconds, backup: one.backup, restore: one.restore });
+  const each = ({ size, start, backedUp, backup, restore }: Measured) => ({
+    start: start.seconds / size,
+    backup: backup / backedUp,
+    restore: restore / backedUp,
+  });
   for (const name of ["start", "backup", "restore"] as const) {
-    const ratio = each(most)[name] / most.size / (each(before)[name] / before.size);
+    const ratio = each(most)[name] / each(before)[name];
     bar(`${name} for each tenant, largest ÷ preceding size`, ratio, "≤", 1, "required");
   }
   const added = most.size - least.size;

@@ -15,8 +15,8 @@ const homes = ["fra", "iad", "sin"] as const;
 const keysEach = 3;
 const value = "v".repeat(100);
 const patient = { timeoutMs: 600_000 };
-/** The number of moves that may be open. */
-const placers = 256;
+/** Concurrent calls. A move takes seconds between regions, and a cluster allows 1024 unfinished jobs. */
+const placers = 768;
 
 type Client = CarillonWithAdmin & Placement;
 
@@ -103,7 +103,7 @@ export class Tenants implements AsyncDisposable {
       const log = client.log(`${prefix}events`);
       await log.create();
       await log.append(value, patient);
-    }, placers);
+    }, 256);
     this.#filled = this.size;
   }
 

@@ -30,9 +30,14 @@ export interface LayoutResult extends Pick<Plan, "relocations" | "differences"> 
 const settleMs = 120_000;
 const pollMs = 100;
 const logsAtOnce = 32;
-/** Moves that are started together, once at most `openMax` are left. A cluster allows at least 256 unfinished ones. */
-const movesAtOnce = 64;
-const openMax = 128;
+/**
+ * `batch` moves are started, `atOnce` at a time, once at most `openMax` are left. A move takes seconds between regions, so many
+ * must overlap. A cluster allows 1024 unfinished jobs, and an earlier release 256 moves.
+ */
+const pacing = {
+  concurrent: { atOnce: 384, batch: 384, openMax: 512 },
+  serial: { atOnce: 1, batch: 64, openMax: 128 },
+} as const;
 /** Later changes are only counted. */
 const notesMax = 100;
 /** The cluster will not make this change, however often it is asked. The last two come from earlier releases. */
@@ -103,15 +108,15 @@ export async function restoreLayout(
     const [first] = plan.steps as [Step];
     const steps = first.isMove ? plan.steps.filter(({ isMove }) => isMove) : [first];
     // Nodes of earlier releases commit each change by itself, so concurrent ones would conflict.
-    const atOnce =
+    const { atOnce, batch, openMax } =
       steps.length > notesMax && ((await carillon.status(timeoutOf(call))).commandLevel ?? 0) >= 4
-        ? movesAtOnce
-        : 1;
+        ? pacing.concurrent
+        : pacing.serial;
     const before = config;
     config = await withoutRanges(call, async (admin) => {
       let { version } = before;
       for (let next = 0; next < steps.length; next += atOnce) {
-        if (next >= openMax && next % movesAtOnce === 0) {
+        if (next >= openMax && next % batch === 0) {
           await settled(call, admin, before, version, [], openMax);
         }
         version = Math.max(
