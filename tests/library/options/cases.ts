@@ -162,7 +162,8 @@ const own: Record<string, Case> = {
     const stalls: Stall[] = [];
     const changes = s.open({ onStalled: (stall: Stall) => stalls.push(stall) }, { start: "m", end: "~" });
     while ((await changes.next()).value.kind !== "caught-up");
-    changes.next().catch(() => {});
+    // A purge in its group makes it report its position again, and only a watch that is being read can stall.
+    Array.fromAsync(changes).catch(() => {});
     return async () => {
       await s.cluster.node("replica").kv.put("z", "");
       await until("the watch reports a stall", () => stalls.length > 0);
