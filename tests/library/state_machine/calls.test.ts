@@ -98,20 +98,23 @@ test("a partition that has left out an exchange before its restart says so when 
   expect(await call).toEqual({ "a/m": { "a/m": 1 }, "b/m": 1 });
 });
 
-test("several exchanges in one command keep their rounds apart", async () => {
-  await using cluster = await startRegions();
-  using process = new Process(cluster.node("na"));
-  for (const name of ["a/m", "b/m"]) {
-    await process.serve(name, {
-      ...listing(),
-      apply: async (_, { exchange, partition }) =>
-        (await Promise.all([1, 2].map((round) => exchange(`${partition} ${round}`)))).map(Object.values)
-          .join(),
-    });
-  }
-  const expected = "a/m 1,b/m 1,a/m 2,b/m 2";
-  expect(await process.machine.call(["a/m", "b/m"], "")).toEqual({ "a/m": expected, "b/m": expected });
-});
+test(
+  "several exchanges in one command keep their rounds apart",
+  reaching(["state machine: values are sent", "state machine: a record is applied"], async () => {
+    await using cluster = await startRegions();
+    using process = new Process(cluster.node("na"));
+    for (const name of ["a/m", "b/m"]) {
+      await process.serve(name, {
+        ...listing(),
+        apply: async (_, { exchange, partition }) =>
+          (await Promise.all([1, 2].map((round) => exchange(`${partition} ${round}`)))).map(Object.values)
+            .join(),
+      });
+    }
+    const expected = "a/m 1,b/m 1,a/m 2,b/m 2";
+    expect(await process.machine.call(["a/m", "b/m"], "")).toEqual({ "a/m": expected, "b/m": expected });
+  }),
+);
 
 test(
   "a value is found behind more commands than a replica buffers",
@@ -169,18 +172,21 @@ test("callers and the replica are told which exchange a partition waits for", as
   expect((await open)["a/m"]).toEqual({ "a/m": 1, "b/m": 1 });
 });
 
-test("a standby responds soon after the first replica has died", async () => {
-  await using cluster = await startNode();
-  using first = new Process(cluster.node("n1"));
-  using second = new Process(cluster.node("n1"));
-  await first.serve("a/m", listing());
-  await first.callAll("a/m", 3);
-  await second.serve("a/m", listing());
-  await second.callAll("a/m", 3);
-  first.kill();
-  expect(await cluster.time(() => second.machine.call("a/m", "next"))).toBeWithin(100, 200);
-  expect(await cluster.time(() => second.machine.call("a/m", "next"))).toBeLessThan(50);
-});
+test(
+  "a standby responds soon after the first replica has died",
+  reaching(["state machine: a standby takes over"], async () => {
+    await using cluster = await startNode();
+    using first = new Process(cluster.node("n1"));
+    using second = new Process(cluster.node("n1"));
+    await first.serve("a/m", listing());
+    await first.callAll("a/m", 3);
+    await second.serve("a/m", listing());
+    await second.callAll("a/m", 3);
+    first.kill();
+    expect(await cluster.time(() => second.machine.call("a/m", "next"))).toBeWithin(100, 200);
+    expect(await cluster.time(() => second.machine.call("a/m", "next"))).toBeLessThan(50);
+  }),
+);
 
 test("scoped tokens suffice for callers and replicas", async () => {
   await using cluster = await startNode({ options: () => ({ token: "the-root-token-of-this-test" }) });

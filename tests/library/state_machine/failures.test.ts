@@ -185,7 +185,10 @@ test("a backup restores a partition with its snapshot and an open exchange, and 
 
 test(
   "the result of a lost command, appended after a rollback, reaches no caller and stops no replica",
-  reaching(["state machine: a replica finds the result of another command"], async () => {
+  reaching([
+    "state machine: a replica finds the result of another command",
+    "state machine: a caller finds the result of another command",
+  ], async () => {
     await using cluster = await startNode();
     using process = new Process(cluster.node("n1"));
     const served = await process.serve("a/m", listing());

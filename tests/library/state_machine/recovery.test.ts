@@ -52,20 +52,28 @@ test(
   ),
 );
 
-test("a durable replica resumes from its cursor, without a restore or a replay", async () => {
-  await using cluster = await startNode();
-  using process = new Process(cluster.node("n1"));
-  const store: Store = { cursor: null, list: [] };
-  const first = await process.serve("a/m", durable(store));
-  await process.callAll("a/m", 5);
-  await first.replica.snapshot();
-  await process.callAll("a/m", 2);
-  await first.replica.stop();
-  const resumed = durable(store);
-  expect((await process.serve("a/m", resumed)).replica.offset).toBe(7);
-  expect([await process.machine.call("a/m", "next"), resumed.restores]).toEqual([8, 0]);
-  expect((await failure(process.serve("b/m", durable(store)))).message).toContain('is that of "a/m"');
-});
+test(
+  "a durable replica resumes from its cursor, without a restore or a replay",
+  reaching([
+    "state machine: a chunk is written",
+    "state machine: a snapshot is complete",
+    "state machine: the logs are trimmed",
+    "state machine: the store has committed",
+  ], async () => {
+    await using cluster = await startNode();
+    using process = new Process(cluster.node("n1"));
+    const store: Store = { cursor: null, list: [] };
+    const first = await process.serve("a/m", durable(store));
+    await process.callAll("a/m", 5);
+    await first.replica.snapshot();
+    await process.callAll("a/m", 2);
+    await first.replica.stop();
+    const resumed = durable(store);
+    expect((await process.serve("a/m", resumed)).replica.offset).toBe(7);
+    expect([await process.machine.call("a/m", "next"), resumed.restores]).toEqual([8, 0]);
+    expect((await failure(process.serve("b/m", durable(store)))).message).toContain('is that of "a/m"');
+  }),
+);
 
 test("a store is not committed ahead of the recorded results", async () => {
   await using cluster = await startNode();
