@@ -2,6 +2,7 @@
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import type { CallOptions } from "../../../services/api.ts";
+import { hasLeftFirstGroup } from "../../../services/log/catalog_calls.ts";
 import { hasCatalog } from "../../harness/catalog.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Prng } from "../../sim/prng.ts";
@@ -23,7 +24,9 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
   for (const node of others) {
     await operator.until("the catalog", () => {
       const { services } = operator.at(node).components;
-      return hasCatalog(services) && services.logMover.list({ prefix: "" });
+      // A replica of the first group has the catalog before its move too, which faults can delay until now.
+      const isSafe = survives(groups[0]!) ? hasCatalog(services) : hasLeftFirstGroup(services.context);
+      return isSafe && services.logMover.list({ prefix: "" });
     });
   }
   // A recovery has waited for this, and may have destroyed machines.
