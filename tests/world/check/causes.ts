@@ -143,7 +143,10 @@ export class Causes {
     for (const { id, incarnation, incarnations, paused, stalledGroups, disk, clock } of machines.values()) {
       const isDown = this.#hasGrown(`starts ${id}`, incarnations) || !incarnation?.up || incarnation.leaving;
       if (isDown) this.#downAt.set(id, now);
-      this.#note("a restart", isDown);
+      // A wiped node may need a request's whole timeout to learn of its loss. The recovery has its own deadline.
+      const isUnaware = this.#world.wipes?.hasStruck === true &&
+        incarnation?.node?.standing === "unconfirmed";
+      this.#note("a restart", isDown || isUnaware);
       this.#note("a stall", paused || disk.slowMs > 0 || stalledGroups.length > 0);
       this.#note("a full disk", disk.full);
       walls.push(clock.now(now).wall);

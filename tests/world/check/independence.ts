@@ -25,7 +25,7 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
     await operator.until("the catalog", () => {
       const { services } = operator.at(node).components;
       // A replica of the first group has the catalog before its move too, which faults can delay until now.
-      const isSafe = survives(groups[0]!) ? hasCatalog(services) : hasLeftFirstGroup(services.context);
+      const isSafe = hasCatalog(services) && (survives(groups[0]!) || hasLeftFirstGroup(services.context));
       return isSafe && services.logMover.list({ prefix: "" });
     });
   }
