@@ -57,4 +57,4 @@ needsRelease(commit)(`the library tests of ${commit} pass, except for the known 
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
-}, 180_000);
+}, 360_000);

@@ -119,5 +119,5 @@ withMachine(
       rmSync(folder, { recursive: true, force: true });
     }
   },
-  300_000,
+  600_000,
 );

@@ -45,7 +45,8 @@ needs("curl", Bun.which("curl") !== null)(
     await using cluster = await startNodes(
       {
         nodes: [{ name: "n1", link: "n1:4101" }],
-        groups: [{ name: "eu", keys: [{}] }],
+        // The example of `place` names the group of `carillon dev`.
+        groups: [{ name: "eu", keys: [{}] }, { name: "main" }],
       },
       undefined,
       { simulation: false },
