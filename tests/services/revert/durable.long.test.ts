@@ -46,7 +46,7 @@ test("a mistaken deletion of 9 000 keys is reverted after a crash of all nodes, 
   expect(await state(cluster.node("n2").kv)).toEqual({ ...before, "tenant/43/plan": "free" });
 });
 
-test("it reaches back to a move of its keys, and no further", async () => {
+test("it reaches back across a move of its keys, until their history is erased", async () => {
   await using cluster = await started(1, {}, { groups: [{ name: "eu", keys: [{}] }, { name: "us" }] });
   const { kv, admin } = await cluster.client("n1");
   await kv.put("t/a", "first");
@@ -54,6 +54,11 @@ test("it reaches back to a move of its keys, and no further", async () => {
   await kv.put("t/a", "second");
   await admin.moveKeys("us", { prefix: "t/" });
   await until("the move is complete", async () => (await admin.config()).moves!.length === 0);
+  await kv.deleteRange({ prefix: "t/" });
+  await kv.revert({ prefix: "t/" }, early);
+  expect(await state(kv)).toEqual({ "t/a": "first" });
+  await kv.put("t/a", "second");
+  await kv.purge({ prefix: "t/" });
   await kv.deleteRange({ prefix: "t/" });
   const { code, facts } = await failure(kv.revert({ prefix: "t/" }, early));
   expect([code, await state(kv)]).toEqual(["compacted", {}]);
