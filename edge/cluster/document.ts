@@ -29,6 +29,9 @@ const format = 1;
 export interface ClusterNode extends NodeSpec {
   /** The node's public keys as `ck1_…`, or the listing of its join token, `cj1_…`. */
   readonly keys: readonly string[];
+  /** Failure domains within its region. A node without a host is alone on one. They need command level 4. */
+  readonly zone?: string;
+  readonly host?: string;
   /** The node hands over coordination and reports itself as not ready. */
   readonly isDrained?: true;
   /** The node is removed as soon as no group needs it. */

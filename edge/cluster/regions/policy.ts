@@ -1,6 +1,6 @@
 /** A region's placement policy: what its group must survive, where its data is stored, and where reads are local. */
 import type { GroupId } from "../../../core/ids.ts";
-import type { Topology } from "../../../core/topology.ts";
+import type { KeyRange, Topology } from "../../../core/topology.ts";
 
 /** The failure after which a region's group still accepts writes. */
 export type Survive = "node" | "region";
@@ -14,6 +14,7 @@ export type LocalReads = "none" | "home" | "all";
 export interface RegionPolicy {
   /** The home region, or the name of `globalPolicy`. */
   readonly name: string;
+  /** Its only group, or its first shard, which has the region's name and its multicast. */
   readonly group: GroupId;
   readonly survive: Survive;
   readonly replicas: Replicas;
@@ -23,6 +24,25 @@ export interface RegionPolicy {
   readonly roundTrips?: readonly RoundTrip[];
   /** The region's keys are moving to this group. When they have, the policy and its group are removed. */
   readonly successor?: GroupId;
+  /**
+   * The number of groups that it should have, each with three replicas at home; `auto` is one for every three nodes.
+   * Without it, one group has a replica on every node at home. This and the following fields need command level 4.
+   */
+  readonly shards?: "auto" | number;
+  /** The nodes that `auto` holds back. */
+  readonly spares?: number;
+  /** The shards after the first, oldest first. */
+  readonly moreGroups?: readonly GroupId[];
+  /** The one of `moreGroups` that is being emptied, and is then removed. */
+  readonly emptying?: GroupId;
+  /** Prefixes, in which `*` stands for one segment. No automatic move cuts the keys and logs of a match. */
+  readonly together?: readonly string[];
+  /** The ranges that an operator has moved to a named shard, sorted and merged. The balancer leaves them there. */
+  readonly pinned?: readonly KeyRange[];
+  /** How long a member may be silent until it is replaced. See `replaceAfterMsOf`. */
+  readonly replaceAfterMs?: number | "never";
+  /** Stops the balancer. Repairs continue, and so does emptying a shard. */
+  readonly balance?: false;
 }
 
 export interface RoundTrip {
@@ -36,6 +56,10 @@ export interface RegionalTopology extends Topology {
 }
 
 export const defaultPolicy = { survive: "node", replicas: "home" } as const;
+
+/** The replicas of a shard in its home region. */
+export const nodesPerShard = 3;
+const defaultReplaceAfterMs = 10 * 60_000;
 
 /** The policy of global data. It has no home, so its name is none that a region would have. */
 export const globalPolicy = {
@@ -59,7 +83,18 @@ export function titleOf(policy: Pick<RegionPolicy, "name">): string {
 export const regionsToSurvive = 3;
 
 export function policyOf({ regions }: RegionalTopology, group: GroupId): RegionPolicy | undefined {
-  return regions?.find((policy) => policy.group === group);
+  return regions?.find((policy) => policy.group === group || policy.moreGroups?.includes(group));
+}
+
+/** All groups of the policy, the first shard first. */
+export function shardsOf(policy: Pick<RegionPolicy, "group" | "moreGroups">): readonly GroupId[] {
+  return [policy.group, ...policy.moreGroups ?? []];
+}
+
+/** Null if silent members are not replaced, which is the default for a region without shards. */
+export function replaceAfterMsOf(policy: Pick<RegionPolicy, "shards" | "replaceAfterMs">): number | null {
+  const { shards, replaceAfterMs = shards === undefined ? "never" : defaultReplaceAfterMs } = policy;
+  return replaceAfterMs === "never" ? null : replaceAfterMs;
 }
 
 export function defaultPrefix(region: string): string {
