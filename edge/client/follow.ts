@@ -1,19 +1,23 @@
 /**
  * A resumable stream: when its connection breaks, a new one to any node starts after the last event. The stream fails
- * only on a permanent error, or if no node responds for a long time.
+ * only on a permanent error, or if no node responds for a long time. A silent one leaves a node that is cut off.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { problemOf } from "../requests/failure.ts";
 import type { Answer } from "../requests/send.ts";
+import { isRetryableOr } from "../util/errors.ts";
 import type { Connections } from "./connections.ts";
 import { malformed } from "./items.ts";
 import { eventsOf, type ServerEvent } from "./sse.ts";
-import type { Transport } from "./transport.ts";
+import type { Stream, Transport } from "./transport.ts";
 
 /** The initial back-off. It doubles with each attempt, up to `pauseMsMax`. */
 const pauseMs = 50;
 const pauseMsMax = 2_000;
 const defaultRetryForMs = 30_000;
+/** How often a stream asks whether its node is ready: while it is kept waiting, and while it is idle. */
+const waitingCheckMs = 3_000;
+const idleCheckMs = 12_000;
 
 export interface FollowOptions {
   /**
@@ -34,6 +38,8 @@ export interface FollowOptions {
   readonly onReconnect?: ((error: CarillonError) => void) | undefined;
   /** It continues a stream that was established, and so waits for a quorum. */
   readonly continues?: boolean;
+  /** Each connection owes a `caught-up`, so silence before that is suspect. */
+  readonly catchesUp?: boolean;
 }
 
 /** For a stream that keeps its connection. One that takes turns uses `eventsFrom`. */
@@ -57,9 +63,10 @@ async function* keeping(
 
 export async function* eventsFrom(
   transport: Transport,
-  { path, signal, headers, onOpen, onBegin, onReconnect, continues = false, retryForMs = defaultRetryForMs }:
-    FollowOptions,
+  options: FollowOptions,
 ): AsyncGenerator<ServerEvent> {
+  const { path, signal, headers, onOpen, onBegin, onReconnect, catchesUp = false } = options;
+  const { continues = false, retryForMs = defaultRetryForMs } = options;
   let last: string | null = null;
   let opened = false;
   let hasBegun = continues;
@@ -72,6 +79,7 @@ export async function* eventsFrom(
     const next = path(last, opened);
     let broken: CarillonError;
     let openedAt = Infinity;
+    const connection = new Connection(transport, signal);
     try {
       if (next === null) {
         throw new CarillonError(
@@ -83,15 +91,22 @@ export async function* eventsFrom(
         method: "GET",
         path: next,
         headers: { accept: "text/event-stream", ...headers?.() },
-        signal,
+        signal: connection.signal,
       });
+      connection.opened(answer, catchesUp);
       onOpen?.(answer);
       opened = true;
       openedAt = transport.clock.mono();
-      for await (const event of eventsOf(answer.chunks(), begins)) {
+      // The first heartbeat only carries the headers.
+      const idles = (): void => {
+        if (transport.clock.mono() - openedAt >= waitingCheckMs) void connection.check(idleCheckMs);
+      };
+      for await (const event of eventsOf(answer.chunks(), begins, idles)) {
         if (event.event === "problem") {
           throw problemOf(event.data, false) ?? malformed("its last event is not a problem document");
         }
+        if (event.event === "stalled") void connection.check(waitingCheckMs);
+        else if (event.event === "caught-up") connection.caughtUp();
         hasBegun = true;
         nextMs = pauseMs;
         brokenSince = null;
@@ -105,8 +120,13 @@ export async function* eventsFrom(
       if (!(error instanceof CarillonError) || transport.closed) throw error;
       // The token has expired during the stream. If the next one is refused too, the stream does not open.
       const hasExpired = error.code === "unauthenticated" && openedAt !== Infinity && transport.renewsToken;
-      if (!hasExpired && !isTemporary(error)) throw error;
-      broken = error;
+      if (error.code === "no-quorum") await connection.check(waitingCheckMs);
+      // A stopping node ends its streams with `closed`, and another can resume them.
+      const isTemporary = isRetryableOr(error, "closed", "unreachable", "draining", "joining");
+      if (!connection.hasLeft && !hasExpired && !isTemporary) throw error;
+      broken = connection.hasLeft ? unready() : error;
+    } finally {
+      connection.close();
     }
     // A stream may be idle for hours, so a stable connection counts as success even without events.
     if (transport.clock.mono() - openedAt > pauseMsMax) {
@@ -129,8 +149,57 @@ export async function* eventsFrom(
   }
 }
 
-/** Whether reconnecting may help. A stopping node ends its streams with `closed`, and another can resume them. */
-function isTemporary(error: CarillonError): boolean {
-  if (error.code === "cancelled") return false;
-  return error.retryable || ["closed", "unreachable", "draining", "joining"].includes(error.code);
+/** One connection of a stream. Its signal aborts with the caller's, or when the client has left its node. */
+class Connection {
+  hasLeft = false;
+  readonly #transport: Transport;
+  readonly #caller: AbortSignal | undefined;
+  readonly #controller = new AbortController();
+  readonly #cancel = (): void => this.#controller.abort(this.#caller?.reason);
+  #stream: Stream | null = null;
+  #cancelPoll = (): void => {};
+
+  constructor(transport: Transport, caller: AbortSignal | undefined) {
+    this.#transport = transport;
+    this.#caller = caller;
+    if (caller?.aborted) this.#cancel();
+    else caller?.addEventListener("abort", this.#cancel, { once: true });
+  }
+
+  get signal(): AbortSignal {
+    return this.#controller.signal;
+  }
+
+  opened(stream: Stream, catchesUp: boolean): void {
+    this.#stream = stream;
+    if (catchesUp) this.#poll();
+  }
+
+  caughtUp(): void {
+    this.#cancelPoll();
+  }
+
+  async check(ageMsMax: number): Promise<void> {
+    if (!await this.#stream?.leaveUnready(ageMsMax) || this.signal.aborted) return;
+    this.hasLeft = true;
+    this.#controller.abort();
+  }
+
+  close(): void {
+    this.#cancelPoll();
+    this.#caller?.removeEventListener("abort", this.#cancel);
+  }
+
+  #poll(): void {
+    this.#cancelPoll = this.#transport.clock.after(waitingCheckMs, () => {
+      if (this.signal.aborted || this.#transport.closed) return;
+      void this.check(waitingCheckMs);
+      this.#poll();
+    });
+  }
+}
+
+function unready(): CarillonError {
+  const message = "Cannot continue the stream at a node that is not ready; it continues at another";
+  return new CarillonError("unreachable", message, { retryable: true });
 }

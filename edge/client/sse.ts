@@ -10,11 +10,12 @@ export interface ServerEvent {
 
 /**
  * Yields events as the HTML standard defines them, dropping one that the end of the stream truncates. An id without
- * data is not an event, but becomes the last id and is passed to `onId`.
+ * data is not an event, but becomes the last id and is passed to `onId`. A comment is a heartbeat.
  */
 export async function* eventsOf(
   chunks: AsyncIterable<Uint8Array>,
   onId: (id: string) => void = () => {},
+  onHeartbeat: () => void = () => {},
 ): AsyncGenerator<ServerEvent> {
   let event = "";
   let data: string[] = [];
@@ -30,7 +31,10 @@ export async function* eventsOf(
       continue;
     }
     const colon = line.indexOf(":");
-    if (colon === 0) continue; // A comment, which is a heartbeat.
+    if (colon === 0) {
+      onHeartbeat();
+      continue;
+    }
     const field = colon < 0 ? line : line.slice(0, colon);
     const value = colon < 0 ? "" : line.slice(colon + (line[colon + 1] === " " ? 2 : 1));
     if (field === "data") data.push(value);

@@ -39,6 +39,7 @@ import { passUntil } from "./passing.ts";
 import { Scheduler } from "./scheduler.ts";
 import { Throttle } from "./throttle.ts";
 import { askForToken, type TokenFunction, withRenewal } from "./token.ts";
+import { UnreadyNodes } from "./unready.ts";
 import { UnresolvedWrites } from "./unresolved.ts";
 
 export type { Call, FullAnswer };
@@ -58,6 +59,11 @@ export interface TransportOptions {
   readonly backOff?: boolean;
   /** A call that exceeds its credential's rate waits, until its timeout, instead of failing. */
   readonly waitsForRate?: boolean;
+}
+
+export interface Stream extends Answer {
+  /** See `UnreadyNodes.leave`. */
+  leaveUnready(ageMsMax: number): Promise<boolean>;
 }
 
 const pingMs = 2_000;
@@ -101,6 +107,7 @@ export class Transport {
   /** Null in workerd, where each call gets its own. */
   readonly #scheduler: Scheduler | null;
   readonly #nearest: Nearest | null;
+  readonly #unready: UnreadyNodes;
   #scope: Scope | null = null;
 
   constructor(
@@ -118,6 +125,7 @@ export class Transport {
     this.#quietMs = quietMs;
     this.#throttle = new Throttle(backOff);
     this.#nearest = nearest === true && urls.length > 1 ? new Nearest(nodes, send, this.#closing) : null;
+    this.#unready = new UnreadyNodes(nodes, send, this.#closing);
     this.#scheduler = inWorkerd ? null : this.#newScheduler();
   }
 
@@ -230,11 +238,11 @@ export class Transport {
   }
 
   /** Opens a stream. The timeout covers only the headers; `signal` can end the stream at any time. */
-  open(call: Call): Promise<Answer> {
+  open(call: Call): Promise<Stream> {
     return this.#withToken(call, (call) => this.#open(call));
   }
 
-  async #open(call: Call): Promise<Answer> {
+  async #open(call: Call): Promise<Stream> {
     const deadline = new Deadline(this.clock, call.signal, this.#closing, timeoutOf(call));
     try {
       const { answer, node } = await this.#exchange(sendingOf(call), deadline, null, async (attempt) => {
@@ -243,7 +251,8 @@ export class Transport {
         return { answer, node: attempt.node };
       });
       deadline.disarm();
-      return { ...answer, chunks: () => this.#chunks(answer, deadline, node) };
+      const leaveUnready = (ageMsMax: number): Promise<boolean> => this.#unready.leave(node, ageMsMax);
+      return { ...answer, chunks: () => this.#chunks(answer, deadline, node), leaveUnready };
     } catch (error) {
       deadline.clear();
       throw error;

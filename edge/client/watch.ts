@@ -69,6 +69,7 @@ export function remoteWatch(
             signal: connection.signal,
             onReconnect: reconnects,
             continues: hasGivenWay && told,
+            catchesUp: true,
           };
           for await (const { event, id, data } of eventsFrom(transport, options)) {
             isUnreachable = false;
