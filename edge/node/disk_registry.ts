@@ -14,6 +14,8 @@ import type { RunningNode } from "./start_node.ts";
 
 const pollMsMin: Millis = 5;
 const pollMsMax: Millis = 250;
+/** A wiped node may never see its put applied. It learns of its loss from the next read, so the put must not wait long. */
+const timeoutMs: Millis = 1_000;
 /** Stands for a journal of an earlier release, whose id is unknown. */
 const earlierJournal = "earlier";
 
@@ -84,7 +86,7 @@ export class DiskRegistry {
     if (first === null) {
       if (this.#meta.coordinator === 0) return false;
       if (node.standing === "trusted") await this.#registerFounders();
-      await kv.put(key, journal, { ifVersion: null, signal });
+      await kv.put(key, journal, { ifVersion: null, timeoutMs, signal });
       return false;
     }
     if (node.standing === "trusted") return true;
@@ -93,7 +95,7 @@ export class DiskRegistry {
       this.#isRefilled =
         (await kv.get(`${key}/latest`, { consistency: "local", signal }))?.text() === journal;
       if (!this.#isRefilled) {
-        if (this.#meta.coordinator !== 0) await kv.put(`${key}/latest`, journal, { signal });
+        if (this.#meta.coordinator !== 0) await kv.put(`${key}/latest`, journal, { timeoutMs, signal });
         return false;
       }
     } else if (knowsRoles) node.confirmDisk();
