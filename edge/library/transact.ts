@@ -19,6 +19,7 @@ import {
 import { addedRange } from "../../services/machines/txn/ranges.ts";
 import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import { binaryText } from "../../services/memory/text.ts";
+import { hasCode } from "../util/errors.ts";
 import { type Platform, randomFraction, randomId, type Timers } from "../util/timer.ts";
 import { warnOnce } from "../util/warnings.ts";
 import { continuations, Nesting, Read } from "./transact_misuse.ts";
@@ -532,10 +533,6 @@ function isFromEarlierRelease(error: unknown): boolean {
 
 /** Also in a session, where reads are weaker by default. */
 const current = { consistency: "linearizable" } as const;
-
-function hasCode(error: unknown, ...codes: readonly CarillonError["code"][]): boolean {
-  return error instanceof CarillonError && codes.includes(error.code);
-}
 
 function binaryOf(key: api.Key): string {
   return parseKey(key, limits.keyBytesMax);

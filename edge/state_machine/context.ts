@@ -1,6 +1,7 @@
 /** What the parts of a replica share: its logs, its end, and how it outlasts outages. */
-import { CarillonError, restated } from "../../core/errors.ts";
+import { type CarillonError, restated } from "../../core/errors.ts";
 import { sleep } from "../../services/call/activities.ts";
+import { isRetryableOr } from "../util/errors.ts";
 import type { Platform } from "../util/timer.ts";
 import type { Logs } from "./api.ts";
 import type { Notice, PartitionLogs } from "./records.ts";
@@ -22,12 +23,7 @@ const reportEveryMs = 60_000;
 
 /** Whether the same request may succeed later. A node that stops is temporary; this handle's own `closed` is not. */
 export function isTemporary(error: unknown): error is CarillonError {
-  return error instanceof CarillonError && error.code !== "cancelled" &&
-    (error.retryable || ["timeout", "unreachable", "no-quorum", "disk-full", "behind"].includes(error.code));
-}
-
-export function hasCode(error: unknown, ...codes: readonly CarillonError["code"][]): error is CarillonError {
-  return error instanceof CarillonError && codes.includes(error.code);
+  return isRetryableOr(error, "timeout", "unreachable", "no-quorum", "disk-full", "behind");
 }
 
 /** Repeats a request until it succeeds, fails for good, or the signal aborts. It must be safe to repeat. */

@@ -4,8 +4,9 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
+import { hasCode } from "../util/errors.ts";
 import type { CommandReader } from "./commands.ts";
-import { type Context, hasCode, isTemporary, persistently, postNotice } from "./context.ts";
+import { type Context, isTemporary, persistently, postNotice } from "./context.ts";
 import { diverged } from "./failures.ts";
 import { toLimitedJson } from "./json.ts";
 import { digestOf, exchangeId, type ExchangeRecord, exchangeRecord, logsOf } from "./records.ts";

@@ -1,9 +1,10 @@
 /** Applies a partition's commands to a machine, from one start until it is stopped, fails, or falls behind the log. */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
+import { hasCode } from "../util/errors.ts";
 import type { CommandContext, Machine } from "./api.ts";
 import { CommandReader, type Fetched } from "./commands.ts";
-import { type Context, hasCode } from "./context.ts";
+import type { Context } from "./context.ts";
 import { Exchanger, type OpenCommand } from "./exchange.ts";
 import { isMachineFailure, machineFailed } from "./failures.ts";
 import { toLimitedJson } from "./json.ts";

@@ -1,6 +1,6 @@
 /** The errors with which a replica stops, rather than skip a command or continue with a wrong state. */
 import { CarillonError } from "../../core/errors.ts";
-import { hasCode } from "./context.ts";
+import { hasCode } from "../util/errors.ts";
 
 /** A method of the user's machine has thrown. */
 export function machineFailed(

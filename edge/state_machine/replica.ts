@@ -1,8 +1,9 @@
 /** The life of a replica: it starts from its cursor or a snapshot, and again from a snapshot whenever it falls behind the log. */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
+import { hasCode } from "../util/errors.ts";
 import type { Machine, Replica } from "./api.ts";
-import { type Context, hasCode, postNotice } from "./context.ts";
+import { type Context, postNotice } from "./context.ts";
 import { Execution } from "./execution.ts";
 import { ensureLogs, parseCursor, start } from "./start.ts";
 

@@ -4,8 +4,9 @@
  */
 import { mark } from "../../core/mark.ts";
 import type { LogInfo, LogPage, Version } from "../../services/api.ts";
+import { hasCode } from "../util/errors.ts";
 import { appendTexts, batchLength } from "./batches.ts";
-import { Condition, type Context, hasCode, persistently } from "./context.ts";
+import { Condition, type Context, persistently } from "./context.ts";
 import { diverged, explainLoss, rolledBack } from "./failures.ts";
 import { parseObject } from "./records.ts";
 

@@ -2,8 +2,9 @@
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import { sleep } from "../../services/call/activities.ts";
+import { hasCode } from "../util/errors.ts";
 import type { Machine } from "./api.ts";
-import { type Context, hasCode } from "./context.ts";
+import type { Context } from "./context.ts";
 import { chunksOf } from "./items.ts";
 import type { Progress } from "./records.ts";
 import { type Latest, type Manifest, readLatest, SnapshotWriter } from "./snapshots.ts";

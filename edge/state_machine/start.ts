@@ -2,9 +2,10 @@
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import type { Log, LogInfo, LogSettings } from "../../services/api.ts";
+import { hasCode } from "../util/errors.ts";
 import type { Machine } from "./api.ts";
 import type { History } from "./commands.ts";
-import { type Context, hasCode, persistently } from "./context.ts";
+import { type Context, persistently } from "./context.ts";
 import { explainLoss, machineFailed, outrun, rolledBack, unusableLogs } from "./failures.ts";
 import { itemsOf } from "./items.ts";
 import { digestOf, parseObject, type Progress } from "./records.ts";

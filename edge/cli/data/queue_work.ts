@@ -2,7 +2,6 @@
  * carillon queue work: runs a command for each record. Only the command's own failure counts as an attempt: the record
  * is released if the command cannot be started, or is stopped together with the worker.
  */
-import { CarillonError } from "../../../core/errors.ts";
 import type { Carillon, LeasedJob, Log } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { awaitsDeadLetterLog, isTransient } from "../../../services/queue/retry.ts";
@@ -16,6 +15,7 @@ import {
   statusOf,
   type StopSignal,
 } from "../../runtime/program.ts";
+import { hasCode } from "../../util/errors.ts";
 import { later } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -271,8 +271,4 @@ class Worker {
   #note({ offset }: LeasedJob, text: string): Promise<void> {
     return this.#call.output.note(`record ${offset}: ${text}`);
   }
-}
-
-function hasCode(error: unknown, code: CarillonError["code"]): boolean {
-  return error instanceof CarillonError && error.code === code;
 }

@@ -4,10 +4,11 @@
  */
 import type { Version } from "../../../../services/api.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
+import { hasCode } from "../../../util/errors.ts";
 import { emptyMessage, type Type } from "../protobuf.ts";
 import { whenAvailable } from "../waiting.ts";
 import { Call, type Duplex } from "./call.ts";
-import { hasCode, RpcError } from "./errors.ts";
+import { RpcError } from "./errors.ts";
 import { boundsOf, noBytes, storedKey, storedRange, withPrefix } from "./layout.ts";
 import { grant } from "./leases.ts";
 import * as m from "./messages.ts";

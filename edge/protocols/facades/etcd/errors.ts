@@ -96,7 +96,3 @@ export function toRpcError(error: unknown): RpcError {
   const known = error.outcome === "none" ? translations[error.code] ?? codes.internal : "timedOut";
   return typeof known === "number" ? new RpcError(known, error.message) : etcdError(known, error.message);
 }
-
-export function hasCode(error: unknown, code: ErrorCode): error is CarillonError {
-  return error instanceof CarillonError && error.code === code;
-}

@@ -2,9 +2,9 @@
  * One LeaseKeepAlive stream. Many clients keep working under a lock whose keep-alives fail, so a renewal is never refused
  * for load: it waits (docs/design/calls.md).
  */
+import { hasCode } from "../../../util/errors.ts";
 import type { Decoded } from "../protobuf.ts";
 import { Call, type Duplex, latch } from "./call.ts";
-import { hasCode } from "./errors.ts";
 import { renew } from "./leases.ts";
 import type * as m from "./messages.ts";
 

@@ -4,9 +4,10 @@ import { parsePosition } from "../../../../core/position.ts";
 import type { Entry, Txn, Version } from "../../../../services/api.ts";
 import { withOutcome } from "../../../../services/call/effects.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
+import { hasCode } from "../../../util/errors.ts";
 import type { Decoded, Encodable } from "../protobuf.ts";
 import type { Call } from "./call.ts";
-import { etcdError, hasCode } from "./errors.ts";
+import { etcdError } from "./errors.ts";
 import {
   attachedPrefix,
   boundsOf,

@@ -1,9 +1,10 @@
 /** The supported methods, with their gRPC paths and those of the JSON gateway. */
 import { isLoopback } from "../../../config/read.ts";
+import { hasCode } from "../../../util/errors.ts";
 import type { Encodable, Type } from "../protobuf.ts";
 import type { Call, Duplex } from "./call.ts";
 import type { Waiting } from "./contenders.ts";
-import { codes, etcdError, hasCode, RpcError } from "./errors.ts";
+import { codes, etcdError, RpcError } from "./errors.ts";
 import { keepAlive } from "./keep_alive.ts";
 import { grant, listLeases, revoke, timeToLive } from "./leases.ts";
 import { campaign, leader, lock, observe, proclaim, resign, unlock } from "./locks.ts";

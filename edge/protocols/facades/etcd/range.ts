@@ -1,6 +1,7 @@
 /** Range: reads, filters, sorts and limits, in etcd's order of these steps. */
 import { contains } from "../../../../services/machines/keys.ts";
-import { codes, etcdError, hasCode, RpcError } from "./errors.ts";
+import { hasCode } from "../../../util/errors.ts";
+import { codes, etcdError, RpcError } from "./errors.ts";
 import { noBytes, storedKey, type StoredRange, storedRange } from "./layout.ts";
 import type { KeyValue, RangeRequest, RangeResponse } from "./messages.ts";
 import type { Snapshot } from "./snapshot.ts";

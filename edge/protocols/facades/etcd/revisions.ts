@@ -15,8 +15,8 @@ import {
   storedKeys,
 } from "../../../../services/machines/kv/etcd_layout.ts";
 import type { Session } from "../../../access/session.ts";
+import { hasCode } from "../../../util/errors.ts";
 import { sleep, type Timers } from "../../../util/timer.ts";
-import { hasCode } from "./errors.ts";
 import { keyValueOf, timestampOf } from "./layout.ts";
 import type { KeyValue } from "./messages.ts";
 

@@ -1,8 +1,9 @@
 /** Reads at one position, and the revisions that can be read. */
 import type { Entry, KvReadOptions, Version } from "../../../../services/api.ts";
 import { counterKey } from "../../../../services/machines/kv/etcd_layout.ts";
+import { hasCode } from "../../../util/errors.ts";
 import type { Call } from "./call.ts";
-import { etcdError, hasCode } from "./errors.ts";
+import { etcdError } from "./errors.ts";
 import { asKey, boundsOf, compactedKey, type StoredRange } from "./layout.ts";
 import type { Header, KeyValue } from "./messages.ts";
 

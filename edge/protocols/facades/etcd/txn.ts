@@ -9,9 +9,10 @@ import { contains } from "../../../../services/machines/keys.ts";
 import type { EtcdAction } from "../../../../services/machines/txn/etcd_action.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
 import type { UpdatingTxn } from "../../../../services/txn/steps.ts";
+import { hasCode } from "../../../util/errors.ts";
 import { positionFor } from "../position.ts";
 import type { Call } from "./call.ts";
-import { etcdError, hasCode, RpcError } from "./errors.ts";
+import { etcdError, RpcError } from "./errors.ts";
 import {
   asKey,
   attachedKey,

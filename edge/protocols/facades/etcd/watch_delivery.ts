@@ -3,9 +3,9 @@
  * starts in the past, or if the stream was full when the feed had an event for it. The stream reads the history for those,
  * as fast as its client reads, until they have had the last event that the feed skipped.
  */
+import { hasCode } from "../../../util/errors.ts";
 import type { Encodable } from "../protobuf.ts";
 import type { Duplex, Facade } from "./call.ts";
-import { hasCode } from "./errors.ts";
 import type * as m from "./messages.ts";
 import { type Fed, type Follower, linearizableSnapshot, WatchFeed } from "./watch_feed.ts";
 import { WatcherIndex } from "./watch_index.ts";

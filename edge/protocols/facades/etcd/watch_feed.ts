@@ -2,10 +2,10 @@
  * The one reader of a node that follows all of etcd's keys, while there are watchers (docs/design/adapters.md). It hands each event to
  * the watchers that are in step, and never waits for a client.
  */
+import { hasCode } from "../../../util/errors.ts";
 import { sleep } from "../../../util/timer.ts";
 import { whenAvailable } from "../waiting.ts";
 import { Call, type Facade } from "./call.ts";
-import { hasCode } from "./errors.ts";
 import { linearizable, Snapshot } from "./snapshot.ts";
 import { type Indexed, WatcherIndex } from "./watch_index.ts";
 import { type Batch, covers, type Event, EventReader, type Mark, nextTick } from "./watch_reader.ts";

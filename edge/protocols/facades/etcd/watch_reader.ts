@@ -2,11 +2,11 @@
 import type { Change, Version, Watch } from "../../../../services/api.ts";
 import { sleep } from "../../../../services/call/activities.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
+import { hasCode } from "../../../util/errors.ts";
 import { SharedEvent } from "../../shared_event.ts";
 import type { Encodable } from "../protobuf.ts";
 import { whenAvailable } from "../waiting.ts";
 import type { Facade } from "./call.ts";
-import { hasCode } from "./errors.ts";
 import { boundsOf, isCreation, keysPrefix, type StoredRange } from "./layout.ts";
 import type * as m from "./messages.ts";
 import { followedKeys, justBefore, type Revisions } from "./revisions.ts";
