@@ -49,7 +49,11 @@ export class UnreadyNodes {
   async #isReady({ url }: Node): Promise<boolean | null> {
     const deadline = new Deadline(this.#nodes.platform.clock, undefined, this.#closing, probeMs);
     try {
-      const answer = await this.#send(`${url}/readyz`, { method: "GET", headers: {}, signal: deadline.signal });
+      const answer = await this.#send(`${url}/readyz`, {
+        method: "GET",
+        headers: {},
+        signal: deadline.signal,
+      });
       await answer.bytes();
       return answer.header("carillon-position") === null ? null : answer.status === 200;
     } catch {

@@ -37,6 +37,8 @@ export class DataLoss {
   restored = 0;
   /** When each node last lost its disk. */
   readonly wipedAt = new Map<NodeId, Millis>();
+  /** The nodes that have had a bit flipped. */
+  readonly flipped = new Set<NodeId>();
   readonly #world: FaultEnvironment;
   readonly #prng: Prng;
 
@@ -161,7 +163,7 @@ export class DataLoss {
     this.#damagedIn.set(machine.id, machine.incarnations);
     for (let bit = 0; bit < bits; bit++) {
       const where = machine.disk.flip(this.#prng);
-      if (where !== null) this.#world.say(() => `n${machine.id} has a flipped bit in ${where}`);
+      this.#noteFlip(machine, where);
     }
     if (!running) this.#world.faults.startLater(machine, downMs);
     else {
@@ -178,7 +180,7 @@ export class DataLoss {
   spoil(machine: Machine, downMs: Millis): void {
     this.#world.crash(machine, "power");
     const where = machine.disk.spoil(this.#prng);
-    if (where !== null) this.#world.say(() => `n${machine.id} has a flipped bit in ${where}`);
+    this.#noteFlip(machine, where);
     this.#world.faults.startLater(machine, downMs);
   }
 
@@ -190,7 +192,7 @@ export class DataLoss {
     if (!running) this.#world.crash(machine, "power");
     for (let bit = 0; bit < bits; bit++) {
       const where = machine.disk.rot(this.#prng, (name) => this.#isElsewhere(name, machine));
-      if (where !== null) this.#world.say(() => `n${machine.id} has a flipped bit in ${where}`);
+      this.#noteFlip(machine, where);
     }
     if (!running) this.#world.faults.startLater(machine, downMs);
   }
@@ -207,6 +209,12 @@ export class DataLoss {
       }
     }
     this.#world.loop.queue.after(operatorMs, () => this.restore());
+  }
+
+  #noteFlip({ id }: Machine, where: string | null): void {
+    if (where === null) return;
+    this.flipped.add(id);
+    this.#world.say(() => `n${id} has a flipped bit in ${where}`);
   }
 
   #isElsewhere(file: string, machine: Machine): boolean {
@@ -259,6 +267,21 @@ export class DataLoss {
     );
   }
 
+  /** Of a group that is being added. It would never begin if a second founder lost its disk. */
+  #mayBeFounder(id: NodeId): boolean {
+    const { machines, plan, operator } = this.#world;
+    const running = [...machines.values()].flatMap(({ incarnation }) => incarnation?.up ? [incarnation] : []);
+    const views = running.flatMap(({ node }) => node!.wholeView().groups);
+    const isNew = (group: GroupId): boolean =>
+      plan.topology.groups.every((one) => one.id !== group) &&
+      views.every((view) => view.group !== group || view.logBallot === 0);
+    return running.some(({ local, member }) =>
+      local!.components.topology.groups.some((group) => group.acceptors.includes(id) && isNew(group.id)) ||
+      // The order may have named its founders before the wipe.
+      [...operator.unanswered].some((order) => order.member === member && order.at < this.wipedAt.get(id)!)
+    );
+  }
+
   #hasRecovered(machine: Machine): boolean {
     const { plan } = this.#world;
     const { incarnation, disk, id } = machine;
@@ -271,6 +294,7 @@ export class DataLoss {
       (plan.orders.length > 0 || plan.membership !== undefined);
     if (mayBeOutdated && !this.#followsChanges(machine)) return false;
     if (plan.durability === "memory") return votes();
+    if (this.wipedAt.has(id) && this.#mayBeFounder(id)) return false;
     // Until its first journal is confirmed, a founder has to rejoin the groups that the others have begun.
     const isNew = !this.wipedAt.has(id) && disk.names.some((name) => name.startsWith("unconfirmed-"));
     if (isNew && !votes()) return false;

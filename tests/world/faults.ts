@@ -9,6 +9,7 @@ import { DataLoss } from "./data_loss.ts";
 import type { Machine } from "./machine.ts";
 import { MarkTriggers } from "./mark_triggers.ts";
 import { type Network, outside } from "./network.ts";
+import type { Operator } from "./operator.ts";
 import type { Plan } from "./plan.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "./loop.ts";
@@ -25,6 +26,7 @@ export interface FaultEnvironment {
   readonly samples: Samples;
   readonly promises: Promises;
   readonly faults: Faults;
+  readonly operator: Pick<Operator, "unanswered">;
   reachable(): readonly NodeId[];
   start(machine: Machine): void;
   /** Ends the process; with `power`, the machine loses its power too. */

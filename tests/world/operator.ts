@@ -36,7 +36,9 @@ export class Operator {
   /** What it waits for, and what it was last told. */
   stage: string = "the start";
   /** Orders that a node has yet to answer. One that is catching up may carry them out seconds after healing. */
-  readonly unanswered = new Set<{ readonly what: string; readonly member: ClusterAgent | undefined }>();
+  readonly unanswered = new Set<
+    { readonly what: string; readonly at: Millis; readonly member: ClusterAgent | undefined }
+  >();
   readonly #world: World;
   readonly #prng: Prng;
 

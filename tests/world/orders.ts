@@ -106,7 +106,7 @@ export async function order(
   const member = members[Math.floor(queue.now) % Math.max(1, members.length)];
   // Orders are drawn blindly. For example, one move cannot take keys from several groups.
   const attempt = { who: `an operator (${what})`, calledAt: queue.now, expects: ["bad-request"] } as const;
-  const given = { what, member };
+  const given = { what, at: queue.now, member };
   world.operator.unanswered.add(given);
   try {
     if (member !== undefined) {

@@ -29,9 +29,9 @@ test("an idle watch and a tail continue at another node, without a gap", async (
   const record = client.log("events").tail({ from: 0 })[Symbol.asyncIterator]().next();
   const change = (async () => {
     for (;;) {
- const { value } = await watch.next();
- if (value.kind === "put") return value.entry.text();
-}
+      const { value } = await watch.next();
+      if (value.kind === "put") return value.entry.text();
+    }
   })();
   await cluster.sleep(100);
   cluster.partition(["n3"]);
@@ -58,7 +58,8 @@ test("a watch stays where it is while no node is ready", async () => {
   await using cluster = await start();
   await using client = await connect(cluster);
   const reasons: string[] = [];
-  const watch = client.kv.watch({ key: "a" }, { onReconnect: ({ message }) => reasons.push(message) })[Symbol.asyncIterator]();
+  const watch = client.kv.watch({ key: "a" }, { onReconnect: ({ message }) => reasons.push(message) })
+    [Symbol.asyncIterator]();
   await watch.next();
   const next = watch.next();
   const heal = cluster.isolate(cluster.ids);

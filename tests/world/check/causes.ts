@@ -54,6 +54,8 @@ const brief: Partial<Record<FaultKind, Cause>> = {
 const ampleBytesPerMs = 10_000;
 /** The longest delay of buggify.ts. Any call may meet two, such as a slow sync and the late response to a new stream. */
 const hiccupMs: Millis = 500;
+/** A few rounds of disk_registry.ts. */
+const unawareMs: Millis = 3_000;
 /** A call may have several steps, each of which is forwarded, waits for earlier commands and is ordered. */
 const roundsPerCall = 20;
 
@@ -143,8 +145,8 @@ export class Causes {
     for (const { id, incarnation, incarnations, paused, stalledGroups, disk, clock } of machines.values()) {
       const isDown = this.#hasGrown(`starts ${id}`, incarnations) || !incarnation?.up || incarnation.leaving;
       if (isDown) this.#downAt.set(id, now);
-      // A wiped node may need a request's whole timeout to learn of its loss. The recovery has its own deadline.
-      const isUnaware = this.#world.wipes?.hasStruck === true &&
+      // A wiped node learns of its loss only after the put of its registration has timed out.
+      const isUnaware = this.#world.wipes?.hasStruck === true && now - this.downAt(id) < unawareMs &&
         incarnation?.node?.standing === "unconfirmed";
       this.#note("a restart", isDown || isUnaware);
       this.#note("a stall", paused || disk.slowMs > 0 || stalledGroups.length > 0);

@@ -72,6 +72,10 @@ export class Residency {
     return this.#groupsOf({ logs: [log] }).some(({ name }) => name === group);
   }
 
+  hadRole(node: NodeId, groups: readonly string[]): boolean {
+    return this.#groupsOf({ groups }).some(({ nodes }) => nodes.has(node));
+  }
+
   /** Call this before the value, which begins with a mark, is sent. */
   destine(value: string, destination: Destination): void {
     this.#destinations.set(value.slice(0, markLength), destination);

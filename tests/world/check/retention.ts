@@ -55,7 +55,7 @@ export class Retention {
     if (isUpgraded) this.since = all.map((one) => one!.services!.position()).sort().at(-1)!;
   }
 
-  /** Call before a purge is sent, and call the result with its position if it succeeds. */
+  /** Call before a purge is sent, and call the result with its position if it succeeds, or with "" if it had no effect. */
   purging(range: KeyRange): (position: string) => void {
     const index = this.#purges.push({ range }) - 1;
     return (position) => this.#purges[index]!.position = position;
@@ -93,6 +93,12 @@ export class Retention {
     this.#noteArrivals();
     return [...this.#arrivals].some(([at, moved]) =>
       at > position && at <= (upTo ?? at) && overlap(moved, range)
+    );
+  }
+
+  isFirstWrite(position: unknown): boolean {
+    return this.#kvs().some(({ history: { firstWrite } }) =>
+      firstWrite && formatPosition(firstWrite) === position
     );
   }
 

@@ -9,7 +9,6 @@ import { demand, Violation } from "../../sim/oracle/violation.ts";
 import type { Prng } from "../../sim/prng.ts";
 import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
-import { hasLostFounders, recoverUnbegun } from "./unbegun_groups.ts";
 
 const everyMs = 400;
 /** Sampling is this many times less frequent while clients are idle, because little changes then. */
@@ -29,7 +28,6 @@ export class Samples {
   readonly #prng: Prng;
   /** Groups that have had a coordinator. */
   readonly #begun = new Set<GroupId>();
-  #recovery: Promise<void> | null = null;
   readonly #trimmed = new Map<string, Instance>();
   readonly #states = new Map<string, { readonly digest: string; readonly who: string }>();
 
@@ -134,10 +132,6 @@ export class Samples {
     const services = incarnation.services!;
     const { groups } = incarnation.node!.view();
     for (const { group, logBallot } of groups) if (logBallot !== 0) this.#begun.add(group);
-    if (groups.some((view) => !this.#begun.has(view.group) && hasLostFounders(this.#world, view))) {
-      this.#recovery ??= recoverUnbegun(this.#world, incarnation.machine.id)
-        .catch((error) => this.#world.loop.fail(error));
-    }
     const who = `n${incarnation.machine.id} (incarnation ${incarnation.number})`;
     const { waiting, streams, replicas } = services.stats();
     const digests = services.digest();

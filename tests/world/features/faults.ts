@@ -222,7 +222,7 @@ export const faults: readonly Feature[] = [
   pattern("write-loss", 0.025, {
     needs: ["async"],
     leastMs: 3_000,
-    excludes: { "the stored configuration may be rolled back too": reconfiguring },
+    excludes: { "the stored configuration may be rolled back too": [...reconfiguring, "placements"] },
   }, writeLoss),
 ];
 

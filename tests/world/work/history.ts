@@ -238,7 +238,17 @@ export class History implements Users {
   async #planRevert(client: Client, range: KeyRange, at: string): Promise<void> {
     const options = { dryRun: true, timeoutMs: client.timeoutMs };
     const reply = await client.ask(({ kv }) => kv.revert(boundsOf(range), at, options), ["compacted"]);
-    if (!reply.ok) return;
+    if (!reply.ok) {
+      if (reply.code !== "compacted") return;
+      const { retention } = this.#kit.world;
+      const lookback = this.#lookback(`${client.name} at n${reply.node}`, at, range);
+      // A revert to a time before a group's first write is refused, since it would delete everything.
+      return void this.#checks.push(() => {
+        if (!retention.isFirstWrite(reply.error!.facts["oldest"])) {
+          retention.compacted(lookback, reply.error!);
+        }
+      });
+    }
     const { changes, from } = reply.value;
     this.#checks.push(() => {
       for (const key of keys.filter((key) => contains(range, key))) {

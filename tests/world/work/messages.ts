@@ -227,9 +227,11 @@ export class Messages implements Users {
       faults.counts["full-disk"] !== undefined;
   }
 
-  get #isDamaged(): boolean {
-    const { flip, rot, spoil } = this.#kit.world.faults.counts;
-    return (flip ?? rot ?? spoil) !== undefined;
+  /** A checkpoint passes the gap on to the group's other replicas. */
+  #isDamaged({ groups }: Listener): boolean {
+    const { faults, residency, plan: { topology } } = this.#kit.world;
+    const spanning = topology.groups.filter(({ spans }) => spans.length > 0).map(({ name }) => name);
+    return [...faults.dataLoss.flipped].some((node) => residency.hadRole(node, [...groups, ...spanning]));
   }
 
   #judge(listener: Listener, error: CarillonError): void {
@@ -242,7 +244,7 @@ export class Messages implements Users {
       `${who} gets \`compacted\` after ${upTo || (from === null ? "now" : "start")}: ${error.message}`;
     demand(isEviction && (upTo !== "" || from === null), "retention", why);
     // Then a replica may not know which messages it lacks.
-    if (this.#isDamaged || since === null || upTo < since) return;
+    if (this.#isDamaged(listener) || since === null || upTo < since) return;
     demand(this.#mayEvict, "retention", why);
     this.#evictions.push({ listener, oldest: oldest as string });
   }
@@ -276,7 +278,10 @@ export class Messages implements Users {
   #hear(listener: Listener, event: DeliveryEvent): boolean {
     if (event.kind === "stalled") return true;
     const { who, upTo } = listener;
-    if (upTo === "" && listener.from === "" && (this.#mayEvict || this.#isDamaged || this.#hasSentEarly)) {
+    if (
+      upTo === "" && listener.from === "" &&
+      (this.#mayEvict || this.#isDamaged(listener) || this.#hasSentEarly)
+    ) {
       // It begins at the oldest retained message. The suffix excludes a message at the position of `caught-up`.
       listener.from = event.kind === "message" ? event.position : `${event.position}+`;
     }

@@ -9,7 +9,7 @@ import { prefixEnd } from "../../../services/machines/keys.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
-import { has, homesOf } from "../features/feature.ts";
+import { homesOf } from "../features/feature.ts";
 import type { Kit, Users } from "./kit.ts";
 
 interface Written {
@@ -67,8 +67,6 @@ export class Placements implements Users {
         await this.#write(client, prefix + prng.int(3), replaced);
       }
       if (prng.chance(0.4)) await this.#purge(client, prefix, replaced);
-      // That fault may roll the stored configuration back, so it meets no change of the cluster. Writes and purges remain.
-      if (has(world.plan, "write-loss")) continue;
       const target = prng.pick(homesOf(world.plan.topology));
       const placed = await client.askEmbedded((node) => node.place(prefix, target, { timeoutMs }), [
         "timeout",
@@ -99,7 +97,7 @@ export class Placements implements Users {
     const { timeoutMs } = client;
     const purgedAt = this.#kit.world.retention.purging({ from: prefix, to: prefixEnd(prefix) });
     const reply = await client.askEmbedded(({ kv }) => kv.purge({ prefix }, { timeoutMs }));
-    if (!reply.ok) return;
+    if (!reply.ok) return void (reply.outcome === "none" && purgedAt(""));
     purgedAt(reply.value.position);
     this.counts.purges++;
     const purged = replaced.splice(0);

@@ -7,7 +7,7 @@ import type { Mirror, MirrorChange, MirrorSink } from "../../../edge/mirror/api.
 import { RunningMirror } from "../../../edge/mirror/mirror.ts";
 import type { Entry, Kv, ScanOptions } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
-import { Client, type Source } from "../client.ts";
+import type { Client, Source } from "../client.ts";
 import { outsideClock } from "../runtime.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
 
@@ -183,10 +183,9 @@ export class Sinks implements Users {
     const { client, prefix } = program;
     const { world } = this.#kit;
     const platform = { clock: outsideClock(world.loop), entropy: () => client.prng.next() };
-    for (let isPinned = false; !world.work.finished; await client.pause(client.closing ? 20 : 150)) {
+    for (; !world.work.finished; await client.pause(client.closing ? 20 : 150)) {
       client.moveOn();
-      const { name, prng, timeoutMs, node } = client;
-      const source = (isPinned ? new Client(world, name, prng, timeoutMs, node) : client).source();
+      const source = client.source();
       if (source === null) continue;
       const life = new AbortController();
       const die = (): void => life.abort();
@@ -201,15 +200,10 @@ export class Sinks implements Users {
         die();
       });
       const diesAt = client.now + client.prng.pick([30, 300, 3_000, 10_000]) * client.prng.range(0.5, 1);
-      let stalledPolls = 0;
       while (!life.signal.aborted && !world.work.finished && (client.closing || client.now < diesAt)) {
         await world.loop.sleep(20);
         // Its client may know only a node that has left.
         if (client.closing && !world.reachable().includes(client.node)) break;
-        // Like a watch, a mirror waits at a node that stays cut off. Its program then opens a client for another.
-        const isNodeLost = client.closing && world.reachable().length < world.machines.size;
-        stalledPolls = isNodeLost && mirror.status.state === "stalled" ? stalledPolls + 1 : 0;
-        if (!isPinned && (isPinned = stalledPolls * 20 >= 3_000)) break;
       }
       die();
       forget?.();
