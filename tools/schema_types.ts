@@ -11,6 +11,7 @@ import type { CredentialsTypes } from "../edge/admin/types/credentials.ts";
 import type { ResultsTypes } from "../edge/admin/types/results.ts";
 import * as report from "../edge/cluster/check/report.ts";
 import * as config from "../edge/cluster/config_view.ts";
+import * as balance from "../edge/cluster/regions/balance/report.ts";
 import * as regions from "../edge/cluster/regions/arguments.ts";
 import { joinPath, readTextNow } from "../edge/runtime/system.ts";
 import * as audit from "../edge/security/credentials/audit_record.ts";
@@ -28,6 +29,7 @@ const modules: readonly (readonly [source: string, exports: object, file: string
   ["edge/cluster/config_view.ts", config, "config"],
   ["edge/admin/results.ts", results, "results"],
   ["edge/cluster/check/report.ts", report, "results"],
+  ["edge/cluster/regions/balance/report.ts", balance, "results"],
   ["edge/security/credentials/audit_record.ts", audit, "credentials"],
   ["edge/security/credentials/grants.ts", grants, "credentials"],
   ["edge/security/credentials/issuer.ts", issuer, "credentials"],
@@ -41,6 +43,7 @@ type Schemas =
   & typeof config
   & typeof results
   & typeof report
+  & typeof balance
   & typeof audit
   & typeof issuer
   & typeof publicKey

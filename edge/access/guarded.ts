@@ -221,6 +221,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     check: guard("check", toObserve),
     checkBackups: guard("checkBackups", toBackUp),
     links: guard("links", toObserve),
+    balance: guard("balance", toObserve),
     events: guard("events", toObserve),
     followEvents: (options) => pipeline.stream(toObserve, [], ({ admin }) => admin.followEvents(options)),
     inviteNode: guard("inviteNode", toAdminister),

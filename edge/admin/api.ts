@@ -37,6 +37,7 @@ import type { Identity } from "./types/credentials.ts";
 import type {
   AuditPage,
   BackupCheck,
+  BalanceReport,
   CheckReport,
   CreatedToken,
   EventPage,
@@ -163,6 +164,8 @@ export interface AdminService extends AdminChanges, CredentialChanges {
   writes(options?: AdminOptions): Promise<WriteReport>;
   /** The size of each key range, and the ranges and prefixes that clients use through this node, from a sample. */
   usage(options?: AdminOptions): Promise<UsageReport>;
+  /** For each region with `shards`: their pressure, and what its balancer does next or why it cannot help. */
+  balance(options?: AdminOptions): Promise<BalanceReport[]>;
   events(options?: EventsOptions): Promise<EventPage>;
   /** The retained events, then new ones as they happen. Throws `cancelled` when the signal aborts. */
   followEvents(options?: Pick<EventsOptions, "after" | "signal">): AsyncIterable<DescribedEvent>;

@@ -145,6 +145,7 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   links: call("GET /v1/links"),
   writes: call("GET /v1/writes"),
   usage: call("GET /v1/usage"),
+  balance: call("GET /v1/balance"),
   events: call("GET /v1/events", {}, args.EventsOptions),
   followEvents: call(null, {}, object({ after, signal })),
   readiness: call(null),

@@ -22,6 +22,7 @@ import type {
   AdminOptions,
   AdminService,
   BackupCheck,
+  BalanceReport,
   ChangeOptions,
   ClusterConfig,
   DescribedEvent,
@@ -50,6 +51,7 @@ export interface AdminSources extends CredentialSources {
   readonly events: Events;
   /** Undefined without scheduled backups. */
   readonly checkBackups?: (() => Promise<Omit<BackupCheck, "node">> | undefined) | undefined;
+  readonly balance?: (signal: AbortSignal | undefined) => Promise<BalanceReport[]>;
   readonly samples?: { recent(): readonly KeySample[] } | null;
   readonly metrics?: {
     readonly links?: () => readonly (Partial<LinkStatus> & Pick<LinkStatus, "peer">)[];
@@ -183,6 +185,7 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       const { node } = await carillon.status();
       return { node, ...usageOf(samples?.recent() ?? [], carillon.rangeSizes?.() ?? []) };
     },
+    balance: async (options) => await sources.balance?.(options?.signal) ?? [],
     events({ after, limit } = {}) {
       const page = sources.events.after(after ?? null).slice(0, limit);
       return Promise.resolve({ events: page.map(described), next: page.at(-1)?.id ?? sources.events.last });

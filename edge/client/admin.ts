@@ -4,6 +4,7 @@ import {
   type Admin,
   type AdminOptions,
   type AuditPage,
+  type BalanceReport,
   type ChangeOptions,
   changeTimeoutMs,
   type CheckReport,
@@ -126,6 +127,7 @@ export function remoteAdmin(transport: Transport): Admin {
     links: call("links", withLists<LinkReport>("links")),
     writes: call("writes", withLists<WriteReport>("prefixes")),
     usage: call("usage", withLists<UsageReport>("ranges", "prefixes")),
+    balance: call("balance", (document) => documentsOf(document, "regions") as unknown as BalanceReport[]),
     events: call("events", (document) => ({
       events: documentsOf(document, "events").map(eventOf),
       next: textOf(document, "next"),
@@ -201,8 +203,10 @@ async function send<T>(
 function requestOf(method: AdminMethod, given: readonly unknown[]): Pick<Call, "method" | "path"> {
   const [verb, pattern] = adminCalls[method].route!.split(" ") as [Call["method"], string];
   const query = fieldsOf(method).flatMap((field) => {
-    const value = valueIn(given, field) ?? false;
-    return field.parameter === null || value === false ? [] : [[field.parameter, String(value)]];
+    const value = valueIn(given, field) ?? null;
+    // `balance` is on unless it is turned off.
+    const isOmitted = value === null || value === false && field.name !== "balance";
+    return field.parameter === null || isOmitted ? [] : [[field.parameter, String(value)]];
   });
   const path = pattern.replace(/\{\w+\}/, () => encodeURIComponent(given[0] as string));
   return { method: verb, path: query.length === 0 ? path : `${path}?${new URLSearchParams(query)}` };

@@ -343,6 +343,30 @@ export interface RecoveryResult {
   }[];
 }
 
+/** Each share is from 0 to 1, and is that of the shard's busiest node in its region. */
+export interface ShardPressure {
+  readonly group: string;
+  /** The greatest of the three shares. */
+  readonly pressure: number;
+  /** The share of a core that the main thread has used lately. */
+  readonly cpu: number;
+  /** The share of the key index's memory that is in use. */
+  readonly index: number;
+  /** The size of the data, as a share of that size plus the free disk space. */
+  readonly disk: number;
+}
+
+/** The balancer of a region that has `shards`. */
+export interface BalanceReport {
+  readonly region: string;
+  /** `stuck`: a shard is busy or empty, and no move would help. `unknown`: the balancer did not respond. */
+  readonly state: "off" | "waiting" | "moving" | "balanced" | "stuck" | "unknown";
+  /** What the balancer does next, or why it cannot help. */
+  readonly description: string;
+  /** Omits the shards of which no node has responded. */
+  readonly shards: readonly ShardPressure[];
+}
+
 /** For the compiler's comparison with the schemas. */
 export interface ResultsTypes {
   InviteResult: InviteResult;
@@ -363,4 +387,6 @@ export interface ResultsTypes {
   CheckReport: CheckReport;
   RepairReport: RepairReport;
   RecoveryResult: RecoveryResult;
+  ShardPressure: ShardPressure;
+  BalanceReport: BalanceReport;
 }

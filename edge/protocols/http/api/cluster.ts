@@ -197,6 +197,13 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     errors: guarded,
     curl: "curl localhost:4100/v1/usage",
   },
+  "GET /v1/balance": {
+    id: "getBalance",
+    summary: "Get the pressure on each region's shards, and what its balancer does next",
+    answers: { 200: { description: "The regions that have `shards`.", body: { json: "Balance" } } },
+    errors: guarded,
+    curl: "curl localhost:4100/v1/balance",
+  },
   "POST /v1/groups": {
     id: "addGroup",
     summary: "Add a group",

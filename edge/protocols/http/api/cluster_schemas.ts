@@ -14,6 +14,7 @@ import {
 } from "../../../admin/results.ts";
 import { CheckReport, RecoveryResult, RepairReport } from "../../../cluster/check/report.ts";
 import { ClusterConfig, keyRange, rangeCount } from "../../../cluster/config_view.ts";
+import { BalanceReport } from "../../../cluster/regions/balance/report.ts";
 import {
   about,
   count,
@@ -112,6 +113,7 @@ export const clusterSchemas = {
   BackupCheck,
   Writes: WriteReport,
   Usage: UsageReport,
+  Balance: object({ regions: list(BalanceReport) }),
   Losses: RecoveryStatus,
   Recovered: object({ groups: texts }),
   Recovery: RecoveryResult,

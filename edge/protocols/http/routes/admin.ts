@@ -57,7 +57,9 @@ async function run(call: RouteCall<Fields>, method: AdminMethod): Promise<object
   if (!route!.startsWith("GET")) given[optionsAt(method)] = carrying(options, admittedOf(request)?.effects);
   if (hasBody) Object.assign(given, await argumentsInBody(server, request, query, method));
   if (method === "addGroups") given[0] = parse(parameters["groups"]!, given[0], "groups");
-  return await (admin as unknown as Methods)[method](...given);
+  const result = await (admin as unknown as Methods)[method](...given);
+  // Every body is an object, so that it can gain fields.
+  return method === "balance" ? { regions: result } : result;
 }
 
 /** The name in /v1/nodes/{name}…, /v1/groups/{name} and the like. */
