@@ -7,6 +7,7 @@
  */
 import type { Durability } from "../core/node.ts";
 import { Partitions } from "../services/call/partitions.ts";
+import { type Domains, domainsOf } from "./cluster/regions/domains.ts";
 import { type ClusterInput, parseCluster } from "./cluster/regions/input.ts";
 import type { BackupSettings } from "./config/backup.ts";
 import { backupOf } from "./config/backup_values.ts";
@@ -95,6 +96,8 @@ export interface Config {
   /** Public keys of the nodes that have any, by name. */
   readonly keys: NodeKeys;
   readonly links: LinkSettings;
+  /** `node.zone` and `node.host`, or else those in this node's entry of `[[nodes]]`. Absent if there is neither. */
+  readonly domains?: Domains;
   /** The memory budget, and the size of the cache for values and records. Each is absent unless it is set. */
   readonly memoryMb?: number;
   readonly cacheBytes?: number;
@@ -164,8 +167,10 @@ export function loadConfig(sources: ConfigSources): Config {
   const memoryMb = values.get("node.memoryMb");
   const credentials = file.tokens === undefined ? undefined : readTokens(file.tokens);
   const watches = values.get("node.watches");
+  const domains = domainsOf({ zone: values.get("node.zone"), host: values.get("node.host") }, own);
   return {
     self,
+    ...Object.keys(domains).length > 0 && { domains },
     data: values.get("node.data"),
     http: values.get("listen.http"),
     ...etcd !== null && { etcd },

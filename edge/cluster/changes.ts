@@ -31,8 +31,9 @@ import {
   refuse,
 } from "./refusals.ts";
 import { votersAfterChange } from "./placement.ts";
+import type { Domains } from "./regions/domains.ts";
 import { policyOf } from "./regions/policy.ts";
-import { placedAround } from "./regions/roles.ts";
+import { groupsOfShards, placedAround } from "./regions/roles.ts";
 import { quorumsOf, withVoters } from "./voters.ts";
 
 /** `down`: the unreachable nodes. */
@@ -122,14 +123,28 @@ function withMember(group: GroupSpec, id: NodeId, everybody: readonly NodeId[]):
 }
 
 /** The fields for which a node itself is the authority. */
-export type NodeInfo = Partial<Pick<ClusterNode, "keys" | "link" | "http" | "region">>;
+export interface NodeInfo extends Partial<Pick<ClusterNode, "keys" | "link" | "http" | "region">> {
+  /** Replaces both its zone and its host. */
+  readonly domains?: Domains;
+}
+
+/**
+ * Leaves out what needs a higher command level. A node that has just started may underestimate `level`, but shards
+ * prove it: they must not take the node before they know its host.
+ */
+export function announceable(facts: NodeInfo, level: number, document: ClusterDocument | null): NodeInfo {
+  const { domains: _, ...rest } = facts;
+  return level >= 4 || document?.regions?.some(({ shards }) => shards !== undefined) ? facts : rest;
+}
 
 /** Publishes a node's own keys and addresses, after it has joined or when they have changed. */
-export function announce(id: NodeId, facts: NodeInfo): Change {
+export function announce(id: NodeId, { domains, ...facts }: NodeInfo): Change {
   return (document, down) => {
     const known = document.nodes.find((node) => node.id === id);
     if (known === undefined) refuse("this node is no longer a member", "nodes ls");
-    const next = { ...known, ...facts };
+    const { zone, host, ...rest } = known;
+    const isMoved = domains !== undefined && (domains.zone !== zone || domains.host !== host);
+    const next = isMoved ? { ...rest, ...facts, ...domains } : { ...known, ...facts };
     if (JSON.stringify(next) === JSON.stringify(known)) return document;
     return withMetaVoters(
       { ...document, nodes: document.nodes.map((one) => one === known ? next : one) },
@@ -216,10 +231,11 @@ export function removeNode(name: string): Change {
 }
 
 /** Throws if the node's region has a policy, and would have no other node that can vote. */
-function checkNotLastAtHome({ nodes, groups, regions = [] }: ClusterDocument, node: ClusterNode): void {
+function checkNotLastAtHome(document: ClusterDocument, node: ClusterNode): void {
+  const { nodes, regions = [] } = document;
   const policy = regions.find(({ name }) => name === node.region);
-  const acceptors = groups.find(({ id }) => id === policy?.group)?.acceptors ?? [];
-  if (!acceptors.includes(node.id)) return;
+  const shards = policy === undefined ? [] : groupsOfShards(document, policy);
+  if (!shards.some(({ acceptors }) => acceptors.includes(node.id))) return;
   if (nodes.some((other) => other !== node && other.region === node.region && canVote(other))) return;
   refuse(
     `${node.name} is the last node of region ${quote(node.region)}, which has a group`,

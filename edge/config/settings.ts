@@ -61,6 +61,13 @@ const cacheMb = rule(
   (value) => value >= 0 && Number.isFinite(value),
 );
 
+/** The name of a zone or a host. It may be as long as a DNS name. */
+export const domain = rule(
+  insteadOfValue('up to 253 letters, digits, "_", "." and "-"'),
+  name,
+  (value) => /^[\w.-]{1,253}$/.test(value),
+);
+
 const text = { kind: "text", schema: name } as const;
 const path = { kind: "path", schema: name } as const;
 const hostAndPort = { kind: "address", schema: address } as const;
@@ -82,6 +89,16 @@ export const settingsByKey = {
     text,
     "local",
     "region of this node, used in labels and for simulated distances (default: local)",
+  ),
+  "node.zone": setting(
+    { kind: "text", schema: domain },
+    null,
+    "zone of this node within its region; a group's replicas are spread over zones (default: none)",
+  ),
+  "node.host": setting(
+    { kind: "text", schema: domain },
+    null,
+    "machine that this node runs on; a group's replicas are spread over hosts (default: the node's name)",
   ),
   "node.data": setting(path, "./data", "data directory (default: ./data)"),
   "node.key": setting(path, null, "file with this node's private keys (default: node.key in node.data)"),

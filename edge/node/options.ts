@@ -20,6 +20,10 @@ export interface NodeOptions {
   readonly topology?: ClusterInput;
   /** This node's name in the topology; may be left out if there is only one. */
   readonly self?: string;
+  /** This node's zone within its region. A group's replicas are spread over zones. Default: as in `topology`, else none. */
+  readonly zone?: string;
+  /** The machine that this node runs on. A group's replicas are spread over hosts. Default: as in `topology`, else its name. */
+  readonly host?: string;
   /** The HTTP listen address. Port 0 picks a free port. Default false: no listener. */
   readonly http?: Address | false;
   /**

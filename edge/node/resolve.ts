@@ -9,9 +9,11 @@ import { defaultSlowRequestMs } from "../access/latency.ts";
 import type { NodeInfo } from "../cluster/changes.ts";
 import type { Saved } from "../cluster/config_file.ts";
 import { type ClusterDocument, withMeta } from "../cluster/document.ts";
+import { domainsOf } from "../cluster/regions/domains.ts";
 import { parseCluster } from "../cluster/regions/input.ts";
 import { asOrigin } from "../config/origins.ts";
 import { type Address, address, isLoopback, read } from "../config/read.ts";
+import { domain } from "../config/settings.ts";
 import { historyMsOf, storeLimits } from "../config/store.ts";
 import { delayBetween } from "../config/tables.ts";
 import type { Resources } from "../runtime.ts";
@@ -87,6 +89,8 @@ export function resolveOptions(
   const [store, historyMs] = [storeLimits(options.store), historyMsOf(options.store)];
   const usual = budgetOf(options.memoryMb, groups, resources, options.watches);
   const budget = withHistory(usual, groups, options.store ?? {}, durability !== "memory");
+  const domains = domainsOf(options, options.topology?.nodes.find(({ name }) => name === self));
+  for (const [key, value] of Object.entries(domains)) read(domain, value, `the option ${key}`);
   // The node's components share this object, which is updated when the cluster changes.
   return {
     durability,
@@ -94,7 +98,7 @@ export function resolveOptions(
     document,
     saved,
     self: own.id,
-    advertised: advertisedOf(configured, own),
+    advertised: { ...advertisedOf(configured, own), domains },
     origins,
     serviceLimits: { ...budget.services, ...store },
     budget,

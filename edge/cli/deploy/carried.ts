@@ -39,6 +39,8 @@ const derived: readonly SettingKey[] = ["cluster.name", "listen.token"];
 const replaced: Partial<Record<SettingKey, string>> = {
   "node.name": "the platform tells each node its name",
   "node.region": "each node has its region in [[nodes]]",
+  "node.zone": "each node has its own zone",
+  "node.host": "each node has its own host",
   "node.data": "the platform chooses the data directory",
   "node.key": "each node gets its key from secrets/",
   "node.join": "each node gets its key or invitation from secrets/",

@@ -59,6 +59,7 @@ async function run(call: Call): Promise<number> {
     keyFile: config.keyFile,
     joinFile: config.joinFile,
     links: config.links,
+    ...config.domains,
     ...config.memoryMb !== undefined && { memoryMb: config.memoryMb },
     ...config.watches !== undefined && { watches: config.watches },
     ...config.slowRequestMs !== undefined && { slowRequestMs: config.slowRequestMs },

@@ -6,7 +6,7 @@ import type { Change } from "../changes.ts";
 import type { ClusterNode } from "../document.ts";
 import { isSame, learnersOf } from "../learners.ts";
 import { isInvited, quote, refuse } from "../refusals.ts";
-import { policyOf, type RegionalTopology } from "./policy.ts";
+import { policyOf, type RegionalTopology, shardsOf } from "./policy.ts";
 
 /** Nodes below this command level cannot apply the entries that name holders. */
 const leaseLevel = 3;
@@ -50,12 +50,12 @@ export function checkingLeases(level: () => number, change: Change): Change {
     const changed = change(document, down);
     for (const policy of changed.regions ?? []) {
       if (policy.localReads === undefined) continue;
-      const { name, shape } = changed.groups.find(({ id }) => id === policy.group)!;
+      const ring = changed.groups.find(({ id, shape }) => shape === "ring" && shardsOf(policy).includes(id));
       if (changed.order.merge !== "ts") refuse('local reads need cluster.merge = "ts"', "regions ls");
-      if (shape === "ring") {
+      if (ring !== undefined) {
         refuse(
-          `group ${quote(name)} cannot both be a ring and have local reads`,
-          `groups set ${name} --shape star`,
+          `group ${quote(ring.name)} cannot both be a ring and have local reads`,
+          `groups set ${ring.name} --shape star`,
         );
       }
       if (level() >= leaseLevel || policyOf(document, policy.group)?.localReads !== undefined) continue;

@@ -1,19 +1,29 @@
 /**
  * Chooses the acceptors and learners that a region's policy asks for. Nodes keep the roles that they have wherever the
- * policy allows it, so planning a plan again changes nothing, and a node that fails or returns moves no data.
+ * policy allows it and no other node spreads them better, so planning a plan again changes nothing, and a node that
+ * fails or returns moves no data. Each shard is planned by itself (docs/design/placement.md#shards).
  */
 import type { NodeId } from "../../../core/ids.ts";
+import { groupedBy } from "../../../services/memory/grouped.ts";
 import { clearlyBelow, distanceMs } from "./distances.ts";
-import { isGlobal, type RegionPolicy, regionsToSurvive } from "./policy.ts";
+import { chooseApart, type Domains } from "./domains.ts";
+import { isGlobal, nodesPerShard, type RegionPolicy, regionsToSurvive } from "./policy.ts";
 
 /** A node that stays in the cluster. */
-export interface Candidate {
+export interface Candidate extends Domains {
   readonly id: NodeId;
   readonly region: string;
   /** It is down or has not joined yet, so it gets no new role. */
   readonly isAbsent?: boolean;
   /** It gets no new vote, and coordinates last. */
   readonly isDrained?: boolean;
+  /** It has been absent for so long that any other node should take its roles. */
+  readonly isFailed?: boolean;
+  /** Its replica of the group. A node that is losing its role has a complete one until its successor does. */
+  readonly replica?: "copying" | "complete";
+  /** The number of the policy's other shards that it has at home, and of all other groups that it has. */
+  readonly shards?: number;
+  readonly load?: number;
 }
 
 export interface Roles {
@@ -27,6 +37,10 @@ export interface Situation {
   readonly nodes: readonly Candidate[];
   /** The regions that have a policy. */
   readonly declared: readonly string[];
+  /** The regions that have shards. Absent for a configuration file, whose groups must not change when it opts in. */
+  readonly sharded?: readonly string[];
+  /** For a later shard: the regions in which the first one votes. All shards then store their data in the same ones. */
+  readonly firstVotesIn?: readonly string[];
   readonly current: Roles;
   /** The current acceptors have not taken over yet, which they do only when all are up. */
   readonly isChanging?: boolean;
@@ -44,14 +58,51 @@ export function planRoles(policy: Policy, situation: Situation): Roles {
     ? planAcceptors(policy, situation, false)
     : kept;
   const { name, replicas } = policy;
-  const isWanted = ({ region }: Candidate): boolean =>
+  const isWanted = (region: string): boolean =>
     region === name || replicas === "all" || replicas !== "home" && replicas.includes(region);
   const copies = policy.survive === "region" ? remoteCopies(situation, acceptors) : [];
-  const learners = nodes.filter((node) =>
-    acceptors.includes(node.id) || copies.includes(node) ||
-    isWanted(node) && (!node.isAbsent || current.learners.includes(node.id))
-  );
+  const learners = [...groupedBy(nodes, ({ region }) => region)].flatMap(([region, near]) => {
+    if (isLimited(policy, situation, region)) {
+      const count = isWanted(region) ? nodesPerShard : copies.filter((node) => near.includes(node)).length;
+      return fewReplicas(near, Math.min(count, nodesPerShard), acceptors, current);
+    }
+    return near.filter((node) =>
+      acceptors.includes(node.id) || copies.includes(node) ||
+      isWanted(region) && (!node.isAbsent || current.learners.includes(node.id))
+    );
+  });
   return { acceptors, learners: learners.map(({ id }) => id).sort((a, b) => a - b) };
+}
+
+/** Whether the group has at most three replicas in the region, and not one on every node. */
+function isLimited({ shards }: Policy, { sharded }: Situation, region: string): boolean {
+  return sharded !== undefined && (shards !== undefined || sharded.includes(region));
+}
+
+/** The acceptors among the nodes of one region, and as many others as it takes to have `count` replicas. */
+function fewReplicas(
+  nodes: readonly Candidate[],
+  count: number,
+  acceptors: readonly NodeId[],
+  current: Roles,
+): readonly Candidate[] {
+  const voters = nodes.filter(({ id }) => acceptors.includes(id));
+  // A newcomer that is down would block the change.
+  const kept = nodes.filter(({ id, isAbsent, replica }) =>
+    current.learners.includes(id) && !(isAbsent && replica === "copying")
+  );
+  const able = nodes.filter((node) => kept.includes(node) || !node.isAbsent && !node.isDrained);
+  // While a voter is down, no replica moves for a better place, and none is given up: it may soon need to vote.
+  const holds = count > 0 && voters.some(({ isAbsent }) => isAbsent);
+  return chooseApart(able, holds ? Math.max(count, kept.length) : count, (node, onHost, inZone) => {
+    const rank = !kept.includes(node) ? 2 : node.isAbsent ? 1 : 0;
+    return [node.isFailed ? 3 : holds ? rank : 0, onHost, node.shards ?? 0, inZone, rank, ...effort(node)];
+  }, voters);
+}
+
+/** Decides between nodes that are equally well placed. */
+function effort({ replica, load = 0 }: Candidate): readonly number[] {
+  return [replica === "complete" ? 0 : 1, load];
 }
 
 /**
@@ -96,15 +147,17 @@ function remoteCopies(
 function planAcceptors(policy: Policy, situation: Situation, keepsAbsent: boolean): readonly NodeId[] {
   const { nodes, current } = situation;
   const votes = ({ id }: Candidate): boolean => current.acceptors.includes(id);
-  const rank = (node: Candidate): number => {
-    if (!votes(node)) return 1;
-    if (node.isAbsent && !keepsAbsent) return 3;
-    // The other nodes at home have replicas already, so taking over a vote copies nothing.
-    return node.isDrained && node.region === policy.name ? 2 : 0;
-  };
-  const byRegion = new Map<string, Candidate[]>(nodes.map(({ region }) => [region, []]));
-  for (const node of nodes.toSorted((a, b) => rank(a) - rank(b))) {
-    if (votes(node) || !node.isAbsent && !node.isDrained) byRegion.get(node.region)!.push(node);
+  // New acceptors take over only when all are up, so no vote moves for a better place while one is down.
+  const holds = nodes.some((node) => votes(node) && node.isAbsent);
+  const byRegion = new Map<string, readonly Candidate[]>();
+  for (const [region, near] of groupedBy(nodes, ({ region }) => region)) {
+    const able = near.filter((node) => votes(node) || !node.isAbsent && !node.isDrained);
+    const chosen = chooseApart(able, nodesPerShard, (node, onHost, inZone) => {
+      const rank = claimToVote(policy, situation, node, keepsAbsent);
+      const last = isLimited(policy, situation, region) ? effort(node) : [];
+      return [holds ? rank : 0, onHost, node.shards ?? 0, inZone, rank, ...last];
+    });
+    byRegion.set(region, [...new Set([...chosen, ...able])]);
   }
   const home = byRegion.get(policy.name) ?? [];
   const others = policy.survive === "region" ? partners(policy, situation, byRegion) : [];
@@ -116,10 +169,25 @@ function planAcceptors(policy: Policy, situation: Situation, keepsAbsent: boolea
   return inOrder(policy, chosen, current.acceptors);
 }
 
+/** From the strongest claim to a vote to the weakest. */
+const claims = { voter: 0, replica: 1, drained: 2, awaited: 3, spare: 4, absent: 5, failed: 6 } as const;
+
+function claimToVote(policy: Policy, situation: Situation, node: Candidate, keepsAbsent: boolean): number {
+  const { acceptors, learners } = situation.current;
+  const hasSpares = isLimited(policy, situation, node.region);
+  if (!acceptors.includes(node.id)) return hasSpares && !learners.includes(node.id) ? claims.spare : claims.replica;
+  if (node.isFailed) return claims.failed;
+  if (node.isAbsent && hasSpares && node.replica === "copying") return claims.absent;
+  // A shard's change waits for a member that is down, since a restart must not cost a copy. A repair ends that wait.
+  if (node.isAbsent && !keepsAbsent) return policy.shards === undefined ? claims.absent : claims.awaited;
+  // Another replica at home takes over the vote without copying anything.
+  return node.isDrained && node.region === policy.name ? claims.drained : claims.voter;
+}
+
 /** The candidates of the two regions that vote with the home region. The one that has more votes comes first. */
 function partners(
   policy: Policy,
-  { declared, current }: Situation,
+  { declared, current, firstVotesIn = [] }: Situation,
   byRegion: ReadonlyMap<string, readonly Candidate[]>,
 ): (readonly Candidate[])[] {
   const regions = [...byRegion.keys()];
@@ -131,7 +199,7 @@ function partners(
     const ms = distanceMs(policy, region);
     const isListed = typeof policy.replicas !== "string" && policy.replicas.includes(region);
     // Nodes that have merely joined get another region's data only if the policy cannot hold without them.
-    const tier = isListed ? 0 : votes > 0 || declared.includes(region) ? 1 : 2;
+    const tier = firstVotesIn.includes(region) ? -1 : isListed ? 0 : votes > 0 || declared.includes(region) ? 1 : 2;
     return nodes.length === 0 ? [] : [{ nodes, votes, tier, ms: votes > 0 ? clearlyBelow(ms) : ms }];
   });
   return ranked.sort((a, b) => a.tier - b.tier || a.ms - b.ms).slice(0, regionsToSurvive - 1)

@@ -45,6 +45,8 @@ function casesIn(
   return {
     "node.name": shows("ada", ({ status }) => status.node === "ada"),
     "node.region": shows("fra", ({ status }) => status.nodes[0]!.region === "fra"),
+    "node.zone": passes("fra-a", ({ zone }) => zone),
+    "node.host": passes("m1.example", ({ host }) => host),
     "node.data": shows(`${root}/data`, () => readdirSync(`${root}/data`).length > 0),
     "node.key": passes(`${root}/key`, ({ keyFile }) => keyFile),
     "node.join": passes(`${root}/join`, ({ joinFile }) => joinFile),

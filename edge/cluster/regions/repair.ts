@@ -1,0 +1,49 @@
+/** Replaces the members of a group that have been silent for too long (docs/design/placement.md#repair). */
+import type { NodeId } from "../../../core/ids.ts";
+import { type GroupSpec, newcomersOf } from "../../../core/topology.ts";
+import { everyGroup, type NodeView } from "../../../core/view.ts";
+import type { ClusterDocument } from "../document.ts";
+import { silentIn } from "../placement.ts";
+import { hasBegun } from "../voters.ts";
+import type { RegionPolicy } from "./policy.ts";
+import { groupsOfShards, placed } from "./roles.ts";
+
+/** Whether the replicas or the votes of some shard are changing. */
+export function isRepairing(document: ClusterDocument, policy: RegionPolicy, view: NodeView): boolean {
+  return groupsOfShards(document, policy).some((group) => isChanging(group, view));
+}
+
+/**
+ * Whether the shard must let another one finish its change first. A change that waits for a node that is down holds up
+ * no other, and neither does one of the shard itself wait: it may have to be planned again.
+ */
+export function awaitsTurn(document: ClusterDocument, policy: RegionPolicy, group: GroupSpec, view: NodeView): boolean {
+  const down = silentIn(view);
+  const advances = (other: GroupSpec): boolean =>
+    everyGroup(view).some((seen) => seen.group === other.id && seen.coordinator !== 0) &&
+    ![...hasBegun(other, view) ? [] : other.acceptors, ...newcomersOf(other)].some((id) => down.includes(id));
+  return !isChanging(group, view) &&
+    groupsOfShards(document, policy).some((other) => isChanging(other, view) && advances(other));
+}
+
+/**
+ * Returns the group with other nodes in the roles of the failed ones. A role for which there is no other node stays, so
+ * the group never has fewer votes or replicas. `failed` are among `down`.
+ */
+export function repaired(
+  document: ClusterDocument,
+  policy: RegionPolicy,
+  group: GroupSpec,
+  down: readonly NodeId[],
+  failed: readonly NodeId[],
+): GroupSpec {
+  const without = (nodes: readonly NodeId[]): GroupSpec => placed(document, policy, down, false, group.id, nodes);
+  const whole = without(failed);
+  // New acceptors take over only when all are up.
+  if (!whole.acceptors.some((id) => down.includes(id))) return whole;
+  return without(failed.filter((id) => !group.acceptors.includes(id)));
+}
+
+function isChanging(group: GroupSpec, view: NodeView): boolean {
+  return group.next !== undefined || !hasBegun(group, view);
+}
