@@ -1,14 +1,16 @@
 /**
- * Places the acceptors of the configuration group automatically, based on the nodes and their regions. Votes move
- * only for a strict improvement or when an acceptor leaves, so placement does not oscillate.
+ * Places the acceptors of the configuration group automatically, based on the nodes and their failure domains. Votes
+ * move only for a strict improvement, or when an acceptor leaves or has failed, so placement does not oscillate.
  */
 import type { NodeId } from "../../core/ids.ts";
 import { majority } from "../../core/quorum.ts";
 import type { NodeView } from "../../core/view.ts";
+import { groupedBy } from "../../services/memory/grouped.ts";
 import { type ClusterDocument, type ClusterNode, metaAcceptorsMax } from "./document.ts";
 import { canVote } from "./refusals.ts";
+import { chooseApart, compareCosts, countOf, type Domains, located } from "./regions/domains.ts";
 
-type Placed = Pick<ClusterNode, "region">;
+type Placed = Pick<ClusterNode, "region"> & Domains;
 
 /** Returns the peers that this node cannot reach. */
 export function silentIn({ peers }: NodeView): readonly NodeId[] {
@@ -28,7 +30,7 @@ export function votersAfterChange(document: ClusterDocument, down: readonly Node
     acceptors.includes(id) || !isDrained && !down.includes(id)
   );
   // If the last acceptor leaves, a node that is drained or down is better than none.
-  const best = choose(willing.length > 0 ? willing : able);
+  const best = choose(willing.length > 0 ? willing : able, down);
   const present = nodesOf(document, acceptors);
   return present.length === acceptors.length && compare(best, present) <= 0
     ? acceptors
@@ -45,12 +47,7 @@ export function betterVoters(
   present: readonly NodeId[] = document.meta.acceptors,
 ): readonly NodeId[] | null {
   const { acceptors } = document.meta;
-  const voting = [...acceptors, ...present];
-  const best = choose(
-    candidates(document, down).filter(({ id, isDrained }) =>
-      !down.includes(id) && (!isDrained || voting.includes(id))
-    ),
-  );
+  const best = bestLive(document, down, present);
   const isStuck = acceptors.join() !== present.join() && acceptors.some((id) => down.includes(id));
   const isBetter = isStuck
     ? compare(best, nodesOf(document, present)) >= 0
@@ -58,10 +55,49 @@ export function betterVoters(
   return isBetter && best.length > 0 ? inOrder(document, best) : null;
 }
 
+/**
+ * Returns live acceptors in place of those that have failed, or null unless they survive more further failures. All new
+ * acceptors must be up, so five of which two have failed may become three. They are five again when nodes return.
+ */
+export function repairedVoters(
+  document: ClusterDocument,
+  down: readonly NodeId[],
+  failed: readonly NodeId[],
+  present: readonly NodeId[],
+): readonly NodeId[] | null {
+  const { acceptors } = document.meta;
+  if (acceptors.some((id) => down.includes(id) && !failed.includes(id))) return null;
+  const best = bestLive(document, down, present);
+  // Votes that gather in the remaining regions would have to spread again after the outage.
+  if (criticalRegion(best) !== null && criticalRegion(nodesOf(document, acceptors)) === null) return null;
+  const margin = (ids: readonly NodeId[]): number =>
+    ids.filter((id) => !down.includes(id)).length - majority(ids.length);
+  const voters = inOrder(document, best);
+  const isStuck = acceptors.join() !== present.join() && acceptors.some((id) => down.includes(id));
+  return margin(voters) + (isStuck ? 1 : 0) > margin(present) && voters.length >= 3 ? voters : null;
+}
+
+function bestLive(
+  document: ClusterDocument,
+  down: readonly NodeId[],
+  present: readonly NodeId[],
+): readonly ClusterNode[] {
+  const voting = [...document.meta.acceptors, ...present];
+  return choose(
+    candidates(document, down).filter(({ id, isDrained }) =>
+      !down.includes(id) && (!isDrained || voting.includes(id))
+    ),
+  );
+}
+
 /** The region without which these acceptors have no majority; null if there is none. */
 export function criticalRegion(acceptors: readonly Placed[]): string | null {
+  return critical("region", acceptors);
+}
+
+function critical(domain: keyof Placed, acceptors: readonly Placed[]): string | null {
   const { length } = acceptors;
-  return [...countByRegion(acceptors)].find(([, count]) => length - count < majority(length))?.[0] ?? null;
+  return [...countBy(domain, acceptors)].find(([, count]) => length - count < majority(length))?.[0] ?? null;
 }
 
 /** In order of preference: current acceptors, then those of other groups. Nodes that are down or drained come last. */
@@ -76,8 +112,18 @@ function candidates(document: ClusterDocument, down: readonly NodeId[]): readonl
   return nodesOf(document, [...new Set(ids)]).sort((a, b) => rank(a) - rank(b));
 }
 
-/** Five acceptors, or three if there are fewer nodes, or if only three can be placed so that no region is critical. */
-function choose(nodes: readonly ClusterNode[]): readonly ClusterNode[] {
+/** Five acceptors, or three if there are fewer nodes, or if only three survive any one region, host or zone. */
+function choose(preferred: readonly ClusterNode[], down: readonly NodeId[] = []): readonly ClusterNode[] {
+  // Within each region, the live ones on distinct hosts and zones go first.
+  const apart = new Map([...groupedBy(preferred, ({ region }) => region)].map(([region, near]) => [
+    region,
+    [...chooseApart(
+      near,
+      metaAcceptorsMax,
+      ({ id }, onHost, inZone) => [down.includes(id) ? 1 : 0, onHost, inZone],
+    )],
+  ]));
+  const nodes = preferred.flatMap(({ region }) => apart.get(region)!.shift() ?? []);
   const three = spread(nodes, Math.min(nodes.length, 3));
   if (nodes.length < metaAcceptorsMax) return three;
   const five = spread(nodes, metaAcceptorsMax);
@@ -95,14 +141,21 @@ function spread(nodes: readonly ClusterNode[], count: number): readonly ClusterN
   }
 }
 
-/** Above 0 if `a` is better: it survives any region, or more failed nodes, or has a smaller share in its largest region. */
+/**
+ * Above 0 if `a` is better: it survives any region, host or zone, or more failed nodes, or has a smaller share in its
+ * largest region, or is on more hosts or zones.
+ */
 function compare(a: readonly Placed[], b: readonly Placed[]): number {
   if (a.length === 0 || b.length === 0) return a.length - b.length;
-  const survives = (some: readonly Placed[]): number => criticalRegion(some) === null ? 1 : 0;
-  // A fourth acceptor tolerates no further failure. A second does not either, but keeps a second copy.
-  const size = ({ length }: readonly Placed[]): number => length === 4 ? 3 : length;
-  const share = (some: readonly Placed[]): number => Math.max(...countByRegion(some).values()) / some.length;
-  return survives(a) - survives(b) || size(a) - size(b) || share(b) - share(a);
+  const merits = (some: readonly Placed[]): readonly number[] => [
+    ...(["region", "host", "zone"] as const).map((domain) => critical(domain, some) === null ? 1 : 0),
+    // A fourth acceptor tolerates no further failure. A second does not either, but keeps a second copy.
+    some.length === 4 ? 3 : some.length,
+    -Math.max(...countBy("region", some).values()) / some.length,
+    countOf("host", some) - some.length,
+    countOf("zone", some) - some.length,
+  ];
+  return compareCosts(merits(a), merits(b));
 }
 
 /** The current acceptors keep their order, so the coordinator does not change. */
@@ -113,11 +166,12 @@ function inOrder({ meta }: ClusterDocument, chosen: readonly ClusterNode[]): rea
 
 /** Excludes leaving and invited nodes. */
 function nodesOf({ nodes }: ClusterDocument, ids: readonly NodeId[]): ClusterNode[] {
-  return ids.flatMap((id) => nodes.find((node) => node.id === id && canVote(node)) ?? []);
+  const able = new Map(located(nodes).filter(canVote).map((node) => [node.id, node]));
+  return ids.flatMap((id) => able.get(id) ?? []);
 }
 
-function countByRegion(nodes: readonly Placed[]): ReadonlyMap<string, number> {
+function countBy(domain: keyof Placed, nodes: readonly Placed[]): ReadonlyMap<string, number> {
   const counts = new Map<string, number>();
-  for (const { region } of nodes) counts.set(region, (counts.get(region) ?? 0) + 1);
+  for (const { [domain]: name = "" } of nodes) counts.set(name, (counts.get(name) ?? 0) + 1);
   return counts;
 }

@@ -5,7 +5,7 @@
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { type GroupSpec, newcomersOf } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
-import type { RegionalTopology } from "../cluster/regions/policy.ts";
+import { type RegionalTopology, shardsOf } from "../cluster/regions/policy.ts";
 
 /** A starting node waits at most this long for groups that are not its own. */
 const startingMs: Millis = 10_000;
@@ -21,20 +21,24 @@ export interface ReadinessSources {
   readonly wasReady?: boolean;
 }
 
-/** The groups that this node hosts and that are at home in its region. If there are none, all that it hosts. */
+/**
+ * The groups that this node hosts and that are at home in its region. If there are none, all that it hosts, unless it is
+ * a spare: that forwards to its region's shards, whatever other regions have placed on it.
+ */
 export function ownGroups({ self, topology }: ReadinessSources): readonly GroupSpec[] {
   const { region } = topology.nodes.find(({ id }) => id === self) ?? {};
   const near = new Set(topology.nodes.filter((node) => node.region === region).map(({ id }) => id));
-  const placed = topology.regions?.find(({ name }) => name === region)?.group;
+  const policy = topology.regions?.find(({ name }) => name === region);
+  const placed = policy === undefined ? [] : shardsOf(policy);
   const hosted = topology.groups.filter((group) =>
     !isUnused(group) && (group.acceptors.includes(self) || group.learners.includes(self))
   );
   // A group that is still being copied here is not served here, and may have been lost before it was assigned.
   const served = hosted.filter((group) => !newcomersOf(group).includes(self));
   const home = served.filter(({ id, acceptors }) =>
-    id === placed || acceptors.every((node) => near.has(node))
+    placed.includes(id) || acceptors.every((node) => near.has(node))
   );
-  return home.length > 0 ? home : served.length > 0 ? served : hosted;
+  return home.length > 0 || policy?.shards !== undefined ? home : served.length > 0 ? served : hosted;
 }
 
 /**

@@ -25,7 +25,11 @@ export function located<Node extends Located>(nodes: readonly Node[]): (Node & R
   for (const node of nodes) {
     if (node.zone !== undefined) zones.set(hostOf(node), `${node.region} zone ${node.zone}`);
   }
-  return nodes.map((node) => ({ ...node, host: hostOf(node), zone: zones.get(hostOf(node)) ?? hostOf(node) }));
+  return nodes.map((node) => ({
+    ...node,
+    host: hostOf(node),
+    zone: zones.get(hostOf(node)) ?? hostOf(node),
+  }));
 }
 
 /** The number of distinct hosts or zones. */

@@ -2,9 +2,8 @@
  * Keeps the groups of regions placed as their policies say, while nodes join, return and change their region. Only a
  * group's coordinator acts for it: it sees all of its members, and no second opinion can undo its change.
  */
-import type { NodeId } from "../../../core/ids.ts";
-import type { NodeView } from "../../../core/view.ts";
-import type { ConfigStore } from "../config_store.ts";
+import type { GroupId, NodeId } from "../../../core/ids.ts";
+import type { GroupSpec } from "../../../core/topology.ts";
 import { type ClusterDocument, withGroupReplaced } from "../document.ts";
 import { learnersOf } from "../learners.ts";
 import { silentIn } from "../placement.ts";
@@ -13,28 +12,30 @@ import { canVote } from "../refusals.ts";
 import { hasBegun } from "../voters.ts";
 import { endRegion, withPolicy } from "./changes.ts";
 import { betterRoundTrips } from "./distances.ts";
-import type { RegionPolicy, RoundTrip } from "./policy.ts";
-import { placed } from "./roles.ts";
+import { policyOf, type RegionPolicy, type RoundTrip } from "./policy.ts";
+import { awaitsTurn } from "./repair.ts";
+import { hasRepairs, Repairer, type RepairerOptions } from "./repairer.ts";
+import { groupsOfShards, membersOf, placed } from "./roles.ts";
+
+export { sampleMs } from "./repairer.ts";
 
 /** Roles change only after this many consecutive polls have planned the same ones. */
 const stablePolls = 4;
-export const sampleMs = 2_000;
 /** Load only adds to a round trip, so the least of many samples counts. That of a new region is needed sooner. */
 const samplesFirst = 3;
 const samplesLater = 30;
 
-export interface KeeperOptions {
-  readonly configStore: Pick<ConfigStore, "change">;
+export interface KeeperOptions extends RepairerOptions {
   readonly self: NodeId;
-  readonly view: () => NodeView;
   /** Makes the view have round trips to these nodes, with which this one may share no group. */
   readonly survey?: (nodes: readonly NodeId[]) => Promise<void>;
 }
 
 export class RegionKeeper {
   readonly #options: KeeperOptions;
-  /** By region: the roles that the latest polls have planned, and how many agreed. */
-  readonly #planned = new Map<string, { readonly roles: string; readonly polls: number }>();
+  readonly #repairer: Repairer;
+  /** By subject: what the latest polls have planned, and how many agreed. */
+  readonly #planned = new Map<string, { readonly plan: string; readonly polls: number }>();
   /** The least round trip to each region among the latest samples. */
   readonly #leastMs = new Map<string, number>();
   #samples = 0;
@@ -44,50 +45,67 @@ export class RegionKeeper {
 
   constructor(options: KeeperOptions) {
     this.#options = options;
+    this.#repairer = new Repairer(options);
   }
 
   /** Whether `poll` could have work if this node coordinated its groups, and all nodes were up. */
   isBusy(document: ClusterDocument): boolean {
-    return this.#own(document).some((policy) => {
-      const group = placed(document, policy, []);
-      return policy.successor !== undefined || !document.groups.includes(group) ||
-        !hasBegun(group, this.#options.view());
-    });
+    return this.#own(document).some(({ policy, group }) =>
+      policy.successor !== undefined || placed(document, policy, [], false, group.id) !== group ||
+      !hasBegun(group, this.#options.view())
+    );
   }
 
   /** Whether `sample` should be called. */
   measures(document: ClusterDocument): boolean {
-    return this.#atHome(document)?.survive === "region";
+    return this.#atHome(document)?.survive === "region" || hasRepairs(document) &&
+        (document.meta.acceptors.includes(this.#options.self) || this.#own(document).length > 0);
   }
 
   async poll(document: ClusterDocument): Promise<void> {
-    const { configStore } = this.#options;
-    for (const { name, group, successor } of this.#own(document)) {
+    const { configStore, view } = this.#options;
+    for (const { policy: { name, successor, group: first }, group: { id } } of this.#own(document)) {
       if (
-        successor !== undefined && this.#coordinates(document, group) &&
+        id === first && successor !== undefined && this.#coordinates(document, id) &&
         endRegion(name)(document) !== document
       ) {
         await configStore.change(endRegion(name));
         continue;
       }
-      const { roles } = this.#plan(document, name);
-      const before = this.#planned.get(name);
-      const polls = before?.roles === roles ? before.polls + 1 : 1;
-      this.#planned.set(name, { roles, polls });
-      if (roles === "" || polls < stablePolls) continue;
-      this.#planned.delete(name);
+      const { roles } = this.#plan(document, id);
+      if (!this.#isStable(`roles ${id}`, roles)) continue;
       await configStore.change((current) => {
-        const plan = this.#plan(current, name);
-        return plan.roles === roles ? plan.document : current;
+        const plan = this.#plan(current, id);
+        if (plan.roles !== roles) return current;
+        const [before, after] = [current, plan.document].map(({ groups }) =>
+          groups.find((one) => one.id === id)!
+        );
+        this.#repairer.noteChange(current, before!, after!, silentIn(view()));
+        return plan.document;
       });
     }
   }
 
-  /** Call this every `sampleMs`. It stores the round trips from the home region when they differ from the assumed ones. */
+  /** Call this every `sampleMs`. */
   async sample(document: ClusterDocument): Promise<void> {
+    await Promise.all([this.#repairer.sample(document), this.#measure(document)]);
+  }
+
+  /** Counts a poll, and returns whether enough in a row have had this plan. An empty plan is none. */
+  #isStable(subject: string, plan: string): boolean {
+    const before = this.#planned.get(subject);
+    const polls = before?.plan === plan ? before.polls + 1 : 1;
+    const isStable = plan !== "" && polls >= stablePolls;
+    if (plan === "" || isStable) this.#planned.delete(subject);
+    else this.#planned.set(subject, { plan, polls });
+    return isStable;
+  }
+
+  /** Stores the round trips from the home region when they differ from the assumed ones. */
+  async #measure(document: ClusterDocument): Promise<void> {
     const { configStore, view, survey } = this.#options;
     const policy = this.#atHome(document);
-    if (policy === undefined || !this.#coordinates(document, policy.group)) return;
+    if (policy?.survive !== "region" || !this.#coordinates(document, policy.group)) return;
     const down = silentIn(view());
     const others = document.nodes.filter((node) =>
       node.region !== policy.name && canVote(node) && !down.includes(node.id)
@@ -122,13 +140,15 @@ export class RegionKeeper {
   /** `roles` identifies the plan, and is empty if there is nothing for this node to change. */
   #plan(
     document: ClusterDocument,
-    name: string,
+    id: GroupId,
   ): { readonly document: ClusterDocument; readonly roles: string } {
-    const policy = document.regions?.find((one) => one.name === name);
-    if (policy === undefined || !this.#coordinates(document, policy.group)) return { document, roles: "" };
+    const policy = policyOf(document, id);
+    if (policy === undefined || !this.#coordinates(document, id)) return { document, roles: "" };
     const view = this.#options.view();
-    const before = document.groups.find(({ id }) => id === policy.group)!;
-    const group = placed(document, policy, silentIn(view), !hasBegun(before, view));
+    const before = document.groups.find((group) => group.id === id)!;
+    if (awaitsTurn(document, policy, before, view)) return { document, roles: "" };
+    const avoided = this.#repairer.onProbation.filter((node) => !membersOf(before).includes(node));
+    const group = placed(document, policy, [...silentIn(view), ...avoided], !hasBegun(before, view), id);
     return {
       document: withGroupReplaced(document, group),
       roles: group === before ? "" : `${group.acceptors} ${learnersOf(group)}`,
@@ -142,15 +162,18 @@ export class RegionKeeper {
       forcedGroups(document, view).length === 0;
   }
 
-  /** The policies of the groups in which this node votes, or does until their new acceptors take over. */
-  #own({ regions = [], groups }: ClusterDocument): readonly RegionPolicy[] {
-    if (regions.length === 0) return regions;
+  /** The shards in which this node votes, or does until their new acceptors take over. */
+  #own(document: ClusterDocument): readonly { readonly policy: RegionPolicy; readonly group: GroupSpec }[] {
+    const { regions = [], groups } = document;
+    if (regions.length === 0) return [];
     const { self, view } = this.#options;
     const voting = new Set([
       ...groups.filter(({ acceptors }) => acceptors.includes(self)).map(({ id }) => id),
       ...view().groups.filter(({ acceptors }) => acceptors.includes(self)).map(({ group }) => group),
     ]);
-    return regions.filter(({ group }) => voting.has(group));
+    return regions.flatMap((policy) =>
+      groupsOfShards(document, policy).filter(({ id }) => voting.has(id)).map((group) => ({ policy, group }))
+    );
   }
 
   /** The policy of this node's region, if the node votes in its group. */

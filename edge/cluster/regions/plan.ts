@@ -175,7 +175,9 @@ const claims = { voter: 0, replica: 1, drained: 2, awaited: 3, spare: 4, absent:
 function claimToVote(policy: Policy, situation: Situation, node: Candidate, keepsAbsent: boolean): number {
   const { acceptors, learners } = situation.current;
   const hasSpares = isLimited(policy, situation, node.region);
-  if (!acceptors.includes(node.id)) return hasSpares && !learners.includes(node.id) ? claims.spare : claims.replica;
+  if (!acceptors.includes(node.id)) {
+    return hasSpares && !learners.includes(node.id) ? claims.spare : claims.replica;
+  }
   if (node.isFailed) return claims.failed;
   if (node.isAbsent && hasSpares && node.replica === "copying") return claims.absent;
   // A shard's change waits for a member that is down, since a restart must not cost a copy. A repair ends that wait.
@@ -199,7 +201,13 @@ function partners(
     const ms = distanceMs(policy, region);
     const isListed = typeof policy.replicas !== "string" && policy.replicas.includes(region);
     // Nodes that have merely joined get another region's data only if the policy cannot hold without them.
-    const tier = firstVotesIn.includes(region) ? -1 : isListed ? 0 : votes > 0 || declared.includes(region) ? 1 : 2;
+    const tier = firstVotesIn.includes(region)
+      ? -1
+      : isListed
+      ? 0
+      : votes > 0 || declared.includes(region)
+      ? 1
+      : 2;
     return nodes.length === 0 ? [] : [{ nodes, votes, tier, ms: votes > 0 ? clearlyBelow(ms) : ms }];
   });
   return ranked.sort((a, b) => a.tier - b.tier || a.ms - b.ms).slice(0, regionsToSurvive - 1)

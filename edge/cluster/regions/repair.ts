@@ -17,7 +17,12 @@ export function isRepairing(document: ClusterDocument, policy: RegionPolicy, vie
  * Whether the shard must let another one finish its change first. A change that waits for a node that is down holds up
  * no other, and neither does one of the shard itself wait: it may have to be planned again.
  */
-export function awaitsTurn(document: ClusterDocument, policy: RegionPolicy, group: GroupSpec, view: NodeView): boolean {
+export function awaitsTurn(
+  document: ClusterDocument,
+  policy: RegionPolicy,
+  group: GroupSpec,
+  view: NodeView,
+): boolean {
   const down = silentIn(view);
   const advances = (other: GroupSpec): boolean =>
     everyGroup(view).some((seen) => seen.group === other.id && seen.coordinator !== 0) &&
@@ -37,7 +42,8 @@ export function repaired(
   down: readonly NodeId[],
   failed: readonly NodeId[],
 ): GroupSpec {
-  const without = (nodes: readonly NodeId[]): GroupSpec => placed(document, policy, down, false, group.id, nodes);
+  const without = (nodes: readonly NodeId[]): GroupSpec =>
+    placed(document, policy, down, false, group.id, nodes);
   const whole = without(failed);
   // New acceptors take over only when all are up.
   if (!whole.acceptors.some((id) => down.includes(id))) return whole;

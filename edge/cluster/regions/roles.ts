@@ -96,7 +96,11 @@ export function placed(
 }
 
 /** Places every shard of the policy. Each sees the nodes that those before it have taken. */
-export function placedAll(document: ClusterDocument, policy: RegionPolicy, down: readonly NodeId[]): ClusterDocument {
+export function placedAll(
+  document: ClusterDocument,
+  policy: RegionPolicy,
+  down: readonly NodeId[],
+): ClusterDocument {
   return placedInTurn(document, groupsOfShards(document, policy), () => policy, down);
 }
 
@@ -143,7 +147,8 @@ export function rolesOfNewShard(
 ): { readonly roles: Roles; readonly document: ClusterDocument } | null {
   const freed = withNodesFreed(placedAll(document, policy, down), policy, down);
   if (freed === null) return null;
-  const plan = (absent: readonly NodeId[]): Roles => planRoles(policy, situationOf(freed, noRoles, absent, { policy }));
+  const plan = (absent: readonly NodeId[]): Roles =>
+    planRoles(policy, situationOf(freed, noRoles, absent, { policy }));
   const regionOf = (id: NodeId): string | undefined => freed.nodes.find((node) => node.id === id)?.region;
   const votes = ({ acceptors }: Roles): string => acceptors.map(regionOf).sort().join();
   // An outage elsewhere must not make the shard weaker than the others, or send its data to another region.
@@ -164,7 +169,8 @@ function withNodesFreed(
     const best = chooseApart(nodes, nodesPerShard, (_, onHost, inZone) => [onHost, inZone]);
     return [countOf("host", best), countOf("zone", best)];
   };
-  const isAble = (id: NodeId): boolean => !down.includes(id) && home.some((node) => node.id === id && !node.isDrained);
+  const isAble = (id: NodeId): boolean =>
+    !down.includes(id) && home.some((node) => node.id === id && !node.isDrained);
   const spares = spareNodes(document, policy).map(({ id }) => id).filter(isAble);
   if (spares.length < nodesPerShard) return null;
   const spread = spreadOf(spares);
@@ -173,7 +179,8 @@ function withNodesFreed(
   for (const group of shards) {
     const members = membersOf(group);
     if (group.next !== undefined || members.some((id) => down.includes(id))) continue;
-    const isOnlyHere = (id: NodeId): boolean => shards.every((one) => one === group || !membersOf(one).includes(id));
+    const isOnlyHere = (id: NodeId): boolean =>
+      shards.every((one) => one === group || !membersOf(one).includes(id));
     // The first member coordinates, so it is the last to go.
     for (const member of members.filter((id) => isAble(id) && isOnlyHere(id)).reverse()) {
       for (const spare of spares) {
