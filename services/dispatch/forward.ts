@@ -18,7 +18,7 @@ import { kvOperations } from "../operations/kv.ts";
 import { consumerOperations, logOperations } from "../operations/log.ts";
 import { type Operation, optionsIn, runOn } from "../operations/operation.ts";
 import { requireRenewalChecks } from "../txn/renewals.ts";
-import { type Step, writes } from "../txn/steps.ts";
+import { reads, type Step, writes } from "../txn/steps.ts";
 import { Transaction } from "./txn/txn.ts";
 import { type Call, describe, localObject, type Subject } from "./subject.ts";
 import { appendToLogs } from "./logs/append.ts";
@@ -44,6 +44,7 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
       waitMs,
       avoidsLag: true,
       isRenewal: operation.isRenewal,
+      isSmall: !returnsPage(call),
       trail: trailOf(options),
     });
   const passed = { idempotencyKey: options?.idempotencyKey, strict: options?.strict } as IdempotentOptions;
@@ -68,6 +69,11 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
       return send(methodCall, { subject, method, args: [...args, portableOptions(operation, options)] });
     }
   }
+}
+
+function returnsPage({ operation: { scope, options }, args }: Call): boolean {
+  // The calls that can wait for records are those that return them.
+  return scope === "steps" ? reads(args[0] as Step[]) : scope === "catalog" || "waitMs" in options;
 }
 
 /** The arguments before the options, as plain data. */

@@ -6,6 +6,8 @@ import type { PeerTransport } from "../../services/call/peers/transport.ts";
 
 type Handler = Parameters<PeerTransport["serve"]>[0];
 
+type Sent = { kind: string; name?: string; timeoutMs?: number };
+
 /**
  * - `down`: refuses new requests, and breaks open ones.
  * - `silent`: nothing arrives in either direction.
@@ -14,8 +16,10 @@ type Handler = Parameters<PeerTransport["serve"]>[0];
 export type PeerFault = "down" | "silent" | "mute";
 
 export class PeerNetwork {
-  /** As "from>to name", without pings. */
+  /** As "from>to name", without pings. Each call of a bundle is listed. */
   readonly requests: string[] = [];
+  /** As "from>to calls". */
+  readonly bundles: string[] = [];
   /** The timeout that the latest request has given its serving node. */
   lastTimeoutMs: number | undefined;
   /** The number of requests in progress. */
@@ -48,15 +52,14 @@ export class PeerNetwork {
     request: Uint8Array,
     signal: AbortSignal,
   ): AsyncGenerator<Uint8Array> {
-    const { kind, name = kind, timeoutMs } = new PeerCodec([]).decode(request) as {
-      kind: string;
-      name?: string;
-      timeoutMs?: number;
-    };
-    if (kind !== "ping") {
+    const sent = new PeerCodec([]).decode(request) as Sent & { calls?: Sent[] };
+    if (sent.calls !== undefined) this.bundles.push(`${from}>${to} ${sent.calls.length}`);
+    for (const { kind, name = kind, timeoutMs } of sent.calls ?? [sent]) {
+      if (kind === "ping") continue;
       this.requests.push(`${from}>${to} ${name}`);
       this.lastTimeoutMs = timeoutMs;
     }
+    const { kind, name = kind } = sent.calls?.[0] ?? sent;
     await this.beforeRequest?.(`${from}>${to} ${name}`);
     if (this.#faults.get(to) === "down") {
       throw new CarillonError("unreachable", "Cannot call: the node is down");

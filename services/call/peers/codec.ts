@@ -19,6 +19,16 @@ export interface Kind<T = never> {
   readonly unpack: (packed: never) => unknown;
 }
 
+/** A value that is ready to be encoded, alone or inside another. It refers to the byte strings of the original. */
+export class Packed {
+  json: unknown = null;
+  readonly strings: Uint8Array[] = [];
+  /** About the size of its encoding. */
+  bytes = 0;
+}
+
+/** What `Packed.bytes` counts for each value, besides its text or byte string. */
+const valueBytes = 12;
 const tags = { list: 0, bytes: 1, bigint: 2, number: 3, undefined: 4 } as const;
 const headBytes = 5;
 const encoder = new TextEncoder();
@@ -35,8 +45,9 @@ export class PeerCodec {
 
   /** Functions and fields that are undefined are omitted. */
   encode(value: unknown): Uint8Array {
-    const strings: Uint8Array[] = [];
-    const json = encoder.encode(JSON.stringify(this.#pack(value, strings)));
+    const packed = this.pack(value);
+    const { strings } = packed;
+    const json = encoder.encode(JSON.stringify(packed.json));
     let at = headBytes + json.byteLength;
     const bytes = new Uint8Array(strings.reduce((sum, { byteLength }) => sum + byteLength, at));
     bytes[0] = protocolVersion;
@@ -47,6 +58,12 @@ export class PeerCodec {
       at += string.byteLength;
     }
     return bytes;
+  }
+
+  pack(value: unknown): Packed {
+    const packed = new Packed();
+    packed.json = this.#pack(value, packed);
+    return packed;
   }
 
   /** The result shares no memory with `bytes`. Throws `internal`. */
@@ -72,9 +89,12 @@ export class PeerCodec {
     }
   }
 
-  #pack(value: unknown, strings: Uint8Array[]): unknown {
+  #pack(value: unknown, into: Packed): unknown {
+    into.bytes += valueBytes;
     switch (typeof value) {
       case "string":
+        into.bytes += value.length;
+        return value;
       case "boolean":
         return value;
       case "number":
@@ -89,20 +109,31 @@ export class PeerCodec {
     if (value === null) return null;
     if (Array.isArray(value)) {
       const list: unknown[] = [tags.list];
-      for (const item of value) list.push(this.#pack(item, strings));
+      for (const item of value) list.push(this.#pack(item, into));
       return list;
     }
+    if (value.constructor === Object) return this.#packFields(value, into);
     if (value instanceof Uint8Array) {
-      strings.push(value);
+      into.strings.push(value);
+      into.bytes += value.byteLength;
       return [tags.bytes, value.byteLength];
     }
+    if (value instanceof Packed) {
+      for (const string of value.strings) into.strings.push(string);
+      into.bytes += value.bytes;
+      return value.json;
+    }
     const kind = this.#byType.get(value.constructor);
-    if (kind !== undefined) return [kind.name, this.#pack(kind.pack(value as never), strings)];
+    if (kind !== undefined) return [kind.name, this.#pack(kind.pack(value as never), into)];
+    return this.#packFields(value, into);
+  }
+
+  #packFields(value: object, into: Packed): object {
     const packed: Record<string, unknown> = {};
     for (const name of Object.keys(value)) {
       const field = (value as Record<string, unknown>)[name];
       if (field === undefined || typeof field === "function" || name === "__proto__") continue;
-      packed[name] = this.#pack(field, strings);
+      packed[name] = this.#pack(field, into);
     }
     return packed;
   }

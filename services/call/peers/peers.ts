@@ -6,17 +6,19 @@ import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { groupById, groupName, hasGroup, type Topology } from "../../../core/topology.ts";
 import type { CallOptions } from "../../api.ts";
-import { type PhaseTimes, timerOf, withTimer } from "../../phases.ts";
+import { timerOf, withTimer } from "../../phases.ts";
 import { learns, unreachableGroup } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { effectsOf, withOutcome } from "../effects.ts";
 import { prolongedOutage } from "../outages.ts";
-import { type Kind, PeerCodec } from "./codec.ts";
+import { Bundles } from "./bundles.ts";
+import { type Kind, Packed, PeerCodec } from "./codec.ts";
+import { Broken, errorFrom, type Exchange, noReply, single, type Turn } from "./exchange.ts";
 import { Liveness } from "./liveness.ts";
 import type { PeerCall, PeerStream } from "./operations.ts";
 import { PeerServer } from "./server.ts";
 import type { Trail } from "./trail.ts";
-import type { Load, PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
+import type { CallRequest, Load, PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
 
 /** A `write` that may have arrived is not sent again. A `repeatable` write is, because it is idempotent. */
 export type Effect = "read" | "write" | "repeatable";
@@ -39,6 +41,8 @@ export interface Calling {
   readonly trail?: Trail | undefined;
   /** See `Operation.isRenewal`. */
   readonly isRenewal?: boolean | undefined;
+  /** Its result is about as large as one value at most, so the call may share a request with others. */
+  readonly isSmall?: boolean;
   /** It duplicates a request to the nearest replica, and so goes to another one. */
   readonly isStandby?: boolean | undefined;
   /** Only this node may serve the call. */
@@ -72,15 +76,13 @@ export function isTransient(error: unknown): error is CarillonError {
     (ofNode.includes(error.code) || ["unreachable", "timeout", "behind"].includes(error.code));
 }
 
-/** The request or its reply was lost. */
-class Broken extends CarillonError {}
-
 export class Peers {
   readonly #context: Context;
   readonly #transport: PeerTransport | undefined;
   readonly #codec: PeerCodec;
   readonly #liveness: Liveness;
   readonly #server: PeerServer;
+  readonly #bundles: Bundles;
   /** For ending all requests to other nodes. */
   readonly #exchanges: Set<AbortController>;
   /** That of the node's own context, which may be this one. */
@@ -102,6 +104,9 @@ export class Peers {
     this.#liveness = own ? own.#liveness : new Liveness(context.after, ping);
     this.#server = own ? own.#server : new PeerServer(context, this.#codec, transport);
     this.#server.applications = context;
+    this.#bundles = own
+      ? own.#bundles
+      : new Bundles((node, request, exchange) => this.#exchange(node, this.#codec.encode(request), exchange));
   }
 
   /** Call once the replicas have been restored. */
@@ -171,26 +176,32 @@ export class Peers {
       else timer?.onWrite(group);
     }
     const load = calling.isRenewal || trail?.isExempt ? "exempt" : waitMs ? "waiting" : "working";
-    const request = this.#codec.encode(
-      {
-        kind: "call",
-        name,
-        args,
-        groups,
-        ...timeoutMs !== undefined && { timeoutMs },
-        ...trail && { load, token: trail.uncheckedToken },
-        ...timer && { timed: true },
-        ...this.#own === this && { own: true },
-      } satisfies PeerRequest,
-    );
+    const fields: CallRequest = {
+      kind: "call",
+      name,
+      args,
+      groups,
+      timeoutMs,
+      load: trail && load,
+      token: trail?.uncheckedToken,
+      timed: timer && true,
+      own: this.#own === this || undefined,
+    };
+    const request = this.#mayBundle(calling) ? this.#codec.pack(fields) : this.#codec.encode(fields);
+    const endsIfSilent = effect !== "write";
     const effects = effect === "read" ? undefined : effectsOf(options);
     effects?.add();
     try {
-      const result = await this.#atNearest(groups, calling, (node, alternatives, stop, turn) => {
+      const result = await this.#atNearest(groups, calling, (node, alternatives, turn) => {
+        if (request instanceof Packed) {
+          return this.#bundles.add(node, { request, alternatives, endsIfSilent, turn, trail }) as Promise<
+            Result
+          >;
+        }
         const exchange = {
-          stop,
+          stop: turn.stop = new AbortController(),
           alternatives,
-          endsIfSilent: effect !== "write",
+          endsIfSilent,
           isLongLived: false,
           isBulk: calling.isBulk,
           turn,
@@ -222,7 +233,8 @@ export class Peers {
     const opened = this.#atNearest<PeerConnection<Item, Message>>(
       groups,
       { what, options, isStandby: given.isStandby },
-      async (node, alternatives, stop) => {
+      async (node, alternatives, turn) => {
+        const stop = turn.stop = new AbortController();
         const stream = `${this.#context.orderer.origin}/${++this.#own.#lastStream}`;
         const load: Load = trail?.isExempt ? "exempt" : "streaming";
         const request = {
@@ -264,6 +276,12 @@ export class Peers {
     if (node !== undefined) return node === this.#context.orderer.self;
     return groups.every((group) => this.has(group)) &&
       !(avoidsLag && groups.some((group) => this.lags(group)) && this.#replicasOf(groups).length > 0);
+  }
+
+  /** Only a whole request can be cancelled at the serving node, and its replies wait for each other. */
+  #mayBundle({ isSmall = false, isRenewal, waitMs, options }: Calling): boolean {
+    return isSmall && !isRenewal && !waitMs && options?.signal === undefined &&
+      this.#context.upgraded.reached(4);
   }
 
   async *#items(node: NodeId, replies: AsyncGenerator<unknown>): AsyncGenerator<unknown> {
@@ -342,7 +360,7 @@ export class Peers {
       // If all are silent, one is tried in case it has just returned.
       if (this.#liveness.isSilent(node) && (index > 0 || outage() !== undefined)) continue;
       try {
-        return await attempt(node, nodes.slice(index + 1), turn.stop = new AbortController(), turn);
+        return await attempt(node, nodes.slice(index + 1), turn);
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
         cause = error;
@@ -382,9 +400,10 @@ export class Peers {
   /** Yields the values of the replies, of which there is at least one. Throws `Broken`, or the serving node's error. */
   async *#exchange(node: NodeId, request: Uint8Array, exchange: Exchange): AsyncGenerator<unknown> {
     const { stop, alternatives, isLongLived, isBulk, trail, turn } = exchange;
+    this.#bundles.flush(node);
     const unmonitor = this.#liveness.monitor(node, {
       alternatives,
-      onSilent: () => exchange.endsIfSilent && stop.abort(),
+      onSilent: () => exchange.endsIfSilent ? stop.abort() : exchange.onSilent?.(),
     });
     const release = (): void => {
       unmonitor();
@@ -415,43 +434,13 @@ export class Peers {
     } finally {
       release();
     }
-    if (reply === undefined) throw new Broken("unreachable", "it sent no reply", { outcome: "unknown" });
-    if ("error" in reply) throw new CarillonError(reply.error.code, reply.error.message, reply.error);
+    if (reply === undefined) throw noReply();
+    if ("error" in reply) throw errorFrom(reply.error);
   }
 }
 
-/** `stop` ends the attempt's request. */
-type Attempt<T> = (
-  node: NodeId,
-  alternatives: readonly NodeId[],
-  stop: AbortController,
-  turn: Turn,
-) => Promise<T>;
-
-/** The current attempt of a call. */
-interface Turn {
-  stop: AbortController | null;
-  isOver: boolean;
-  /** Those of the last reply. */
-  phases: PhaseTimes | undefined;
-}
-
-interface Exchange {
-  readonly stop: AbortController;
-  readonly alternatives: readonly NodeId[];
-  readonly endsIfSilent: boolean;
-  readonly isLongLived: boolean;
-  readonly isBulk?: boolean | undefined;
-  readonly turn?: Turn;
-  readonly trail?: Trail | undefined;
-}
-
-/** Reads to the end, which follows the reply immediately, so that the request need not be cancelled. */
-async function single(replies: AsyncIterable<unknown>): Promise<unknown> {
-  let value: unknown;
-  for await (value of replies);
-  return value;
-}
+/** It sets `turn.stop`, which ends its request. */
+type Attempt<T> = (node: NodeId, alternatives: readonly NodeId[], turn: Turn) => Promise<T>;
 
 function withoutOutcome(error: CarillonError): CarillonError {
   if (error.outcome === "none") return error;

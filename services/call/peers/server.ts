@@ -6,13 +6,15 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { formatPosition } from "../../../core/position.ts";
 import { hasGroup } from "../../../core/topology.ts";
+import type { Version } from "../../api.ts";
 import { PhaseTimer, withTimer } from "../../phases.ts";
 import { unreachableGroup } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { prolongedOutage } from "../outages.ts";
-import type { PeerCodec } from "./codec.ts";
+import { BundleReplies } from "./bundle_replies.ts";
+import type { Packed, PeerCodec } from "./codec.ts";
 import { callNamed, streamNamed } from "./operations.ts";
-import type { PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
+import type { CallRequest, PeerError, PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
 
 const quorumCheckMs = 1_000;
 
@@ -48,12 +50,13 @@ export class PeerServer {
       if (timer !== undefined) reply = { ...reply, phases: timer.times() };
       if (!reportsPosition) return this.#codec.encode(reply);
       reportsPosition = false;
-      return this.#codec.encode({ ...reply, position: formatPosition(this.#context.replicas.position()) });
+      return this.#codec.encode({ ...reply, position: this.#position() });
     };
     try {
       const request = this.#codec.decode(bytes) as PeerRequest;
+      if (request.kind === "calls") return yield* this.#serveBundle(request.calls, bytes.byteLength, signal);
       if ("load" in request) {
-        if (request.token !== undefined) this.#transport?.checkToken?.(request.token);
+        this.#checkToken(request);
         reportsPosition = true;
         leave = this.#transport?.admit?.(request.load!, bytes.byteLength);
       }
@@ -62,9 +65,7 @@ export class PeerServer {
       else for await (const value of this.#stream(request, signal)) yield encode({ value });
     } catch (thrown) {
       if (signal.aborted) return;
-      const { code, message, outcome, retryable, retryAfterMs, facts } = this.#errorOf(thrown);
-      const retry = retryAfterMs === undefined ? {} : { retryAfterMs };
-      yield encode({ error: { code, message, outcome, retryable, ...retry, facts } });
+      yield encode({ error: this.#errorOf(thrown) });
     } finally {
       leave?.();
     }
@@ -75,8 +76,52 @@ export class PeerServer {
     for (const { stop } of this.#streams.values()) stop.abort(closing());
   }
 
+  /** Starts the calls in their order, and replies to each as soon as it has ended. */
+  async *#serveBundle(
+    calls: readonly CallRequest[],
+    bytes: number,
+    signal: AbortSignal,
+  ): AsyncGenerator<Uint8Array> {
+    const replies = new BundleReplies(calls.length, signal);
+    const bytesEach = Math.ceil(bytes / calls.length);
+    calls.forEach((call, index) => void this.#serveBundled(call, index, bytesEach, replies));
+    for await (const value of replies) yield this.#codec.encode({ value, position: this.#position() });
+  }
+
+  /** Never rejects. */
+  async #serveBundled(
+    call: CallRequest,
+    index: number,
+    bytes: number,
+    replies: BundleReplies,
+  ): Promise<void> {
+    const signal = replies.signalOf(index);
+    let leave: (() => void) | undefined;
+    let timer: PhaseTimer | undefined;
+    let reply: Packed;
+    try {
+      this.#checkToken(call);
+      if (call.load !== undefined) leave = this.#transport?.admit?.(call.load, bytes);
+      if (call.timed) timer = new PhaseTimer(this.#context);
+      const value = await this.#respond(call, signal, timer);
+      reply = this.#codec.pack({ index, value, phases: timer?.times() });
+    } catch (thrown) {
+      if (signal.aborted) return leave?.();
+      reply = this.#codec.pack({ index, error: this.#errorOf(thrown), phases: timer?.times() });
+    }
+    replies.add(index, reply, leave);
+  }
+
+  #checkToken({ token }: Pick<CallRequest, "token">): void {
+    if (token !== undefined) this.#transport?.checkToken?.(token);
+  }
+
+  #position(): Version {
+    return formatPosition(this.#context.replicas.position());
+  }
+
   #respond(
-    request: Exclude<PeerRequest, { kind: "open" }>,
+    request: Exclude<PeerRequest, { kind: "open" | "calls" }>,
     signal: AbortSignal,
     timer?: PhaseTimer,
   ): unknown {
@@ -152,8 +197,13 @@ export class PeerServer {
     this.#cancelCheck = isIdle ? null : after(quorumCheckMs, () => this.#checkQuorums());
   }
 
-  #errorOf(thrown: unknown): CarillonError {
-    if (thrown instanceof CarillonError) return thrown;
+  #errorOf(thrown: unknown): PeerError {
+    const error = thrown instanceof CarillonError ? thrown : this.#internal(thrown);
+    const { code, message, outcome, retryable, retryAfterMs, facts } = error;
+    return { code, message, outcome, retryable, ...retryAfterMs !== undefined && { retryAfterMs }, facts };
+  }
+
+  #internal(thrown: unknown): CarillonError {
     this.#context.orderer.report(thrown);
     const why = "the node that has the data had an internal error; see its log";
     return new CarillonError("internal", `Cannot serve this request: ${why}`, { outcome: "unknown" });

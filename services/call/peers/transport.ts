@@ -37,24 +37,31 @@ export type Load = "working" | "waiting" | "streaming" | "exempt";
 
 export const protocolVersion = 1;
 
-export type PeerRequest =
+/** Of a bundle, and of one of its replies. More would delay other requests. A single call or result may exceed it. */
+export const bundleBytesMax: number = 64 << 10;
+
+export interface CallRequest {
+  readonly kind: "call";
+  readonly name: string;
+  readonly args: unknown;
+  /** A node that lags in one of these refuses the call. */
+  readonly groups?: readonly GroupId[];
+  readonly timeoutMs?: number | undefined;
+  /** Present if the request is subject to admission control. */
+  readonly load?: Load | undefined;
+  /** See `Trail.uncheckedToken`. */
+  readonly token?: string | undefined;
+  /** Asks for `phases` in the reply. */
+  readonly timed?: true | undefined;
+  /** It serves a node or a restore, so it may use closed data. 0.2.0 omits and ignores it. */
+  readonly own?: true | undefined;
+}
+
+export type PeerRequest<Call = CallRequest> =
   | { readonly kind: "ping" }
-  | {
-    readonly kind: "call";
-    readonly name: string;
-    readonly args: unknown;
-    /** A node that lags in one of these refuses the call. */
-    readonly groups?: readonly GroupId[];
-    readonly timeoutMs?: number;
-    /** Present if the request is subject to admission control. */
-    readonly load?: Load;
-    /** See `Trail.uncheckedToken`. */
-    readonly token?: string | undefined;
-    /** Asks for `phases` in the reply. */
-    readonly timed?: true;
-    /** It serves a node or a restore, so it may use closed data. 0.2.0 omits and ignores it. */
-    readonly own?: true;
-  }
+  | CallRequest
+  /** A bundle, from command level 4. The value of each reply is a list of `BundledReply`. */
+  | { readonly kind: "calls"; readonly calls: readonly Call[] }
   | {
     readonly kind: "open";
     readonly name: string;
@@ -73,10 +80,13 @@ export type PeerRequest =
 export type PeerReply =
   & ({ readonly value: unknown } | { readonly error: PeerError })
   & {
-    /** What the serving node has applied. Only in the first reply to a request with a `load`. */
+    /** What the serving node has applied. Only in the first reply to a request with a `load`, and in those to a bundle. */
     readonly position?: Version | undefined;
     /** What the call has waited for at the serving node. */
     readonly phases?: PhaseTimes | undefined;
   };
 
-type PeerError = { readonly code: ErrorCode; readonly message: string } & ErrorDetails;
+/** `index`: that of the call in its bundle. */
+export type BundledReply = PeerReply & { readonly index: number };
+
+export type PeerError = { readonly code: ErrorCode; readonly message: string } & ErrorDetails;
