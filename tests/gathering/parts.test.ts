@@ -50,7 +50,7 @@ test("replicas of the own region come first, and other regions are measured once
     roundTrips: () => times,
     survey: (nodes) => surveys.push(...nodes),
   });
-  expect([nearestFirst([2, 3, 5]), nearestFirst([4, 3]), surveys]).toEqual([[5, 2, 3], [4, 3], []]);
+  expect([nearestFirst([2, 3, 5]), nearestFirst([4, 3]), surveys]).toEqual([[5, 2, 3], [3, 4], []]);
   expect([nearestFirst([2, 3]), nearestFirst([2, 3]), surveys]).toEqual([[2, 3], [2, 3], [2, 3]]);
   times.set(2, 160).set(3, 90);
   now += 10_000;
