@@ -39,6 +39,8 @@ export function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves"
       name: node.name,
       id: node.id,
       region: node.region,
+      ...node.zone !== undefined && { zone: node.zone },
+      ...node.host !== undefined && { host: node.host },
       link: node.link,
       http: node.http,
       keys: node.keys,

@@ -20,6 +20,7 @@ import { assertChange } from "./invariants.ts";
 import { silentIn } from "./placement.ts";
 import { outlineOf, type Stored } from "./range_layers.ts";
 import { withAcceptorsRestored } from "./recovery.ts";
+import { awaitingStore } from "./regions/sharding.ts";
 import { Turns } from "./turns.ts";
 
 const retryMs = 500;
@@ -141,6 +142,7 @@ export class ConfigStore {
 
   start(): void {
     void this.#follow();
+    void this.#storeEarly();
   }
 
   /** Waits for an adoption in progress, which writes to the data directory. */
@@ -260,6 +262,21 @@ export class ConfigStore {
         this.#turns.reset();
         await sleep(this.#options.after, retryMs, signal);
       }
+    }
+  }
+
+  /** The first change needs all nodes up, so a region that repairs itself must not wait for a failure to make it. */
+  async #storeEarly(): Promise<void> {
+    const { topology, layers, after, log } = this.#options;
+    const { signal } = this.#closing;
+    if (awaitingStore(topology).length === 0) return;
+    const onFailure = failureLog(log, "Cannot store the cluster's configuration");
+    while (true) {
+      await sleep(after, retryMs, signal);
+      if (signal.aborted || this.newest !== null) return;
+      if (!layers?.isSupported() || this.#meta?.unseen?.length) continue;
+      await this.change((document) => document.version === 0 ? { ...document } : document, { signal })
+        .catch((error) => signal.aborted || onFailure(error));
     }
   }
 

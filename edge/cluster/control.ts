@@ -37,7 +37,9 @@ import type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval } from "./regio
 import { addRegion, removeRegion } from "./regions/changes.ts";
 import { addGlobal, removeGlobal } from "./regions/global.ts";
 import { checkingLeases } from "./regions/leases.ts";
-import { defaultPrefix } from "./regions/policy.ts";
+import { defaultPrefix, titleOf } from "./regions/policy.ts";
+import { awaitingStore, checkingSharding } from "./regions/sharding.ts";
+import { type Incarnations, incarnationsIn, keepingEmptied } from "./regions/shards.ts";
 import { configOf } from "./config_of.ts";
 import { checkCanClose, close, closedGroups, closing, keepingClosed, open } from "./restoring.ts";
 import type { RestoreSteps } from "./restore_steps.ts";
@@ -117,9 +119,11 @@ export class ClusterControl {
   config(): ClusterConfig {
     const { configStore, topology, keys } = this.#options;
     const document = configStore?.newest ?? null;
-    return document === null
-      ? { ...configOf(initialDocument(topology, keys())), moves: [], logMoves: [], pending: [] }
-      : this.#configOf(document);
+    if (document !== null) return this.#configOf(document);
+    const pending = awaitingStore(topology).map((policy) =>
+      `${titleOf(policy)} is adapting to its policy as soon as all nodes are online and upgraded`
+    );
+    return { ...configOf(initialDocument(topology, keys())), moves: [], logMoves: [], pending };
   }
 
   /** Undefined if the cluster has no configuration group. */
@@ -144,7 +148,7 @@ export class ClusterControl {
   async change(change: Change, dryRun: boolean): Promise<ClusterConfig> {
     const { view, commandLevel = () => currentLevel } = this.#options;
     change = checkingLeases(commandLevel, keepingCopies(view, change));
-    change = keepingClosed(change);
+    change = checkingSharding(commandLevel, keepingEmptied(keepingClosed(change)));
     if (this.#options.servesEtcd) {
       change = keepingTogether(etcdKeys, "because listen.etcd serves them", change);
     }
@@ -474,12 +478,8 @@ export class ClusterControl {
     return this.#options.check.repair(this.#options.effects);
   }
 
-  /** Of the nodes that can be reached. */
-  get #incarnations(): ReadonlyMap<NodeId, number> {
-    const { view, self } = this.#options;
-    const { peers, incarnation } = view();
-    const reachable = peers.filter((peer) => !peer.suspected && peer.incarnation !== 0);
-    return new Map([...reachable.map((peer) => [peer.node, peer.incarnation] as const), [self, incarnation]]);
+  get #incarnations(): Incarnations {
+    return incarnationsIn(this.#options.view(), this.#options.self);
   }
 
   get #situation(): Situation & { readonly emptied: Emptied } {

@@ -9,10 +9,11 @@ import { type GroupSpec, type LostGroup, nextGroupOf } from "../../core/topology
 import { withoutRange } from "../../core/key_ranges.ts";
 import { isFirst } from "../../services/replica/replicas.ts";
 import type { Change } from "./changes.ts";
-import { type ClusterDocument, isActive, type KeyMove, type LogMove } from "./document.ts";
+import { type ClusterDocument, type ClusterNode, isActive, type KeyMove, type LogMove } from "./document.ts";
 import { addGroup, type NewGroup } from "./keys.ts";
 import { mergedBy } from "./learners.ts";
 import { canVote, quote, refuse } from "./refusals.ts";
+import { nodesPerShard, policyOf } from "./regions/policy.ts";
 import { unacknowledgedBy } from "./removal.ts";
 
 /** The node that gives groups up. */
@@ -45,9 +46,8 @@ export function giveUpGroups(ids: readonly GroupId[], survivor: Survivor, remove
       ],
     });
     const next = lost.reduce((before, group) => {
-      const added = addGroup(group.name, successorRoles(rest, group, survivor.self), survivor.incarnations)(
-        before,
-      );
+      const roles = successorRoles(rest, group, survivor);
+      const added = addGroup(group.name, roles, survivor.incarnations)(before);
       return succeeded(added, group, ids);
     }, rest);
     // The first group stays the first.
@@ -71,12 +71,26 @@ function checkReplaceable(document: ClusterDocument, group: GroupSpec): void {
 }
 
 /** The group stays on those of its nodes that have only lost their disks. */
-function successorRoles(document: ClusterDocument, lost: GroupSpec, self: NodeId): NewGroup {
+function successorRoles(document: ClusterDocument, lost: GroupSpec, survivor: Survivor): NewGroup {
   const left = (ids: readonly NodeId[]): string[] =>
     ids.flatMap((id) => document.nodes.find((node) => node.id === id && canVote(node))?.name ?? []);
   const own = left(lost.acceptors);
-  const acceptors = own.length > 0 ? own : acceptorsNear(document, self);
+  const acceptors = own.length > 0 ? own : acceptorsAtHome(document, lost, survivor) ?? acceptorsNear(document, survivor.self);
   return { acceptors, learners: [...new Set([...acceptors, ...left(lost.learners)])] };
+}
+
+/** A shard stays in its region, if that has nodes left. The keeper then spreads the roles. */
+function acceptorsAtHome(
+  document: ClusterDocument,
+  lost: GroupSpec,
+  { incarnations }: Survivor,
+): readonly string[] | undefined {
+  const policy = policyOf(document, lost.id);
+  if (policy?.shards === undefined) return undefined;
+  const votes = ({ id }: ClusterNode): number => document.groups.filter(({ acceptors }) => acceptors.includes(id)).length;
+  const home = document.nodes.filter((node) => node.region === policy.name && canVote(node) && incarnations.has(node.id));
+  if (home.length === 0) return undefined;
+  return home.sort((a, b) => votes(a) - votes(b)).slice(0, nodesPerShard).map(({ name }) => name);
 }
 
 /** Those of a group in which this node votes, so that the operator chooses where the keys are stored. */
@@ -115,6 +129,9 @@ function succeeded(document: ClusterDocument, lost: GroupSpec, ids: readonly Gro
       regions: regions.map((policy) => ({
         ...policy,
         group: mapped(policy.group),
+        ...policy.moreGroups && { moreGroups: policy.moreGroups.map(mapped) },
+        ...policy.emptying !== undefined && { emptying: mapped(policy.emptying) },
+        ...policy.attempt && { attempt: { ...policy.attempt, targets: policy.attempt.targets.map(mapped) } },
         ...policy.successor !== undefined && { successor: mapped(policy.successor) },
       })),
     },

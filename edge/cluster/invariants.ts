@@ -7,6 +7,7 @@ import { compareKeys, differenceOf, indexFrom, overlapsAny } from "../../core/ke
 import { allGroups, type GroupSpec, nextGroupOf } from "../../core/topology.ts";
 import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "./document.ts";
 import { contains, isBefore, overlap } from "./ranges.ts";
+import { isGlobal, shardsOf, titleOf } from "./regions/policy.ts";
 
 /** Checks only what has changed, so that a flaw in a stored document does not prevent its repair. */
 export function assertChange(before: ClusterDocument, after: ClusterDocument): void {
@@ -27,6 +28,7 @@ export function assertChange(before: ClusterDocument, after: ClusterDocument): v
   assertStages(movesOf(before), movesOf(after));
   assertStages(before.logMoves ?? [], after.logMoves ?? []);
   assertJobs(before, after);
+  assertShards(before, after);
   const active = movesOf(after).filter(isActive);
   for (const move of active.filter(({ number }) => number > (before.moves ?? 0))) {
     holds(active.every((other) => other === move || !overlap(move, other)), "two moves would overlap");
@@ -54,6 +56,31 @@ function assertRanges({ groups }: ClusterDocument, old: GroupSpec | undefined, g
     const isApart = (left === undefined || left.to !== null && compareKeys(left.to, range.from) < 0) &&
       (right === undefined || range.to !== null && compareKeys(range.to, right.from) < 0);
     holds(keys[at] === range && isApart, `the key ranges of group ${name} would not be sorted and merged`);
+  }
+}
+
+/** Each shard exists and has one policy. Only a further shard is ever emptied or removed. */
+function assertShards(before: ClusterDocument, { regions = [], groups, order }: ClusterDocument): void {
+  if (regions === before.regions && groups === before.groups) return;
+  const all = regions.flatMap(shardsOf);
+  for (const policy of regions) {
+    const { shards, moreGroups = [], emptying, attempt } = policy;
+    if (shards === undefined && moreGroups.length === 0 && emptying === undefined) continue;
+    const what = titleOf(policy);
+    holds(shards !== undefined && !isGlobal(policy) && order.merge === "ts", `${what} cannot have shards`);
+    for (const id of shardsOf(policy)) {
+      const group = groups.find((one) => one.id === id);
+      holds(group !== undefined, `a shard of ${what} would not exist`);
+      holds(all.indexOf(id) === all.lastIndexOf(id), `a shard of ${what} would be listed twice`);
+      holds(
+        group!.closed === undefined || id !== policy.group && id !== emptying && group!.keys.length === 0,
+        `a shard of ${what} would be removed while it is in use`,
+      );
+    }
+    holds(
+      emptying === undefined ? attempt === undefined : moreGroups.includes(emptying),
+      `${what} would empty a group that is none of its further shards`,
+    );
   }
 }
 
@@ -106,6 +133,6 @@ function assertJobs(before: ClusterDocument, after: ClusterDocument): void {
   }
 }
 
-function holds(condition: boolean, otherwise: string): void {
+export function holds(condition: boolean, otherwise: string): void {
   assert(condition, `Cannot change the cluster: ${otherwise}; nothing was changed. Please report this bug`);
 }

@@ -1,12 +1,13 @@
 /** Describes the committed changes that are not complete yet, other than moves. */
 import type { NodeId } from "../../core/ids.ts";
-import { allGroups, metaId, newcomersOf } from "../../core/topology.ts";
+import { allGroups, groupName, metaId, newcomersOf } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { ClusterDocument } from "./document.ts";
 import { pendingLosses } from "./give_up.ts";
 import { silentIn } from "./placement.ts";
-import { isGlobal, titleOf } from "./regions/policy.ts";
+import { isGlobal, type RegionPolicy, shardsOf, titleOf } from "./regions/policy.ts";
 import { placed } from "./regions/roles.ts";
+import { emptyingProblem, shardStepDelayMs, stepIfUp } from "./regions/shards.ts";
 import { unacknowledgedBy } from "./removal.ts";
 import { hasSettled } from "./voters.ts";
 
@@ -61,8 +62,12 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): strin
         } is removed as soon as its keys and logs have moved`,
       ];
     }
-    const isPlaced = document.groups.includes(placed(document, policy, down));
-    return isPlaced ? [] : [`${titleOf(policy)} is adapting its group to the nodes that have changed`];
+    const isPlaced = shardsOf(policy).every((id) => document.groups.includes(placed(document, policy, down, false, id)));
+    const its = policy.moreGroups === undefined ? "its group" : "its shards";
+    return [
+      ...isPlaced ? [] : [`${titleOf(policy)} is adapting ${its} to the nodes that have changed`],
+      ...pendingShards(document, policy, down),
+    ];
   });
   return [
     ...regions,
@@ -72,6 +77,19 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): strin
     ...pendingLosses(document),
     ...leaving,
     ...draining(document, view),
+  ];
+}
+
+function pendingShards(document: ClusterDocument, policy: RegionPolicy, down: readonly NodeId[]): string[] {
+  if (policy.emptying === undefined) {
+    const next = stepIfUp(document, policy, down);
+    // A command that has removed a node must not wait for this, since an invitation may follow.
+    if (next === document || shardStepDelayMs(policy, next) > 0) return [];
+    return [`${titleOf(policy)} is adapting the number of its shards`];
+  }
+  return [
+    emptyingProblem(document, policy) ??
+      `shard ${groupName(document, policy.emptying)} is removed as soon as its keys and logs have moved`,
   ];
 }
 

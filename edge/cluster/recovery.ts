@@ -21,7 +21,7 @@ import type { ClusterConfig, Emptied, QuorumLoss } from "./config_view.ts";
 import type { ClusterDocument } from "./document.ts";
 import { giveUpGroups, type Survivor } from "./give_up.ts";
 import { namesOf, quote, quoted, refuse as refuseChange } from "./refusals.ts";
-import { isGlobal, type RegionalTopology } from "./regions/policy.ts";
+import { isGlobal, type RegionalTopology, shardsOf } from "./regions/policy.ts";
 import { hasBegun } from "./voters.ts";
 
 const settleMs = 1_000;
@@ -208,7 +208,9 @@ export function uncopiedGroups(
     if (holders.some((holder) => !lost.includes(holder))) return [];
     // A node that has lost one group may have fetched another again.
     if (holders.some((holder) => emptied.nodes.includes(holder)) && !emptied.groups.includes(name)) return [];
-    const region = regions.find((one) => "policy" in one ? one.policy?.group === name : one.group === id);
+    const region = regions.find((one) =>
+      "policy" in one ? one.policy !== null && one.groups.includes(name) : shardsOf(one).includes(id)
+    );
     return { id, name, keys, label: region === undefined || isGlobal(region) ? name : region.name, holders };
   });
 }
@@ -216,7 +218,7 @@ export function uncopiedGroups(
 /** The command line, without the leading `carillon`. */
 export function recoverCommand(lost: readonly string[], giveUp: readonly string[]): string {
   const list = (names: readonly string[]): string => names.map(quoted).join(",");
-  return `recover --lose ${list(lost)}${giveUp.length === 0 ? "" : ` --give-up ${list(giveUp)}`}`;
+  return `recover --lose ${list(lost)}${giveUp.length === 0 ? "" : ` --give-up ${list([...new Set(giveUp)])}`}`;
 }
 
 /**

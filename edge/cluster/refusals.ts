@@ -4,7 +4,7 @@ import type { NodeId } from "../../core/ids.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import { shellWord as quoted } from "../util/escape.ts";
 import type { ClusterDocument, ClusterNode } from "./document.ts";
-import { isGlobal, policyOf } from "./regions/policy.ts";
+import { isGlobal, openShards, policyOf } from "./regions/policy.ts";
 
 /** `command`: the command line without the leading `carillon`. */
 export function refuse(reason: string, command: string): never {
@@ -51,6 +51,10 @@ export function checkNotPlaced(document: ClusterDocument, group: GroupSpec, verb
   }
   const region = quoted(policy.name);
   const owned = `group ${quote(group.name)} belongs to region ${quote(policy.name)}`;
+  if (verb === "remove" && policy.moreGroups?.includes(group.id)) {
+    const shards = Math.max(1, openShards(document, policy).length - 1);
+    refuse(`${owned}, which empties and removes shards itself`, `regions set ${region} --shards ${shards}`);
+  }
   if (verb === "remove") refuse(owned, `regions remove ${region}`);
   refuse(
     `${owned}, whose policy chooses its acceptors, learners and quorums. To choose them yourself, first run ` +

@@ -10,6 +10,7 @@ import { type ClusterDocument, type ClusterNode, isMoving, movesOf, withGroupRep
 import { keysCommand } from "./keys.ts";
 import { mergedBy } from "./learners.ts";
 import { isInvited, quote, refuse } from "./refusals.ts";
+import { withoutShard } from "./regions/policy.ts";
 
 /** Removing a group that does not exist is not an error. `logs`: the group's logs, as far as they are known. */
 export function removeGroup(name: string, logs: readonly string[] = []): Change {
@@ -87,6 +88,7 @@ export function endRemoval(id: GroupId, isEmpty: boolean): Change {
       firstGroups,
       nextGroup: nextGroupOf(document),
       groups: document.groups.filter((one) => one !== group),
+      ...document.regions && { regions: document.regions.map((policy) => withoutShard(policy, id)) },
     };
   };
 }

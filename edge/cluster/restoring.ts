@@ -5,6 +5,7 @@ import { awaitedBackup } from "../../services/call/restoring.ts";
 import type { Change } from "./changes.ts";
 import { type ClusterDocument, movesOf, withGroupReplaced } from "./document.ts";
 import { groupNamed, quote, refuse } from "./refusals.ts";
+import { shardsOf } from "./regions/policy.ts";
 
 /** Nodes of earlier releases would serve the data all the same. */
 export function checkCanClose(commandLevel: number): void {
@@ -83,7 +84,7 @@ export function open(names: readonly string[] | undefined, ends: ReadonlyMap<Gro
 export function keepingClosed(change: Change): Change {
   const exits = (document: ClusterDocument, id: GroupId): number =>
     [...movesOf(document), ...document.logMoves ?? []].filter(({ source }) => source === id).length +
-    (document.regions ?? []).filter(({ group, successor }) => group === id && successor !== undefined)
+    (document.regions ?? []).filter((policy) => shardsOf(policy).includes(id) && policy.successor !== undefined)
       .length +
     (document.groups.some((group) => group.id === id && group.closed === undefined) ? 0 : 1);
   return (document, down) => {
@@ -100,5 +101,13 @@ function groupsNamed(document: ClusterDocument, names: readonly string[] | undef
   if (names !== undefined && document.restoring !== undefined) {
     refuse("the whole cluster is closed for a restore, and opens only as a whole", "backup open --help");
   }
-  return names?.map((name) => groupNamed(document, name)) ?? allGroups(document);
+  if (names === undefined) return allGroups(document);
+  return [...new Set(names.flatMap((name) => shardsNamed(document, name) ?? groupNamed(document, name)))];
+}
+
+/** The name of a region stands for all its shards, unless a group has it too. */
+function shardsNamed({ groups, regions }: ClusterDocument, name: string): readonly GroupSpec[] | undefined {
+  const policy = regions?.find((one) => one.name === name);
+  if (policy === undefined || groups.some((group) => group.name === name)) return undefined;
+  return groups.filter(({ id, closed }) => shardsOf(policy).includes(id) && closed === undefined);
 }

@@ -1,6 +1,7 @@
 /** The lists of a configuration: nodes, groups, regions and, for experiments, simulated distances. */
 import type { TopologyInput } from "../../core/topology.ts";
 import type { GlobalInput, RegionInput } from "../cluster/regions/input.ts";
+import { expected, isValid, type ShardingInput } from "../cluster/regions/sharding.ts";
 import {
   either,
   maybe,
@@ -91,6 +92,10 @@ const owned = {
   id: maybe(anyNumber),
 };
 
+function sharding<Field extends keyof ShardingInput>(field: Field): Schema<NonNullable<RegionInput[Field]>> {
+  return rule(insteadOfValue(expected[field]), unchecked(field), isValid[field]);
+}
+
 const region = table({
   name,
   survive: maybe(choice("node", "region")),
@@ -101,6 +106,11 @@ const region = table({
     ),
   ),
   localReads: maybe(choice("none", "home", "all")),
+  shards: maybe(sharding("shards")),
+  spares: maybe(sharding("spares")),
+  together: maybe(sharding("together")),
+  replaceAfter: maybe(sharding("replaceAfter")),
+  balance: maybe(sharding("balance")),
   ...owned,
 });
 

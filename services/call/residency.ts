@@ -5,13 +5,22 @@ import type { Topology } from "../../core/topology.ts";
 /** The region of a node that names none. */
 const noRegion = "local";
 
+/** A topology with the policies of its regions, as far as they matter here. */
+interface Regional extends Topology {
+  readonly regions?: readonly { readonly group: GroupId; readonly moreGroups?: readonly GroupId[] }[];
+}
+
 /**
- * False if the target stores data in every region in which the source does. The source then keeps the history of what
- * has moved. True if either group is unknown or has a node without a region.
+ * False between the shards of one policy, and if the target stores data in every region in which the source does. The source
+ * then keeps the history of what has moved. Otherwise true if either group is unknown or has a node without a region.
  */
-export function leavesRegion(topology: Topology, source: GroupId, target: GroupId): boolean {
+export function leavesRegion(topology: Regional, source: GroupId, target: GroupId): boolean {
   const [from, to] = [source, target].map((id) => topology.groups.find((group) => group.id === id));
   if (from === undefined || to === undefined) return true;
+  const isWithinPolicy = topology.regions?.some(({ group, moreGroups }) =>
+    moreGroups !== undefined && [source, target].every((id) => id === group || moreGroups.includes(id))
+  );
+  if (isWithinPolicy) return false;
   const regionsOf = (nodes: readonly NodeId[]): string[] =>
     nodes.map((id) => topology.nodes.find((node) => node.id === id)?.region ?? noRegion);
   const kept = regionsOf([...to.acceptors, ...to.learners]);

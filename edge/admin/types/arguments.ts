@@ -237,6 +237,22 @@ export interface RegionUpdate {
   readonly replicas?: "home" | "all" | readonly string[] | undefined;
   /** Where linearizable reads are local, through read leases. `all` also sets `replicas` to `all`. */
   readonly localReads?: "none" | "home" | "all" | undefined;
+  /**
+   * The number of its groups, each on three nodes. `auto` is one for every three nodes, and `off` one group on
+   * all.
+   */
+  readonly shards?: "auto" | "off" | number | undefined;
+  /** The nodes that `auto` holds back. */
+  readonly spares?: number | undefined;
+  /**
+   * Prefixes whose keys and logs stay in one shard; `*` stands for one segment. It replaces the list, and may be
+   * empty.
+   */
+  readonly together?: readonly string[] | undefined;
+  /** How long a node may be silent until others take its roles: a duration such as `10m`, `never` or `default`. */
+  readonly replaceAfter?: string | undefined;
+  /** Whether keys move between its shards automatically. */
+  readonly balance?: boolean | undefined;
 }
 
 /** The defaults are `node`, `home` and `none`. */
@@ -247,6 +263,22 @@ export interface NewRegion {
   readonly replicas?: "home" | "all" | readonly string[] | undefined;
   /** Where linearizable reads are local, through read leases. `all` also sets `replicas` to `all`. */
   readonly localReads?: "none" | "home" | "all" | undefined;
+  /**
+   * The number of its groups, each on three nodes. `auto` is one for every three nodes, and `off` one group on
+   * all.
+   */
+  readonly shards?: "auto" | "off" | number | undefined;
+  /** The nodes that `auto` holds back. */
+  readonly spares?: number | undefined;
+  /**
+   * Prefixes whose keys and logs stay in one shard; `*` stands for one segment. It replaces the list, and may be
+   * empty.
+   */
+  readonly together?: readonly string[] | undefined;
+  /** How long a node may be silent until others take its roles: a duration such as `10m`, `never` or `default`. */
+  readonly replaceAfter?: string | undefined;
+  /** Whether keys move between its shards automatically. */
+  readonly balance?: boolean | undefined;
   /** The keys with this prefix move to the region. Default: its name and a slash. */
   readonly prefix?: string | undefined;
   /** An existing group that the region takes over, with its keys and logs, instead of getting a new one. */

@@ -4,6 +4,10 @@ export interface NodeConfig {
   readonly name: string;
   readonly id: number;
   readonly region: string;
+  /** Its failure domain within the region, if it has announced one. */
+  readonly zone?: string;
+  /** The machine that it may share with other nodes, if it has announced one. */
+  readonly host?: string;
   readonly link: string;
   readonly http: string;
   /** The node's public keys, or the public part of its join token. */
@@ -45,16 +49,34 @@ export interface RegionConfig {
   readonly nodes: readonly string[];
   /** Null unless the region has been added. */
   readonly policy: {
+    /** Its only group, or its first shard. */
     readonly group: string;
     readonly survive: "node" | "region";
     /** `home`, `all`, or a list of regions. */
     readonly replicas: "home" | "all" | readonly string[];
     /** Absent for `none`. */
     readonly localReads?: "home" | "all";
+    /** The number of groups that it should have. Absent for `off`. */
+    readonly shards?: "auto" | number;
+    /** The nodes that `auto` holds back. Absent for 0. */
+    readonly spares?: number;
+    /** The prefixes whose keys and logs stay in one shard. */
+    readonly together?: readonly string[];
+    /** How long a node may be silent until others take its roles. Absent for the default. */
+    readonly replaceAfterMs?: number | "never";
+    /** False if the balancer is off, and otherwise absent. */
+    readonly balance?: boolean;
+    /** The shard that is being emptied, and is then removed. */
+    readonly emptying?: string;
     readonly state: "active" | "leaving";
   } | null;
-  /** The group of its policy. Without one, the groups whose preferred coordinator is in the region. */
+  /**
+   * The groups of its policy, the first shard first. Without one, the groups whose preferred coordinator is in the
+   * region.
+   */
   readonly groups: readonly string[];
+  /** With `shards`: its nodes that have joined, and have a role in none of them. */
+  readonly spareNodes?: readonly string[];
   /** Key ranges: `from` is inclusive, `to` is exclusive (null: unbounded). */
   readonly keys: readonly {
     readonly from: string;

@@ -3,13 +3,18 @@ import {
   commaList,
   either,
   flag,
+  integer,
+  list,
   nonEmpty,
   object,
   one,
   optional,
   rule,
   type Static,
+  wellFormed,
+  withKeywords,
 } from "../../util/schema.ts";
+import { expected, isValid, shardsMax, sparesMax } from "./sharding.ts";
 
 export type RegionUpdate = Static<typeof RegionUpdate>;
 export const RegionUpdate = object({
@@ -32,6 +37,27 @@ export const RegionUpdate = object({
     one("none", "home", "all"),
     "Where linearizable reads are local, through read leases. `all` also sets `replicas` to `all`.",
     "none",
+  ),
+  shards: optional(
+    rule(expected.shards, either(one("auto", "off"), integer(1, shardsMax, expected.shards))),
+    "The number of its groups, each on three nodes. `auto` is one for every three nodes, and `off` one group on all.",
+    "off",
+  ),
+  spares: optional(integer(0, sparesMax), "The nodes that `auto` holds back.", "0"),
+  together: optional(
+    rule(expected.together, list(wellFormed), isValid.together),
+    "Prefixes whose keys and logs stay in one shard; `*` stands for one segment. It replaces the list, and may be empty.",
+    "tenant/",
+  ),
+  replaceAfter: optional(
+    rule(expected.replaceAfter, wellFormed, isValid.replaceAfter),
+    "How long a node may be silent until others take its roles: a duration such as `10m`, `never` or `default`.",
+    "default",
+  ),
+  // Unlike that of other flags, its `false` differs from its absence.
+  balance: optional(
+    withKeywords(flag, { enum: [true, false] }),
+    "Whether keys move between its shards automatically.",
   ),
 }, "Omitted fields keep their values.");
 

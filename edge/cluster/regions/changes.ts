@@ -1,12 +1,13 @@
 /** Adds, changes and removes the policies of regions. Like all changes, these are safe to repeat. */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
-import { covers, overlapsAny } from "../../../core/key_ranges.ts";
+import { covers, normalized as merged, overlapsAny } from "../../../core/key_ranges.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import type { Change } from "../changes.ts";
 import { type ClusterDocument, isMoving, withGroupReplaced } from "../document.ts";
 import { addGroup } from "../keys.ts";
 import { checkLearnersMutable, learnersOf } from "../learners.ts";
-import { startAtOnce, type StartMoves } from "../move_jobs.ts";
+import { canMoveLogs } from "../log_moves.ts";
+import { sourcesOf, startAtOnce, type StartMoves } from "../move_jobs.ts";
 import { prefixRange } from "../prefixes.ts";
 import { canVote, groupNamed, isInvited, namesOf, quote, quoted, refuse } from "../refusals.ts";
 import { removeGroup } from "../removal.ts";
@@ -20,8 +21,12 @@ import {
   type RegionPolicy,
   regionsToSurvive,
   type Replicas,
+  shardsOf,
+  withPolicyReplaced,
 } from "./policy.ts";
 import { placed, situationOf, withRoles } from "./roles.ts";
+import { shardingFlags, withSharding } from "./sharding.ts";
+import { adoptableGroups, withEmptyingResumed } from "./shards.ts";
 import type { NewRegion, RegionRemoval, RegionUpdate } from "./arguments.ts";
 
 /** `incarnations`: the current incarnation of each reachable node. `homes`: the groups that have logs with its prefix. */
@@ -41,25 +46,29 @@ export function addRegion(
     }
     const wanted = updated({ name, ...defaultPolicy }, given, "add");
     checkHome(document, name);
-    checkPolicy(document, wanted, "add");
-    const adopted = groupToAdopt(document, name, given.group);
+    checkPolicy(document, { ...given, name, survive: wanted.survive, replicas: wanted.replicas }, "add");
+    const adopted = groupToAdopt(document, name, given.group) ?? adoptableGroups(document, wanted, 0)[0];
     const grown = adopted === undefined ? withGroup(document, wanted, incarnations) : document;
     const policy = { ...wanted, group: (adopted ?? grown.groups.at(-1)!).id };
-    const regions = [...(document.regions ?? []).filter(({ group }) => group !== policy.group), policy];
+    const regions = [...(document.regions ?? []).filter((one) => !shardsOf(one).includes(policy.group)), policy];
     const declared = { ...grown, regions };
-    const next = adopted === undefined ? declared : withPolicy(declared, policy, down);
-    return withPrefix(next, policy, given.prefix ?? defaultPrefix(name), homes, start);
+    const sharded = withAdopted(declared, policy);
+    const next = adopted === undefined && sharded === policy ? declared : withPolicy(declared, sharded, down);
+    return withPrefix(next, sharded, given.prefix ?? defaultPrefix(name), homes, start);
   };
 }
 
 export function setRegion(name: string, update: RegionUpdate): Change {
   return (document, down = []) => {
     const known = policyNamed(document, name);
-    const policy = updated(known, update, "set");
-    if (flagsOf(policy) === flagsOf(known)) return document;
+    const resumed = update.shards === undefined ? known : withEmptyingResumed(document, known);
+    const policy = updated(resumed, update, "set");
+    if (flagsOf(policy, known) === flagsOf(known, known)) {
+      return resumed === known ? document : withPolicyReplaced(document, resumed);
+    }
     // What stays as it is need not hold at the moment.
     checkPolicy(document, { name, ...update }, "set");
-    return withPolicy(document, policy, down);
+    return withPolicy(document, policy.shards === known.shards ? policy : withAdopted(document, policy), down);
   };
 }
 
@@ -78,26 +87,27 @@ export function removeRegion(
       refuse("the keys cannot both move and stay in their group", `${command} --to ${quoted(to)}`);
     }
     if (keepGroup) return withoutPolicy(document, policy);
-    const group = groupOf(document, policy);
+    const groups = groupsOf(document, policy);
     const target = to === undefined ? undefined : groupNamed(document, to);
     if (policy.successor !== undefined && (target === undefined || target.id === policy.successor)) {
       return document;
     }
-    if (isMoving(document, group.id)) {
+    if (groups.some(({ id }) => isMoving(document, id))) {
       refuse(
         `keys or logs are moving from or to region ${quote(name)}; retry when that move is complete`,
         "keys ls",
       );
     }
-    const isEmpty = group.keys.length === 0 && !withLogs.includes(group.id);
-    if (target === undefined && isEmpty && !isFirst(document, group)) {
-      return removeGroup(group.name)(withoutPolicy(document, policy));
+    const isRemovable = (group: GroupSpec): boolean =>
+      group.keys.length === 0 && !withLogs.includes(group.id) && !isFirst(document, group);
+    if (target === undefined && groups.every(isRemovable)) {
+      return groups.reduce((next, group) => removeGroup(group.name)(next), withoutPolicy(document, policy));
     }
-    if (target === undefined || target === group) {
+    if (target === undefined || groups.includes(target)) {
       // The group for global data would copy them to every region.
       const global = document.regions!.find(isGlobal)?.group;
       const other = document.groups.find((one) =>
-        one !== group && one.id !== global && one.spans.length === 0 && !one.closed
+        !groups.includes(one) && one.id !== global && one.spans.length === 0 && !one.closed
       );
       refuse(
         `the keys and logs of region ${quote(name)} need another home`,
@@ -109,9 +119,12 @@ export function removeRegion(
     if (policyOf(document, target.id)?.successor !== undefined) {
       refuse(`region ${quote(to!)} is being removed`, "regions ls");
     }
-    const leaving = { ...document, regions: replaced(document, { ...policy, successor: target.id }) };
-    const logs = { prefix: "", homes: [group.id] };
-    return start({ from: "", to: null, source: group.id, target: target.name, logs })(leaving);
+    const { emptying: _, attempt: _attempt, ...rest } = policy;
+    return groups.reduce(
+      (next, { id }) =>
+        start({ from: "", to: null, source: id, target: target.name, logs: { prefix: "", homes: [id] } })(next),
+      withPolicyReplaced(document, { ...rest, successor: target.id }),
+    );
   };
 }
 
@@ -120,31 +133,39 @@ export function endRegion(name: string): Change {
   return (document) => {
     const policy = document.regions?.find((one) => one.name === name);
     if (policy?.successor === undefined) return document;
-    const group = groupOf(document, policy);
-    if (isMoving(document, group.id)) return document;
+    const groups = groupsOf(document, policy);
+    if (groups.some(({ id }) => isMoving(document, id))) return document;
     const { successor, ...staying } = policy;
     const target = document.groups.find(({ id }) => id === successor);
-    if (group.keys.length > 0 || target === undefined) {
-      return { ...document, regions: replaced(document, staying) };
+    if (groups.some(({ keys }) => keys.length > 0) || target === undefined) {
+      return withPolicyReplaced(document, staying);
     }
     const rest = withoutPolicy(document, policy);
-    if (!isFirst(document, group)) return removeGroup(group.name)(rest);
-    // It cannot be removed, so it leaves the region with the keys.
-    return withGroupReplaced(
+    const roles = { acceptors: target.acceptors, learners: learnersOf(target) };
+    // The first group cannot be removed, so it leaves the region with the keys.
+    return groupsOf(rest, policy).reduce(
+      (next, group) => isFirst(rest, group) ? withGroupReplaced(next, withRoles(group, roles)) : removeGroup(group.name)(next),
       rest,
-      withRoles(groupOf(rest, policy), { acceptors: target.acceptors, learners: learnersOf(target) }),
     );
   };
 }
 
-/** Stores a policy, and gives its group the roles that follow from it. */
+/** Stores a policy, and gives its groups the roles that follow from it. */
 export function withPolicy(
   document: ClusterDocument,
   policy: RegionPolicy,
   down: readonly NodeId[],
 ): ClusterDocument {
-  const next = { ...document, regions: replaced(document, policy) };
-  return withGroupReplaced(next, placed(next, policy, down));
+  return shardsOf(policy).reduce(
+    (next, id) => withGroupReplaced(next, placed(next, policy, down, false, id)),
+    withPolicyReplaced(document, policy),
+  );
+}
+
+/** Takes over groups that were split by hand, as further shards. No key moves. */
+function withAdopted(document: ClusterDocument, policy: RegionPolicy): RegionPolicy {
+  const ids = adoptableGroups(document, policy, shardsOf(policy).length).map(({ id }) => id);
+  return ids.length === 0 ? policy : { ...policy, moreGroups: [...policy.moreGroups ?? [], ...ids] };
 }
 
 /** Adds a group with the roles that the policy asks for. */
@@ -191,7 +212,7 @@ function groupToAdopt(
   return group;
 }
 
-/** Moves the keys with a prefix to the policy's group, and the logs if their `homes` are given. */
+/** Moves the keys with a prefix to the policy's first group, and the logs if their `homes` are given. */
 export function withPrefix(
   document: ClusterDocument,
   policy: RegionPolicy,
@@ -199,15 +220,22 @@ export function withPrefix(
   homes: readonly GroupId[] | undefined,
   start: StartMoves,
 ): ClusterDocument {
-  const { id, name, keys } = groupOf(document, policy);
-  const range = prefixRange(prefix);
-  const hasLogs = homes?.every((home) => home === id) ?? true;
-  if (covers(keys, range) && hasLogs) return document;
+  const { id, name } = groupOf(document, policy);
+  const [range, shards] = [prefixRange(prefix), shardsOf(policy)];
+  const hasLogs = homes?.every((home) => shards.includes(home)) ?? true;
+  if (covers(merged(groupsOf(document, policy).flatMap(({ keys }) => keys)), range) && hasLogs) return document;
   // Global data stays global when a region gets the keys around it, but not if it gets just those.
   const global = document.groups.find((group) => group.id === document.regions?.find(isGlobal)?.group);
   const keepsGlobal = global !== undefined && overlapsAny(global.keys, range) && !covers(global.keys, range);
   const logs = homes && { prefix, homes };
-  return start({ ...range, target: name, logs, ...keepsGlobal && { keepsGlobal } })(document);
+  const request = { ...range, target: name, logs, ...keepsGlobal && { keepsGlobal } };
+  const sources = sourcesOf(document, request).map((group) => group.id);
+  if (sources.every((source) => !shards.includes(source))) return start(request)(document);
+  // What is in further shards stays there.
+  return sources.filter((source) => !shards.includes(source)).reduce((next, source) => {
+    const withLogs = homes?.includes(source) || canMoveLogs(next, source, id);
+    return start({ ...range, source, target: name, logs: withLogs ? logs : undefined })(next);
+  }, document);
 }
 
 function checkHome({ nodes }: ClusterDocument, name: string): void {
@@ -224,10 +252,13 @@ function checkHome({ nodes }: ClusterDocument, name: string): void {
 }
 
 function checkPolicy(
-  { nodes }: ClusterDocument,
-  { name, survive, replicas = "home" }: RegionUpdate & { readonly name: string },
+  { nodes, order }: ClusterDocument,
+  { name, survive, replicas = "home", shards = "off" }: RegionUpdate & { readonly name: string },
   verb: "add" | "set",
 ): void {
+  if (shards !== "off" && order.merge !== "ts") {
+    refuse('shards need cluster.merge = "ts", because keys cannot move otherwise', "regions ls");
+  }
   const places = regionsIn(nodes);
   if (survive === "region" && places.length < regionsToSurvive) {
     refuse(
@@ -259,7 +290,7 @@ function checkSame(document: ClusterDocument, known: RegionPolicy, given: NewReg
     );
   }
   const wanted = flagsOf(updated(known, given, "set"), known);
-  if (wanted === flagsOf(known)) return;
+  if (wanted === flagsOf(known, known)) return;
   refuse(
     `region ${quote(name)} already exists with another policy`,
     `regions set ${quoted(name)} ${wanted}`,
@@ -283,7 +314,14 @@ function updated<Policy extends Omit<RegionPolicy, "group">>(
       }`,
     );
   }
-  const policy = { ...rest, survive, replicas: normalized(known.name, replicas) } as Policy;
+  const policy = withSharding({ ...rest, survive, replicas: normalized(known.name, replicas) } as Policy, update);
+  const command = `regions ${verb} ${quoted(known.name)}`;
+  if (update.spares && policy.shards !== "auto") {
+    refuse("only --shards auto holds nodes back", `${command} --shards auto --spares ${update.spares}`);
+  }
+  if (policy.shards === undefined && policy.moreGroups !== undefined) {
+    refuse(`region ${quote(known.name)} can turn shards off only once it has one left`, `${command} --shards 1`);
+  }
   return localReads === "none" ? policy : { ...policy, localReads };
 }
 
@@ -291,9 +329,8 @@ function updated<Policy extends Omit<RegionPolicy, "group">>(
 function flagsOf(policy: Omit<RegionPolicy, "group">, before: Omit<RegionPolicy, "group"> = policy): string {
   const { name, survive, replicas, localReads } = policy;
   const flags = `--survive ${survive} --replicas ${[normalized(name, replicas)].flat().map(quoted).join()}`;
-  return (localReads ?? before.localReads) === undefined
-    ? flags
-    : `${flags} --local-reads ${localReads ?? "none"}`;
+  const reads = (localReads ?? before.localReads) === undefined ? [] : [`--local-reads ${localReads ?? "none"}`];
+  return [flags, ...reads, ...shardingFlags(policy, before)].join(" ");
 }
 
 /** Throws for a region that has no policy, or is being removed. */
@@ -324,14 +361,15 @@ function isFirst({ groups }: ClusterDocument, group: GroupSpec): boolean {
   return group === groups.find(({ spans }) => spans.length === 0);
 }
 
-function replaced({ regions = [] }: ClusterDocument, policy: RegionPolicy): readonly RegionPolicy[] {
-  return regions.map((one) => one.name === policy.name ? policy : one);
+/** Its shards, except those that are being removed. */
+function groupsOf({ groups }: ClusterDocument, policy: RegionPolicy): readonly GroupSpec[] {
+  return groups.filter(({ id, closed }) => shardsOf(policy).includes(id) && closed === undefined);
 }
 
 function withoutPolicy(document: ClusterDocument, policy: RegionPolicy): ClusterDocument {
-  const { leaseHolders: _, ...group } = groupOf(document, policy);
-  return withGroupReplaced(
-    { ...document, regions: document.regions!.filter((one) => one !== policy) },
-    group,
-  );
+  const groups = document.groups.map((group) => {
+    const { leaseHolders: _, ...rest } = group;
+    return shardsOf(policy).includes(group.id) ? rest : group;
+  });
+  return { ...document, groups, regions: document.regions!.filter((one) => one !== policy) };
 }

@@ -14,7 +14,7 @@ import { allWithin, contains, overlap } from "../ranges.ts";
 import { groupNamed, quote, quoted, refuse } from "../refusals.ts";
 import type { GlobalRemoval, NewGlobal } from "./arguments.ts";
 import { groupOf, removeRegion, withGroup, withPolicy, withPrefix } from "./changes.ts";
-import { defaultPrefix, globalGroup, globalPolicy, isGlobal, policyOf } from "./policy.ts";
+import { defaultPrefix, globalGroup, globalPolicy, isGlobal, policyOf, shardsOf } from "./policy.ts";
 
 /** `homes`: the groups that have logs with the prefix. `incarnations`: those of the reachable nodes. */
 export function addGlobal(
@@ -65,7 +65,8 @@ export function removeGlobal(
     const [target, ...more] = to === undefined
       ? new Set((parts.length > 0 ? parts : [range]).map((part) => homeOf(document, group, part)))
       : [groupNamed(document, to)];
-    if (more.length > 0) {
+    const policyOfTarget = target && policyOf(document, target.id);
+    if (more.some((one) => !policyOfTarget || one === undefined || policyOf(document, one.id) !== policyOfTarget)) {
       refuse(
         "these keys belong in several groups; remove one prefix at a time, or name a region with --to",
         "global ls",
@@ -114,10 +115,13 @@ function homeOf(document: ClusterDocument, global: GroupSpec, { from, to }: KeyR
   const { groups, regions = [] } = document;
   const others = groups.filter((group) =>
     group !== global && group.spans.length === 0 && group.closed === undefined &&
-    policyOf(document, group.id)?.successor === undefined
+    policyOf(document, group.id)?.successor === undefined && policyOf(document, group.id)?.emptying !== group.id
   );
   const region = regions.find(({ name }) => from.startsWith(defaultPrefix(name)));
   const surrounds = ({ keys }: GroupSpec): boolean =>
     keys.some((range) => range.to === from) && keys.some((range) => range.from === to);
-  return others.find(({ id }) => id === region?.group) ?? others.find(surrounds) ?? others[0];
+  // Of a region's shards, the one with the keys before these adds no boundary.
+  const own = others.filter(({ id }) => region !== undefined && shardsOf(region).includes(id));
+  return own.find(({ keys }) => keys.some((range) => range.to === from)) ??
+    own.find(({ id }) => id === region!.group) ?? others.find(surrounds) ?? others[0];
 }

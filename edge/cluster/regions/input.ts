@@ -1,6 +1,7 @@
 /**
  * Turns the regions of a configuration into groups. Every node computes them from the same file, so the result depends
- * on nothing else, such as measurements.
+ * on nothing else, such as measurements. A region with shards begins as one without, so the field can be added to the file of
+ * a cluster that has data.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { type KeyRange, parseTopology, type TopologyInput } from "../../../core/topology.ts";
@@ -24,6 +25,7 @@ import {
   type Replicas,
   type Survive,
 } from "./policy.ts";
+import { expected, isValid, type ShardingInput, withSharding } from "./sharding.ts";
 
 type GroupInput = NonNullable<TopologyInput["groups"]>[number];
 
@@ -37,6 +39,19 @@ export interface RegionInput {
   readonly replicas?: Replicas;
   /** Where linearizable reads are local. Default `none`. With `all`, `replicas` is `all`. */
   readonly localReads?: LocalReads;
+  /**
+   * The number of its groups, each on three nodes; `auto` is one for every three nodes. Default `off`: one group on all. Further
+   * groups are added once all nodes have been up.
+   */
+  readonly shards?: "auto" | "off" | number;
+  /** The nodes that `auto` holds back. Default 0. */
+  readonly spares?: number;
+  /** Prefixes whose keys and logs stay in one shard. `*` stands for one segment. */
+  readonly together?: readonly string[];
+  /** How long a node may be silent until others take its roles, or `never`. Default `10m` with `shards`, otherwise `never`. */
+  readonly replaceAfter?: string;
+  /** Whether keys move between its shards automatically. Default true. */
+  readonly balance?: boolean;
   /** Default: its name and a slash. The longest prefix of a key decides. The first region owns the keys without one. */
   readonly prefixes?: readonly string[];
   /** Key ranges that it owns besides. */
@@ -84,6 +99,10 @@ export function parseCluster({ regions: homes = [], global, ...input }: ClusterI
   if (input.merge === "rr" && policies.some(({ localReads }) => localReads !== undefined)) {
     refuse('local reads and global data need merge = "ts"');
   }
+  const sharded = policies.map((policy, index) => index < homes.length ? checkedSharding(policy, homes[index]!) : policy);
+  if (input.merge === "rr" && sharded.some(({ shards }) => shards !== undefined)) {
+    refuse('shards need merge = "ts", because keys cannot move otherwise');
+  }
   if (homes.length + given.length === 0 && !global!.prefixes?.includes("")) {
     refuse('the keys that are not global need regions or groups; the prefix "" makes all keys global');
   }
@@ -117,7 +136,7 @@ export function parseCluster({ regions: homes = [], global, ...input }: ClusterI
     };
   });
   const groups = [...given.map((group, index) => ({ ...group, id: group.id ?? index + 1 })), ...placed];
-  return { ...parseTopology({ ...input, groups: groups.sort((a, b) => a.id! - b.id!) }), regions: policies };
+  return { ...parseTopology({ ...input, groups: groups.sort((a, b) => a.id! - b.id!) }), regions: sharded };
 }
 
 function asRegion(global: GlobalInput): RegionInput {
@@ -158,6 +177,16 @@ function checked(region: RegionInput, group: number, places: readonly string[]):
     refuse(`${what} has localReads = "all", which needs replicas = "all"`);
   }
   return { name, group, survive, replicas, ...localReads !== "none" && { localReads } };
+}
+
+function checkedSharding(policy: RegionPolicy, region: RegionInput): RegionPolicy {
+  const what = `region ${JSON.stringify(region.name)}`;
+  for (const field of Object.keys(expected) as (keyof ShardingInput)[]) {
+    if (region[field] === undefined || isValid[field](region[field])) continue;
+    refuse(`${what} has ${field} = ${JSON.stringify(region[field])}; it is ${expected[field]}`);
+  }
+  if (region.spares && region.shards !== "auto") refuse(`${what} has spares, which need shards = "auto"`);
+  return withSharding(policy, region);
 }
 
 /** The key ranges of each region. Explicit ranges come before prefixes. */

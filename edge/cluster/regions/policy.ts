@@ -1,6 +1,6 @@
 /** A region's placement policy: what its group must survive, where its data is stored, and where reads are local. */
 import type { GroupId } from "../../../core/ids.ts";
-import type { KeyRange, Topology } from "../../../core/topology.ts";
+import type { GroupSpec, KeyRange, Topology } from "../../../core/topology.ts";
 
 /** The failure after which a region's group still accepts writes. */
 export type Survive = "node" | "region";
@@ -35,6 +35,8 @@ export interface RegionPolicy {
   readonly moreGroups?: readonly GroupId[];
   /** The one of `moreGroups` that is being emptied, and is then removed. */
   readonly emptying?: GroupId;
+  /** Present once a job has begun to empty it. */
+  readonly attempt?: Attempt;
   /** Prefixes, in which `*` stands for one segment. No automatic move cuts the keys and logs of a match. */
   readonly together?: readonly string[];
   /** The ranges that an operator has moved to a named shard, sorted and merged. The balancer leaves them there. */
@@ -43,6 +45,15 @@ export interface RegionPolicy {
   readonly replaceAfterMs?: number | "never";
   /** Stops the balancer. Repairs continue, and so does emptying a shard. */
   readonly balance?: false;
+}
+
+export interface Attempt {
+  /** The latest job. Absent once an operator has asked for another. */
+  readonly job?: number;
+  /** The shards that were chosen for the data. All but the last had no room for any of it. */
+  readonly targets: readonly GroupId[];
+  /** The number of key ranges that the shard had before the first job. */
+  readonly ranges: number;
 }
 
 export interface RoundTrip {
@@ -89,6 +100,33 @@ export function policyOf({ regions }: RegionalTopology, group: GroupId): RegionP
 /** All groups of the policy, the first shard first. */
 export function shardsOf(policy: Pick<RegionPolicy, "group" | "moreGroups">): readonly GroupId[] {
   return [policy.group, ...policy.moreGroups ?? []];
+}
+
+/** The shards that may get keys and logs, the first shard first: all but those that are being emptied or removed. */
+export function openShards({ groups }: Topology, policy: RegionPolicy): GroupSpec[] {
+  return shardsOf(policy).map((id) => groups.find((group) => group.id === id)!)
+    .filter(({ id, closed }) => id !== policy.emptying && closed === undefined);
+}
+
+export function withoutShard(policy: RegionPolicy, id: GroupId): RegionPolicy {
+  const { moreGroups = [], ...rest } = policy;
+  const left = moreGroups.filter((one) => one !== id);
+  return left.length === 0 ? rest : { ...rest, moreGroups: left };
+}
+
+/** Replaces the policy with the same name. */
+export function withPolicyReplaced<T extends RegionalTopology>(topology: T, policy: RegionPolicy): T {
+  return { ...topology, regions: topology.regions!.map((one) => one.name === policy.name ? policy : one) };
+}
+
+/** Whether the policy asks for replicas in this region. */
+export function isListed({ name, replicas }: Pick<RegionPolicy, "name" | "replicas">, region: string): boolean {
+  return region === name || replicas === "all" || replicas !== "home" && replicas.includes(region);
+}
+
+/** The cluster chooses the regions that vote with one that must survive its loss. */
+export function mayStoreIn(policy: RegionPolicy, region: string): boolean {
+  return policy.survive === "region" || isListed(policy, region);
 }
 
 /** Null if silent members are not replaced, which is the default for a region without shards. */

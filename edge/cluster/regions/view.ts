@@ -1,7 +1,8 @@
 /** Describes what the roles of groups mean for each region: the cost of writes and reads, and the failures that it survives. */
-import type { ClusterConfig, GlobalConfig, GroupConfig, RegionConfig } from "../config_view.ts";
+import { normalized } from "../../../core/key_ranges.ts";
+import type { ClusterConfig, GlobalConfig, GroupConfig, NodeConfig, RegionConfig } from "../config_view.ts";
 import { distanceMs, roundTripMs } from "./distances.ts";
-import { isGlobal, type RegionPolicy } from "./policy.ts";
+import { isGlobal, type RegionPolicy, shardsOf } from "./policy.ts";
 
 type Cluster = Pick<ClusterConfig, "nodes" | "groups">;
 
@@ -58,15 +59,21 @@ export function regionConfigs(cluster: Cluster, stored: readonly RegionPolicy[])
   const global = stored.find(isGlobal)?.group;
   const placed = groups.filter(({ id, spans }) => spans.length === 0 && id !== global).map((group) => {
     const layout = layoutOf(cluster, group, policies);
-    return { group, layout, home: policies.find((policy) => policy.group === group.id)?.name ?? layout.home };
+    return { group, layout, home: policies.find((one) => shardsOf(one).includes(group.id))?.name ?? layout.home };
   });
   const names = new Set([...policies.map(({ name }) => name), ...nodes.map(({ region }) => region)]);
   return [...names].map((name): RegionConfig => {
     const policy = policies.find((one) => one.name === name);
     const all = placed.filter(({ home }) => home === name);
     // Another group that happens to be coordinated here says nothing about the region's own.
-    const own = policy === undefined ? all : all.filter(({ group }) => group.id === policy.group);
+    const own = policy === undefined ? all : shardsOf(policy).flatMap((id) => all.filter(({ group }) => group.id === id));
     const layouts = own.map(({ layout }) => layout);
+    const owned = own.length === 1 ? own[0]!.group.keys : own.flatMap(({ group }) => group.keys);
+    const emptying = groups.find(({ id }) => id === policy?.emptying)?.name;
+    const isSpare = (node: NodeConfig): boolean =>
+      node.region === name && ["member", "drained"].includes(node.state) &&
+      own.every(({ group }) => ![...group.acceptors, ...group.learners].includes(node.name));
+    const localIn = layouts[0]?.localIn?.filter((region) => layouts.every((one) => one.localIn?.includes(region)));
     const cost = ({ write }: Layout): number => write.region === name ? -1 : write.roundTripMs ?? Infinity;
     return {
       name,
@@ -76,17 +83,24 @@ export function regionConfigs(cluster: Cluster, stored: readonly RegionPolicy[])
         survive: policy.survive,
         replicas: policy.replicas,
         ...policy.localReads && { localReads: policy.localReads },
+        ...policy.shards && { shards: policy.shards },
+        ...policy.spares && { spares: policy.spares },
+        ...policy.together && { together: policy.together },
+        ...policy.replaceAfterMs && { replaceAfterMs: policy.replaceAfterMs },
+        ...policy.balance === false && { balance: false },
+        ...emptying && { emptying },
         state: policy.successor === undefined ? "active" : "leaving",
       },
       groups: own.map(({ group }) => group.name),
-      keys: own.length === 1 ? own[0]!.group.keys : own.flatMap(({ group }) => group.keys),
+      ...policy?.shards && { spareNodes: nodes.filter(isSpare).map((node) => node.name) },
+      keys: policy?.moreGroups === undefined ? owned : normalized(owned),
       write: layouts.length === 0 ? null : layouts.reduce((a, b) => cost(b) > cost(a) ? b : a).write,
       survives: layouts.length === 0 ? null : {
         nodes: Math.min(...layouts.map(({ survives }) => survives.nodes)),
         region: layouts.every(({ survives }) => survives.region),
       },
       storedIn: [...new Set(layouts.flatMap(({ storedIn }) => storedIn))],
-      ...layouts.length === 1 && layouts[0]!.localIn && { localIn: layouts[0]!.localIn },
+      ...localIn?.length && { localIn },
     };
   });
 }

@@ -15,18 +15,20 @@ export function queryOf(route: string): Parameters {
 
 function parameterOf(name: string, field: Schema): Parameter {
   const { description, examples = ["true"], anyOf, ...schema } = jsonSchemas({ field }).field;
-  // A query has no null, and a word or a list is text in any case.
+  // A query has no null, and a word, or a list or number in its place, is text in any case.
   const [type = "string"] = [schema["type"] ?? []].flat();
   const missing = isOptional(field)
     ? undefined
     : `Cannot change the cluster: the parameter "${name}" is missing`;
-  const parse = type === "boolean"
-    ? flag("").parse
+  const off = "enum" in schema ? false : undefined;
+  const takesList = type === "array" || (anyOf as { type?: string }[] | undefined)?.some((one) => one.type === "array");
+  const parse: Parse<unknown> = type === "boolean"
+    ? (text, name, call) => flag("").parse(text, name, call) ?? off
     : type === "integer"
     ? number("", 0, Number(schema["minimum"]), schema["maximum"] as number | undefined).parse
     : textOrList(field);
   return {
-    description: `${description}${type === "array" || anyOf ? " A list is separated by commas." : ""}`,
+    description: `${description}${takesList ? " A list is separated by commas." : ""}`,
     schema: { ...schema, type },
     example: (examples as string[])[0]!,
     ...missing !== undefined && { required: true, missing },
@@ -36,8 +38,9 @@ function parameterOf(name: string, field: Schema): Parameter {
 
 function textOrList(field: Schema): Parse<unknown> {
   return (text, name) => {
-    const list = text.split(",").map((item) => item.trim());
-    const value = problemOf(field, text) !== null && problemOf(field, list) === null ? list : text;
+    const list = text === "" ? [] : text.split(",").map((item) => item.trim());
+    const readings = [text, list, /^\d+$/.test(text) ? Number(text) : text];
+    const value = readings.find((one) => problemOf(field, one) === null) ?? text;
     checkValue(field, value, name);
     return value;
   };
