@@ -20,7 +20,7 @@ import { assertChange } from "./invariants.ts";
 import { silentIn } from "./placement.ts";
 import { outlineOf, type Stored } from "./range_layers.ts";
 import { withAcceptorsRestored } from "./recovery.ts";
-import { awaitingStore } from "./regions/sharding.ts";
+import { awaitingStore, withoutSharding } from "./regions/sharding.ts";
 import { Turns } from "./turns.ts";
 
 const retryMs = 500;
@@ -172,7 +172,9 @@ export class ConfigStore {
     const apply = (document: ClusterDocument): ClusterDocument => {
       if (document.version === 0) this.#checkAllSeen(lost);
       const view = this.#options.view();
-      const made = make(withAcceptorsRestored(document, view), silentIn(view));
+      const isEarly = document.version === 0 && !layers?.isSupported();
+      const base = isEarly ? withoutSharding(document, lost !== undefined) : document;
+      const made = make(withAcceptorsRestored(base, view), silentIn(view));
       const next = this.#options.complete?.(made) ?? made;
       assertChange(document, next);
       const boundsSize = this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null);

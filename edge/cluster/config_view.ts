@@ -80,7 +80,10 @@ export const RegionConfig = object(
         survive: one("node", "region"),
         replicas: about(either(one("home", "all"), texts), "`home`, `all`, or a list of regions."),
         localReads: maybe(one("home", "all"), "Absent for `none`."),
-        shards: maybe(either(one("auto"), count), "The number of groups that it should have. Absent for `off`."),
+        shards: maybe(
+          either(one("auto"), count),
+          "The number of groups that it should have. Absent for `off`.",
+        ),
         spares: maybe(count, "The nodes that `auto` holds back. Absent for 0."),
         together: maybe(texts, "The prefixes whose keys and logs stay in one shard."),
         replaceAfterMs: maybe(

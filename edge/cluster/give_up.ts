@@ -75,7 +75,9 @@ function successorRoles(document: ClusterDocument, lost: GroupSpec, survivor: Su
   const left = (ids: readonly NodeId[]): string[] =>
     ids.flatMap((id) => document.nodes.find((node) => node.id === id && canVote(node))?.name ?? []);
   const own = left(lost.acceptors);
-  const acceptors = own.length > 0 ? own : acceptorsAtHome(document, lost, survivor) ?? acceptorsNear(document, survivor.self);
+  const acceptors = own.length > 0
+    ? own
+    : acceptorsAtHome(document, lost, survivor) ?? acceptorsNear(document, survivor.self);
   return { acceptors, learners: [...new Set([...acceptors, ...left(lost.learners)])] };
 }
 
@@ -87,8 +89,11 @@ function acceptorsAtHome(
 ): readonly string[] | undefined {
   const policy = policyOf(document, lost.id);
   if (policy?.shards === undefined) return undefined;
-  const votes = ({ id }: ClusterNode): number => document.groups.filter(({ acceptors }) => acceptors.includes(id)).length;
-  const home = document.nodes.filter((node) => node.region === policy.name && canVote(node) && incarnations.has(node.id));
+  const votes = ({ id }: ClusterNode): number =>
+    document.groups.filter(({ acceptors }) => acceptors.includes(id)).length;
+  const home = document.nodes.filter((node) =>
+    node.region === policy.name && canVote(node) && incarnations.has(node.id)
+  );
   if (home.length === 0) return undefined;
   return home.sort((a, b) => votes(a) - votes(b)).slice(0, nodesPerShard).map(({ name }) => name);
 }

@@ -62,7 +62,9 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): strin
         } is removed as soon as its keys and logs have moved`,
       ];
     }
-    const isPlaced = shardsOf(policy).every((id) => document.groups.includes(placed(document, policy, down, false, id)));
+    const isPlaced = shardsOf(policy).every((id) =>
+      document.groups.includes(placed(document, policy, down, false, id))
+    );
     const its = policy.moreGroups === undefined ? "its group" : "its shards";
     return [
       ...isPlaced ? [] : [`${titleOf(policy)} is adapting ${its} to the nodes that have changed`],

@@ -218,7 +218,9 @@ export function uncopiedGroups(
 /** The command line, without the leading `carillon`. */
 export function recoverCommand(lost: readonly string[], giveUp: readonly string[]): string {
   const list = (names: readonly string[]): string => names.map(quoted).join(",");
-  return `recover --lose ${list(lost)}${giveUp.length === 0 ? "" : ` --give-up ${list([...new Set(giveUp)])}`}`;
+  return `recover --lose ${list(lost)}${
+    giveUp.length === 0 ? "" : ` --give-up ${list([...new Set(giveUp)])}`
+  }`;
 }
 
 /**

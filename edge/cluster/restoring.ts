@@ -84,7 +84,9 @@ export function open(names: readonly string[] | undefined, ends: ReadonlyMap<Gro
 export function keepingClosed(change: Change): Change {
   const exits = (document: ClusterDocument, id: GroupId): number =>
     [...movesOf(document), ...document.logMoves ?? []].filter(({ source }) => source === id).length +
-    (document.regions ?? []).filter((policy) => shardsOf(policy).includes(id) && policy.successor !== undefined)
+    (document.regions ?? []).filter((policy) =>
+      shardsOf(policy).includes(id) && policy.successor !== undefined
+    )
       .length +
     (document.groups.some((group) => group.id === id && group.closed === undefined) ? 0 : 1);
   return (document, down) => {

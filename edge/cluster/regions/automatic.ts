@@ -44,13 +44,20 @@ function assertPolicies(before: ClusterDocument, after: ClusterDocument): void {
   holds(terms(before) === terms(after), "an automatic change would alter a policy");
 }
 
-function assertGroup(before: ClusterDocument, after: ClusterDocument, group: GroupSpec, down: readonly NodeId[]): void {
+function assertGroup(
+  before: ClusterDocument,
+  after: ClusterDocument,
+  group: GroupSpec,
+  down: readonly NodeId[],
+): void {
   const what = `an automatic change of group ${group.name} would`;
   const old = allGroups(before).find(({ id }) => id === group.id);
   const policy = policyOf(after, group.id);
   const isEmpty = group.keys.length === 0;
   holds(
-    old === undefined ? isEmpty : group.keys === old.keys || JSON.stringify(group.keys) === JSON.stringify(old.keys),
+    old === undefined
+      ? isEmpty
+      : group.keys === old.keys || JSON.stringify(group.keys) === JSON.stringify(old.keys),
     `${what} change its keys without a move`,
   );
   const oldPolicy = policyOf(before, group.id);
@@ -98,7 +105,8 @@ function assertKeysMove(document: ClusterDocument, range: KeyRange, source: Grou
     holds(mayCut(policy, bound), `an automatic move in ${titleOf(policy)} would cut keys that stay together`);
   }
   holds(
-    source === policy.emptying || allWithin(keys, range).every((part) => !overlapsAny(policy.pinned ?? [], part)),
+    source === policy.emptying ||
+      allWithin(keys, range).every((part) => !overlapsAny(policy.pinned ?? [], part)),
     `an automatic move in ${titleOf(policy)} would take keys from the shard that an operator has chosen`,
   );
 }
@@ -120,7 +128,10 @@ function survivalOf(
 ): { readonly nodes: number; readonly region: boolean } {
   const voters = regionsOf(document, acceptors.filter((id) => !down.includes(id)));
   const nodes = voters.length - Math.max(q1, q2);
-  return { nodes, region: nodes > 0 && voters.every((lost) => voters.filter((one) => one === lost).length <= nodes) };
+  return {
+    nodes,
+    region: nodes > 0 && voters.every((lost) => voters.filter((one) => one === lost).length <= nodes),
+  };
 }
 
 function regionsOf({ nodes }: ClusterDocument, ids: readonly NodeId[]): string[] {

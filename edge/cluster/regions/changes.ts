@@ -24,7 +24,7 @@ import {
   shardsOf,
   withPolicyReplaced,
 } from "./policy.ts";
-import { placed, situationOf, withRoles } from "./roles.ts";
+import { noRoles, placedAll, situationOf, withRoles } from "./roles.ts";
 import { shardingFlags, withSharding } from "./sharding.ts";
 import { adoptableGroups, withEmptyingResumed } from "./shards.ts";
 import type { NewRegion, RegionRemoval, RegionUpdate } from "./arguments.ts";
@@ -50,7 +50,10 @@ export function addRegion(
     const adopted = groupToAdopt(document, name, given.group) ?? adoptableGroups(document, wanted, 0)[0];
     const grown = adopted === undefined ? withGroup(document, wanted, incarnations) : document;
     const policy = { ...wanted, group: (adopted ?? grown.groups.at(-1)!).id };
-    const regions = [...(document.regions ?? []).filter((one) => !shardsOf(one).includes(policy.group)), policy];
+    const regions = [
+      ...(document.regions ?? []).filter((one) => !shardsOf(one).includes(policy.group)),
+      policy,
+    ];
     const declared = { ...grown, regions };
     const sharded = withAdopted(declared, policy);
     const next = adopted === undefined && sharded === policy ? declared : withPolicy(declared, sharded, down);
@@ -68,7 +71,11 @@ export function setRegion(name: string, update: RegionUpdate): Change {
     }
     // What stays as it is need not hold at the moment.
     checkPolicy(document, { name, ...update }, "set");
-    return withPolicy(document, policy.shards === known.shards ? policy : withAdopted(document, policy), down);
+    return withPolicy(
+      document,
+      policy.shards === known.shards ? policy : withAdopted(document, policy),
+      down,
+    );
   };
 }
 
@@ -122,7 +129,9 @@ export function removeRegion(
     const { emptying: _, attempt: _attempt, ...rest } = policy;
     return groups.reduce(
       (next, { id }) =>
-        start({ from: "", to: null, source: id, target: target.name, logs: { prefix: "", homes: [id] } })(next),
+        start({ from: "", to: null, source: id, target: target.name, logs: { prefix: "", homes: [id] } })(
+          next,
+        ),
       withPolicyReplaced(document, { ...rest, successor: target.id }),
     );
   };
@@ -144,7 +153,10 @@ export function endRegion(name: string): Change {
     const roles = { acceptors: target.acceptors, learners: learnersOf(target) };
     // The first group cannot be removed, so it leaves the region with the keys.
     return groupsOf(rest, policy).reduce(
-      (next, group) => isFirst(rest, group) ? withGroupReplaced(next, withRoles(group, roles)) : removeGroup(group.name)(next),
+      (next, group) =>
+        isFirst(rest, group)
+          ? withGroupReplaced(next, withRoles(group, roles))
+          : removeGroup(group.name)(next),
       rest,
     );
   };
@@ -156,10 +168,7 @@ export function withPolicy(
   policy: RegionPolicy,
   down: readonly NodeId[],
 ): ClusterDocument {
-  return shardsOf(policy).reduce(
-    (next, id) => withGroupReplaced(next, placed(next, policy, down, false, id)),
-    withPolicyReplaced(document, policy),
-  );
+  return placedAll(withPolicyReplaced(document, policy), policy, down);
 }
 
 /** Takes over groups that were split by hand, as further shards. No key moves. */
@@ -176,7 +185,7 @@ export function withGroup(
   name: string = policy.name,
 ): ClusterDocument {
   const down = document.nodes.map(({ id }) => id).filter((id) => !incarnations.has(id));
-  const roles = planRoles(policy, situationOf(document, { acceptors: [], learners: [] }, down));
+  const roles = planRoles(policy, situationOf(document, noRoles, down));
   if (roles.acceptors.length === 0) {
     const whose = isGlobal(policy) ? "the cluster" : `region ${quote(policy.name)}`;
     refuse(`the nodes of ${whose} cannot be reached, or are drained`, "nodes ls");
@@ -223,7 +232,9 @@ export function withPrefix(
   const { id, name } = groupOf(document, policy);
   const [range, shards] = [prefixRange(prefix), shardsOf(policy)];
   const hasLogs = homes?.every((home) => shards.includes(home)) ?? true;
-  if (covers(merged(groupsOf(document, policy).flatMap(({ keys }) => keys)), range) && hasLogs) return document;
+  if (covers(merged(groupsOf(document, policy).flatMap(({ keys }) => keys)), range) && hasLogs) {
+    return document;
+  }
   // Global data stays global when a region gets the keys around it, but not if it gets just those.
   const global = document.groups.find((group) => group.id === document.regions?.find(isGlobal)?.group);
   const keepsGlobal = global !== undefined && overlapsAny(global.keys, range) && !covers(global.keys, range);
@@ -314,13 +325,19 @@ function updated<Policy extends Omit<RegionPolicy, "group">>(
       }`,
     );
   }
-  const policy = withSharding({ ...rest, survive, replicas: normalized(known.name, replicas) } as Policy, update);
+  const policy = withSharding(
+    { ...rest, survive, replicas: normalized(known.name, replicas) } as Policy,
+    update,
+  );
   const command = `regions ${verb} ${quoted(known.name)}`;
   if (update.spares && policy.shards !== "auto") {
     refuse("only --shards auto holds nodes back", `${command} --shards auto --spares ${update.spares}`);
   }
   if (policy.shards === undefined && policy.moreGroups !== undefined) {
-    refuse(`region ${quote(known.name)} can turn shards off only once it has one left`, `${command} --shards 1`);
+    refuse(
+      `region ${quote(known.name)} can turn shards off only once it has one left`,
+      `${command} --shards 1`,
+    );
   }
   return localReads === "none" ? policy : { ...policy, localReads };
 }
@@ -329,7 +346,9 @@ function updated<Policy extends Omit<RegionPolicy, "group">>(
 function flagsOf(policy: Omit<RegionPolicy, "group">, before: Omit<RegionPolicy, "group"> = policy): string {
   const { name, survive, replicas, localReads } = policy;
   const flags = `--survive ${survive} --replicas ${[normalized(name, replicas)].flat().map(quoted).join()}`;
-  const reads = (localReads ?? before.localReads) === undefined ? [] : [`--local-reads ${localReads ?? "none"}`];
+  const reads = (localReads ?? before.localReads) === undefined
+    ? []
+    : [`--local-reads ${localReads ?? "none"}`];
   return [flags, ...reads, ...shardingFlags(policy, before)].join(" ");
 }
 

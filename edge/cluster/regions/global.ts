@@ -66,7 +66,11 @@ export function removeGlobal(
       ? new Set((parts.length > 0 ? parts : [range]).map((part) => homeOf(document, group, part)))
       : [groupNamed(document, to)];
     const policyOfTarget = target && policyOf(document, target.id);
-    if (more.some((one) => !policyOfTarget || one === undefined || policyOf(document, one.id) !== policyOfTarget)) {
+    if (
+      more.some((one) =>
+        !policyOfTarget || one === undefined || policyOf(document, one.id) !== policyOfTarget
+      )
+    ) {
       refuse(
         "these keys belong in several groups; remove one prefix at a time, or name a region with --to",
         "global ls",
@@ -115,7 +119,8 @@ function homeOf(document: ClusterDocument, global: GroupSpec, { from, to }: KeyR
   const { groups, regions = [] } = document;
   const others = groups.filter((group) =>
     group !== global && group.spans.length === 0 && group.closed === undefined &&
-    policyOf(document, group.id)?.successor === undefined && policyOf(document, group.id)?.emptying !== group.id
+    policyOf(document, group.id)?.successor === undefined &&
+    policyOf(document, group.id)?.emptying !== group.id
   );
   const region = regions.find(({ name }) => from.startsWith(defaultPrefix(name)));
   const surrounds = ({ keys }: GroupSpec): boolean =>

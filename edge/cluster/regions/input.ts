@@ -99,7 +99,9 @@ export function parseCluster({ regions: homes = [], global, ...input }: ClusterI
   if (input.merge === "rr" && policies.some(({ localReads }) => localReads !== undefined)) {
     refuse('local reads and global data need merge = "ts"');
   }
-  const sharded = policies.map((policy, index) => index < homes.length ? checkedSharding(policy, homes[index]!) : policy);
+  const sharded = policies.map((policy, index) =>
+    index < homes.length ? checkedSharding(policy, homes[index]!) : policy
+  );
   if (input.merge === "rr" && sharded.some(({ shards }) => shards !== undefined)) {
     refuse('shards need merge = "ts", because keys cannot move otherwise');
   }

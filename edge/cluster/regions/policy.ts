@@ -120,7 +120,10 @@ export function withPolicyReplaced<T extends RegionalTopology>(topology: T, poli
 }
 
 /** Whether the policy asks for replicas in this region. */
-export function isListed({ name, replicas }: Pick<RegionPolicy, "name" | "replicas">, region: string): boolean {
+export function isListed(
+  { name, replicas }: Pick<RegionPolicy, "name" | "replicas">,
+  region: string,
+): boolean {
   return region === name || replicas === "all" || replicas !== "home" && replicas.includes(region);
 }
 

@@ -2,8 +2,9 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { durationMsMax, formatDuration, parseDuration } from "../../../services/call/duration.ts";
 import type { Change } from "../changes.ts";
+import type { ClusterDocument } from "../document.ts";
 import { quoted } from "../refusals.ts";
-import type { RegionalTopology, RegionPolicy } from "./policy.ts";
+import { type RegionalTopology, type RegionPolicy, titleOf } from "./policy.ts";
 
 export const shardsMax = 256;
 export const sparesMax = 256;
@@ -43,7 +44,8 @@ export const isValid: Readonly<Record<keyof ShardingInput, (value: unknown) => b
 
 /** Returns the policy with the fields that are given. They must be valid. */
 export function withSharding<Policy extends Sharding>(known: Policy, input: ShardingInput): Policy {
-  const { shards: _, spares: _spares, together: _together, replaceAfterMs, balance: _balance, ...rest } = known;
+  const { shards: _, spares: _spares, together: _together, replaceAfterMs, balance: _balance, ...rest } =
+    known;
   const { shards = known.shards ?? "off", together = known.together ?? [], replaceAfter } = input;
   const { spares = known.spares ?? 0, balance = known.balance ?? true } = input;
   const wait = replaceAfter === undefined
@@ -73,7 +75,9 @@ export function shardingFlags(policy: Sharding, before: Sharding = {}): string[]
  */
 export function awaitingStore({ nodes, regions = [] }: RegionalTopology): readonly RegionPolicy[] {
   if (nodes.length === 1) return [];
-  return regions.filter(({ shards, replaceAfterMs = "never" }) => shards !== undefined || replaceAfterMs !== "never");
+  return regions.filter(({ shards, replaceAfterMs = "never" }) =>
+    shards !== undefined || replaceAfterMs !== "never"
+  );
 }
 
 /** Refuses to set these fields while a node of an earlier release, which would ignore them, may be in the cluster. */
@@ -85,13 +89,29 @@ export function checkingSharding(level: () => number, change: Change): Change {
       shardingFlags(policy).length > 0 &&
       shardingFlags(policy, document.regions?.find(({ name }) => name === policy.name)).length > 0;
     if (!changed.regions?.some(isSet)) return changed;
-    throw new CarillonError(
-      "joining",
-      "Cannot set shards, spares, together, replaceAfter or balance yet: they need all nodes to run 0.3.0, and the upgrade to " +
-        "be finished. Nothing was changed; try: carillon doctor",
-      { retryable: true, retryAfterMs: 1_000 },
-    );
+    throw tooEarly("Cannot set shards, spares, together, replaceAfter or balance yet: they");
   };
+}
+
+/** What a first change below command level 4 starts from. Only a recovery, which cannot wait, drops the file's fields. */
+export function withoutSharding(document: ClusterDocument, isRecovery: boolean): ClusterDocument {
+  const policy = document.regions?.find((one) => shardingFlags(one).length > 0);
+  if (policy === undefined) return document;
+  if (!isRecovery) {
+    throw tooEarly(
+      `Cannot change the cluster yet: the file's settings for shards and repair of ${titleOf(policy)}`,
+    );
+  }
+  const unset = { shards: "off", together: [], replaceAfter: "default", balance: true } as const;
+  return { ...document, regions: document.regions!.map((one) => withSharding(one, unset)) };
+}
+
+function tooEarly(subject: string): CarillonError {
+  return new CarillonError(
+    "joining",
+    `${subject} need all nodes to run 0.3.0, and the upgrade to be finished. Nothing was changed; try: carillon doctor`,
+    { retryable: true, retryAfterMs: 1_000 },
+  );
 }
 
 function flagsOf({ shards, spares = 0, together = [], replaceAfterMs, balance }: Sharding): string[] {

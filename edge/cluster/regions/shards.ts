@@ -59,7 +59,11 @@ export function stepShards(
 }
 
 /** The step if all other nodes were up. It must not be committed, since its incarnations are made up. */
-export function stepIfUp(document: ClusterDocument, policy: RegionPolicy, down: readonly NodeId[]): ClusterDocument {
+export function stepIfUp(
+  document: ClusterDocument,
+  policy: RegionPolicy,
+  down: readonly NodeId[],
+): ClusterDocument {
   if (policy.shards === undefined) return document;
   return stepShards(document, policy, down, new Map(document.nodes.map(({ id }) => [id, 1])));
 }
@@ -71,7 +75,9 @@ export function hasShardStep(document: ClusterDocument, policy: RegionPolicy): b
 /** How long the step to `next` must have been due. A node that was removed may be about to get a successor. */
 export function shardStepDelayMs(policy: RegionPolicy, next: ClusterDocument): number {
   const begins = policy.emptying === undefined && policyOf(next, policy.group)?.emptying !== undefined;
-  return begins && policy.shards === "auto" ? Math.min(shrinkDelayMs, replaceAfterMsOf(policy) ?? Infinity) : 0;
+  return begins && policy.shards === "auto"
+    ? Math.min(shrinkDelayMs, replaceAfterMsOf(policy) ?? Infinity)
+    : 0;
 }
 
 /** Why the emptying of a shard has stopped until an operator acts; null if it has not. */
@@ -80,7 +86,9 @@ export function emptyingProblem(document: ClusterDocument, policy: RegionPolicy)
   if (failure === undefined || isMoving(document, policy.emptying!)) return null;
   if (nextTarget(document, policy, []) !== undefined) return null;
   const reason = /^Cannot (.*)\. The move was cancelled/s.exec(failure.message)?.[1];
-  return `shard ${groupName(document, policy.emptying!)} is not being emptied: it cannot ${reason ?? "move its data"}. ` +
+  return `shard ${groupName(document, policy.emptying!)} is not being emptied: it cannot ${
+    reason ?? "move its data"
+  }. ` +
     `To try again, run: carillon regions set ${quoted(policy.name)} --shards ${policy.shards}`;
 }
 
@@ -133,7 +141,10 @@ export function keepingEmptied(change: Change): Change {
   };
 }
 
-function shardsWanted({ shards = 1, spares = 0 }: Pick<RegionPolicy, "shards" | "spares">, nodes: number): number {
+function shardsWanted(
+  { shards = 1, spares = 0 }: Pick<RegionPolicy, "shards" | "spares">,
+  nodes: number,
+): number {
   return shards === "auto" ? Math.max(1, Math.floor((nodes - spares) / nodesPerShard)) : shards;
 }
 
@@ -155,7 +166,9 @@ function grown(
   down: readonly NodeId[],
   incarnations: Incarnations,
 ): ClusterDocument {
-  const absent = document.nodes.map(({ id }) => id).filter((id) => down.includes(id) || !incarnations.has(id));
+  const absent = document.nodes.map(({ id }) => id).filter((id) =>
+    down.includes(id) || !incarnations.has(id)
+  );
   // The successor of a node that is down or drained must not become part of a shard that its removal would end.
   const { length: able } = homeOf(document, policy)
     .filter((node) => canVote(node) && !node.isDrained && !absent.includes(node.id));
@@ -163,7 +176,10 @@ function grown(
   if (count > shardsWanted(policy, able) || count * nodesPerShard > able) return document;
   const plan = rolesOfNewShard(document, policy, absent);
   if (plan === null) return document;
-  const [acceptors, learners] = [namesOf(document, plan.roles.acceptors), namesOf(document, plan.roles.learners)];
+  const [acceptors, learners] = [
+    namesOf(document, plan.roles.acceptors),
+    namesOf(document, plan.roles.learners),
+  ];
   const next = addGroup(freeName(document, policy), { acceptors, learners }, incarnations)(plan.document);
   MARK: mark?.("shards: created");
   const { moreGroups = [], ...rest } = policyOf(next, policy.group)!;
@@ -188,7 +204,8 @@ function inOrderOfRemoval(
   down: readonly NodeId[],
 ): readonly GroupSpec[] {
   const rank = (group: GroupSpec): number =>
-    (hasCatalog(document, group) ? 4 : 0) + (hasQuorum(group, down) ? 0 : 2) + (group.keys.length > 0 ? 1 : 0);
+    (hasCatalog(document, group) ? 4 : 0) + (hasQuorum(group, down) ? 0 : 2) +
+    (group.keys.length > 0 ? 1 : 0);
   return openShards(document, policy).slice(1).toReversed().sort((a, b) => rank(a) - rank(b));
 }
 
@@ -215,7 +232,9 @@ function emptied(
   if (isMoving(document, shard.id) || isTakenFrom || awaitsRestore(document, policy)) return document;
   const { attempt } = policy;
   const hasFailed = failureOf(document, policy) !== undefined;
-  if (attempt?.job !== undefined && !hasFailed && shard.keys.length === 0) return closed(document, policy, shard);
+  if (attempt?.job !== undefined && !hasFailed && shard.keys.length === 0) {
+    return closed(document, policy, shard);
+  }
   const target = nextTarget(document, policy, down, excess);
   if (target === undefined) return document;
   const logs = { prefix: "", homes: [shard.id] };
@@ -280,9 +299,13 @@ function closed(document: ClusterDocument, policy: RegionPolicy, shard: GroupSpe
 }
 
 /** A restore finds the keys of a lost shard by its name, and a closed one can neither give nor take any. */
-function awaitsRestore({ restoring, groups, lostGroups = [] }: ClusterDocument, policy: RegionPolicy): boolean {
+function awaitsRestore(
+  { restoring, groups, lostGroups = [] }: ClusterDocument,
+  policy: RegionPolicy,
+): boolean {
   const shards = shardsOf(policy);
-  return restoring !== undefined || groups.some((group) => shards.includes(group.id) && group.restoring !== undefined) ||
+  return restoring !== undefined ||
+    groups.some((group) => shards.includes(group.id) && group.restoring !== undefined) ||
     lostGroups.some(({ successor, isRestored }) => !isRestored && shards.includes(successor!));
 }
 

@@ -59,21 +59,29 @@ export function regionConfigs(cluster: Cluster, stored: readonly RegionPolicy[])
   const global = stored.find(isGlobal)?.group;
   const placed = groups.filter(({ id, spans }) => spans.length === 0 && id !== global).map((group) => {
     const layout = layoutOf(cluster, group, policies);
-    return { group, layout, home: policies.find((one) => shardsOf(one).includes(group.id))?.name ?? layout.home };
+    return {
+      group,
+      layout,
+      home: policies.find((one) => shardsOf(one).includes(group.id))?.name ?? layout.home,
+    };
   });
   const names = new Set([...policies.map(({ name }) => name), ...nodes.map(({ region }) => region)]);
   return [...names].map((name): RegionConfig => {
     const policy = policies.find((one) => one.name === name);
     const all = placed.filter(({ home }) => home === name);
     // Another group that happens to be coordinated here says nothing about the region's own.
-    const own = policy === undefined ? all : shardsOf(policy).flatMap((id) => all.filter(({ group }) => group.id === id));
+    const own = policy === undefined
+      ? all
+      : shardsOf(policy).flatMap((id) => all.filter(({ group }) => group.id === id));
     const layouts = own.map(({ layout }) => layout);
     const owned = own.length === 1 ? own[0]!.group.keys : own.flatMap(({ group }) => group.keys);
     const emptying = groups.find(({ id }) => id === policy?.emptying)?.name;
     const isSpare = (node: NodeConfig): boolean =>
       node.region === name && ["member", "drained"].includes(node.state) &&
       own.every(({ group }) => ![...group.acceptors, ...group.learners].includes(node.name));
-    const localIn = layouts[0]?.localIn?.filter((region) => layouts.every((one) => one.localIn?.includes(region)));
+    const localIn = layouts[0]?.localIn?.filter((region) =>
+      layouts.every((one) => one.localIn?.includes(region))
+    );
     const cost = ({ write }: Layout): number => write.region === name ? -1 : write.roundTripMs ?? Infinity;
     return {
       name,

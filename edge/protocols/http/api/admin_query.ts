@@ -21,7 +21,8 @@ function parameterOf(name: string, field: Schema): Parameter {
     ? undefined
     : `Cannot change the cluster: the parameter "${name}" is missing`;
   const off = "enum" in schema ? false : undefined;
-  const takesList = type === "array" || (anyOf as { type?: string }[] | undefined)?.some((one) => one.type === "array");
+  const takesList = type === "array" ||
+    (anyOf as { type?: string }[] | undefined)?.some((one) => one.type === "array");
   const parse: Parse<unknown> = type === "boolean"
     ? (text, name, call) => flag("").parse(text, name, call) ?? off
     : type === "integer"
