@@ -15,8 +15,9 @@ export interface Partition {
 }
 
 /** A stored configuration also lists its moves. */
-interface MovingTopology extends Topology {
-  readonly openMoves?: readonly (KeyRange & { readonly stage?: string; readonly isSourceLost?: true })[];
+export interface MovingTopology extends Topology {
+  readonly openMoves?:
+    readonly (KeyRange & { readonly stage?: string; readonly isOver?: true; readonly isSourceLost?: true })[];
 }
 
 export class Partitions {

@@ -19,9 +19,8 @@ import { haveLeft } from "../../kv/owner.ts";
 import type { GroupShare, Share } from "../../kv/shares.ts";
 import type { Arrival } from "../../machines/kv/arrivals.ts";
 import { hullOf } from "../../machines/kv/erased.ts";
-import { without } from "../../machines/kv/moves.ts";
 import { rangeClaim } from "../../machines/parking/claims.ts";
-import { rangeFrom, RangeSet } from "../../machines/sorted_ranges.ts";
+import { RangeSet } from "../../machines/sorted_ranges.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { positionOf } from "./reads.ts";
 
@@ -46,28 +45,32 @@ export async function formerOwners(
   const now = await positionOf(context, parts, options, what);
   if (!await context.upgraded.supports(3, options)) throw notFollowed(now);
   const groups = new Set<GroupId>();
-  let until = now;
-  let hasMoved = false;
-  const trace = async (group: GroupId, shares: readonly Share[], leftAt?: Position): Promise<void> => {
+  const moves: { readonly target: GroupId; readonly at: Position }[] = [];
+  const trace = async (group: GroupId, shares: readonly Share[], leftAt?: Position): Promise<Arrival[]> => {
     const ranges = shares.flatMap((share) => ownedKeys(context, group, share).ranges);
     const asked = { group, ranges: shares, after, upTo: leftAt ?? now, isOwner: leftAt === undefined };
     const calling = { what, options, avoidsLag: true };
-    for (const arrival of await context.peers.call(arrivalsCall, [group], asked, calling)) {
-      const arrived = partsAmong(ranges, arrival);
-      if (arrived.length === 0) continue;
-      const { source, at } = arrival;
+    const arrivals = (await context.peers.call(arrivalsCall, [group], asked, calling))
+      .flatMap((arrival) => partsAmong(ranges, arrival).map((range) => ({ ...arrival, ...range })));
+    for (const { source, at } of arrivals) {
       if (source === null || !hasGroup(context.orderer.topology, source)) throw notFollowed(at);
-      hasMoved = true;
-      if (comparePositions(at, until) < 0) until = at;
-      await trace(source, arrived, at);
-      const first = rangeFrom(ranges, arrival.from);
-      const cut = ranges.slice(first, first + arrived.length);
-      ranges.splice(first, cut.length, ...cut.flatMap((range) => without(range, arrival)));
+      moves.push({ target: group, at });
     }
-    if (ranges.length > 0) groups.add(group);
+    const arrived = new RangeSet(arrivals);
+    if (!ranges.every((range) => arrived.covers(range))) groups.add(group);
+    return arrivals;
   };
-  await Promise.all(Array.from(groupedBy(parts, ({ group }) => group), ([group, own]) => trace(group, own)));
-  return hasMoved ? { groups: [...groups].sort((a, b) => a - b), until: latest(after, until) } : null;
+  // Each round asks every group once, however many tenants have moved.
+  let round = Array.from(groupedBy(parts, ({ group }) => group), ([group, own]) => trace(group, own));
+  while (round.length > 0) {
+    const arrivals = (await Promise.all(round)).flat();
+    round = partsOf(arrivals).map(({ group, ranges, until }) => trace(group, ranges, until));
+  }
+  if (moves.length === 0) return null;
+  // The former owners are read for all keys of the watch, so moves between them need no new start.
+  const until = moves.filter(({ target }) => !groups.has(target))
+    .reduce((first, { at }) => comparePositions(at, first) < 0 ? at : first, now);
+  return { groups: [...groups].sort((a, b) => a - b), until: latest(after, until) };
 }
 
 /**

@@ -11,6 +11,7 @@ import { executed } from "../../call/blocked.ts";
 import type { Context } from "../../call/context.ts";
 import { timerOf, withTimer } from "../../phases.ts";
 import { isRelaxed } from "../../call/freshness.ts";
+import { pausingMoves } from "../../call/move_pause.ts";
 import { orderParts } from "../../call/order.ts";
 import { partitionsOf } from "../../call/partitions.ts";
 import { type PeerCall, peerCall } from "../../call/peers/operations.ts";
@@ -42,7 +43,11 @@ export interface SnapshotRead<T> {
 type Ranges = ReadonlyMap<GroupId, readonly Share[]>;
 
 /** Returns the plain snapshot for other consistencies, and under `rr`, which has no read locks. */
-export async function linearizable<T extends Snapshot>(
+export function linearizable<T extends Snapshot>(context: Context, read: SnapshotRead<T>): Promise<T> {
+  return pausingMoves(context, read.ranges, () => validated(context, read));
+}
+
+async function validated<T extends Snapshot>(
   context: Context,
   { what, options, ranges, read, covered = () => ranges }: SnapshotRead<T>,
 ): Promise<T> {

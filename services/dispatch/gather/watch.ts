@@ -3,8 +3,8 @@
  * does not resume from a position first gets the existing entries, which are scanned, so that both can continue at any
  * replica.
  *
- * If keys have moved since the last emitted position, the watch reads their former owners up to the first move, and then looks
- * for the owners from there on.
+ * If keys have moved since the last emitted position, the watch reads their former owners until some arrive in another
+ * group, and then looks for the owners from there on.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
@@ -12,6 +12,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import { hasGroup, metaId } from "../../../core/topology.ts";
 import type { RenewalWatchOptions, Version, Watch, WatchOptions, WatchRange } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
+import { PauseRequest } from "../../call/move_pause.ts";
 import { parseAfter } from "../../call/parse.ts";
 import type { Partitions } from "../../call/partitions.ts";
 import { peerStream, type Served } from "../../call/peers/operations.ts";
@@ -79,6 +80,8 @@ class Watcher {
   readonly #onStalled: WatchOptions["onStalled"];
   readonly #renewals: boolean;
   readonly #stop = new AbortController();
+  /** In force until the watch has caught up with today's owners. */
+  readonly #pause: PauseRequest;
   #parts: readonly GroupShare[];
   /** Null while the watch looks for its position, or for the owners of its keys. */
   #changes: Changes | null = null;
@@ -106,7 +109,11 @@ class Watcher {
     this.#trail = trailOf(options);
     this.#onStalled = options?.onStalled;
     this.#renewals = options?.renewals === true;
+    const ofUsers = parts[0]!.group === metaId ? [] : [keys];
+    this.#pause = new PauseRequest(context, ofUsers, () => this.feed.hasPendingRead);
+    this.#pause.begin();
     const stop = (): void => {
+      this.#pause.end();
       this.#stop.abort();
       this.#changes?.stop();
     };
@@ -213,6 +220,8 @@ class Watcher {
     const { signal } = this.#stop;
     this.#changes!.stop();
     this.#changes = null;
+    this.#pause.begin();
+    this.#pause.ask();
     for (const { group } of this.#parts) refuseGivenUp(context, group);
     const find = (): Promise<FormerOwners | null> => {
       this.#parts = this.#currentParts();
@@ -234,7 +243,11 @@ class Watcher {
 
   #take(): WatchEvent | null {
     if (this.#page.length > 0) return { kind: "put", entry: new KvEntry(this.#page.pop()!, this.#context) };
-    if (this.#unread === null) return this.#changes?.take() ?? null;
+    if (this.#unread === null) {
+      const event = this.#changes?.take() ?? null;
+      if (event?.kind === "caught-up") this.#pause.end();
+      return event;
+    }
     if (!this.#isReading) this.#readPage().catch(this.#fail);
     return null;
   }

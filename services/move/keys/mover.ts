@@ -11,6 +11,7 @@ import { comparePositions, latest, parsePosition, type Position } from "../../..
 import type { Context } from "../../call/context.ts";
 import { binaryString } from "../../memory/bytes.ts";
 import { beforeRetry, checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/move_steps.ts";
+import { pauseBefore } from "../../call/move_pause.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { ready } from "../../call/ready.ts";
 import { RoomCheck } from "../../call/room_check.ts";
@@ -160,6 +161,17 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
       MARK: mark?.("move: a large range is hashed while in use");
       await renewed.copy();
       await idempotency.copy();
+      before = await follow(context, move, copies, before, signal);
+    }
+    // Once the keys are handed over, readers wait for the move.
+    const pause = context.replicas.kv(source).machine.moves.hasHandedOver(move)
+      ? null
+      : pauseBefore(context, move);
+    if (pause !== null) {
+      MARK: mark?.("move: waits for a reader");
+      await pause;
+      checkNotCancelled(signal, what);
+      await verifier?.prepare();
       before = await follow(context, move, copies, before, signal);
     }
     await syncKeepAlives(context, move, copies, began, signal);
