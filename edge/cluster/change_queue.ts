@@ -13,6 +13,8 @@ import type { Turns } from "./turns.ts";
 const triesMax = 20;
 /** After this many conflicts in a row, the node claims a turn. */
 const conflictsMax = 2;
+/** A change takes time for each open move and range, and hundreds may wait. The node's clients must not wait for all. */
+const changesPerTick = 4;
 
 export interface Request {
   /** Returns the same document to change nothing, and throws to refuse. */
@@ -25,6 +27,7 @@ export interface Request {
 
 export interface ChangeQueueOptions {
   readonly turns: Turns;
+  readonly after: (ms: number, callback: () => void) => unknown;
   readonly read: (signal: AbortSignal) => Promise<Entry | null>;
   readonly load: (entry: Entry | null, signal: AbortSignal) => Promise<Base>;
   /** Adds the next version to a document. */
@@ -34,7 +37,7 @@ export interface ChangeQueueOptions {
 
 interface Waiter extends Request {
   tries: number;
-  /** A write that includes the change is in flight. */
+  /** The change is in a document that is being written. */
   isSent: boolean;
   readonly resolve: (document: ClusterDocument) => void;
   readonly reject: (error: unknown) => void;
@@ -123,15 +126,18 @@ export class ChangeQueue {
   }
 
   async #commit(batch: readonly Waiter[], base: Base, signal: AbortSignal): Promise<Written> {
-    const { stamp, write } = this.#options;
+    const { after, stamp, write } = this.#options;
     const results = new Map<Waiter, Result>();
     const sent: Waiter[] = [];
     let document = base.document;
-    for (const waiter of batch) {
+    for (const [index, waiter] of batch.entries()) {
+      if (index > 0 && index % changesPerTick === 0) await new Promise<void>((resolve) => after(0, resolve));
       if (!this.#waiters.has(waiter)) continue;
       const result = waiter.tries++ < triesMax ? attempt(waiter, document) : { error: contended() };
       if ("document" in result && result.document !== document) {
         sent.push(waiter);
+        waiter.isSent = true;
+        waiter.effects?.add();
         document = result.document;
       }
       // After the first change, even a refusal rests on a document that may never be stored.
@@ -140,10 +146,6 @@ export class ChangeQueue {
       else waiter.resolve(result.document);
     }
     if (sent.length === 0) return base;
-    for (const waiter of sent) {
-      waiter.isSent = true;
-      waiter.effects?.add();
-    }
     const withdraw = (): void => {
       for (const waiter of sent) {
         waiter.isSent = false;

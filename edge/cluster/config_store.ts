@@ -82,6 +82,7 @@ export class ConfigStore {
     this.#turns = new Turns(options.kv, options.after, this.#closing.signal);
     this.#queue = new ChangeQueue({
       turns: this.#turns,
+      after: options.after,
       read: (signal) => this.#read(signal),
       load: (entry, signal) => this.#load(entry, { signal }),
       stamp: (document) => {

@@ -25,7 +25,7 @@ import { type ClusterDocument, initialDocument, type PublicKeys } from "./docume
 import { addGroup, keepingTogether, type NewGroup } from "./keys.ts";
 import { startLogMoves } from "./log_moves.ts";
 import { startAtOnce, startJob, type StartMoves } from "./move_jobs.ts";
-import { jobStatuses, logMoveStatuses, moveStatuses, pendingMoves } from "./move_status.ts";
+import { withMoves } from "./move_status.ts";
 import { removeGroup } from "./removal.ts";
 import { formatInvitation } from "./invitation.ts";
 import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./refusals.ts";
@@ -508,14 +508,7 @@ export class ClusterControl {
   }
 
   #configOf(document: ClusterDocument): ClusterConfig {
-    const moves = moveStatuses(document, this.#options.view());
-    const logMoves = logMoveStatuses(document, this.#options.view());
-    const moveJobs = jobStatuses(document);
-    const moving = { moves, logMoves, ...moveJobs.length > 0 && { moveJobs } };
-    return {
-      ...configOf(document),
-      ...moving,
-      pending: [...pendingChanges(document, this.#options.view()), ...pendingMoves(moving)],
-    };
+    const view = this.#options.view();
+    return withMoves({ ...configOf(document), pending: pendingChanges(document, view) }, document, view);
   }
 }

@@ -18,6 +18,9 @@ const startBytesMax = clusterValueBytesMax - (128 << 10);
 const progressBytes = 100;
 const advice = "To make room, let moves finish, or merge key ranges with their neighbours";
 
+type Sizes = Readonly<Record<"whole" | "bounds", number>>;
+const sizes = new WeakMap<KeyRange, Sizes>();
+
 export interface Room {
   /** The size of the document up to which ranges and groups may be added. Earlier releases cannot write a larger one. */
   readonly bytesMax: number;
@@ -37,13 +40,12 @@ export function checkRoom(before: ClusterDocument, after: ClusterDocument, room:
     (after.logMoves?.length ?? 0) > (before.logMoves?.length ?? 0);
   if (started.length === 0 && !addsGroup && !addsOther) return;
   const addsRanges = started.some(({ from, to }) => !isBound(before, from) || !isBound(before, to));
-  const moving = [...movesOf(after).filter(isActive), ...jobs.filter(({ next }) => next !== undefined)].map((
-    { from, to },
-  ) => ({ from, to }));
+  const moving = [...movesOf(after).filter(isActive), ...jobs.filter(({ next }) => next !== undefined)];
   if (addsRanges && room.boundsSize !== null) checkRanges(after, moving, room.boundsSize);
   // At its end, a move adds a range to its source, and a range and an arrival to its target.
-  const peak = bytesOf(room.boundsSize === null ? after : withoutRanges(after)) + 3 * bytesOf(moving) +
-    moving.length * progressBytes;
+  const { openMoves = [], moveJobs: _, ...rest } = room.boundsSize === null ? after : withoutRanges(after);
+  const peak = bytesOf(rest) + [...openMoves, ...jobs].reduce((sum, one) => sum + sizesOf(one).whole, 0) +
+    moving.reduce((sum, one) => sum + 3 * sizesOf(one).bounds + progressBytes, 0);
   const grows = addsGroup || addsRanges;
   const limit = grows ? room.bytesMax : startBytesMax;
   if (peak <= limit) return;
@@ -75,6 +77,18 @@ function isBound({ groups }: ClusterDocument, key: string | null): boolean {
       rangeAt(keys, key)?.from === key ||
       keys[firstIndex(keys, ({ to }) => to === null || compareKeys(to, key) >= 0)]?.to === key
     );
+}
+
+/** Of a move or a job in a JSON array. Hundreds may be open, and a batch of changes checks them again for each. */
+function sizesOf(move: KeyRange): Sizes {
+  let known = sizes.get(move);
+  if (known === undefined) {
+    sizes.set(
+      move,
+      known = { whole: bytesOf(move) + 1, bounds: bytesOf({ from: move.from, to: move.to }) + 1 },
+    );
+  }
+  return known;
 }
 
 function bytesOf(value: object): number {

@@ -88,8 +88,15 @@ function assertShards(before: ClusterDocument, { regions = [], groups, order }: 
 function assertStages(before: readonly MoveProgress[], after: readonly MoveProgress[]): void {
   const stages = ["copying", "committed", "cancelled", "reclaimed"];
   if (before === after) return;
-  const olds = new Map(before.map((move) => [move.number, move]));
-  for (const { number, stage = "committed", isOver, source, target } of after) {
+  // Most changes affect one of hundreds of moves.
+  let [start, end] = [0, 0];
+  const shortest = Math.min(before.length, after.length);
+  while (start < shortest && before[start] === after[start]) start++;
+  while (start + end < shortest && before[before.length - 1 - end] === after[after.length - 1 - end]) end++;
+  const olds = new Map(before.slice(start, before.length - end).map((move) => [move.number, move]));
+  for (
+    const { number, stage = "committed", isOver, source, target } of after.slice(start, after.length - end)
+  ) {
     holds(!isOver || stage === "committed", `move ${number} would be over without a commit`);
     const old = olds.get(number);
     if (old?.stage === undefined) continue;

@@ -3,6 +3,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { groupName } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import { leavesRegion } from "../../services/call/residency.ts";
+import { groupedBy } from "../../services/memory/grouped.ts";
 import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveStatus } from "./config_view.ts";
 import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "./document.ts";
 import { groupsNeeded, keysCommand, rangeText } from "./keys.ts";
@@ -12,25 +13,58 @@ import { sourcesLeft } from "./move_jobs.ts";
 /** More cleanups than this share one sentence. */
 const cleanupsNamedMax = 3;
 
+/** Up to this many moves, a configuration is plain data. */
+const eagerMovesMax = 64;
+
+type Moving = Pick<ClusterConfig, "moves" | "logMoves" | "moveJobs" | "pending">;
+
+/**
+ * Adds the moves and their `pending` sentences. Many are described only when they are read: a restore starts hundreds at a
+ * time, and asks for responses without them.
+ */
+export function withMoves(
+  config: Omit<ClusterConfig, "moves">,
+  document: ClusterDocument,
+  view: NodeView,
+): ClusterConfig {
+  let known: Moving | undefined;
+  const hasJobs = (document.moveJobs?.length ?? 0) > 0;
+  const describe = (): Moving => {
+    const moving = {
+      moves: moveStatuses(document, view),
+      logMoves: logMoveStatuses(document, view),
+      ...hasJobs && { moveJobs: jobStatuses(document) },
+    };
+    return { ...moving, pending: [...config.pending, ...pendingMoves(moving)] };
+  };
+  const { pending: _, ...result } = config;
+  if (movesOf(document).length <= eagerMovesMax) return { ...result, ...describe() };
+  for (const name of ["moves", "logMoves", ...hasJobs ? ["moveJobs"] as const : [], "pending"] as const) {
+    Object.defineProperty(result, name, { enumerable: true, get: () => (known ??= describe())[name] });
+  }
+  return result as ClusterConfig;
+}
+
 export function moveStatuses(document: ClusterDocument, view: NodeView): MoveStatus[] {
+  const lost = lostIn(view);
   return movesOf(document).map((move) => {
     const { number, from, to } = move;
     const cancel = move.stage === "copying"
       ? keysCommand("cancel", groupName(document, move.target), move)
       : null;
     const endsHistory = isActive(move) && leavesRegion(document, move.source, move.target);
-    const status = statusOf(document, view, move, rangeText(move), cancel);
+    const status = statusOf(document, lost, move, rangeText(move), cancel);
     return { number, from, to, ...status, ...endsHistory && { endsHistory } };
   });
 }
 
 export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
-  const active = movesOf(document).filter(isActive);
+  const active = groupedBy(movesOf(document).filter(isActive), ({ job }) => job);
   // A job whose own moves are being cleaned up does not wait for others.
   const working = new Set(movesOf(document).map(({ job }) => job));
   return (document.moveJobs ?? []).map((job) => {
     const { id, from, to, next, started, logs } = job;
-    const moving = active.filter((move) => move.job === id);
+    const moving = active.get(id) ?? [];
     const target = groupName(document, job.target);
     const source = job.source === undefined ? undefined : groupName(document, job.source);
     const left = sourcesLeft(document, job).map((group) => group.id);
@@ -91,6 +125,7 @@ export function pendingMoves(
 }
 
 export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogMoveStatus[] {
+  const lost = lostIn(view);
   return (document.logMoves ?? []).map((move) => {
     const { id, selection, isLast, isOver, ...rest } = move;
     const cancel = isLast ? null : cancelCommand(groupName(document, move.target), selection);
@@ -98,7 +133,7 @@ export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogM
       "prefix" in selection ? ` in group ${groupName(document, move.source)}` : ""
     }`;
     // More batches may follow one that has moved.
-    const status = statusOf(document, view, { ...rest, ...isLast && isOver && { isOver } }, subject, cancel);
+    const status = statusOf(document, lost, { ...rest, ...isLast && isOver && { isOver } }, subject, cancel);
     const description = waitsForKeys(document, move)
       ? `${subject} will follow their keys`
       : status.description;
@@ -106,21 +141,24 @@ export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogM
   });
 }
 
+/** The groups without a quorum. */
+function lostIn(view: NodeView): readonly GroupId[] {
+  return everyGroup(view).filter(({ missing }) => missing.length > 0).map(({ group }) => group);
+}
+
 /** `cancel`: the command that cancels the move; null if none does. */
 function statusOf(
   document: ClusterDocument,
-  view: NodeView,
+  lost: readonly GroupId[],
   move: MoveProgress,
   subject: string,
   cancel: string | null,
 ): Omit<MoveStatus, "number" | "from" | "to"> {
   const nameOf = (id: GroupId): string => groupName(document, id);
-  const isLost = (id: GroupId): boolean =>
-    everyGroup(view).some(({ group, missing }) => group === id && missing.length > 0);
   const { stage, isOver } = move;
   const [source, target] = [nameOf(move.source), nameOf(move.target)];
   const state = isOver ? "moved" : stage === "cancelled" || stage === "reclaimed" ? "cancelled" : "moving";
-  const blockedBy = groupsNeeded(move).filter(isLost).map(nameOf);
+  const blockedBy = groupsNeeded(move).filter((id) => lost.includes(id)).map(nameOf);
   const description = [
     `${subject} ${progressOf(move, source, target)}`,
     ...blockedBy.map((name) => `group ${name} has no quorum`),

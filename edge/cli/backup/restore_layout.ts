@@ -9,7 +9,7 @@ import { retriesOn } from "../../backups/restore/retry.ts";
 import { rangesMaxHeader } from "../../cluster/range_lists.ts";
 import { sleep } from "../../util/timer.ts";
 import type { Call } from "../command.ts";
-import { timeoutOf, urlsOf, wholeConfig, withNode } from "../connect.ts";
+import { timeoutOf, urlsOf, wholeConfig, withFewRanges, withNode } from "../connect.ts";
 
 export type LayoutMode = "restore" | "exact" | "keep";
 
@@ -29,6 +29,7 @@ export interface LayoutResult extends Pick<Plan, "relocations" | "differences"> 
 /** For one change. It is longer only if a node is down, or if much existing data has to move. */
 const settleMs = 120_000;
 const pollMs = 100;
+const pollMsMax = 400;
 const logsAtOnce = 32;
 /**
  * `batch` moves are started, `atOnce` at a time, once at most `openMax` are left. A move takes seconds between regions, so many
@@ -113,18 +114,18 @@ export async function restoreLayout(
         ? pacing.concurrent
         : pacing.serial;
     const before = config;
-    config = await withoutRanges(call, async (admin) => {
+    config = await withoutLists(call, async (admin, polled) => {
       let { version } = before;
       for (let next = 0; next < steps.length; next += atOnce) {
         if (next >= openMax && next % batch === 0) {
-          await settled(call, admin, before, version, [], openMax);
+          await settled(call, polled, before, version, [], openMax);
         }
         version = Math.max(
           version,
           ...await Promise.all(steps.slice(next, next + atOnce).map((step) => take(admin, step))),
         );
       }
-      return await wholeConfig(call, carillon.admin, await settled(call, admin, before, version));
+      return await wholeConfig(call, carillon.admin, await settled(call, polled, before, version));
     });
     plan = await planned(({ text }) => !tried.has(text));
   }
@@ -212,9 +213,13 @@ async function groupsOf(
   return groups;
 }
 
-/** Each response to a change has the whole configuration, and so would grow with every tenant that is placed. */
-function withoutRanges<T>(call: Call, work: (admin: Admin) => Promise<T>): Promise<T> {
-  return withNode(call, ({ admin }) => work(admin), urlsOf(call), { [rangesMaxHeader]: "0" });
+/** A response to a change would list every range and every open move. Only `polled` reports the moves. */
+function withoutLists<T>(call: Call, work: (admin: Admin, polled: Admin) => Promise<T>): Promise<T> {
+  return withFewRanges(
+    call,
+    (polled) =>
+      withNode(call, ({ admin }) => work(admin, polled.admin), urlsOf(call), { [rangesMaxHeader]: "0" }),
+  );
 }
 
 /**
@@ -256,7 +261,8 @@ async function settled(
       }`;
       throw unfinished(new CarillonError("timeout", message, { retryable: true }));
     }
-    await sleep(call.clock, pollMs);
+    // The node describes each open move for every poll.
+    await sleep(call.clock, pollMs + Math.min(open.length, pollMsMax - pollMs));
   }
 }
 

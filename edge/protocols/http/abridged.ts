@@ -22,11 +22,22 @@ export function abridged(result: Listing, rangesMax: number | undefined): object
       ? owner
       : { ...owner, keys: owner.keys.slice(0, rangesMax), rangeCount: owner.keys.length };
   return {
-    ...result,
+    ...rangesMax === 0 && "moves" in result ? withoutMoves(result) : result,
     ...groups && { groups: groups.map(first) },
     ...regions && { regions: regions.map(first) },
     ...global && { global: first(global) },
     ...ranges.length > rangesMax && { ranges: busiest(ranges, rangesMax), rangeCount: ranges.length },
+  };
+}
+
+/** Does not read them, which would describe each. `pending` is never empty, so that no poll takes a change for complete. */
+function withoutMoves(config: object): object {
+  const names = Object.keys(config).filter((name) =>
+    !["moves", "logMoves", "moveJobs", "pending"].includes(name)
+  );
+  return {
+    ...Object.fromEntries(names.map((name) => [name, config[name as keyof object]])),
+    pending: ["changes in progress are not listed, because the request has Carillon-Ranges-Max: 0"],
   };
 }
 

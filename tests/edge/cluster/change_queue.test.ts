@@ -104,3 +104,24 @@ test("a far node gets its turn while a near one changes the configuration withou
   await busy;
   expect((await near.change((same) => same)).moves).toBe(changes + 1);
 });
+
+test("other work runs during a large batch, and a change that is cancelled in it may be applied", async () => {
+  await using node = await open({ http: false });
+  await using store = storeOn(node.kv, 10);
+  const first = store.change(count);
+  await travel(5);
+  const stop = new AbortController();
+  let [applied, appliedBefore] = [0, 0];
+  const cancelled = store.change((document) => {
+    runtime.clock.after(0, () => {
+      appliedBefore = applied;
+      stop.abort();
+    });
+    return count(document);
+  }, { signal: stop.signal }).catch((error) => error);
+  const rest = Array.from({ length: 40 }, () => store.change((document) => (applied++, count(document))));
+  await first;
+  expect((await Promise.all(rest)).at(-1)).toMatchObject({ version: 2, moves: 42 });
+  expect(appliedBefore).toBeLessThan(10);
+  expect(await cancelled).toMatchObject({ code: "cancelled", outcome: "unknown" });
+});

@@ -3,6 +3,8 @@ import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { run } from "../../../edge/cli/run.ts";
 import { ownSystem } from "../../../edge/cli/system.ts";
+import { prefixRange } from "../../../edge/cluster/prefixes.ts";
+import { abridged } from "../../../edge/protocols/http/abridged.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { isExhaustive } from "../../harness/exhaustive.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -74,4 +76,21 @@ test("a restore places its tenants concurrently, and the next backup has each ke
   expect(tookMs).toBeLessThan(count * 2 * 40);
   const saved = await target.carillon("fra", ["backup", "save", `${file}.2`, "--json"]);
   expect(JSON.parse(saved.stdout)).toMatchObject({ keys: 3 });
+});
+
+test("a response lists many open moves, unless it is asked for no ranges", async () => {
+  await using cluster = await Cluster.start(withTenants(0));
+  await cluster.settled();
+  await cluster.node("fra").place("first/", "iad");
+  const control = cluster.control("fra");
+  const begun = await Promise.all(
+    Array.from({ length: 80 }, (_, at) => control.moveKeys(prefixRange(tenant(at)), "iad", false)),
+  );
+  const whole = JSON.parse(JSON.stringify(abridged(begun.at(-1)!, 200)));
+  expect(whole.moves.filter(({ state }: { state: string }) => state === "moving")).toHaveLength(80);
+  expect(whole.moveJobs).toHaveLength(80);
+  expect(whole.pending).toContain(whole.moves.at(-1).description);
+  const brief = abridged(begun.at(-1)!, 0);
+  expect(brief).toMatchObject({ version: whole.version, pending: [expect.stringContaining("not listed")] });
+  expect(brief).not.toContainAnyKeys(["moves", "logMoves", "moveJobs"]);
 });
