@@ -1,12 +1,14 @@
 /** Whether a home region for each tenant costs the same with many tenants as with few, and what moving keys costs. */
 import { rmSync } from "node:fs";
+import { loadavg } from "node:os";
 import process from "node:process";
 import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { flag, parseFlags, usageError } from "../command/flags.ts";
 import { machine, printLine, printTable, progress } from "../report/results.ts";
+import { median } from "../report/statistics.ts";
 import { count, decimal } from "../report/table.ts";
 import { moveAndTransfer } from "../scenarios/long_move.ts";
-import { Tenants } from "../scenarios/tenants.ts";
+import { type calls, Tenants } from "../scenarios/tenants.ts";
 import { onExit, scratchDirectory } from "../systems/processes.ts";
 import { commandAt } from "../systems/wide_area.ts";
 
@@ -21,7 +23,7 @@ const options = parseFlags(
     nodes: flag.count("nodes in each region", 3),
     calls: flag.count("puts in a round; there are half as many scans, and a tenth as many watches", 10_000),
     rounds: flag.count("rounds of each call", 3),
-    placed: flag.count("tenants that are added in each measurement of placing", 300),
+    placed: flag.count("tenants that are added in each round of placing", 150),
     rate: flag.number("tenants that begin to move each second, while the rate is measured", 110),
     keys: flag.count("keys of 100 bytes that are put and then moved", 100_000),
     megabytes: flag.count("data that crosses the long path", 100),
@@ -31,6 +33,7 @@ const options = parseFlags(
   `sizes and key run nodes in three regions with the demo's latencies, and count the CPU time of all. One cluster grows
 through the sizes by calls of place. Homes alternate, so a third of the tenants is at home already and is not counted as
 placed. Each has three keys, and every tenth a log. At each size the nodes restart, so that all are equally warm.
+Rounds alternate with a new, small reference cluster, and the bars compare the costs relative to it.
 path has a round trip of 160 ms, and needs what the case lossy needs. The exit code is 1 if a required bar is missed.`,
 );
 if (options.sizes.some((size, at) => size <= (options.sizes[at - 1] ?? 2))) {
@@ -38,6 +41,8 @@ if (options.sizes.some((size, at) => size <= (options.sizes[at - 1] ?? 2))) {
 }
 /** With fewer, the resident size varies by more than the tenants take. */
 const tenantsForMemory = 20_000;
+const referenceSize = 30;
+const level = ["place", "put", "scan", "watch"] as const;
 
 const command = options.binary === undefined ? builtCommand() : commandAt(options.binary);
 const parent = await scratchDirectory(options.dir);
@@ -51,23 +56,42 @@ function bar(what: string, value: number, bound: "≤" | "≥", limit: number, k
   if (!holds && kind === "required") process.exitCode = 1;
 }
 
+/** The median cost in each cluster, and of their ratio. They take turns, so a change in the machine's speed affects both. */
+async function compared(tenants: Tenants, reference: Tenants, costIn: (one: Tenants) => Promise<number>) {
+  const pairs: [number, number][] = [];
+  for (let round = 0; round <= options.rounds; round++) {
+    pairs.push([await costIn(tenants), await costIn(reference)]);
+  }
+  // The first round warms up.
+  const warm = pairs.slice(1);
+  return { seconds: median(warm.map(([own]) => own)), relative: median(warm.map(([own, its]) => own / its)) };
+}
+
 async function measureAt(tenants: Tenants, size: number) {
   await tenants.growTo(size);
   progress(`measuring with ${tenants.size} tenants`);
-  const measured = {
+  await using reference = await Tenants.start({ command, parent, nodesEach: options.nodes });
+  await reference.growTo(referenceSize);
+  await reference.restart();
+  const call = (name: keyof typeof calls, share: number) =>
+    compared(tenants, reference, (one) => one.cost(name, Math.ceil(options.calls * share)));
+  const all = {
     size: tenants.size,
     start: await tenants.restart(),
-    put: await tenants.cost("put", options.calls, options.rounds),
-    scan: await tenants.cost("scan", Math.ceil(options.calls / 2), options.rounds),
-    watch: await tenants.cost("watch", Math.ceil(options.calls / 10), options.rounds),
+    put: await call("put", 1),
+    scan: await call("scan", 1 / 2),
+    watch: await call("watch", 1 / 10),
+    place: await compared(tenants, reference, (one) => one.placingCost(options.placed)),
+    ...await tenants.placingRate(options.placed * 6, options.rate),
+    load: loadavg()[0]!,
   };
-  await tenants.placingCost(options.placed);
-  const place = await tenants.placingCost(options.placed);
-  const all = { ...measured, place, ...await tenants.placingRate(options.placed * 3, options.rate) };
-  // A restore of the largest size takes many minutes.
   progress(JSON.stringify(all));
   await tenants.growTo(tenants.size);
-  return { ...all, backedUp: tenants.size, ...await tenants.backUpAndRestore() };
+  return {
+    ...all,
+    backedUp: tenants.size,
+    ...await tenants.backUpAndRestore(),
+  };
 }
 
 async function measureSizes(): Promise<void> {
@@ -84,8 +108,11 @@ async function measureSizes(): Promise<void> {
     ...all.map((one) => decimal(figure(one))),
   ];
   printTable(["tenants", ...all.map(({ size }) => count(size))], [
-    row("place an empty tenant, CPU ms", ({ place }) => 1e3 * place),
-    ...(["put", "scan", "watch"] as const).map((name) => row(`${name}, CPU µs`, (one) => 1e6 * one[name])),
+    row("place an empty tenant, CPU ms", ({ place }) => 1e3 * place.seconds),
+    ...(["put", "scan", "watch"] as const).map((name) =>
+      row(`${name}, CPU µs`, (one) => 1e6 * one[name].seconds)
+    ),
+    ...level.map((name) => row(`${name} ÷ in the reference cluster`, (one) => one[name].relative)),
     row("start, CPU s", ({ start }) => start.seconds),
     row("tenants by the time of the backup", ({ backedUp }) => backedUp),
     row("backup, CPU s", ({ backup }) => backup),
@@ -95,13 +122,14 @@ async function measureSizes(): Promise<void> {
     row("placed a second", ({ perSecond }) => perSecond),
     row("p99 of puts meanwhile, ms", ({ busyMs }) => busyMs),
     row("p99 of puts afterwards, ms", ({ quietMs }) => quietMs),
+    row("load average", ({ load }) => load),
   ]);
   const [least, most] = [all[0]!, all.at(-1)!];
   bar("placed a second, at the largest size", most.perSecond, "≥", 100, "aim");
   bar("p99 of puts, meanwhile ÷ afterwards", most.busyMs / most.quietMs, "≤", 2, "aim");
   if (all.length === 1) return;
-  for (const name of ["place", "put", "scan", "watch"] as const) {
-    bar(`${name}, largest ÷ smallest size`, most[name] / least[name], "≤", 1.5, "required");
+  for (const name of level) {
+    bar(`${name}, largest ÷ smallest size`, most[name].relative / least[name].relative, "≤", 1.5, "required");
   }
   // Against the smallest size, fixed costs would hide a quadratic one.
   const before = all.at(-2)!;

@@ -7,7 +7,7 @@ import { Regions } from "../../tests/harness/regions.ts";
 import { until } from "../../tests/harness/until.ts";
 import { callAll } from "../load/callers.ts";
 import { progress } from "../report/results.ts";
-import { median, percentile, sum } from "../report/statistics.ts";
+import { percentile, sum } from "../report/statistics.ts";
 import { cpuMeter, cpuSeconds, memoryBytes } from "../systems/processes.ts";
 
 /** The last one begins with all tenants' keys. */
@@ -144,15 +144,11 @@ export class Tenants implements AsyncDisposable {
     return { backup, restore, bytes: statSync(file).size };
   }
 
-  /** The CPU seconds of one call: the median of some rounds, after one to warm up. */
-  async cost(name: keyof typeof calls, count: number, rounds: number): Promise<number> {
-    const costs: number[] = [];
-    for (let round = 0; round <= rounds; round++) {
-      const used = this.#meter();
-      await callAll(count, (n) => calls[name](this.#clients[0]!, prefixOf(0), n));
-      costs.push(used() / count);
-    }
-    return median(costs.slice(1));
+  /** The CPU seconds of one of `count` calls. */
+  async cost(name: keyof typeof calls, count: number): Promise<number> {
+    const used = this.#meter();
+    await callAll(count, (n) => calls[name](this.#clients[0]!, prefixOf(0), n));
+    return used() / count;
   }
 
   /** The CPU seconds of placing one of `count` more empty tenants, including the cleanup. */
