@@ -16,6 +16,14 @@ export type Happening =
   | { readonly kind: "leaderless"; readonly group: string; readonly lost: string; readonly why: RoleReason }
   /** The holders of the group's read leases have changed. Only its coordinator reports this. */
   | { readonly kind: "lease-holders"; readonly group: string; readonly holders: readonly string[] }
+  /** This node coordinates the group, and has begun to give the roles of its `silent` members to the nodes in `by`. */
+  | {
+    readonly kind: "replacing";
+    readonly group: string;
+    readonly silent: readonly string[];
+    readonly by: readonly string[];
+    readonly silentMs: number;
+  }
   /** `silentMs`: time since the last message from the peer; null if there has been none since this node started. */
   | { readonly kind: "suspected"; readonly peer: string; readonly silentMs: number | null }
   | { readonly kind: "returned"; readonly peer: string; readonly afterMs: number | null }
@@ -188,6 +196,9 @@ export function describe(event: Happening): string {
       return event.holders.length === 0
         ? `has ended the read leases of group ${event.group}`
         : `lets ${event.holders.join(", ")} hold the read leases of group ${event.group}`;
+    case "replacing":
+      return `takes group ${event.group} from ${event.silent.join(" and ")} after ${seconds(event.silentMs)} of silence` +
+        (event.by.length === 0 ? "" : `, and gives it to ${event.by.join(" and ")}`);
     case "suspected":
       return event.silentMs === null
         ? `has not reached node ${event.peer} yet`
@@ -355,6 +366,7 @@ export function isTroubleKind(kind: string): boolean {
 
 const troubles: readonly Happening["kind"][] = [
   "leaderless",
+  "replacing",
   "suspected",
   "unready",
   "stalled",

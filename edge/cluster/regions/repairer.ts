@@ -6,6 +6,7 @@ import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { type GroupSpec, metaId } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
+import type { Happening } from "../../health/event.ts";
 import { setMetaVoters } from "../changes.ts";
 import type { ConfigStore } from "../config_store.ts";
 import { type ClusterDocument, withGroupReplaced } from "../document.ts";
@@ -22,18 +23,10 @@ const turnMsMax = 3_600_000;
 /** A member that was dropped for its silence gets a role again once it has been up for this long. */
 const probationMs = 30_000;
 
-/** A repair that has been committed. `by` is empty if the group has no need for other nodes. */
-export interface Repair {
-  readonly group: string;
-  readonly silent: readonly string[];
-  readonly by: readonly string[];
-  readonly silentMs: number;
-}
-
 export interface RepairerOptions {
   readonly configStore: Pick<ConfigStore, "change">;
   readonly view: () => NodeView;
-  readonly onRepair?: (repair: Repair) => void;
+  readonly onRepair?: (event: Happening) => void;
 }
 
 interface Silence {
@@ -111,6 +104,7 @@ export class Repairer {
     const silences = this.#silences.get(id);
     const silent = lacking(was, is).filter((node) => silences?.has(node));
     onRepair?.({
+      kind: "replacing",
       group: is.name,
       silent: namesOf(before, silent),
       by: namesOf(after, lacking(is, was)),

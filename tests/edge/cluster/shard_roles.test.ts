@@ -1,0 +1,327 @@
+/** Which nodes get the roles of shards, as pure functions of the stored configuration. */
+import { describe, expect, test } from "bun:test";
+import fc from "fast-check";
+import {
+  announce,
+  announceable,
+  drainNode,
+  removeNode,
+  replaceNode,
+  setMetaVoters,
+} from "../../../edge/cluster/changes.ts";
+import { type ClusterDocument, initialDocument, withGroupReplaced, withMeta } from "../../../edge/cluster/document.ts";
+import { learnersOf } from "../../../edge/cluster/learners.ts";
+import { betterVoters, repairedVoters } from "../../../edge/cluster/placement.ts";
+import { namesOf } from "../../../edge/cluster/refusals.ts";
+import { countOf, located } from "../../../edge/cluster/regions/domains.ts";
+import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { withLeaseHolders } from "../../../edge/cluster/regions/leases.ts";
+import { policyOf, type RegionPolicy } from "../../../edge/cluster/regions/policy.ts";
+import { repaired } from "../../../edge/cluster/regions/repair.ts";
+import { groupsOfShards, membersOf, placed, spareNodes } from "../../../edge/cluster/regions/roles.ts";
+import { loadConfig } from "../../../edge/config.ts";
+import { resolveOptions } from "../../../edge/node/resolve.ts";
+import { testSeed } from "../../harness/seed.ts";
+import { copied, joined, nodeCalled, withFields, withShard } from "./regional.ts";
+
+const idsOf = ({ nodes }: ClusterDocument, names: string) =>
+  names.split(" ").map((name) => nodes.find((node) => node.name === name)!.id);
+const text = (document: ClusterDocument, ids: readonly number[]) => namesOf(document, ids).sort().join(" ");
+const shards = (document: ClusterDocument) => groupsOfShards(document, document.regions![0]!);
+const replicas = (document: ClusterDocument) => shards(document).map((group) => text(document, learnersOf(group)));
+const voters = (document: ClusterDocument) => shards(document).map((group) => text(document, group.acceptors));
+const spares = (document: ClusterDocument) =>
+  spareNodes(document, document.regions![0]!).map(({ name }) => name).join(" ");
+
+/** Lets the coordinators act in turn until none has work. `downFor`: the nodes that each cannot reach. */
+function kept(document: ClusterDocument, downFor = (_group: number): readonly number[] => []): ClusterDocument {
+  for (let round = 0; round < 20; round++) {
+    const before = document;
+    for (const { id } of before.groups) {
+      const group = placed(document, policyOf(document, id)!, downFor(id), false, id);
+      document = copied(withGroupReplaced(document, group));
+    }
+    if (document === before) return document;
+  }
+  throw new Error(`The coordinators undo each other: ${replicas(document).join(", ")}`);
+}
+
+function grown(document: ClusterDocument): ClusterDocument {
+  const next = withShard(document);
+  return next === null ? kept(document) : grown(copied(next));
+}
+
+/** A cluster from a file, whose nodes have announced their hosts. */
+function announced(names: string, input: Omit<ClusterInput, "nodes"> = { regions: [{ name: "fra" }] }) {
+  const nodes = names.split(" ").map(nodeCalled);
+  const document = initialDocument(withMeta(parseCluster({ nodes, ...input })), {});
+  return nodes.reduce((next, { domains }, at) => announce(at + 1, { domains })(next), document);
+}
+
+const sharded = (names: string, fields: Partial<RegionPolicy> = {}) =>
+  grown(withFields(announced(names), { shards: "auto", ...fields }));
+
+/** Repairs all shards in turn. `down` have failed. */
+function healed(document: ClusterDocument, down: readonly number[], failed = down): ClusterDocument {
+  return shards(document).reduce(
+    (next, group) => copied(withGroupReplaced(next, repaired(next, next.regions![0]!, group, down, failed))),
+    document,
+  );
+}
+
+describe("a node's zone and host", () => {
+  const file = `[[nodes]]\nname = "a"\nzone = "z1"\nhost = "m1"`;
+  const load = (text: string, environment = {}) =>
+    loadConfig({ file: { path: "carillon.toml", text }, environment, flags: {}, hostName: "a" }).domains;
+
+  test("come from its settings, or else from its entry", () => {
+    expect(load("")).toBeUndefined();
+    expect(load(file, { CARILLON_NODE_ZONE: "" })).toEqual({ zone: "z1", host: "m1" });
+    expect(load(file, { CARILLON_NODE_HOST: "m2.example" })).toEqual({ zone: "z1", host: "m2.example" });
+    expect(() => load(`node.zone = "a b"`)).toThrow("node.zone");
+  });
+
+  test("are checked as options too", () => {
+    const resources = { memoryBytes: 2 ** 32 } as never;
+    const topology = { nodes: [{ name: "a", zone: "z1" }] };
+    expect(resolveOptions({ topology, host: "m1" }, null, resources).advertised.domains)
+      .toEqual({ zone: "z1", host: "m1" });
+    expect(() => resolveOptions({ host: "" }, null, resources)).toThrow("the option host");
+  });
+
+  test("are announced from level 4, and withdrawn with the setting", () => {
+    const [document, facts] = [announced("a1@x"), { region: "fra", domains: { host: "b" } }];
+    expect(announceable(facts, 3, document)).toEqual({ region: "fra" });
+    expect(announceable(facts, 4, document)).toBe(facts);
+    expect(announce(1, { region: "fra" })(document)).toBe(document);
+    const moved = announce(1, facts)(document);
+    expect(moved.nodes.map(({ zone, host }) => [zone, host])).toEqual([[undefined, "b"]]);
+    expect(announce(1, facts)(moved)).toBe(moved);
+  });
+
+  test("spread the votes of a region without shards, which keeps a replica on every node", () => {
+    const document = kept(announced("a1@x a2@x b1@x c1@y d1@z"));
+    expect([voters(document), replicas(document)]).toEqual([["a1 c1 d1"], ["a1 a2 b1 c1 d1"]]);
+  });
+});
+
+describe("shards", () => {
+  test("have three nodes each, and leave the others spare", () => {
+    const document = sharded("a1 b1 c1 d1 e1 f1 g1 h1");
+    expect([replicas(document), spares(document)]).toEqual([["a1 b1 c1", "d1 e1 f1"], "g1 h1"]);
+    expect(voters(document)).toEqual(replicas(document));
+  });
+
+  test("need three hosts", () => {
+    expect(replicas(sharded("a1 a2 a3 b1 b2 b3"))).toHaveLength(1);
+    expect(replicas(sharded("a1 b1 c1 d1 d2 d3"))).toEqual(["a1 b1 c1"]);
+  });
+
+  test("take over a node that an older one frees", () => {
+    expect(replicas(sharded("a1 b1 c1 d1 d2 e1"))).toEqual(["a1 b1 d1", "c1 d2 e1"]);
+  });
+
+  test("are as many as the hosts allow, in whichever order the nodes join", () => {
+    const hosts = fc.array(fc.constantFrom(..."abcde"), { minLength: 1, maxLength: 12, size: "max" });
+    fc.assert(
+      fc.property(fc.oneof(hosts, fc.shuffledSubarray([..."aabbcc"], { minLength: 6 })), (hosts) => {
+        const [first, ...later] = hosts.map((host, at) => `${host}${at}`);
+        const document = later.reduce((next, name) => grown(joined(next, name)), sharded(first!));
+        const fits = (count: number) =>
+          [...new Set(hosts)].reduce((sum, host) => sum + Math.min(count, hosts.filter((h) => h === host).length), 0) >=
+            3 * count;
+        if (!fits(1)) return;
+        expect(shards(document).length).toBe([4, 3, 2, 1].find(fits)!);
+        const names = replicas(document).map((list) => list.split(" "));
+        for (const shard of names) expect(new Set(shard.map(([host]) => host)).size).toBe(3);
+        expect(new Set(names.flat()).size).toBe(3 * names.length);
+      }),
+      { numRuns: 60, seed: testSeed },
+    );
+  });
+
+  test("keep the surplus replicas of a region that opts in while a voter is down", () => {
+    const opted = withFields(announced("a1 b1 c1 d1 e1"), { shards: 1 });
+    expect(replicas(kept(opted, () => [3]))).toEqual(["a1 b1 c1 d1 e1"]);
+    expect(replicas(kept(healed(opted, [3]), () => [3]))).toEqual(["a1 b1 d1"]);
+  });
+
+  test("move nothing for a better place while a member is down", () => {
+    const document = joined(sharded("a1@x b1@x c1@y"), "d1@z");
+    expect(kept(document, () => [3])).toBe(document);
+    expect(replicas(kept(document))).toEqual(["a1 c1 d1"]);
+  });
+
+  test("lend the role of a node that leaves, until a spare appears", () => {
+    const lent = kept(removeNode("b2")(sharded("a1 b1 c1 a2 b2 c2")));
+    expect(replicas(lent)).toEqual(["a1 b1 c1", "a2 b1 c2"]);
+    const returned = kept(joined(lent, "d1"));
+    expect(new Set(replicas(returned).join(" ").split(" ")).size).toBe(6);
+  });
+
+  test("give the roles of a replaced node to its successor", () => {
+    const document = replaceNode("e1", "h1")(sharded("a1 b1 c1 d1 e1 f1 g1 h1"));
+    expect(voters(document)).toEqual(["a1 b1 c1", "d1 f1 h1"]);
+  });
+
+  test("leave a drained node its replica, and let it coordinate last", () => {
+    const document = kept(drainNode("d1", true)(sharded("a1 b1 c1 d1 e1 f1 g1")));
+    expect(namesOf(document, shards(document)[1]!.acceptors)).toEqual(["e1", "f1", "d1"]);
+  });
+
+  test("put remote roles on the nodes with the fewest, and serve local reads on three", () => {
+    const names = "a1 b1 c1 d1 e1 f1 iad-a1 iad-b1 iad-c1 iad-d1 iad-e1 iad-f1 sin-a1 sin-b1";
+    const all = withLeaseHolders(sharded(names, { survive: "region", replicas: "all", localReads: "all" }), 4);
+    expect(replicas(all)).toEqual([
+      "a1 b1 c1 iad-a1 iad-b1 iad-c1 sin-a1 sin-b1",
+      "d1 e1 f1 iad-d1 iad-e1 iad-f1 sin-a1 sin-b1",
+    ]);
+    expect(voters(all)).toEqual(["a1 b1 iad-a1 iad-b1 sin-a1", "d1 e1 iad-d1 iad-e1 sin-b1"]);
+    expect(shards(all).map(({ leaseHolders }) => text(all, leaseHolders!))).toEqual(replicas(all));
+  });
+
+  test("are not created weaker while another region is down", () => {
+    const one = sharded("a1 b1 c1 iad-a1 iad-b1 sin-a1", { survive: "region" });
+    const document = ["d1", "e1", "f1"].reduce(joined, one);
+    expect(withShard(document, idsOf(document, "sin-a1"))).toBeNull();
+    expect(withShard(document)).not.toBeNull();
+  });
+
+  test("limit global data to three nodes of their region", () => {
+    const input = { regions: [{ name: "fra" }], global: {} };
+    const start = announced("a1 b1 c1 d1 e1 iad-a1 iad-b1 iad-c1 iad-d1 sin-a1", input);
+    const document = kept(withFields(start, { shards: 1 }));
+    const regions = learnersOf(document.groups[1]!).map((id) => document.nodes[id - 1]!.region);
+    expect(regions.join(" ")).toBe("fra fra fra iad iad iad iad sin");
+  });
+
+  test("settle after any changes, even if their coordinators disagree on who is down", () => {
+    const step = fc.record({
+      kind: fc.nat(8),
+      node: fc.nat(50),
+      other: fc.nat(50),
+      down: fc.array(fc.integer({ min: 1, max: 16 }), { maxLength: 3 }),
+    });
+    const start = sharded("a1@x b1@y c1@z a2@x b2@y c2@z iad-a1 iad-b1 sin-a1 sin-b1");
+    fc.assert(
+      fc.property(fc.array(step, { maxLength: 10, size: "max" }), (steps) => {
+        let document = start;
+        for (const { kind, node, other, down } of steps) {
+          const nodeAt = (at: number) => document.nodes[at % document.nodes.length]!;
+          const [{ id, name, isDrained }, host] = [nodeAt(node), "abcde"[other % 5]!];
+          const change = [
+            () => joined(document, `${host}${document.nextNode}@${"xyz"[node % 3]}`),
+            () => joined(document, `${["iad", "sin", "ams"][node % 3]}-${host}${document.nextNode}`),
+            () => removeNode(name)(document, down),
+            () => replaceNode(name, nodeAt(other).name)(document, down),
+            () => drainNode(name, !isDrained)(document, down),
+            () => announce(id, { domains: { host } })(document, down),
+            () => withFields(document, { survive: other % 2 ? "node" : "region", replicas: node % 2 ? "all" : "home" }),
+            () => withShard(document, down) ?? document,
+            () => checkedRepair(document, down),
+          ][kind]!;
+          try {
+            document = change();
+          } catch (error) {
+            if ((error as { code?: string }).code !== "bad-request") throw error;
+          }
+          document = kept(kept(document, (group) => down.slice(group % 3)));
+          expect(kept(document, () => down)).toBe(document);
+          checkShards(document);
+        }
+      }),
+      { numRuns: 100, seed: testSeed },
+    );
+  });
+
+  function checkedRepair(document: ClusterDocument, down: readonly number[]): ClusterDocument {
+    const after = healed(document, down);
+    const regions = (ids: readonly number[]) => ids.map((id) => document.nodes[id - 1]!.region).sort();
+    shards(after).forEach((group, at) => {
+      const before = shards(document)[at]!;
+      expect(regions(group.acceptors)).toEqual(regions(before.acceptors));
+      expect(regions(learnersOf(group))).toEqual(regions(learnersOf(before)));
+      if (group.epoch !== before.epoch) expect(group.acceptors.filter((id) => down.includes(id))).toEqual([]);
+    });
+    return after;
+  }
+
+  function checkShards(document: ClusterDocument): void {
+    const home = located(document.nodes).filter(({ region, isLeaving }) => region === "fra" && !isLeaving);
+    const able = home.filter(({ isDrained }) => !isDrained);
+    for (const group of shards(document)) {
+      const own = home.filter(({ id }) => membersOf(group).includes(id));
+      expect(own.length).toBeLessThanOrEqual(3);
+      expect(own.length).toBeGreaterThanOrEqual(Math.min(3, able.length));
+      expect(countOf("host", own)).toBeGreaterThanOrEqual(Math.min(3, countOf("host", able)));
+      expect(learnersOf(group)).toEqual(expect.arrayContaining([...group.acceptors]));
+      // A node has two shards only if no spare could take its place.
+      for (const lent of own.filter(({ id }) => shards(document).some((g) => g !== group && membersOf(g).includes(id)))) {
+        const free = able.filter(({ name }) => spares(document).split(" ").includes(name));
+        const others = own.filter((node) => node !== lent);
+        expect(free.filter((node) => countOf("host", [...others, node]) >= countOf("host", own))).toEqual([]);
+      }
+    }
+  }
+});
+
+describe("a repair", () => {
+  test("takes a spare on another host, and the node returns as a spare", () => {
+    const start = sharded("a1 b1 c1 a2 d1");
+    const document = kept(healed(start, idsOf(start, "c1")));
+    expect([voters(document), replicas(document), spares(document)]).toEqual([["a1 b1 d1"], ["a1 b1 d1"], "c1 a2"]);
+  });
+
+  test("borrows a node of another shard before it uses a host twice", () => {
+    const start = sharded("a1 b1 c1 a2 b2 c2 a3");
+    expect(replicas(healed(start, idsOf(start, "c1")))).toEqual(["a1 b1 c2", "a2 b2 c2"]);
+  });
+
+  test("uses a host twice when one of three is lost, until that returns", () => {
+    const start = sharded("a1 b1 c1 a2 b2 c2");
+    const document = healed(start, idsOf(start, "c1 c2"));
+    expect(replicas(document)).toEqual(["a1 a2 b1", "a2 b1 b2"]);
+    expect(replicas(kept(document)).map((list) => list.replace(/\d/g, ""))).toEqual(["a b c", "a b c"]);
+  });
+
+  test("changes nothing without another node, or if a new set of voters could not begin", () => {
+    const three = sharded("a1 b1 c1");
+    expect(healed(three, [3])).toBe(three);
+    const wide = sharded("a1 b1 c1 d1 iad-a1 iad-b1 sin-a1 ams-a1", { survive: "region" });
+    const { acceptors } = shards(wide)[0]!;
+    const remote = acceptors.find((id) => wide.nodes[id - 1]!.region === "ams")!;
+    expect(healed(wide, [remote])).toBe(wide);
+    expect(healed(wide, [acceptors[1]!, remote])).toBe(wide);
+  });
+
+  test("moves only the vote in a region without shards", () => {
+    const document = healed(announced("a1 b1 c1 d1"), [2]);
+    expect([voters(document), replicas(document)]).toEqual([["a1 c1 d1"], ["a1 b1 c1 d1"]]);
+  });
+});
+
+describe("the configuration group", () => {
+  const best = (document: ClusterDocument) => betterVoters(document, []) ?? document.meta.acceptors;
+
+  test("survives any host, with three voters if five cannot", () => {
+    const six = announced("a1 a2 a3 b1 b2 c1");
+    expect(text(six, best(six))).toBe("a1 a2 b1 b2 c1");
+    const uneven = announced("a1 a2 a3 a4 b1 c1");
+    expect(text(uneven, best(uneven))).toBe("a1 b1 c1");
+  });
+
+  test("replaces failed voters only if it then survives more", () => {
+    const document = setMetaVoters(announced("a1 b1 c1 d1 e1 f1"), [1, 2, 3, 4, 5]);
+    const without = (down: number[], failed = down) => repairedVoters(document, down, failed, [1, 2, 3, 4, 5]);
+    expect(without([2])).toEqual([1, 3, 4, 5, 6]);
+    expect(without([2, 6], [2])).toBeNull();
+    expect(without([2, 3], [2])).toBeNull();
+    expect(without([2, 3])).toEqual([1, 4, 5]);
+  });
+
+  test("stays in a region that is down", () => {
+    const document = announced("a1 b1 c1 iad-a1 iad-b1 iad-c1 sin-a1");
+    const spread = setMetaVoters(document, best(document));
+    expect(repairedVoters(spread, [7], [7], spread.meta.acceptors)).toBeNull();
+  });
+});
