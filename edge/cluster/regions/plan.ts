@@ -21,7 +21,7 @@ export interface Candidate extends Domains {
   readonly isFailed?: boolean;
   /** Its replica of the group. A node that is losing its role has a complete one until its successor does. */
   readonly replica?: "copying" | "complete";
-  /** The number of the policy's other shards that it has at home, and of all other groups that it has. */
+  /** The number of the policy's other shards that it has at home, and of its votes and replicas in all other groups. */
   readonly shards?: number;
   readonly load?: number;
 }

@@ -48,12 +48,13 @@ export function situationOf(
     departures.filter(({ id }) => role.includes(id)).map(({ successor }) => successor);
   const [nextVoters, nextReplicas] = [successorsOf(current.acceptors), successorsOf(current.learners)];
   const isSuccessor = ({ name }: ClusterNode): number => nextVoters.includes(name) ? 1 : 0;
-  const rolesIn = (some: readonly GroupSpec[]): ReadonlyMap<NodeId, readonly NodeId[]> =>
-    groupedBy(some.filter((other) => other !== group).flatMap(membersOf), (id) => id);
-  const [load, shards] = [rolesIn(groups), rolesIn(policy ? groupsOfShards(document, policy) : [])];
+  const others = groups.filter((other) => other !== group);
+  const load = groupedBy(others.flatMap((other) => [...other.acceptors, ...learnersOf(other)]), (id) => id);
+  const siblings = others.filter(({ id }) => policy !== undefined && shardsOf(policy).includes(id));
+  const shards = groupedBy(siblings.flatMap(membersOf), (id) => id);
   const copying = group === undefined ? [] : newcomersOf(group);
   const complete = [...group?.learners ?? [], ...group?.next?.ready ?? []];
-  const first = groups.find((other) => other.id === policy?.group && other !== group);
+  const first = siblings.find(({ id }) => id === policy?.group);
   const staying = located(nodes).filter(({ isLeaving }) => !isLeaving);
   return {
     nodes: staying.sort((a, b) => isSuccessor(b) - isSuccessor(a)).map((node): Candidate => ({

@@ -1,0 +1,184 @@
+/** Whole nodes replace the members of shards that have failed. */
+import { expect, test } from "bun:test";
+import { newcomersOf } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import { namesOf } from "../../../edge/cluster/refusals.ts";
+import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import type { RegionPolicy } from "../../../edge/cluster/regions/policy.ts";
+import { describe, type NodeEvent } from "../../../edge/health/event.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
+import { nodeCalled } from "./regional.ts";
+
+const replaceAfterMs = 8_000;
+
+/** Region `fra` with this many shards, each with a key. A node's first letter is its host, and `a1` never fails. */
+async function startShards(names: string, shards: number, fields: Partial<RegionPolicy> = {}) {
+  const nodes = names.split(" ").map(nodeCalled);
+  const events: NodeEvent[] = [];
+  const topology = withMeta(parseCluster({ nodes, regions: [{ name: "fra", shards, replaceAfter: replaceAfterMs, ...fields }] }));
+  const cluster = await Cluster.start(topology, {
+    durability: "sync",
+    hasPageCache: true,
+    delayMs: () => 1,
+    options: (name) => ({
+      ...nodes.find((node) => node.name === name)!.domains,
+      onEvent: (event) => void (event.kind === "replacing" && events.push(event)),
+    }),
+  });
+  const document = () => cluster.running("a1").topology as never as Parameters<typeof namesOf>[0];
+  const text = (ids: readonly number[]) => namesOf(document(), ids).sort().join(" ");
+  const replicas = () => document().groups.map(({ learners }) => text(learners));
+  const soon = async (what: string, holds: () => unknown, withinMs = 30_000) => {
+    for (let ms = 0; !await holds(); ms += 100) {
+      if (ms > withinMs) throw new Error(`Not ${what}: ${replicas()}; ${cluster.notices.join("\n")}`);
+      await cluster.sleep(100);
+    }
+  };
+  /** No change is left, and the shards have these replicas. */
+  const reaches = (pattern: RegExp, withinMs?: number) =>
+    soon(
+      `at ${pattern}`,
+      async () => pattern.test(replicas().join(", ")) && (await cluster.node("a1").admin.config()).pending.length === 0,
+      withinMs,
+    );
+  await cluster.settled();
+  await reaches(new RegExp(`^${Array(shards).fill("\\w+ \\w+ \\w+").join(", ")}$`));
+  const { kv, admin } = cluster.node("a1");
+  const keys = document().groups.map(({ name }) => `${name}/key`);
+  for (const { name } of document().groups.slice(1)) await admin.moveKeys(name, { prefix: `${name}/` });
+  await soon("moved", () => document().groups.every((group) => group.keys.length > 0));
+  let round = 0;
+  for (const key of keys) await kv.put(key, "0");
+  return Object.assign(cluster, {
+    document,
+    replicas,
+    soon,
+    reaches,
+    metaVoters: () => text(document().meta.acceptors),
+    newcomers: () => text(document().groups.flatMap(newcomersOf)),
+    repairs: () => events.filter((event) => event.kind === "replacing").filter(({ group }) => group !== "+cluster"),
+    /** Every shard has kept its last write, and takes another. */
+    async serves() {
+      for (const key of keys) {
+        expect((await kv.get(key))!.text()).toBe(`${round}`);
+        await kv.put(key, `${round + 1}`);
+      }
+      round++;
+    },
+  });
+}
+
+test(
+  "a shard survives two deaths that are replaceAfter apart, and the dead return as spares",
+  reaching([
+    "repair: a silent member is being replaced",
+    "repair: a silent voter of the configuration is being replaced",
+  ], async () => {
+    await using cluster = await startShards("a1 b1 c1 d1 e1 f1", 1);
+    cluster.kill("b1");
+    await cluster.sleep(replaceAfterMs - 500);
+    expect(cluster.repairs()).toEqual([]);
+    await cluster.reaches(/^a1 c1 d1$/);
+    expect(cluster.repairs().map(describe)).toEqual([
+      "takes group fra from b1 after 8.0 s of silence, and gives it to d1",
+    ]);
+    expect(cluster.metaVoters()).toBe("a1 c1 d1 e1 f1");
+    cluster.kill("c1");
+    await cluster.serves();
+    await cluster.reaches(/^a1 d1 e1$/);
+    await cluster.open("b1", "c1");
+    await cluster.ready();
+    await cluster.sleep(replaceAfterMs + 4_000);
+    expect([cluster.replicas(), cluster.document().nodes.length]).toEqual([["a1 d1 e1"], 6]);
+    expect(cluster.at("b1").replicas.map(({ home }) => home)).not.toContain(1);
+    await cluster.serves();
+  }),
+);
+
+test(
+  "the shards of a lost host are repaired one at a time, and move back when it returns",
+  reaching(["repair: a shard waits for its turn"], async () => {
+    await using cluster = await startShards("a1 a2 b1 b2 c1 c2", 2);
+    const apart = /^a\d b\d c\d, a\d b\d c\d$/;
+    await cluster.reaches(apart);
+    // Copies take some seconds.
+    const resume = () => cluster.pauseAt("repair: a silent member is being replaced");
+    cluster.kill("c1", "c2");
+    await cluster.serves();
+    (await resume()).resume();
+    await cluster.soon("repaired", () => {
+      expect(cluster.document().groups.filter(({ next }) => next !== undefined).length).toBeLessThan(2);
+      return !/c/.test(cluster.replicas().join());
+    });
+    await cluster.reaches(/^[^c]+$/);
+    await cluster.serves();
+    await cluster.open("c1", "c2");
+    await cluster.reaches(apart);
+    expect(new Set(cluster.replicas().join(" ").split(" ")).size).toBe(6);
+    await cluster.serves();
+  }),
+);
+
+test("a newcomer that fails during its copy is replaced without another wait", async () => {
+  await using cluster = await startShards("a1 b1 c1 d1 e1 f1 g1", 1);
+  cluster.kill("b1");
+  const { resume } = await cluster.pauseAt("repair: a silent member is being replaced");
+  cluster.kill("d1");
+  resume();
+  await cluster.reaches(/^a1 c1 e1$/, replaceAfterMs - 2_000);
+  await cluster.serves();
+});
+
+test("a member whose partition heals during the repair keeps its role if the newcomer fails", async () => {
+  await using cluster = await startShards("a1 b1 c1 d1", 1);
+  const heal = cluster.partition(["b1"]);
+  const { resume } = await cluster.pauseAt("repair: a silent member is being replaced");
+  cluster.kill("d1");
+  heal();
+  resume();
+  await cluster.soon("begun", () => cluster.newcomers() === "d1");
+  await cluster.serves();
+  await cluster.reaches(/^a1 b1 c1$/);
+  cluster.kill("c1");
+  await cluster.serves();
+});
+
+test("a repair ends although the partition heals, and the member is a spare", async () => {
+  await using cluster = await startShards("a1 b1 c1 d1", 1);
+  const heal = cluster.partition(["b1"]);
+  const { resume } = await cluster.pauseAt("repair: a silent member is being replaced");
+  heal();
+  resume();
+  await cluster.reaches(/^a1 c1 d1$/);
+  await cluster.serves();
+  expect((await cluster.node("b1").kv.get("fra/key"))!.text()).toBe("1");
+});
+
+test("a drained member is not replaced", async () => {
+  await using cluster = await startShards("a1 b1 c1 d1", 1);
+  await cluster.node("a1").admin.drainNode("b1");
+  await cluster.stop("b1");
+  await cluster.sleep(2 * replaceAfterMs);
+  expect([cluster.replicas(), cluster.repairs()]).toEqual([["a1 b1 c1"], []]);
+});
+
+test("a shard without a quorum does not hold up the repair of another", async () => {
+  await using cluster = await startShards("a1 b1 c1 d1 e1 f1 g1 h1 i1", 2);
+  cluster.kill("f1");
+  const { resume } = await cluster.pauseAt("repair: a silent member is being replaced");
+  cluster.kill("g1", "e1", "c1");
+  resume();
+  await cluster.soon("repaired", () => /^a1 b1 [hi]1$/.test(cluster.replicas()[0]!));
+  expect(cluster.document().groups[1]!.next).toBeDefined();
+});
+
+test("a spare is ready while it can forward", async () => {
+  await using cluster = await startShards("a1 b1 c1 d1 e1 f1", 1);
+  const isReady = async () => (await cluster.node("f1").status()).ready;
+  expect(await isReady()).toBe(true);
+  const heal = cluster.partition(["f1"]);
+  await cluster.soon("unready", async () => !await isReady(), 5_000);
+  heal();
+  await cluster.soon("ready", isReady, 5_000);
+});
