@@ -19,16 +19,14 @@ import { givenUp, successorOf } from "./losses.ts";
 import { chosenAmong, MoveDriver, type MoveDriverOptions } from "./move_driver.ts";
 import { betterVoters, silentIn } from "./placement.ts";
 import { forcedGroups } from "./recovery.ts";
-import { type KeeperOptions, RegionKeeper, sampleMs } from "./regions/keeper.ts";
+import { type KeeperOptions, pollMs, RegionKeeper, sampleMs } from "./regions/keeper.ts";
 import { closeGroup, endRemoval, unacknowledgedBy } from "./removal.ts";
 import { hasSettled } from "./voters.ts";
 
-/** The poll interval while there is work. */
-const pollMs = 250;
 /** Votes move only after this many consecutive polls have found the same better acceptors. */
 const stablePolls = 8;
 
-export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions, "survey"> {
+export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions, "survey" | "onRepair"> {
   /** This node's current keys and addresses. */
   readonly facts: () => NodeInfo;
   /** `fallbacks` may take over even if they have recently handed the group over themselves. */

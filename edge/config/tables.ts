@@ -1,6 +1,6 @@
 /** The lists of a configuration: nodes, groups, regions and, for experiments, simulated distances. */
 import type { TopologyInput } from "../../core/topology.ts";
-import type { GlobalInput, RegionInput } from "../cluster/regions/input.ts";
+import type { ClusterInput, GlobalInput, RegionInput } from "../cluster/regions/input.ts";
 import { expected, isValid, type ShardingInput } from "../cluster/regions/sharding.ts";
 import {
   either,
@@ -30,8 +30,9 @@ import {
   type Table,
   table,
 } from "./read.ts";
+import { domain } from "./settings.ts";
 
-export type NodeInput = TopologyInput["nodes"][number];
+export type NodeInput = ClusterInput["nodes"][number];
 export type GroupInput = NonNullable<TopologyInput["groups"]>[number];
 
 const linkAddress = refined(name, (text) => {
@@ -60,6 +61,8 @@ const node: Schema<NodeInput> = refined(
     name,
     id: maybe(anyNumber),
     region: maybe(name),
+    zone: maybe(domain),
+    host: maybe(domain),
     link: maybe(linkAddress),
     http: maybe(httpUrl),
     key: nodeKeys,

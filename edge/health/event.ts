@@ -197,7 +197,9 @@ export function describe(event: Happening): string {
         ? `has ended the read leases of group ${event.group}`
         : `lets ${event.holders.join(", ")} hold the read leases of group ${event.group}`;
     case "replacing":
-      return `takes group ${event.group} from ${event.silent.join(" and ")} after ${seconds(event.silentMs)} of silence` +
+      return `takes group ${event.group} from ${event.silent.join(" and ")} after ${
+        seconds(event.silentMs)
+      } of silence` +
         (event.by.length === 0 ? "" : `, and gives it to ${event.by.join(" and ")}`);
     case "suspected":
       return event.silentMs === null

@@ -9,6 +9,7 @@ import { announceRestore } from "../../services/losses/announce.ts";
 import { plainName } from "../../services/machines/log/command.ts";
 import { logHomes } from "../../services/move/logs/selected_logs.ts";
 import type { Services } from "../../services/services.ts";
+import { announceable } from "../cluster/changes.ts";
 import { ClusterCheck } from "../cluster/check/check.ts";
 import { ConfigFile } from "../cluster/config_file.ts";
 import { ConfigStore } from "../cluster/config_store.ts";
@@ -22,6 +23,7 @@ import { Reconciler } from "../cluster/reconciler.ts";
 import { isListing } from "../cluster/refusals.ts";
 import { withLeaseHolders } from "../cluster/regions/leases.ts";
 import { RestoreSteps } from "../cluster/restore_steps.ts";
+import type { Happening } from "../health/event.ts";
 import { nameOf } from "../health/status.ts";
 import { newToken } from "../network/link/join/token.ts";
 import { keyText } from "../network/link/keys/key.ts";
@@ -50,6 +52,7 @@ export interface ClusterAgentOptions {
   readonly keys: PublicKeys;
   readonly servesEtcd?: boolean;
   readonly log: (message: string) => void;
+  readonly onRepair: (event: Happening) => void;
   /** The cluster has removed this node, which must stop. */
   readonly onRemoved: (reason: Error) => void;
 }
@@ -117,13 +120,15 @@ export class ClusterAgent {
       configStore: this.#configStore,
       self,
       facts: () => {
-        const { advertised } = options.resolved;
+        const { document } = this.#configStore!;
+        const advertised = announceable(options.resolved.advertised, services.commandLevel(), document);
         return identity === null
           ? advertised
           : { ...advertised, keys: identity.keys.map(({ publicKey }) => keyText(publicKey)) };
       },
       view,
       survey: (nodes) => node.survey(nodes),
+      onRepair: options.onRepair,
       handOver: (group, fallbacks) => node.orderer.handover(group, 0, fallbacks),
       services,
       makeCheckpoints: () => checkpoints.makeAll(),

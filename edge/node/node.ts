@@ -213,6 +213,7 @@ export class LocalNode implements LocalCarillon, Placement {
       keys: options.keys ?? {},
       servesEtcd: options.etcd !== undefined,
       log: (message) => options.onNotice?.(message),
+      onRepair: (event) => this.tell(event),
       onRemoved: (reason) => this.crash(reason),
     });
     this.#events = new Events(runtime.clock, this.#names.node(resolved.self));

@@ -23,10 +23,12 @@ const topology: Known<ClusterInput> = {
   skipRate: true,
   skipIntervalMs: true,
   restoredFrom: true,
-  nodes: nested<TopologyInput["nodes"][number]>("nodes", {
+  nodes: nested<ClusterInput["nodes"][number]>("nodes", {
     name: true,
     id: true,
     region: true,
+    zone: true,
+    host: true,
     link: true,
     http: true,
   }),
@@ -71,6 +73,8 @@ const known: Known<NodeOptions> = {
   durability: true,
   topology: nested<ClusterInput>("topology", topology),
   self: true,
+  zone: true,
+  host: true,
   http: nested<Address>("http", address),
   hosts: true,
   origins: true,

@@ -10,7 +10,7 @@ export interface Domains {
 /** A node's own settings take precedence over its entry in the list of nodes. */
 export function domainsOf(
   own: { readonly [Domain in keyof Domains]?: string | null | undefined },
-  listed: Domains & { readonly name: string } | undefined,
+  listed: Domains | undefined,
 ): Domains {
   const [zone, host] = [own.zone ?? listed?.zone, own.host ?? listed?.host];
   return { ...zone !== undefined && { zone }, ...host !== undefined && { host } };

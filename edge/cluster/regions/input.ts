@@ -76,6 +76,9 @@ export interface GlobalInput {
 
 /** With `regions` or `global`, there is no default group `main`. */
 export interface ClusterInput extends TopologyInput {
+  /** Each node announces its own `zone` and `host`, which count once the cluster stores its configuration. */
+  readonly nodes:
+    readonly (TopologyInput["nodes"][number] & { readonly zone?: string; readonly host?: string })[];
   readonly regions?: readonly RegionInput[];
   readonly global?: GlobalInput;
 }

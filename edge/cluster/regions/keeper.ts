@@ -10,17 +10,21 @@ import { silentIn } from "../placement.ts";
 import { forcedGroups } from "../recovery.ts";
 import { canVote } from "../refusals.ts";
 import { hasBegun } from "../voters.ts";
+import { automatically } from "./automatic.ts";
 import { endRegion, withPolicy } from "./changes.ts";
 import { betterRoundTrips } from "./distances.ts";
-import { policyOf, type RegionPolicy, type RoundTrip } from "./policy.ts";
-import { awaitsTurn } from "./repair.ts";
+import { policyOf, type RegionPolicy, type RoundTrip, shardsOf } from "./policy.ts";
+import { awaitsTurn, isAdvancing } from "./repair.ts";
 import { hasRepairs, Repairer, type RepairerOptions } from "./repairer.ts";
-import { groupsOfShards, membersOf, placed } from "./roles.ts";
+import { groupsOfShards, membersOf, placed, withNodesExchanged } from "./roles.ts";
+import { hasShardStep, incarnationsIn, shardStepDelayMs, stepShards } from "./shards.ts";
 
 export { sampleMs } from "./repairer.ts";
 
 /** Roles change only after this many consecutive polls have planned the same ones. */
 const stablePolls = 4;
+/** The reconciler's poll interval while there is work. */
+export const pollMs = 250;
 /** Load only adds to a round trip, so the least of many samples counts. That of a new region is needed sooner. */
 const samplesFirst = 3;
 const samplesLater = 30;
@@ -52,7 +56,9 @@ export class RegionKeeper {
   isBusy(document: ClusterDocument): boolean {
     return this.#own(document).some(({ policy, group }) =>
       policy.successor !== undefined || placed(document, policy, [], false, group.id) !== group ||
-      !hasBegun(group, this.#options.view())
+      !hasBegun(group, this.#options.view()) ||
+      group.id === policy.group &&
+        (hasShardStep(document, policy) || withNodesExchanged(document, policy, []) !== document)
     );
   }
 
@@ -72,6 +78,7 @@ export class RegionKeeper {
         await configStore.change(endRegion(name));
         continue;
       }
+      if (id === first) await this.#stepShards(document, id);
       const { roles } = this.#plan(document, id);
       if (!this.#isStable(`roles ${id}`, roles)) continue;
       await configStore.change((current) => {
@@ -91,11 +98,37 @@ export class RegionKeeper {
     await Promise.all([this.#repairer.sample(document), this.#measure(document)]);
   }
 
+  /** The first shard's coordinator takes the steps that concern several shards, between their repairs. */
+  async #stepShards(document: ClusterDocument, first: GroupId): Promise<void> {
+    const { configStore, self } = this.#options;
+    const step = (current: ClusterDocument): ClusterDocument => {
+      const [policy, view] = [policyOf(current, first), this.#options.view()];
+      if (!policy || !this.#coordinates(current, first) || isAdvancing(current, policy, view)) return current;
+      const down = [...silentIn(view), ...this.#repairer.onProbation];
+      const next = stepShards(current, policy, down, incarnationsIn(view, self));
+      return next === current ? withNodesExchanged(current, policy, down) : next;
+    };
+    const planOf = (current: ClusterDocument, next: ClusterDocument): string => {
+      if (next === current) return "";
+      const policy = policyOf(next, first)!;
+      return JSON.stringify([shardsOf(policy), policy.emptying, groupsOfShards(next, policy).map(membersOf)]);
+    };
+    const policy = policyOf(document, first)!;
+    if (policy.shards === undefined) return;
+    const next = step(document);
+    const plan = planOf(document, next);
+    if (!this.#isStable(`shards ${first}`, plan, shardStepDelayMs(policy, next))) return;
+    await configStore.change(automatically((current) => {
+      const next = step(current);
+      return planOf(current, next) === plan ? next : current;
+    }));
+  }
+
   /** Counts a poll, and returns whether enough in a row have had this plan. An empty plan is none. */
-  #isStable(subject: string, plan: string): boolean {
+  #isStable(subject: string, plan: string, delayMs = 0): boolean {
     const before = this.#planned.get(subject);
     const polls = before?.plan === plan ? before.polls + 1 : 1;
-    const isStable = plan !== "" && polls >= stablePolls;
+    const isStable = plan !== "" && polls >= Math.max(stablePolls, delayMs / pollMs);
     if (plan === "" || isStable) this.#planned.delete(subject);
     else this.#planned.set(subject, { plan, polls });
     return isStable;

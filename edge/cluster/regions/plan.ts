@@ -155,7 +155,9 @@ function planAcceptors(policy: Policy, situation: Situation, keepsAbsent: boolea
     const chosen = chooseApart(able, nodesPerShard, (node, onHost, inZone) => {
       const rank = claimToVote(policy, situation, node, keepsAbsent);
       const last = isLimited(policy, situation, region) ? effort(node) : [];
-      return [holds ? rank : 0, onHost, node.shards ?? 0, inZone, rank, ...last];
+      // A drained voter yields only to a replica that is placed as well.
+      const first = !holds ? 0 : rank === claims.drained ? claims.replica : rank;
+      return [first, onHost, node.shards ?? 0, inZone, rank, ...last];
     });
     byRegion.set(region, [...new Set([...chosen, ...able])]);
   }

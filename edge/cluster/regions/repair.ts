@@ -13,22 +13,23 @@ export function isRepairing(document: ClusterDocument, policy: RegionPolicy, vie
   return groupsOfShards(document, policy).some((group) => isChanging(group, view));
 }
 
-/**
- * Whether the shard must let another one finish its change first. A change that waits for a node that is down holds up
- * no other, and neither does one of the shard itself wait: it may have to be planned again.
- */
+/** Whether the shard must let another finish first. One that is changing never waits, since it may need a new plan. */
 export function awaitsTurn(
   document: ClusterDocument,
   policy: RegionPolicy,
   group: GroupSpec,
   view: NodeView,
 ): boolean {
+  return !isChanging(group, view) && isAdvancing(document, policy, view);
+}
+
+/** Like `isRepairing`, but for the changes that have the nodes they need. One that has stalled must hold up no other. */
+export function isAdvancing(document: ClusterDocument, policy: RegionPolicy, view: NodeView): boolean {
   const down = silentIn(view);
   const advances = (other: GroupSpec): boolean =>
     everyGroup(view).some((seen) => seen.group === other.id && seen.coordinator !== 0) &&
     ![...hasBegun(other, view) ? [] : other.acceptors, ...newcomersOf(other)].some((id) => down.includes(id));
-  return !isChanging(group, view) &&
-    groupsOfShards(document, policy).some((other) => isChanging(other, view) && advances(other));
+  return groupsOfShards(document, policy).some((other) => isChanging(other, view) && advances(other));
 }
 
 /**

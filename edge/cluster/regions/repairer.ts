@@ -13,6 +13,7 @@ import { type ClusterDocument, withGroupReplaced } from "../document.ts";
 import { repairedVoters, silentIn } from "../placement.ts";
 import { forcedGroups } from "../recovery.ts";
 import { canVote, namesOf } from "../refusals.ts";
+import { automatically } from "./automatic.ts";
 import { isGlobal, policyOf, replaceAfterMsOf } from "./policy.ts";
 import { awaitsTurn, repaired } from "./repair.ts";
 import { membersOf } from "./roles.ts";
@@ -87,11 +88,11 @@ export class Repairer {
   async #repair(id: GroupId): Promise<void> {
     const { configStore, view, onRepair } = this.#options;
     let before: ClusterDocument | undefined;
-    const after = await configStore.change((current) => {
+    const after = await configStore.change(automatically((current) => {
       const next = this.#plan(current, id);
       before = next === current ? undefined : current;
       return next;
-    });
+    }));
     if (before === undefined) return;
     MARK: mark?.("repair: a silent member is being replaced", id !== metaId);
     MARK: mark?.("repair: a silent voter of the configuration is being replaced", id === metaId);

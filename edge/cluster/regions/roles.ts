@@ -164,35 +164,97 @@ function withNodesFreed(
   policy: RegionPolicy,
   down: readonly NodeId[],
 ): ClusterDocument | null {
-  const home = located(document.nodes).filter(({ region }) => region === policy.name);
-  const spreadOf = (ids: readonly NodeId[]): readonly [hosts: number, zones: number] => {
-    const nodes = home.filter(({ id }) => ids.includes(id));
-    const best = chooseApart(nodes, nodesPerShard, (_, onHost, inZone) => [onHost, inZone]);
+  const spares = spareNodes(document, policy).filter(({ id, isDrained }) => !isDrained && !down.includes(id))
+    .map(({ id }) => id);
+  if (spares.length < nodesPerShard) return null;
+  const spreadOf = spreadIn(document, policy);
+  const [hosts, zones] = spreadOf(spares);
+  if (zones === nodesPerShard) return document;
+  for (const { group, node } of movableReplicas(document, policy, down)) {
+    const spare = spares.find((spare) =>
+      gainOf(spreadOf, spares, spare, node) > 0 && gainOf(spreadOf, membersOf(group), node, spare) >= 0
+    );
+    if (spare !== undefined) return withNodesFreed(withSuccessor(document, group, node, spare), policy, down);
+  }
+  return hosts === nodesPerShard ? document : null;
+}
+
+/**
+ * Lets two shards exchange a node if that spreads one over more zones, and the other no worse; else returns the same
+ * document. Neither can do that alone, since a shard prefers a node of its own to a better zone.
+ */
+export function withNodesExchanged(
+  document: ClusterDocument,
+  policy: RegionPolicy,
+  down: readonly NodeId[],
+): ClusterDocument {
+  if (policy.moreGroups === undefined) return document;
+  const spreadOf = spreadIn(document, policy);
+  const movable = movableReplicas(document, policy, down);
+  const zoneOf = new Map(located(document.nodes).map(({ id, zone }) => [id, zone]));
+  for (
+    const { group, node } of movable.filter(({ group }) => spreadOf(membersOf(group))[1] < nodesPerShard)
+  ) {
+    const zones = membersOf(group).map((id) => zoneOf.get(id));
+    const other = movable.find((other) =>
+      !zones.includes(zoneOf.get(other.node)) && gainOf(spreadOf, membersOf(group), node, other.node) > 0 &&
+      gainOf(spreadOf, membersOf(other.group), other.node, node) >= 0
+    );
+    if (other === undefined) continue;
+    // A shard may be about to take a spare, which costs one copy and not two.
+    if (placedAll(document, policy, down) !== document) break;
+    return withSuccessor(withSuccessor(document, group, node, other.node), other.group, other.node, node);
+  }
+  return document;
+}
+
+/** The replicas at home that may move for a better place. A shard's first member coordinates, so it comes last. */
+function movableReplicas(
+  document: ClusterDocument,
+  policy: RegionPolicy,
+  down: readonly NodeId[],
+): readonly { readonly group: GroupSpec; readonly node: NodeId }[] {
+  const shards = groupsOfShards(document, policy);
+  const roles = groupedBy(shards.flatMap(membersOf), (id) => id);
+  const able = new Set(
+    document.nodes.filter((node) => node.region === policy.name && canVote(node) && !node.isDrained)
+      .map(({ id }) => id).filter((id) => roles.get(id)?.length === 1),
+  );
+  return shards.filter((group) =>
+    group.next === undefined && group.closed === undefined &&
+    !membersOf(group).some((id) => down.includes(id))
+  ).flatMap((group) =>
+    membersOf(group).filter((id) => able.has(id)).reverse().map((node) => ({ group, node }))
+  );
+}
+
+/** On how many hosts, and in how many zones, the best three of these nodes are. */
+type Spread = (ids: readonly NodeId[]) => readonly [hosts: number, zones: number];
+
+function spreadIn({ nodes }: ClusterDocument, { name }: RegionPolicy): Spread {
+  const home = new Map(located(nodes).filter(({ region }) => region === name).map((node) => [node.id, node]));
+  return (ids) => {
+    const best = chooseApart(
+      ids.flatMap((id) => home.get(id) ?? []),
+      nodesPerShard,
+      (_, ...sharing) => sharing,
+    );
     return [countOf("host", best), countOf("zone", best)];
   };
-  const isAble = (id: NodeId): boolean =>
-    !down.includes(id) && home.some((node) => node.id === id && !node.isDrained);
-  const spares = spareNodes(document, policy).map(({ id }) => id).filter(isAble);
-  if (spares.length < nodesPerShard) return null;
-  const spread = spreadOf(spares);
-  if (spread[1] === nodesPerShard) return document;
-  const shards = groupsOfShards(document, policy);
-  for (const group of shards) {
-    const members = membersOf(group);
-    if (group.next !== undefined || members.some((id) => down.includes(id))) continue;
-    const isOnlyHere = (id: NodeId): boolean =>
-      shards.every((one) => one === group || !membersOf(one).includes(id));
-    // The first member coordinates, so it is the last to go.
-    for (const member of members.filter((id) => isAble(id) && isOnlyHere(id)).reverse()) {
-      for (const spare of spares) {
-        const exchanged = (ids: readonly NodeId[]): NodeId[] =>
-          ids.map((id) => id === member ? spare : id === spare ? member : id);
-        if (compareCosts(spreadOf(exchanged(spares)), spread) <= 0) continue;
-        if (compareCosts(spreadOf(exchanged(members)), spreadOf(members)) < 0) continue;
-        const roles = { acceptors: exchanged(group.acceptors), learners: exchanged(group.learners) };
-        return withNodesFreed(withGroupReplaced(document, withRoles(group, roles)), policy, down);
-      }
-    }
-  }
-  return spread[0] === nodesPerShard ? document : null;
+}
+
+/** Above 0 if the nodes are spread better with `successor` in place of `old`. */
+function gainOf(spreadOf: Spread, ids: readonly NodeId[], old: NodeId, successor: NodeId): number {
+  return compareCosts(spreadOf(ids.map((id) => id === old ? successor : id)), spreadOf(ids));
+}
+
+function withSuccessor(
+  document: ClusterDocument,
+  group: GroupSpec,
+  old: NodeId,
+  successor: NodeId,
+): ClusterDocument {
+  const replaced = (ids: readonly NodeId[]): NodeId[] => ids.map((id) => id === old ? successor : id);
+  const roles = { acceptors: replaced(group.acceptors), learners: replaced(group.learners) };
+  return withGroupReplaced(document, withRoles(group, roles));
 }

@@ -1,10 +1,7 @@
 /** Whole nodes replace the members of shards that have failed. */
 import { expect, test } from "bun:test";
-import { newcomersOf } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
-import { namesOf } from "../../../edge/cluster/refusals.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
-import type { RegionPolicy } from "../../../edge/cluster/regions/policy.ts";
 import { describe, type NodeEvent } from "../../../edge/health/event.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -13,10 +10,10 @@ import { nodeCalled } from "./regional.ts";
 const replaceAfterMs = 8_000;
 
 /** Region `fra` with this many shards, each with a key. A node's first letter is its host, and `a1` never fails. */
-async function startShards(names: string, shards: number, fields: Partial<RegionPolicy> = {}) {
+async function startShards(names: string, shards: number) {
   const nodes = names.split(" ").map(nodeCalled);
   const events: NodeEvent[] = [];
-  const topology = withMeta(parseCluster({ nodes, regions: [{ name: "fra", shards, replaceAfter: replaceAfterMs, ...fields }] }));
+  const topology = withMeta(parseCluster({ nodes, regions: [{ name: "fra", shards, replaceAfter: "8s" }] }));
   const cluster = await Cluster.start(topology, {
     durability: "sync",
     hasPageCache: true,
@@ -26,12 +23,15 @@ async function startShards(names: string, shards: number, fields: Partial<Region
       onEvent: (event) => void (event.kind === "replacing" && events.push(event)),
     }),
   });
-  const document = () => cluster.running("a1").topology as never as Parameters<typeof namesOf>[0];
-  const text = (ids: readonly number[]) => namesOf(document(), ids).sort().join(" ");
-  const replicas = () => document().groups.map(({ learners }) => text(learners));
+  const config = () => cluster.control("a1").config();
+  const replicas = () => config().groups.map(({ learners }) => learners.toSorted().join(" "));
   const soon = async (what: string, holds: () => unknown, withinMs = 30_000) => {
     for (let ms = 0; !await holds(); ms += 100) {
-      if (ms > withinMs) throw new Error(`Not ${what}: ${replicas()}; ${cluster.notices.join("\n")}`);
+      if (ms > withinMs) {
+        throw new Error(
+          `Not ${what}: ${[...replicas(), ...config().pending, ...cluster.notices].join("\n")}`,
+        );
+      }
       await cluster.sleep(100);
     }
   };
@@ -39,25 +39,28 @@ async function startShards(names: string, shards: number, fields: Partial<Region
   const reaches = (pattern: RegExp, withinMs?: number) =>
     soon(
       `at ${pattern}`,
-      async () => pattern.test(replicas().join(", ")) && (await cluster.node("a1").admin.config()).pending.length === 0,
+      () => pattern.test(replicas().join(", ")) && config().pending.length === 0,
       withinMs,
     );
   await cluster.settled();
   await reaches(new RegExp(`^${Array(shards).fill("\\w+ \\w+ \\w+").join(", ")}$`));
   const { kv, admin } = cluster.node("a1");
-  const keys = document().groups.map(({ name }) => `${name}/key`);
-  for (const { name } of document().groups.slice(1)) await admin.moveKeys(name, { prefix: `${name}/` });
-  await soon("moved", () => document().groups.every((group) => group.keys.length > 0));
+  const keys = config().groups.map(({ name }) => `${name}/key`);
+  for (const { name } of config().groups.slice(1)) await admin.moveKeys(name, { prefix: `${name}/` });
+  await soon("moved", () => config().groups.every((group) => group.keys.length > 0));
   let round = 0;
   for (const key of keys) await kv.put(key, "0");
   return Object.assign(cluster, {
-    document,
+    config,
     replicas,
     soon,
     reaches,
-    metaVoters: () => text(document().meta.acceptors),
-    newcomers: () => text(document().groups.flatMap(newcomersOf)),
-    repairs: () => events.filter((event) => event.kind === "replacing").filter(({ group }) => group !== "+cluster"),
+    metaVoters: () => config().configurationGroup!.acceptors.toSorted().join(" "),
+    /** The groups that have a newcomer. */
+    copying: () =>
+      config().pending.flatMap((line) => /^group (\S+) waits until \w+ has caught up/.exec(line)?.[1] ?? []),
+    repairs: () =>
+      events.filter((event) => event.kind === "replacing").filter(({ group }) => group !== "+cluster"),
     /** Every shard has kept its last write, and takes another. */
     async serves() {
       for (const key of keys) {
@@ -90,7 +93,7 @@ test(
     await cluster.open("b1", "c1");
     await cluster.ready();
     await cluster.sleep(replaceAfterMs + 4_000);
-    expect([cluster.replicas(), cluster.document().nodes.length]).toEqual([["a1 d1 e1"], 6]);
+    expect([cluster.replicas(), cluster.config().nodes.length]).toEqual([["a1 d1 e1"], 6]);
     expect(cluster.at("b1").replicas.map(({ home }) => home)).not.toContain(1);
     await cluster.serves();
   }),
@@ -102,13 +105,10 @@ test(
     await using cluster = await startShards("a1 a2 b1 b2 c1 c2", 2);
     const apart = /^a\d b\d c\d, a\d b\d c\d$/;
     await cluster.reaches(apart);
-    // Copies take some seconds.
-    const resume = () => cluster.pauseAt("repair: a silent member is being replaced");
     cluster.kill("c1", "c2");
     await cluster.serves();
-    (await resume()).resume();
     await cluster.soon("repaired", () => {
-      expect(cluster.document().groups.filter(({ next }) => next !== undefined).length).toBeLessThan(2);
+      expect(cluster.copying().length).toBeLessThan(2);
       return !/c/.test(cluster.replicas().join());
     });
     await cluster.reaches(/^[^c]+$/);
@@ -137,7 +137,7 @@ test("a member whose partition heals during the repair keeps its role if the new
   cluster.kill("d1");
   heal();
   resume();
-  await cluster.soon("begun", () => cluster.newcomers() === "d1");
+  await cluster.soon("begun", () => cluster.copying().length > 0);
   await cluster.serves();
   await cluster.reaches(/^a1 b1 c1$/);
   cluster.kill("c1");
@@ -170,12 +170,12 @@ test("a shard without a quorum does not hold up the repair of another", async ()
   cluster.kill("g1", "e1", "c1");
   resume();
   await cluster.soon("repaired", () => /^a1 b1 [hi]1$/.test(cluster.replicas()[0]!));
-  expect(cluster.document().groups[1]!.next).toBeDefined();
+  expect(cluster.copying()).toContain("fra.2");
 });
 
 test("a spare is ready while it can forward", async () => {
   await using cluster = await startShards("a1 b1 c1 d1 e1 f1", 1);
-  const isReady = async () => (await cluster.node("f1").status()).ready;
+  const isReady = async () => (await fetch(`${cluster.url("f1")}/readyz`)).ok;
   expect(await isReady()).toBe(true);
   const heal = cluster.partition(["f1"]);
   await cluster.soon("unready", async () => !await isReady(), 5_000);

@@ -9,7 +9,12 @@ import {
   replaceNode,
   setMetaVoters,
 } from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, initialDocument, withGroupReplaced, withMeta } from "../../../edge/cluster/document.ts";
+import {
+  type ClusterDocument,
+  initialDocument,
+  withGroupReplaced,
+  withMeta,
+} from "../../../edge/cluster/document.ts";
 import { learnersOf } from "../../../edge/cluster/learners.ts";
 import { betterVoters, repairedVoters } from "../../../edge/cluster/placement.ts";
 import { namesOf } from "../../../edge/cluster/refusals.ts";
@@ -18,10 +23,16 @@ import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/i
 import { withLeaseHolders } from "../../../edge/cluster/regions/leases.ts";
 import { policyOf, type RegionPolicy } from "../../../edge/cluster/regions/policy.ts";
 import { repaired } from "../../../edge/cluster/regions/repair.ts";
-import { groupsOfShards, membersOf, placed, spareNodes } from "../../../edge/cluster/regions/roles.ts";
+import {
+  groupsOfShards,
+  membersOf,
+  placed,
+  spareNodes,
+  withNodesExchanged,
+} from "../../../edge/cluster/regions/roles.ts";
 import { loadConfig } from "../../../edge/config.ts";
 import { resolveOptions } from "../../../edge/node/resolve.ts";
-import { runtime } from "../../../edge/runtime/bun.ts";
+import { runtime } from "#runtime";
 import { testSeed } from "../../harness/seed.ts";
 import { copied, joined, nodeCalled, withFields, withShard } from "./regional.ts";
 
@@ -29,19 +40,26 @@ const idsOf = ({ nodes }: ClusterDocument, names: string) =>
   names.split(" ").map((name) => nodes.find((node) => node.name === name)!.id);
 const text = (document: ClusterDocument, ids: readonly number[]) => namesOf(document, ids).sort().join(" ");
 const shards = (document: ClusterDocument) => groupsOfShards(document, document.regions![0]!);
-const replicas = (document: ClusterDocument) => shards(document).map((group) => text(document, learnersOf(group)));
-const voters = (document: ClusterDocument) => shards(document).map((group) => text(document, group.acceptors));
+const replicas = (document: ClusterDocument) =>
+  shards(document).map((group) => text(document, learnersOf(group)));
+const voters = (document: ClusterDocument) =>
+  shards(document).map((group) => text(document, group.acceptors));
 const spares = (document: ClusterDocument) =>
   spareNodes(document, document.regions![0]!).map(({ name }) => name).join(" ");
 
 /** Lets the coordinators act in turn until none has work. `downFor`: the nodes that each cannot reach. */
-function kept(document: ClusterDocument, downFor = (_group: number): readonly number[] => []): ClusterDocument {
+function kept(
+  document: ClusterDocument,
+  downFor = (_group: number): readonly number[] => [],
+): ClusterDocument {
   for (let round = 0; round < 20; round++) {
     const before = document;
     for (const { id } of before.groups) {
       const group = placed(document, policyOf(document, id)!, downFor(id), false, id);
       document = copied(withGroupReplaced(document, group));
     }
+    // The first shard's coordinator acts for two.
+    document = copied(withNodesExchanged(document, document.regions![0]!, downFor(1)));
     if (document === before) return document;
   }
   throw new Error(`The coordinators undo each other: ${replicas(document).join(", ")}`);
@@ -73,7 +91,13 @@ function healed(document: ClusterDocument, down: readonly number[], failed = dow
 describe("a node's zone and host", () => {
   const file = `[[nodes]]\nname = "a"\nzone = "z1"\nhost = "m1"`;
   const load = (text: string, environment = {}) =>
-    loadConfig({ file: { path: "carillon.toml", text }, environment, flags: new Map(), hostName: "a", readSecret: () => "" }).domains;
+    loadConfig({
+      file: { path: "carillon.toml", text },
+      environment,
+      flags: new Map(),
+      hostName: "a",
+      readSecret: () => "",
+    }).domains;
 
   test("come from its settings, or else from its entry", () => {
     expect(load("")).toBeUndefined();
@@ -122,6 +146,15 @@ describe("shards", () => {
     expect(replicas(sharded("a1 b1 c1 d1 d2 e1"))).toEqual(["a1 b1 d1", "c1 d2 e1"]);
   });
 
+  test("exchange nodes when these name their zones", () => {
+    const zoned = [..."xxyyzz"].reduce(
+      (next, zone, at) => announce(at + 1, { domains: { zone } })(next),
+      sharded("a1 b1 c1 d1 e1 f1"),
+    );
+    expect(replicas(kept(zoned, () => [6]))).toEqual(["a1 b1 c1", "d1 e1 f1"]);
+    expect(replicas(kept(zoned))).toEqual(["a1 c1 f1", "b1 d1 e1"]);
+  });
+
   test("are as many as the hosts allow, in whichever order the nodes join", () => {
     const hosts = fc.array(fc.constantFrom(..."abcde"), { minLength: 1, maxLength: 12, size: "max" });
     fc.assert(
@@ -129,7 +162,10 @@ describe("shards", () => {
         const [first, ...later] = hosts.map((host, at) => `${host}${at}`);
         const document = later.reduce((next, name) => grown(joined(next, name)), sharded(first!));
         const fits = (count: number) =>
-          [...new Set(hosts)].reduce((sum, host) => sum + Math.min(count, hosts.filter((h) => h === host).length), 0) >=
+          [...new Set(hosts)].reduce(
+            (sum, host) => sum + Math.min(count, hosts.filter((h) => h === host).length),
+            0,
+          ) >=
             3 * count;
         if (!fits(1)) return;
         expect(shards(document).length).toBe([4, 3, 2, 1].find(fits)!);
@@ -172,7 +208,10 @@ describe("shards", () => {
 
   test("put remote roles on the nodes with the fewest, and serve local reads on three", () => {
     const names = "a1 b1 c1 d1 e1 f1 iad-a1 iad-b1 iad-c1 iad-d1 iad-e1 iad-f1 sin-a1 sin-b1";
-    const all = withLeaseHolders(sharded(names, { survive: "region", replicas: "all", localReads: "all" }), 4);
+    const all = withLeaseHolders(
+      sharded(names, { survive: "region", replicas: "all", localReads: "all" }),
+      4,
+    );
     expect(replicas(all)).toEqual([
       "a1 b1 c1 iad-a1 iad-b1 iad-c1 sin-a1 sin-b1",
       "d1 e1 f1 iad-d1 iad-e1 iad-f1 sin-a1 sin-b1",
@@ -217,7 +256,11 @@ describe("shards", () => {
             () => replaceNode(name, nodeAt(other).name)(document, down),
             () => drainNode(name, !isDrained)(document, down),
             () => announce(id, { domains: { host } })(document, down),
-            () => withFields(document, { survive: other % 2 ? "node" : "region", replicas: node % 2 ? "all" : "home" }),
+            () =>
+              withFields(document, {
+                survive: other % 2 ? "node" : "region",
+                replicas: node % 2 ? "all" : "home",
+              }),
             () => withShard(document, down) ?? document,
             () => checkedRepair(document, down),
           ][kind]!;
@@ -257,7 +300,11 @@ describe("shards", () => {
       expect(countOf("host", own)).toBeGreaterThanOrEqual(Math.min(3, countOf("host", able)));
       expect(learnersOf(group)).toEqual(expect.arrayContaining([...group.acceptors]));
       // A node has two shards only if no spare could take its place.
-      for (const lent of own.filter(({ id }) => shards(document).some((g) => g !== group && membersOf(g).includes(id)))) {
+      for (
+        const lent of own.filter(({ id }) =>
+          shards(document).some((g) => g !== group && membersOf(g).includes(id))
+        )
+      ) {
         const free = able.filter(({ name }) => spares(document).split(" ").includes(name));
         const others = own.filter((node) => node !== lent);
         expect(free.filter((node) => countOf("host", [...others, node]) >= countOf("host", own))).toEqual([]);
@@ -270,7 +317,11 @@ describe("a repair", () => {
   test("takes a spare on another host, and the node returns as a spare", () => {
     const start = sharded("a1 b1 c1 a2 d1");
     const document = kept(healed(start, idsOf(start, "c1")));
-    expect([voters(document), replicas(document), spares(document)]).toEqual([["a1 b1 d1"], ["a1 b1 d1"], "c1 a2"]);
+    expect([voters(document), replicas(document), spares(document)]).toEqual([
+      ["a1 b1 d1"],
+      ["a1 b1 d1"],
+      "c1 a2",
+    ]);
   });
 
   test("borrows a node of another shard before it uses a host twice", () => {
@@ -283,6 +334,21 @@ describe("a repair", () => {
     const document = healed(start, idsOf(start, "c1 c2"));
     expect(replicas(document)).toEqual(["a1 a2 b1", "a1 a2 b2"]);
     expect(replicas(kept(document)).map((list) => list.replace(/\d/g, ""))).toEqual(["a b c", "a b c"]);
+  });
+
+  test("ends with every shard in three zones again when a lost one returns", () => {
+    const nodes = ["a1@x", "b1@y", "c1@z", "d1@x", "e1@y", "f1@z", "g1@x", "h1@y", "i1@z"];
+    fc.assert(
+      fc.property(fc.shuffledSubarray(nodes, { minLength: 9 }), (order) => {
+        const start = sharded(order.join(" "));
+        const document = kept(healed(start, idsOf(start, "c1 f1 i1")));
+        const zones = shards(document).map(({ learners }) =>
+          learners.map((id) => document.nodes[id - 1]!.zone).sort()
+        );
+        expect([zones.join(" "), spares(document)]).toEqual(["x,y,z x,y,z x,y,z", ""]);
+      }),
+      { numRuns: 20, seed: testSeed },
+    );
   });
 
   test("changes nothing without another node, or if a new set of voters could not begin", () => {
@@ -313,7 +379,8 @@ describe("the configuration group", () => {
 
   test("replaces failed voters only if it then survives more", () => {
     const document = setMetaVoters(announced("a1 b1 c1 d1 e1 f1"), [1, 2, 3, 4, 5]);
-    const without = (down: number[], failed = down) => repairedVoters(document, down, failed, [1, 2, 3, 4, 5]);
+    const without = (down: number[], failed = down) =>
+      repairedVoters(document, down, failed, [1, 2, 3, 4, 5]);
     expect(without([2])).toEqual([1, 3, 4, 5, 6]);
     expect(without([2, 6], [2])).toBeNull();
     expect(without([2, 3], [2])).toBeNull();
