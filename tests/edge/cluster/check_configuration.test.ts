@@ -6,6 +6,7 @@ import { withMeta } from "../../../edge/cluster/document.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { opOwn } from "../../../services/machines/kv/moves.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { before, expectFine, move } from "./lagging.ts";
 
@@ -100,4 +101,34 @@ test("the copies of an unfinished move are kept if its source is given up", asyn
   expect(await cluster.carillon("iad", ["recover", "--lose", "fra,sin", "--give-up", "fra"]))
     .toMatchObject({ code: 0 });
   expect((await cluster.node("iad").kv.get("a/key"))?.text()).toBe("old");
+});
+
+test("a job that reuses the numbers of lost moves is cancelled, and every key keeps its latest value", async () => {
+  await using cluster = await start(["fra", "iad"]);
+  const [fra, iad] = [cluster.node("fra"), cluster.node("iad")];
+  const prefixes = Array.from({ length: 24 }, (_, at) => `j/${10 + at}/`);
+  // These cut the job's range into 25 parts.
+  await Promise.all(prefixes.map((prefix) => fra.place(`${prefix}m/`, "sin")));
+  const keys = [...prefixes, "a/", "b/"].map((prefix) => `${prefix}key`);
+  const putAll = (value: string) => Promise.all(keys.map((key) => fra.kv.put(key, value)));
+  await putAll("old");
+  await cluster.sleep(2_000);
+  await fra.admin.moveKeys("sin", { prefix: "j/" });
+  // These moves can end after the recovery, and the job then starts the next.
+  const hasCommitted = () => cluster.control("iad").config().moves!.filter((one) => !one.cancellable).length === 16;
+  while (!hasCommitted()) await cluster.sleep(1);
+  {
+    using _ = missing([metaId]);
+    // These take numbers that the job would give to other keys.
+    await Promise.all(["a/", "b/", "j/"].map((prefix) => fra.place(prefix, "sin")));
+    await putAll("new");
+    await cluster.sleep(1_000);
+    cluster.kill("fra", "sin");
+    await cluster.sleep(4_000);
+  }
+  expect(await cluster.carillon("iad", ["recover", "--lose", "fra,sin"])).toMatchObject({ code: 0, stderr: expect.stringContaining("to group sin is cancelled") });
+  await until("the moves have ended", () => cluster.control("iad").config().pending.length === 0, 30_000);
+  await expectFine(cluster);
+  const values = await Promise.all(keys.map(async (key) => (await iad.kv.get(key))?.text()));
+  expect(values).toEqual(keys.map(() => "new"));
 });
