@@ -1,18 +1,20 @@
 /** Key ranges that are stored apart from the document: in the configuration group, and in each node's files. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { cpSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
 import { withoutRange, withRange } from "../../../core/key_ranges.ts";
+import { ConfigEntries } from "../../../edge/cluster/config_entries.ts";
 import { ConfigFile, readSaved } from "../../../edge/cluster/config_file.ts";
-import { type ClusterDocument, initialDocument } from "../../../edge/cluster/document.ts";
+import { type ClusterDocument, documentKey, initialDocument } from "../../../edge/cluster/document.ts";
 import { checkRoom, rangesMax } from "../../../edge/cluster/document_size.ts";
 import { assertChange } from "../../../edge/cluster/invariants.ts";
 import { startMove } from "../../../edge/cluster/keys.ts";
 import { prefixRange } from "../../../edge/cluster/prefixes.ts";
 import { jsonOf, pack, type Stored, unpack } from "../../../edge/cluster/range_layers.ts";
 import type { Disk } from "../../../edge/runtime.ts";
+import { open } from "../../../mod.ts";
 import { Partitions } from "../../../services/call/partitions.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { heldAtLevel3 } from "../../harness/held.ts";
@@ -126,6 +128,22 @@ test("saving deletes unused layers, but no other file with a similar name", asyn
   const stored = first(1, Infinity);
   await new ConfigFile(await runtime.openDisk(data.path), runtime.crc32).save({ ...stored, self: 1 });
   expect(readdirSync(data.path).sort()).toEqual(["cluster", ...foreign]);
+});
+
+test("a layer that a recovery loses before the document that names it is written again", async () => {
+  await using node = await open({ http: false });
+  const { kv } = node;
+  const entriesOf = () =>
+    new ConfigEntries({ kv, closing: new AbortController().signal, inlineBytes: () => 0, adopted: () => null });
+  const put = kv.put.bind(kv);
+  using _ = spyOn(kv, "put").mockImplementation(async (key, ...rest) => {
+    if (key === documentKey) expect((await kv.deleteRange({ prefix: "ranges/" })).deleted).toBe(1);
+    return await put(key, ...rest);
+  });
+  const document = initialDocument(withTenants(20), {});
+  await entriesOf().write({ ...document, version: 1 }, { document, version: null }, {});
+  await until("the layer is back", async () => (await kv.count({ prefix: "ranges/" })).count === 1);
+  expect((await entriesOf().load((await kv.get(documentKey))!, {}))!.document.groups).toEqual(document.groups);
 });
 
 test("format 2 opens, but not with a damaged or missing layer", async () => {
