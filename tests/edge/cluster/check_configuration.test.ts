@@ -115,7 +115,8 @@ test("a job that reuses the numbers of lost moves is cancelled, and every key ke
   await cluster.sleep(2_000);
   await fra.admin.moveKeys("sin", { prefix: "j/" });
   // These moves can end after the recovery, and the job then starts the next.
-  const hasCommitted = () => cluster.control("iad").config().moves!.filter((one) => !one.cancellable).length === 16;
+  const hasCommitted = () =>
+    cluster.control("iad").config().moves!.filter((one) => !one.cancellable).length === 16;
   while (!hasCommitted()) await cluster.sleep(1);
   {
     using _ = missing([metaId]);
@@ -126,7 +127,10 @@ test("a job that reuses the numbers of lost moves is cancelled, and every key ke
     cluster.kill("fra", "sin");
     await cluster.sleep(4_000);
   }
-  expect(await cluster.carillon("iad", ["recover", "--lose", "fra,sin"])).toMatchObject({ code: 0, stderr: expect.stringContaining("to group sin is cancelled") });
+  expect(await cluster.carillon("iad", ["recover", "--lose", "fra,sin"])).toMatchObject({
+    code: 0,
+    stderr: expect.stringContaining("to group sin is cancelled"),
+  });
   await until("the moves have ended", () => cluster.control("iad").config().pending.length === 0, 30_000);
   await expectFine(cluster);
   const values = await Promise.all(keys.map(async (key) => (await iad.kv.get(key))?.text()));

@@ -134,7 +134,12 @@ test("a layer that a recovery loses before the document that names it is written
   await using node = await open({ http: false });
   const { kv } = node;
   const entriesOf = () =>
-    new ConfigEntries({ kv, closing: new AbortController().signal, inlineBytes: () => 0, adopted: () => null });
+    new ConfigEntries({
+      kv,
+      closing: new AbortController().signal,
+      inlineBytes: () => 0,
+      adopted: () => null,
+    });
   const put = kv.put.bind(kv);
   using _ = spyOn(kv, "put").mockImplementation(async (key, ...rest) => {
     if (key === documentKey) expect((await kv.deleteRange({ prefix: "ranges/" })).deleted).toBe(1);
@@ -143,7 +148,9 @@ test("a layer that a recovery loses before the document that names it is written
   const document = initialDocument(withTenants(20), {});
   await entriesOf().write({ ...document, version: 1 }, { document, version: null }, {});
   await until("the layer is back", async () => (await kv.count({ prefix: "ranges/" })).count === 1);
-  expect((await entriesOf().load((await kv.get(documentKey))!, {}))!.document.groups).toEqual(document.groups);
+  expect((await entriesOf().load((await kv.get(documentKey))!, {}))!.document.groups).toEqual(
+    document.groups,
+  );
 });
 
 test("format 2 opens, but not with a damaged or missing layer", async () => {

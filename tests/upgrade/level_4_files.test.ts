@@ -1,0 +1,82 @@
+/** What 0.3.0 stores for jobs, issuers with claims, large records of moves and mirrors. Later releases must read it. */
+import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
+import { ownerOf } from "../../core/key_ranges.ts";
+import type { Change } from "../../edge/cluster/changes.ts";
+import { movesOf, readDocument } from "../../edge/cluster/document.ts";
+import { assertChange } from "../../edge/cluster/invariants.ts";
+import { advanceMove, endMove, switchKeys } from "../../edge/cluster/keys.ts";
+import { endBatch } from "../../edge/cluster/log_moves.ts";
+import { advanceJobs, jobsAtLogs, settleLogs } from "../../edge/cluster/move_jobs.ts";
+import { jobStatuses } from "../../edge/cluster/move_status.ts";
+import { digestOf, formatCursor, parseCursor } from "../../edge/mirror/cursor.ts";
+import { openNode } from "../../edge/node/open.ts";
+import { credentialsKey } from "../../edge/security/credentials/store.ts";
+import { kvService } from "../../services/machines/command.ts";
+import { KvMachine } from "../../services/machines/kv/machine.ts";
+import { itemBytesMax } from "../../services/machines/restore.ts";
+import { root, sender, statusOf } from "../edge/security/credentials/callers.ts";
+import { newSigner } from "../harness/provider.ts";
+import { Holder } from "../services/machines/store/kit.ts";
+
+const fixture = (name: string) => Bun.file(new URL(`../data/${name}`, import.meta.url));
+
+test("stored jobs continue: one halfway, one that waits for it, and one that empties a group", async () => {
+  let document = readDocument(await fixture("move_jobs_1.json").json())!;
+  expect(jobStatuses(document)).toMatchObject([
+    { from: "t/", target: "sin", ranges: 21, moved: 1 },
+    { from: "t/3/", target: "fra", moved: 0 },
+    { from: "u", source: "fra", target: "iad", moved: 0 },
+  ]);
+  const nextSteps = (): Change[] => {
+    const [[move], [batch], [job]] = [movesOf(document), document.logMoves!, jobsAtLogs(document)];
+    if (move !== undefined) return [advanceMove(move, "committed"), switchKeys(move), endMove(move)];
+    return batch !== undefined ? [endBatch(batch, false)] : job !== undefined ? [settleLogs(job, [])] : [];
+  };
+  for (let steps = nextSteps(); steps.length > 0; steps = nextSteps()) {
+    for (const step of steps) assertChange(document, document = advanceJobs(step(document)));
+  }
+  expect(document.moveJobs).toEqual([]);
+  const owners = ["t/", "t/3/a", "t/9/a", "t/z", "v"].map((key) => ownerOf(document.groups, key)!.name);
+  expect(owners).toEqual(["sin", "fra", "sin", "sin", "iad"]);
+});
+
+test("a stored issuer fills its grants with claims", async () => {
+  const [stored, signer] = await Promise.all([fixture("issuer_claims_1.json").json(), newSigner("one")]);
+  // The fixture has no private key.
+  stored.credentials[0].issuer.keys = [signer.jwk];
+  await using app = await openNode({ token: root }, runtime);
+  await app.components.services.cluster!.put(credentialsKey, { json: stored });
+  const send = sender(app, await signer.sign({ o: { id: "acme" } }));
+  expect((await (await send("GET /v1/whoami")).json()).grants).toEqual([
+    { kind: "keys", prefix: "t/acme/", rights: ["write", "place"] },
+    { kind: "logs", prefix: "t/acme/", rights: ["read"] },
+  ]);
+  expect(await statusOf(send("PUT /v1/kv/t/other/a", "1"))).toBe(403);
+});
+
+test("a checkpoint whose moves and arrivals are in pieces loads", async () => {
+  const bytes = Bun.gunzipSync(await fixture("checkpoint_pieces_4.bin.gz").bytes());
+  const holder = new Holder(kvService, (files) => new KvMachine(undefined, files));
+  holder.restore({ major: 3_400, group: 1, minor: 0 }, bytes, () => 100_000);
+  const { moves, history } = holder.machine;
+  expect(Math.min(moves.write().length, history.arrivals.write()!.length)).toBeGreaterThan(itemBytesMax);
+  // Odd tenants have left, and even ones have arrived.
+  const keyOf = (tenant: number): string => `${String(tenant).padEnd(2_000, "-")}/a`;
+  expect([1, 2, 2_199, 2_200].map((tenant) => moves.hasLeft(keyOf(tenant)))).toEqual([
+    true,
+    false,
+    true,
+    false,
+  ]);
+  expect(history.movedInAt(keyOf(2_200), `${keyOf(2_200)}\0`)).toEqual({ major: 3_400, group: 1, minor: 0 });
+});
+
+test("a mirror's cursors keep their form, and the digests of their ranges", async () => {
+  for (const { range, position, witness, cursor } of await fixture("mirror_cursors_1.json").json()) {
+    const keyBytes = new TextEncoder().encode(witness?.key);
+    const parsed = { position, witness: witness && { version: witness.version, keyBytes } };
+    expect(parseCursor(cursor, digestOf(range))).toEqual(parsed);
+    expect(formatCursor(parsed, digestOf(range))).toBe(cursor);
+  }
+});
