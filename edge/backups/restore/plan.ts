@@ -10,9 +10,12 @@ import type { ClusterConfig, GroupConfig, RegionConfig } from "../../cluster/con
 import { rangeText } from "../../cluster/keys.ts";
 import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
 import { allWithin } from "../../cluster/ranges.ts";
+import { policyFlags } from "../../cluster/regions/flags.ts";
+import { areSiblings, isPlaced, regionOfGroup, shardNames } from "../../cluster/regions/owner.ts";
 import { defaultPrefix, globalGroup, regionsToSurvive } from "../../cluster/regions/policy.ts";
 import type { SavedLog } from "../file/content.ts";
 import { type Layout, savedLayout } from "../file/layout.ts";
+import { shardFor, shardingUpdate, unpinned } from "./shards.ts";
 
 /** What is restored. */
 export interface Scope {
@@ -70,7 +73,7 @@ export function displacement(saved: Layout | undefined, now: Layout, group: stri
   const regionsIn = (layout: Layout | undefined): readonly string[] | undefined =>
     layout?.groups.filter(({ name }) => name === group).map((one) => placeOf(layout, one).regions)[0];
   const regions = regionsIn(now)!;
-  const { name: home, policy } = regionOf(now, group) ?? {};
+  const { name: home, policy } = regionOfGroup(now, group) ?? {};
   const isEverywhere = now.global?.group === group || policy?.replicas === "all" ||
     policy?.survive === "region";
   const allowed = policy
@@ -114,13 +117,19 @@ class Planner {
     // An operator has laid this cluster out in another way, which only the placement of data overrides.
     const names = Array.from(this.#places.values(), ({ name }) => name);
     let foreign = ordinary(this.#now).filter(({ name, keys }) =>
-      keys.length > 0 && !names.includes(name) && !this.#scope.isForced
+      keys.length > 0 && !names.some((one) => areSiblings(this.#now, name, one)) && !this.#scope.isForced
     );
     const added = this.#scope.ranges === undefined ? this.#planSpanning(foreign) : [];
     // Otherwise the only group of a new cluster would keep the keys of the spanned groups.
     const spanned = [...added, ...this.#now.groups].flatMap(({ spans }) => spans);
     if (foreign.length === 1 && groups.some(({ name }) => spanned.includes(name))) foreign = [];
-    for (const group of groups) if (!added.includes(group)) this.#planGroup(group, foreign);
+    const planned = new Set<RegionConfig>();
+    for (const group of groups.filter((one) => !added.includes(one))) {
+      const region = regionOfGroup(this.#saved, group.name);
+      if (region === undefined) this.#planGroup(group, foreign);
+      else if (!planned.has(region)) this.#planRegion(region);
+      if (region !== undefined) planned.add(region);
+    }
     const { existingLogs } = this.#scope;
     const homes = new Map<string, string>();
     for (const group of groups) {
@@ -153,22 +162,21 @@ class Planner {
   /** The existing group with the same policy, or else the same name. */
   #counterpart(group: GroupConfig): GroupConfig | undefined {
     const now = this.#now;
-    const region = regionOf(this.#saved, group.name)?.name;
+    const region = regionOfGroup(this.#saved, group.name);
+    const present = now.regions?.find(({ name }) => name === region?.name);
     const managed = this.#saved.global?.group === group.name
       ? now.global?.group
-      : now.regions?.find(({ name }) => name === region)?.policy?.group;
+      : present && shardFor(region!, group.name, present);
     const named = ordinary(now).find(({ name }) => name === (managed ?? group.name));
     if (named === undefined || managed !== undefined) return named;
     // The first region's group is usually `main`, and that may be another region's here.
-    const owner = regionOf(now, named.name)?.name;
+    const owner = regionOfGroup(now, named.name)?.name;
     const isTaken = owner !== undefined && (region !== undefined || hasPolicy(this.#saved, owner));
     return isTaken ? undefined : named;
   }
 
   #planGroup(group: GroupConfig, foreign: readonly GroupConfig[]): void {
-    const region = regionOf(this.#saved, group.name);
-    if (region !== undefined) this.#planRegion(group, region.name, region.policy!);
-    else if (this.#saved.global?.group === group.name) this.#planGlobal(group);
+    if (this.#saved.global?.group === group.name) this.#planGlobal(group);
     else this.#planHandMade(group, foreign, this.#counterpart(group));
   }
 
@@ -222,7 +230,11 @@ class Planner {
     return isTaken ? added : [];
   }
 
-  #planRegion(group: GroupConfig, name: string, policy: Policy): void {
+  #planRegion(saved: RegionConfig): void {
+    const { name } = saved;
+    const policy = saved.policy!;
+    const shards = shardNames(saved).map((shard) => this.#saved.groups.find((one) => one.name === shard)!);
+    const group = { ...shards[0]!, keys: shards.flatMap(({ keys }) => keys) };
     const regions = regionsOf(this.#members);
     const had = policyText(policy);
     let has = this.#now.regions?.find((region) => region.name === name)?.policy ?? undefined;
@@ -239,6 +251,7 @@ class Planner {
       replicas,
       ...(localReads ?? has?.localReads) && { localReads: localReads ?? "none" as const },
     };
+    const sharding = has ?? {};
     let step: Step | undefined;
     let target = has?.group;
     if (has === undefined && regions.includes(name)) {
@@ -265,11 +278,15 @@ class Planner {
       };
     }
     if (step !== undefined && this.#take(step)) {
+      const isNew = has === undefined;
       has = possible;
       const kept = placeOf(this.#saved, group).regions.filter((one) => regions.includes(one));
       const stored = replicas === "all" ? regions : survive === "node" ? [name, ...listed] : kept;
-      this.#places.set(group.name, { name: target!, regions: stored });
+      for (const shard of shardNames(saved)) {
+        this.#places.set(shard, { name: isNew ? target! : this.#places.get(shard)!.name, regions: stored });
+      }
     }
+    if (has !== undefined) this.#planSharding(name, policy, sharding);
     if (has !== undefined && policyText(has) === had) return;
     const is = has !== undefined
       ? `has ${policyText(has)}`
@@ -277,6 +294,20 @@ class Planner {
       ? "has no policy"
       : "has no nodes";
     this.#differences.push(`region ${name} ${is}; it had ${had}`);
+  }
+
+  /** A step of its own, because a cluster that refuses it still needs the region. */
+  #planSharding(name: string, saved: Policy, has: Partial<Policy>): void {
+    const update = shardingUpdate(saved, has, this.#members.filter(({ region }) => region === name).length);
+    const flags = policyFlags(update).join(" ");
+    const isTaken = flags !== "" && this.#scope.ranges === undefined && this.#take({
+      text: `set region ${name} to ${flags}`,
+      run: (admin, options) => admin.setRegion(name, update, options),
+    });
+    const wanted = shardingUpdate(saved, has);
+    const isCapped = wanted.shards !== update.shards;
+    const lacking = policyFlags(!isTaken ? wanted : isCapped ? { shards: saved.shards } : {}).join(" ");
+    if (lacking !== "") this.#differences.push(`region ${name} no longer has ${lacking}`);
   }
 
   /** A new policy takes over an existing group of that name, and so places the data of others too. */
@@ -287,7 +318,7 @@ class Planner {
   /** The group that a new region takes over: the one with the saved name, or the only one if it votes there. */
   #adoptable(group: GroupConfig, region: string): string | undefined {
     const [only, ...others] = this.#now.groups;
-    const isAtHome = others.length === 0 && !this.#isManaged(only!.name) &&
+    const isAtHome = others.length === 0 && !isPlaced(this.#now, only!.name) &&
       regionsOf(nodesNamed(this.#now, only!.acceptors)).join() === region;
     return this.#places.get(group.name)?.name ?? (isAtHome ? only!.name : undefined);
   }
@@ -326,7 +357,8 @@ class Planner {
           this.#overrides(group, was, placeOf(this.#now, owner), foreign)
         );
       // A backup of a laptop must not cost a cluster its fault tolerance.
-      const mayChange = known !== undefined && this.#scope.ranges === undefined && !this.#isManaged(name) &&
+      const mayChange = known !== undefined && this.#scope.ranges === undefined &&
+        !isPlaced(this.#now, name) &&
         roles.acceptors.length >= known.acceptors.length;
       const step: Step | null = known === undefined && isNeeded()
         ? {
@@ -388,12 +420,15 @@ class Planner {
     const owners = new Map<string, KeyRange[]>();
     for (const { range, owner } of this.#pieces(group)) {
       const target = this.#places.get(group.name) ?? this.#substitute(group, [this.#placeNamed(owner.name)]);
-      const moves = target.name !== owner.name &&
-        (foreign.length === 0 || this.#overrides(group, target, this.#placeNamed(owner.name), foreign)) &&
+      const isWanted = areSiblings(this.#now, target.name, owner.name)
+        ? this.#scope.ranges === undefined
+        : foreign.length === 0 || this.#overrides(group, target, this.#placeNamed(owner.name), foreign);
+      const moves = target.name !== owner.name && isWanted &&
         this.#take({
           text: `move ${rangesText([range])} to group ${target.name}`,
           isMove: true,
-          run: (admin, options) => admin.moveKeys(target.name, range, options),
+          run: (admin, options) =>
+            admin.moveKeys(target.name, range, { ...options, ...unpinned(this.#now, target.name) }),
         });
       const name = moves ? target.name : owner.name;
       if (!owners.has(name)) owners.set(name, []);
@@ -432,10 +467,11 @@ class Planner {
     const homes = new Map<string, string[]>();
     for (const { name } of logs.filter((log) => log.group === group.name)) {
       const existing = existingLogs?.get(name) ?? home.name;
-      const moves = existing !== home.name && hasPlace && this.#take({
+      const moves = !areSiblings(this.#now, existing, home.name) && hasPlace && this.#take({
         text: `move log ${name} to group ${home.name}`,
         isMove: true,
-        run: (admin, options) => admin.moveLogs(home.name, { name }, options),
+        run: (admin, options) =>
+          admin.moveLogs(home.name, { name }, { ...options, ...unpinned(this.#now, home.name) }),
       });
       const where = moves ? home.name : existing;
       if (!homes.has(where)) homes.set(where, []);
@@ -455,7 +491,7 @@ class Planner {
           was.regions.join(", ")
         }`,
       );
-    } else if (place.name !== this.#places.get(group.name)?.name) {
+    } else if (!areSiblings(this.#now, place.name, this.#places.get(group.name)?.name ?? "")) {
       this.#differences.push(`${data}: in group ${place.name}, formerly in group ${group.name}`);
     }
   }
@@ -478,10 +514,6 @@ class Planner {
       placeOf(this.#now, this.#now.groups.find((group) => group.name === name)!);
   }
 
-  #isManaged(group: string): boolean {
-    return regionOf(this.#now, group) !== undefined || this.#now.global?.group === group;
-  }
-
   #take(step: Step): boolean {
     // With the merge `rr`, keys cannot move.
     if (this.#now.merge !== "ts" || !this.#isAllowed(step)) return false;
@@ -497,10 +529,6 @@ function ordinary({ groups }: Layout): readonly GroupConfig[] {
 /** Whether it has the keys that no range was made for. */
 function hasRest({ keys }: GroupConfig): boolean {
   return keys.some(({ from }) => from === "");
-}
-
-function regionOf({ regions }: Layout, group: string): RegionConfig | undefined {
-  return regions?.find(({ policy }) => policy?.group === group);
 }
 
 function hasPolicy({ regions = [] }: Layout, region: string): boolean {

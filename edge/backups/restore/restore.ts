@@ -27,6 +27,8 @@ export interface RestoreOptions {
   readonly writeEntries: (entries: readonly SavedEntry[]) => Promise<Written>;
   /** The group for the logs of each saved group. Default: the one of the same name, or else any. */
   readonly homes?: ReadonlyMap<string, string> | undefined;
+  /** Another group than `home` for a log that must stay with its keys. */
+  readonly shardOf?: ((name: string, home: string) => string | undefined) | undefined;
   readonly only?: Selection | undefined;
   /** Accept a backup that is partial. */
   readonly partial?: boolean;
@@ -135,7 +137,7 @@ export class Restore {
   }
 
   async #openLog(saved: SavedLog): Promise<void> {
-    const { keep, timeoutMs, only } = this.#options;
+    const { keep, timeoutMs, only, shardOf } = this.#options;
     if (only?.hasLog(saved) === false) return;
     this.#log = new LogRestore(this.#target.log(saved.name), saved, {
       keep,
@@ -144,7 +146,8 @@ export class Restore {
       withRetries: this.#options.withRetries ?? withRetries,
     });
     await this.#withLog(async (log) => {
-      const { group } = await log.open(this.#groups.get(saved.group));
+      const home = this.#groups.get(saved.group);
+      const { group } = await log.open(home && (shardOf?.(saved.name, home) ?? home));
       if (!this.#groups.has(saved.group)) this.#groups.set(saved.group, group);
       this.counts.logs++;
     });

@@ -206,8 +206,12 @@ function beforeGiveUp(
   losses: readonly DataLoss[],
 ): StoredBackup | undefined {
   const isRestored = (id: number): boolean => losses.some((loss) => loss.id === id && loss.isRestored);
+  // A region that shrinks and grows again uses the name of a shard twice. Its give-ups are always recorded.
+  const wasLost = (name: string, id: number): boolean =>
+    id < idOf(later, name) &&
+    (!/\.\d+$/.test(name) || losses.some((loss) => loss.cause === "give-up" && loss.id === id));
   return history.findLast((backup) =>
-    groups.some((name) => idOf(backup, name) < idOf(later, name) && !isRestored(idOf(backup, name)))
+    groups.some((name) => wasLost(name, idOf(backup, name)) && !isRestored(idOf(backup, name)))
   );
 }
 

@@ -12,6 +12,7 @@ import type { Joined } from "../../backups/restore/parts.ts";
 import { some } from "../../backups/restore/plan.ts";
 import { Restore, type RestoreOptions } from "../../backups/restore/restore.ts";
 import { retriesOn } from "../../backups/restore/retry.ts";
+import { shardsOfLogs } from "../../backups/restore/shards.ts";
 import { writeEntries, type Written } from "../../backups/restore/write_entries.ts";
 import { otherCluster } from "../../backups/stored/choice.ts";
 import { parseName } from "../../backups/stored/layout.ts";
@@ -184,6 +185,10 @@ async function restoreInto(
     isEmpty,
     only,
     homes: layout.homes,
+    shardOf:
+      group === undefined && [head.layout, target.config].some(keepsTogether) && target.config !== undefined
+        ? shardsOfLogs(await carillon.admin.config(timeoutOf(call)))
+        : undefined,
   });
   for (const [name, problem] of only?.problems ?? []) restoring?.problems.set(name, problem);
   if (isSomething === undefined && restoring?.problems.size === 0) {
@@ -209,6 +214,10 @@ async function restoreInto(
   if (call.output.format !== "text") await call.output.json({ dryRun: true, ...settings, needed });
   else await call.output.note("Nothing was changed (dry run)");
   return exits.fine;
+}
+
+function keepsTogether(layout: Head["layout"]): boolean {
+  return layout?.regions?.some(({ policy }) => policy?.together !== undefined) ?? false;
 }
 
 /** Then a backup without data is of use too. */
@@ -253,7 +262,7 @@ async function restoreData(
   call: Call,
   carillon: Carillon,
   backup: Joined,
-  { keep, isEmpty, only, homes }: Pick<RestoreOptions, "keep" | "only" | "homes"> & {
+  { keep, isEmpty, only, homes, shardOf }: Pick<RestoreOptions, "keep" | "only" | "homes" | "shardOf"> & {
     readonly isEmpty: boolean;
   },
 ): Promise<Restore> {
@@ -267,6 +276,7 @@ async function restoreData(
     partial: true,
     only,
     homes,
+    shardOf,
     groups: groups.filter(({ spans }) => spans.length === 0).map(({ name }) => name),
     // Without the counter in the selection, other etcd keys may be in use.
     writeEntries: isEmpty && (only?.hasKey(binaryBytes(counterKey)) ?? true)

@@ -7,6 +7,7 @@ import type { Layout } from "../../backups/file/layout.ts";
 import { displacement, type Plan, planLayout, type Scope, type Step } from "../../backups/restore/plan.ts";
 import { retriesOn } from "../../backups/restore/retry.ts";
 import { rangesMaxHeader } from "../../cluster/range_lists.ts";
+import { shardNames } from "../../cluster/regions/owner.ts";
 import { sleep } from "../../util/timer.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf, urlsOf, wholeConfig, withFewRanges, withNode } from "../connect.ts";
@@ -238,7 +239,8 @@ async function settled(
     .filter(({ source, target, blockedBy }) =>
       blockedBy.length === 0 && [source, target].some((name) => groups.includes(name))
     );
-  const regions = before.regions?.filter(({ policy }) => policy && groups.includes(policy.group)) ?? [];
+  const regions =
+    before.regions?.filter((region) => shardNames(region).some((name) => groups.includes(name))) ?? [];
   const subjects = [
     ...groups.map((name) => `group ${name} waits `),
     ...regions.map(({ name }) => `region ${name} is adapting `),

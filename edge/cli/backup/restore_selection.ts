@@ -5,13 +5,16 @@ import type { KeyRange } from "../../../core/topology.ts";
 import type { Missing, MissingKeys } from "../../../services/backup/missing.ts";
 import { RangeSet } from "../../../services/machines/sorted_ranges.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
-import type { CarillonWithAdmin } from "../../admin/api.ts";
+import type { CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
+import type { SavedLog } from "../../backups/file/content.ts";
 import type { Joined } from "../../backups/restore/parts.ts";
 import { some } from "../../backups/restore/plan.ts";
 import type { Selection } from "../../backups/restore/restore.ts";
+import { shardsOfLogs } from "../../backups/restore/shards.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { binaryRange } from "../../cluster/ranges.ts";
 import { quoted } from "../../cluster/refusals.ts";
+import { areSiblings, regionOfGroup } from "../../cluster/regions/owner.ts";
 import { count } from "../../util/units.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
@@ -95,7 +98,8 @@ async function ofGroup(
   backup: Joined,
   group: string,
 ): Promise<Selected> {
-  const { groups } = await carillon.admin.config(timeoutOf(call));
+  const config = await carillon.admin.config(timeoutOf(call));
+  const { groups } = config;
   const owner = groups.find(({ name }) => name === group);
   if (owner === undefined) {
     const names = groups.map(({ name }) => name).join(", ");
@@ -110,12 +114,25 @@ async function ofGroup(
   const present = new Map(listed.map((log) => [log.name, log]));
   const savedKeys = new Map(backup.head.layout?.groups.map(({ name, keys }) => [name, normalized(keys)]));
   const covers = (ranges: readonly KeyRange[], name: string): boolean => rangeAt(ranges, name) !== undefined;
+  const shardOf = shardsOfLogs(config);
+  const region = regionOfGroup(config, group);
+  /** For a log that the cluster lacks: whether the balancer has decided that it is this shard's. Undefined if it has not. */
+  const isOfShard = (name: string, was: string): boolean | undefined => {
+    if (
+      region?.policy!.shards === undefined || regionOfGroup(backup.head.layout, was)?.name !== region.name
+    ) return;
+    const shard = shardOf(name, group) ?? "";
+    if (shard !== group && awaitsRestore(config, shard)) return false;
+    // Any shard may have received the logs of one that was removed.
+    return shard === group || !areSiblings(config, group, was) || undefined;
+  };
   const problems = new Map<string, string>();
   const hasLog: Selection["hasLog"] = ({ name, group: was, next = 0 }) => {
     const now = present.get(name);
     // The move of a prefix takes its logs along.
     if (now === undefined) {
-      return was === group || covers(keys, name) && covers(savedKeys.get(was) ?? [], name);
+      return isOfShard(name, was) ??
+        (was === group || covers(keys, name) && covers(savedKeys.get(was) ?? [], name));
     }
     if (now.group === group) return true;
     // A log that has moved away has all its records. A shorter one was created after the loss.
@@ -128,7 +145,13 @@ async function ofGroup(
     );
     return false;
   };
-  const others = backup.logs?.filter((log) => !hasLog(log) && !problems.has(log.name)) ?? [];
+  // The restore of another shard of the region brings these back.
+  const isLeftFor = ({ name, group: was }: Pick<SavedLog, "name" | "group">): boolean => {
+    const shard = shardOf(name, group) ?? was;
+    return shard !== group && areSiblings(config, group, shard) && awaitsRestore(config, shard);
+  };
+  const others = backup.logs?.filter((log) => !hasLog(log) && !problems.has(log.name) && !isLeftFor(log)) ??
+    [];
   const moved = others.filter((log) => log.group === group).map(({ name }) => name);
   if (moved.length > 0) {
     await call.output.note(
@@ -149,6 +172,15 @@ async function ofGroup(
   const isAffected = missing !== undefined &&
     (missing.groups.includes(group) || lacksSome(missing, keys, hasLog));
   return { ...within(keys), hasLog, missing: isAffected ? missing : undefined, problems };
+}
+
+export function isUnrestored({ lostGroups = [] }: ClusterConfig, group: string): boolean {
+  const last = lostGroups.findLast(({ name }) => name === group);
+  return last !== undefined && last.isRestored !== true;
+}
+
+export function awaitsRestore(config: ClusterConfig, group: string): boolean {
+  return isUnrestored(config, group) || config.restoring?.groups?.includes(group) === true;
 }
 
 export function lacksSome(

@@ -9,6 +9,7 @@ import { retriesOn } from "../../backups/restore/retry.ts";
 import type { Wanted } from "../../backups/stored/choice.ts";
 import { parseName } from "../../backups/stored/layout.ts";
 import { quoted } from "../../cluster/refusals.ts";
+import { areSiblings, regionOfGroup } from "../../cluster/regions/owner.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 
@@ -57,7 +58,7 @@ export function wantedBy(call: Call, { status, config, awaited }: Target): Wante
     series,
     restoredFrom: config?.restoredFrom,
     groups: [group],
-    region: config?.regions?.find(({ policy }) => policy?.group === group)?.name,
+    region: regionOfGroup(config, group)?.name,
     losses,
   };
 }
@@ -123,6 +124,14 @@ export async function finishRestore(
       `! Group ${name} stays closed, because this backup lacks its data. Restore it with --group ${
         quoted(name)
       }`,
+    );
+  }
+  const named = call.text("group");
+  const waiting = [...new Set([...restoring?.groups ?? [], ...givenUp])]
+    .filter((name) => named !== undefined && name !== named && areSiblings(config ?? {}, named, name));
+  for (const name of waiting) {
+    await call.output.note(
+      `! Shard ${name} of this region was lost too. Restore it with --group ${quoted(name)}`,
     );
   }
   if (!isWhole && groups.length === 0) return;

@@ -16,6 +16,7 @@ import {
   uncopiedGroups,
 } from "../../cluster/recovery.ts";
 import { quote, quoted } from "../../cluster/refusals.ts";
+import { regionOfGroup } from "../../cluster/regions/owner.ts";
 import { checkCanClose } from "../../cluster/restoring.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits, UsageError } from "../command.ts";
@@ -101,7 +102,9 @@ function recoverLost(call: Call): Promise<number> {
         ...uncopied.flatMap(({ holders }) => holders),
       ];
       for (const group of uncopied) await output.note(lossText(group, emptied));
-      for (const { label } of uncopied) await output.note(restoreAdvice(config, label));
+      for (const advice of new Set(uncopied.map((group) => restoreAdvice(config, group)))) {
+        await output.note(advice);
+      }
       const others = silent.filter((name) => !missing.includes(name));
       if (others.length > 0) {
         await output.note(
@@ -117,7 +120,7 @@ function recoverLost(call: Call): Promise<number> {
       const saved = forced.length > 0 ? "nothing more" : "nothing";
       const command = recoverCommand(
         [...new Set([...missing, ...others])],
-        uncopied.map(({ label }) => label),
+        [...new Set(uncopied.map(({ label }) => label))],
       );
       await output.note(
         `Nothing was changed. ${
@@ -199,7 +202,7 @@ function recoverLost(call: Call): Promise<number> {
             quoted(urlsOf(call)[0])
           }`,
       );
-      const region = config.regions?.find(({ policy }) => policy?.group === name);
+      const region = regionOfGroup(config, name);
       if (region === undefined || region.nodes.some((node) => acceptors.includes(node))) continue;
       await output.note(
         `Add nodes to region ${region.name} first, or add --layout keep to store its data elsewhere until then. ` +
@@ -342,12 +345,13 @@ async function checkCoordinators(call: Call, node: Pick<Carillon, "status">): Pr
   );
 }
 
-function restoreAdvice({ regions = [] }: ClusterConfig, label: string): string {
+function restoreAdvice(config: ClusterConfig, { name, label }: Uncopied): string {
   const byHand =
     `If you have a backup of ${label}, add --restoring BACKUP to the command below, so that applications wait for its data.`;
-  if (!regions.some(({ name }) => name === label)) return byHand;
+  const region = regionOfGroup(config, name) ?? config.regions?.find((one) => one.name === label);
+  if (region === undefined) return byHand;
   return `${byHand} In a deployment directory, one command does all steps: carillon rollout restore --region ${
-    quoted(label)
+    quoted(region.name)
   }`;
 }
 

@@ -2,6 +2,8 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { ClusterConfig, Emptied, QuorumLoss } from "../../cluster/config_view.ts";
 import type { Uncopied } from "../../cluster/recovery.ts";
+import { shardNames } from "../../cluster/regions/owner.ts";
+import { isUnrestored } from "../backup/restore_selection.ts";
 import { exits } from "../command.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import type { Driver } from "./driver.ts";
@@ -132,14 +134,9 @@ export function unrestored(records: Records, config: ClusterConfig | null): stri
 }
 
 export function unrestoredRegions(config: ClusterConfig | null): string[] {
-  return (config?.regions ?? []).filter(({ policy }) =>
-    policy !== null && isUnrestored(config!, policy.group)
+  return (config?.regions ?? []).filter((region) =>
+    shardNames(region).some((group) => isUnrestored(config!, group))
   ).map(({ name }) => name);
-}
-
-export function isUnrestored({ lostGroups = [] }: ClusterConfig, group: string): boolean {
-  const last = lostGroups.findLast(({ name }) => name === group);
-  return last !== undefined && last.isRestored !== true;
 }
 
 export function regionOf({ region = "local" }: Pick<DeployNode, "region">): string {

@@ -4,6 +4,7 @@
  */
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
+import { isPlaced } from "../../cluster/regions/owner.ts";
 import type { Records, Rollout } from "./rollout.ts";
 
 export const rolesFile = "restore-roles.txt";
@@ -67,10 +68,6 @@ export async function setSavedRoles(rollout: Rollout): Promise<void> {
       await records.saveRoles?.(left = left.filter((other) => other !== words));
     }
   }
-}
-
-export function isPlaced({ global, regions = [] }: ClusterConfig, group: string): boolean {
-  return global?.group === group || regions.some(({ policy }) => policy?.group === group);
 }
 
 /** The learners of a group that spans or is spanned cannot be set. */

@@ -3,16 +3,18 @@
  * New nodes join under the old names. The data follows only when its group is back on them.
  */
 import { CarillonError } from "../../../../core/errors.ts";
+import { groupedBy } from "../../../../services/memory/grouped.ts";
 import type { Selection } from "../../../backups/restore/restore.ts";
 import { parseName } from "../../../backups/stored/layout.ts";
 import type { ClusterConfig, GroupConfig } from "../../../cluster/config_view.ts";
 import { recoverCommand } from "../../../cluster/recovery.ts";
+import { isPlaced, regionOfGroup } from "../../../cluster/regions/owner.ts";
 import { joinPath, readTextIfThere } from "../../../runtime/system.ts";
 import { lacksSome, selectionOf, selectsData } from "../../backup/restore_selection.ts";
 import { pendingButMoves } from "../../cluster/cluster.ts";
 import { refuseLastCopies, regionOf, restoreLine } from "../loss.ts";
 import { announceMove, currentBeside } from "../replace.ts";
-import { isMerged, isPlaced, type Roles, rolesToKeep, setSavedRoles } from "../roles.ts";
+import { isMerged, type Roles, rolesToKeep, setSavedRoles } from "../roles.ts";
 import { type Rollout, rolloutLine } from "../rollout.ts";
 import { isUnreachable, reaches } from "../survey.ts";
 import { namesOf, up } from "../up.ts";
@@ -195,11 +197,18 @@ async function sourcesOf(
   const { config, status, uncopied, givenUp } = loss;
   const sources = new Map<string, Verified>();
   // Groups that were lost together get one snapshot, which keeps their transactions whole.
-  for (const groups of [uncopied, ...givenUp.map((group) => [group])].filter(({ length }) => length > 0)) {
-    const awaited = config.groups.find(({ name }) => name === groups[0])!.restoring;
+  const awaitedBy = (group: string): string | undefined =>
+    config.groups.find(({ name }) => name === group)!.restoring;
+  // So do shards that wait for the same backup, of which one may well be empty.
+  const earlier = groupedBy(
+    givenUp,
+    (group) => `${regionOfGroup(config, group)?.name ?? group} ${awaitedBy(group) ?? group}`,
+  );
+  for (const groups of [uncopied, ...earlier.values()].filter(({ length }) => length > 0)) {
+    const awaited = awaitedBy(groups[0]!);
     const backup = await request.backups.find(rollout, {
       groups,
-      region: config.regions?.find(({ policy }) => policy?.group === groups[0])?.name ?? regions[0],
+      region: regionOfGroup(config, groups[0]!)?.name ?? regions[0],
       series: status.backup?.series,
       restoredFrom: config.restoredFrom,
       loss: groups === uncopied ? "now" : "given-up",

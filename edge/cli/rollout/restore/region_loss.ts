@@ -2,8 +2,10 @@
 import type { ClusterStatus } from "../../../../services/api.ts";
 import type { ClusterConfig } from "../../../cluster/config_view.ts";
 import { uncopiedGroups } from "../../../cluster/recovery.ts";
+import { regionOfGroup } from "../../../cluster/regions/owner.ts";
+import { isUnrestored } from "../../backup/restore_selection.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
-import { isUnrestored, type Losses, lossesAt, regionOf, restoreLine } from "../loss.ts";
+import { type Losses, lossesAt, regionOf, restoreLine } from "../loss.ts";
 import type { Rollout } from "../rollout.ts";
 import { reaches, type Survey, troubleOf } from "../survey.ts";
 import { quote } from "../workspace.ts";
@@ -89,7 +91,7 @@ export async function lossOf(
   for (const region of regions) joining.push(...await joiningIn(request, region, config, lost));
   const uncopied = uncopiedGroups(config, lost, emptied).map(({ name }) => name);
   const isForeign = (group: string): boolean =>
-    config.regions?.some(({ name, policy }) => policy?.group === group && !regions.includes(name)) ?? false;
+    !regions.includes(regionOfGroup(config, group)?.name ?? regions[0]!);
   const givenUp = config.groups.map(({ name }) => name)
     .filter((name) => isUnrestored(config, name) && !isForeign(name) && !uncopied.includes(name));
   return { found, via, status, config, losses, lost, joining, uncopied, givenUp };

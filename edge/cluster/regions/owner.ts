@@ -1,0 +1,49 @@
+/** Which region a group belongs to, in the configuration as clients and backups have it. */
+import type { ClusterConfig, RegionConfig } from "../config_view.ts";
+import { groupCalled } from "./view.ts";
+
+/** The groups of the region's policy, the first shard first. None without a policy. */
+export function shardNames({ policy, groups }: Pick<RegionConfig, "policy" | "groups">): readonly string[] {
+  return policy === null ? [] : policy.shards === undefined ? [policy.group] : groups;
+}
+
+/** The region whose policy places this group. */
+export function regionOfGroup(
+  config: Pick<ClusterConfig, "regions"> | undefined,
+  group: string,
+): RegionConfig | undefined {
+  return config?.regions?.find((region) => shardNames(region).includes(group));
+}
+
+/** Whether a policy chooses the group's roles: that of a region, or that of global data. */
+export function isPlaced(config: Pick<ClusterConfig, "regions" | "global">, group: string): boolean {
+  return config.global?.group === group || regionOfGroup(config, group) !== undefined;
+}
+
+/** Whether they are one group, or shards of one region. */
+export function areSiblings(config: Pick<ClusterConfig, "regions">, one: string, other: string): boolean {
+  const region = regionOfGroup(config, one);
+  return one === other || region !== undefined && shardNames(region).includes(other);
+}
+
+/** The region's nodes that replicate this shard. */
+export function homeReplicas(
+  { groups }: Pick<ClusterConfig, "groups">,
+  { nodes }: Pick<RegionConfig, "nodes">,
+  shard: string,
+): readonly string[] {
+  return groups.find(({ name }) => name === shard)?.learners.filter((node) => nodes.includes(node)) ?? [];
+}
+
+/** The groups to which a move to `name` may go: any shard for a region that has shards, and its first for `REGION.1`. */
+export function targetsCalled(
+  config: Pick<ClusterConfig, "groups" | "regions">,
+  name: string,
+): readonly string[] {
+  const sharded = config.regions?.filter(({ policy }) => policy?.shards !== undefined) ?? [];
+  const group = groupCalled(config, name);
+  const region = sharded.find((one) => one.name === name && one.policy!.group === group);
+  if (region !== undefined) return shardNames(region);
+  const isGroup = config.groups.some((one) => one.name === group);
+  return [isGroup ? group : sharded.find((one) => `${one.name}.1` === name)?.policy!.group ?? group];
+}
