@@ -3,6 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig, WriteReport } from "../admin/api.ts";
 import { quoted } from "../cluster/refusals.ts";
 import { sleep } from "../util/timer.ts";
+import { balanceOf } from "./cluster/shards.ts";
 import { type Call, exits } from "./command.ts";
 import { peerUrl, timeoutOf, urlsOf, withFewRanges, withNode } from "./connect.ts";
 import { backupFindings, backupsIn, storageFindings } from "./doctor/backups.ts";
@@ -26,6 +27,7 @@ import {
 import { regionFindings } from "./doctor/regions.ts";
 import { restoringFindings } from "./doctor/restoring.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
+import { shardFindings } from "./doctor/shards.ts";
 import { statesIn } from "./doctor/states.ts";
 import { timeFindings } from "./doctor/time.ts";
 import { writerFindings } from "./doctor/writers.ts";
@@ -55,10 +57,11 @@ export async function doctor(call: Call): Promise<number> {
     }),
   );
   const urlFlag = ` --url ${quoted(urlsOf(call)[0])}`;
-  const [reports, checked, storage] = await Promise.all([
+  const [reports, checked, storage, balance] = await Promise.all([
     examined,
     cluster === null ? [] : withNode(call, ({ admin }) => checkFindings(admin, urlFlag)),
     storageFindings(call, status, urlFlag),
+    cluster === null ? [] : withNode(call, ({ admin }) => balanceOf(call, admin, cluster)),
   ]);
   const findings = causesFirst([
     ...cluster === null ? [] : await outagesOf(call, cluster, reports, urlFlag),
@@ -78,6 +81,7 @@ export async function doctor(call: Call): Promise<number> {
       ...membershipFindings(cluster),
       ...configurationFindings(cluster, status, reports),
       ...regionFindings(cluster, status),
+      ...shardFindings(cluster, status, balance),
       ...writerFindings(cluster, reports.flatMap(({ writes }) => writes ?? [])),
     ]),
   ]);

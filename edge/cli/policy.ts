@@ -1,4 +1,4 @@
-/** Reads `--survive`, `--replicas`, `--local-reads` and global prefixes, which `deploy` shares with other commands. */
+/** Reads the flags of a policy, and global prefixes, which `deploy` shares with other commands. */
 import type { RegionUpdate } from "../admin/api.ts";
 import type { Call } from "./command.ts";
 
@@ -11,6 +11,26 @@ export function policyIn(call: Call): RegionUpdate {
       : replicas?.split(",").map((name) => name.trim()),
     localReads: call.choice("local-reads", ["none", "home", "all"]),
   };
+}
+
+/** The fields that earlier releases do not have. */
+export function shardingIn(call: Call): RegionUpdate {
+  const [together, balance] = [call.all("together"), call.choice("balance", ["on", "off"])];
+  return {
+    shards: shardsIn(call),
+    spares: call.number("spares", { min: 0 }),
+    together: together.length === 0 ? undefined : together.filter((pattern) => pattern !== "none"),
+    replaceAfter: call.text("replace-after"),
+    balance: balance === undefined ? undefined : balance === "on",
+  };
+}
+
+export function shardsIn(call: Call): RegionUpdate["shards"] {
+  const text = call.text("shards");
+  if (text === undefined || text === "auto" || text === "off") return text;
+  return /^[1-9]\d*$/.test(text)
+    ? Number(text)
+    : call.fail(`--shards must be auto, off or a number, not "${text}"`);
 }
 
 /** Listings show a prefix with a star, so people type one. It would be taken literally, and match none of their keys. */

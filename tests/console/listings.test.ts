@@ -1,8 +1,9 @@
 /** The tables of the cluster view. */
 import { expect, test } from "bun:test";
 import { ClusterControl, type ControlOptions } from "../../edge/cluster/control.ts";
-import { listingsOf } from "../../edge/console/cluster/listings.tsx";
+import { type Listing, listingsOf } from "../../edge/console/cluster/listings.tsx";
 import type { ClusterStatus } from "../../services/api.ts";
+import { sharded } from "../edge/cli/sharded.ts";
 import { founded } from "../edge/cluster/regional.ts";
 import { abridged } from "../../edge/protocols/http/abridged.ts";
 import { tenant, withTenants } from "../edge/cluster/tenants.ts";
@@ -19,6 +20,20 @@ test("global data has a row, but does not count as a region; times are marked as
   })[0]!;
   expect([rows.map(({ id }) => id), count]).toEqual([["fra", "iad", "sin", "+global"], 3]);
   expect(note).toContain("estimates");
+});
+
+test("a region with shards has a table of them and its spares", () => {
+  const status = { groups: [], nodes: [] } as unknown as ClusterStatus;
+  const shards = [{ group: "fra.2", pressure: 0.5, cpu: 0.5, index: 0.1, disk: 0.02 }];
+  const [, { rows, count }] = listingsOf(sharded({ fra: 7 }), status, { owners: [], filter: "" }, [
+    { region: "fra", state: "balanced", description: "", shards },
+  ]) as [Listing, Listing];
+  expect([count, rows.map(({ words }) => words.join(" "))]).toEqual([2, [
+    "fra fra fra-1 fra-2 fra-3",
+    "fra.2 fra fra-4 fra-5 fra-6",
+    "spares fra fra-7",
+  ]]);
+  expect(rows[1]!.cells.slice(3)).toEqual(["50 %", "10 %", "2 %"]);
 });
 
 test("of many key ranges, the table has the first that match its filter", () => {

@@ -18,6 +18,7 @@ import {
   nodeUndrained,
   type Outcome,
 } from "./cluster_outcomes.ts";
+import { placementColumns } from "./shards.ts";
 
 /** The poll interval and the timeout while waiting for a change to complete. */
 export const askMs = 300;
@@ -28,11 +29,14 @@ export function nodes(call: Call): Promise<number> {
     const config = await carillon.admin.config(timeoutOf(call));
     if (call.output.format !== "text") await call.output.json(config);
     else {
+      // Scripts count columns, so only a terminal gets those that a cluster may not have.
+      const more = call.output.human ? placementColumns(config) : [];
       await call.output.table(
-        ["NODE", "REGION", "STATE", "LINK", "HTTP"],
-        config.nodes.map((
-          { name, region, state, link, http },
-        ) => [name, region, state, link || null, http || null]),
+        ["NODE", "REGION", "STATE", ...more.map(([heading]) => heading), "LINK", "HTTP"],
+        config.nodes.map((node) => {
+          const { name, region, state, link, http } = node;
+          return [name, region, state, ...more.map(([, cellOf]) => cellOf(node)), link || null, http || null];
+        }),
       );
       for (const sentence of config.pending) await call.output.note(`… ${sentence}`);
     }
@@ -246,18 +250,21 @@ export function warnOfHistory({ output }: Call): Promise<void> {
   return output.note(`${output.paint("yellow", "!", "stderr")} ${text}`);
 }
 
+/** Begins the sentence of `pending` for a shard whose emptying waits for an operator. */
+export const stuckEmptying = /^shard (\S+) is not being emptied/;
+
 /** A move may be stuck for as long as a region is down. */
 export function pendingButMoves(
   { pending, moves = [], logMoves = [], moveJobs = [] }: ClusterConfig,
 ): readonly string[] {
   const moving = new Set([...moves, ...logMoves, ...moveJobs].map(({ description }) => description));
-  return pending.filter((sentence) => !moving.has(sentence));
+  return pending.filter((sentence) => !moving.has(sentence) && !stuckEmptying.test(sentence));
 }
 
-/** What is pending, but of the moves only those from and to this group. */
-export function pendingWithMoves(config: ClusterConfig, group: string | undefined): readonly string[] {
+/** What is pending, but of the moves only those from and to these groups. */
+export function pendingWithMoves(config: ClusterConfig, groups: readonly string[]): readonly string[] {
   const isOwn = (move: { readonly source?: string; readonly target: string }): boolean =>
-    group !== undefined && (move.source === group || move.target === group);
+    groups.some((group) => move.source === group || move.target === group);
   const own = pendingMoves({
     moves: config.moves?.filter(isOwn) ?? [],
     logMoves: config.logMoves?.filter(isOwn) ?? [],

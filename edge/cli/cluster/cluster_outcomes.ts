@@ -2,6 +2,7 @@
  * Whether a completed change of the cluster is still what the command asked for. Another command may have changed the
  * same node, group or keys while this one waited.
  */
+import { covers, normalized } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
 import { rangeText } from "../../cluster/keys.ts";
@@ -9,6 +10,7 @@ import { contains, overlap } from "../../cluster/ranges.ts";
 import type { MoveJobStatus, MoveStatus } from "../../cluster/config_view.ts";
 import { isPending } from "../../cluster/move_status.ts";
 import { quote } from "../../cluster/refusals.ts";
+import { targetsCalled } from "../../cluster/regions/owner.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
 
 /** `failed`: why the cluster is not as requested. `note` goes to standard error. */
@@ -96,7 +98,12 @@ export function groupRemoved(name: string, done: string): Judge {
 
 export function keysMoved(range: KeyRange, group: string): Judge {
   return (now, asked) => {
-    const outcome = owning(now, range, group, `The keys now belong to group ${group}`);
+    const outcome = owning(
+      now,
+      range,
+      group,
+      `The keys now belong to ${targetsCalled(now, group).length > 1 ? "region" : "group"} ${group}`,
+    );
     return "done" in outcome && endsHistory(asked, range) ? { ...outcome, note: erasureNote } : outcome;
   };
 }
@@ -156,9 +163,9 @@ export function movesCancelled(group: string, isOwn: IsOwn, jobs: readonly MoveJ
 export function keysSplit(key: string, group: string): Judge {
   return (now, asked) => {
     const first = { from: key, to: `${key}\0` };
-    const ranges = asked.groups.filter(({ name }) => name !== groupCalled(asked, group)).flatMap(({ keys }) =>
-      keys
-    );
+    const ranges = asked.groups.filter(({ name }) => !targetsCalled(asked, group).includes(name)).flatMap((
+      { keys },
+    ) => keys);
     const to = ranges.find((range) => contains(range, first))?.to;
     const moved = to === undefined ? first : { from: key, to };
     return owning(now, moved, group, `The range from ${quote(key)} now belongs to group ${group}`);
@@ -179,9 +186,9 @@ export function keysMerged(key: string): Judge {
 }
 
 function owning(now: ClusterConfig, range: KeyRange, group: string, done: string): Outcome {
-  return groupIn(now, group)?.keys.some((one) => contains(one, range))
-    ? { done }
-    : overwritten("these keys", "keys");
+  const targets = targetsCalled(now, group);
+  const keys = now.groups.filter(({ name }) => targets.includes(name)).flatMap(({ keys }) => keys);
+  return covers(normalized(keys), range) ? { done } : overwritten("these keys", "keys");
 }
 
 export function overwritten(what: string, list: "nodes" | "regions" | "groups" | "keys"): Outcome {

@@ -1,9 +1,12 @@
 /** carillon config export: prints the cluster's current configuration as a file for all its nodes. */
 import { CarillonError } from "../../../core/errors.ts";
+import { normalized } from "../../../core/key_ranges.ts";
 import type { Admin } from "../../admin/api.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
 import { prefixOf } from "../../cluster/prefixes.ts";
+import { shardingOf } from "../../cluster/regions/flags.ts";
 import type { GlobalInput } from "../../cluster/regions/input.ts";
+import { regionOfGroup, shardNames } from "../../cluster/regions/owner.ts";
 import { tokenEntry } from "../../config/tokens.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -34,32 +37,47 @@ async function tokenEntries(admin: Admin): Promise<readonly string[]> {
 /** Omits settings that have their default value. */
 function fileOf(config: ClusterConfig): string {
   const { cluster, merge, turn, skipRate, skipIntervalMs, nodes, regions = [], global } = config;
-  const owned = (group: string): GlobalInput & { readonly id: number } => {
-    const { id, keys } = config.groups.find(({ name }) => name === group)!;
+  const owned = (...names: readonly string[]): GlobalInput & { readonly id: number } => {
+    const own = names.map((group) => config.groups.find(({ name }) => name === group)!);
+    const { id } = own[0]!;
+    const keys = own.length === 1 ? own[0]!.keys : normalized(own.flatMap(({ keys }) => keys));
     const ranges = keys.filter((range) => prefixOf(range) === null);
     const prefixes = keys.flatMap((range) => prefixOf(range) ?? []);
     return { prefixes, ...ranges.length > 0 && { keys: ranges }, id };
   };
-  const placed = regions.flatMap(({ name, nodes, policy }) => {
+  const placed = regions.flatMap((region) => {
+    const { name, nodes, policy } = region;
     // A file cannot describe a region without nodes, so its group is listed with its roles.
     if (policy === null || nodes.length === 0) return [];
     const { group, survive, replicas, localReads } = policy;
-    const { id, ...keys } = owned(group);
-    return [{ name, group, id, survive, replicas, ...localReads && { localReads }, ...keys }];
+    // A file lists only the first shard. The cluster creates the others.
+    const { id, ...keys } = owned(...shardNames(region));
+    return [{
+      name,
+      group,
+      id,
+      survive,
+      replicas,
+      ...localReads && { localReads },
+      ...shardingOf(policy),
+      ...keys,
+    }];
   });
   const groups = config.groups.filter(({ name }) =>
-    name !== global?.group && placed.every(({ group }) => group !== name)
+    name !== global?.group && placed.every((region) => region.name !== regionOfGroup(config, name)?.name)
   );
   const everybody = nodes.map(({ name }) => name);
   const unlessAll = (names: readonly string[]): readonly string[] | undefined =>
     everybody.every((name) => names.includes(name)) ? undefined : names;
   return [
     ...section("[cluster]", { name: cluster, merge, turn, skipRate, skipIntervalMs }).slice(1),
-    ...nodes.flatMap(({ name, id, region, link, http, keys }) =>
+    ...nodes.flatMap(({ name, id, region, zone, host, link, http, keys }) =>
       section("[[nodes]]", {
         name,
         id,
         region,
+        zone,
+        host,
         link: link || undefined,
         http: http || undefined,
         ...(keys.length === 0 ? {} : keyLine(keys)),

@@ -44,7 +44,7 @@ export function addGlobal(call: Call): Promise<number> {
       }),
     judge,
     showGlobal,
-    (now, asked) => pendingWithMoves(now, asked.global?.group),
+    (now, asked) => pendingWithMoves(now, asked.global ? [asked.global.group] : []),
   );
 }
 
@@ -76,7 +76,7 @@ export async function removeGlobal(call: Call): Promise<number> {
     (admin, options) => admin.removeGlobal(given, removal, options),
     judge,
     showGlobal,
-    (now) => pendingWithMoves(now, before.global?.group),
+    (now) => pendingWithMoves(now, before.global ? [before.global.group] : []),
   );
 }
 

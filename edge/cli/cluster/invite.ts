@@ -14,6 +14,9 @@ const tokenVariable = variableOf("listen.token");
 
 interface Joining extends Record<"name" | "http" | "invitation", string> {
   readonly token: string | undefined;
+  /** The node announces these itself. */
+  readonly zone: string | undefined;
+  readonly host: string | undefined;
   readonly hasTls: boolean;
 }
 
@@ -21,6 +24,7 @@ export function invite(call: Call): Promise<number> {
   const names = call.operands;
   checkDistinct(call, names, "the node");
   const [links, urls] = [addressesIn(call, "link"), addressesIn(call, "http")];
+  const hosts = hostsIn(call);
   return withNode(call, async ({ admin }) => {
     const { nodes: before } = await admin.config(timeoutOf(call));
     const token = await rootTokenWord(call, admin);
@@ -54,6 +58,8 @@ export function invite(call: Call): Promise<number> {
           http,
           invitation,
           token,
+          zone: call.text("zone"),
+          host: hosts[index],
           hasTls: servesTls && http.startsWith("https:"),
         });
       }
@@ -87,6 +93,16 @@ function addressesIn(call: Call, flag: "link" | "http"): readonly string[] {
   }
   checkDistinct(call, addresses, "the address");
   return addresses;
+}
+
+/** One for all nodes, or one for each. Empty without the flag. */
+function hostsIn(call: Call): readonly string[] {
+  const hosts = call.text("host")?.split(",").map((host) => host.trim()) ?? [];
+  const { length } = call.operands;
+  if (hosts.length > 1 && hosts.length !== length) {
+    call.fail(`--host must name one host, or ${length}, one for each node`);
+  }
+  return hosts.length === 1 ? Array<string>(length).fill(hosts[0]!) : hosts;
 }
 
 function checkDistinct(call: Call, items: readonly string[], what: string): void {
@@ -133,7 +149,7 @@ async function rootTokenWord(call: Call, admin: Admin): Promise<string | undefin
  * Secrets are passed in variables, because every user of a machine can read the arguments of its processes. The HTTP API
  * is opened to others only with a token: without one, they could read and write what the other nodes protect.
  */
-function joinCommand({ name, http, invitation, token, hasTls }: Joining): string {
+function joinCommand({ name, http, invitation, token, zone, host, hasTls }: Joining): string {
   const { protocol, hostname } = new URL(http);
   // An https URL implies a proxy in front of a node without a certificate.
   const isOwn = protocol !== "http:" && !hasTls || isLoopback(hostname);
@@ -141,6 +157,8 @@ function joinCommand({ name, http, invitation, token, hasTls }: Joining): string
     `${invitationVariable}=${invitation}`,
     ...(token === undefined ? [] : [`${tokenVariable}=${token}`]),
     `carillon start --node.data ./${name}`,
+    ...zone === undefined ? [] : [`--node.zone ${word(zone)}`],
+    ...host === undefined ? [] : [`--node.host ${word(host)}`],
     ...(hasTls ? [`--tls.cert ${name}.crt --tls.key ${name}.key`] : []),
     ...(token === undefined || isOwn ? [] : [`--listen.http :${portOf(http)}`]),
   ].join(" ");

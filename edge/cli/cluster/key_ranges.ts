@@ -7,6 +7,7 @@ import { storedRange } from "../../protocols/facades/deno/keys.ts";
 import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveRange, MoveStatus } from "../../admin/api.ts";
 import { isPending, pendingMoves } from "../../cluster/move_status.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
+import { targetsCalled } from "../../cluster/regions/owner.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
 import { change, type Submit, warnOfHistory } from "./cluster.ts";
 import {
@@ -89,7 +90,7 @@ export async function cancelMoves(call: Call): Promise<number> {
   const [group] = call.operands as [string];
   const range = rangeOf(call);
   const isOwn: IsOwn = (move, config) =>
-    move.state === "cancelled" && move.target === groupCalled(config, group) && overlap(move, range);
+    move.state === "cancelled" && targetsCalled(config, group).includes(move.target) && overlap(move, range);
   const before = await withNode(call, ({ admin }) => admin.config(timeoutOf(call)));
   return await changeKeys(
     call,
@@ -151,7 +152,7 @@ function changeKeys(
 
 function jobsTo(config: ClusterConfig, group: string, range: KeyRange): readonly MoveJobStatus[] {
   return (config.moveJobs ?? []).filter((job) =>
-    job.target === groupCalled(config, group) && overlap(job, range)
+    targetsCalled(config, group).includes(job.target) && overlap(job, range)
   );
 }
 

@@ -3,6 +3,7 @@ import { type LogSelection, selectionsOverlap } from "../../../services/log/sele
 import type { ClusterConfig, LogMoveStatus, MovedLogs } from "../../admin/api.ts";
 import { logsText } from "../../cluster/log_moves.ts";
 import { isPending } from "../../cluster/move_status.ts";
+import { targetsCalled } from "../../cluster/regions/owner.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -53,7 +54,7 @@ export function cancelLogMoves(call: Call): Promise<number> {
 export function logMovesTo(config: ClusterConfig, group: string, logs: MovedLogs): readonly LogMoveStatus[] {
   const source = logs.source === undefined ? undefined : groupCalled(config, logs.source);
   return (config.logMoves ?? []).filter((move) =>
-    move.target === groupCalled(config, group) && move.source === (source ?? move.source) &&
+    targetsCalled(config, group).includes(move.target) && move.source === (source ?? move.source) &&
     selectionsOverlap(selectionOf(move), selectionOf(logs))
   );
 }

@@ -2,6 +2,7 @@
 import type { CarillonWithAdmin, ClusterConfig, GlobalConfig, RegionConfig } from "../../admin/api.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { contains } from "../../cluster/ranges.ts";
+import { shardNames } from "../../cluster/regions/owner.ts";
 import { defaultPrefix } from "../../cluster/regions/policy.ts";
 import {
   keysText,
@@ -15,9 +16,10 @@ import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withFewRanges, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
-import { policyIn } from "../policy.ts";
-import { askMs, change, pendingWithMoves, warnOfPolicies } from "./cluster.ts";
+import { policyIn, shardingIn } from "../policy.ts";
+import { askMs, change, pendingWithMoves, stuckEmptying, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
+import { balanceOf, shardsText, showShards } from "./shards.ts";
 
 /** How long `regions add` waits for the invited nodes of its region. */
 const joinMs = 60_000;
@@ -31,6 +33,7 @@ export function regions(call: Call): Promise<number> {
     if (call.output.format !== "text") await call.output.json(config.regions);
     else {
       await showRegions(call, config);
+      await showShards(call, config, await balanceOf(call, carillon.admin, config));
       await warnOfPolicies(call, config);
       for (const sentence of config.pending) await call.output.note(`… ${sentence}`);
     }
@@ -40,7 +43,12 @@ export function regions(call: Call): Promise<number> {
 
 export async function addRegion(call: Call): Promise<number> {
   const [name] = call.operands as [string];
-  const region = { ...policyIn(call), prefix: call.text("prefix"), group: call.text("group") };
+  const region = {
+    ...policyIn(call),
+    ...shardingIn(call),
+    prefix: call.text("prefix"),
+    group: call.text("group"),
+  };
   const prefix = region.prefix ?? defaultPrefix(name);
   if (!call.on("dry-run")) await withNode(call, (carillon) => untilJoined(call, carillon, name));
   const judge: Judge = (now, asked) => {
@@ -63,9 +71,11 @@ export async function addRegion(call: Call): Promise<number> {
 
 export function setRegion(call: Call): Promise<number> {
   const [name] = call.operands as [string];
-  const update = policyIn(call);
+  const update = { ...policyIn(call), ...shardingIn(call) };
   if (Object.values(update).every((value) => value === undefined)) {
-    call.fail("specify what to change: --survive, --replicas or --local-reads");
+    call.fail(
+      "specify what to change: --survive, --replicas, --local-reads, --shards, --spares, --together, --replace-after or --balance",
+    );
   }
   return change(
     call,
@@ -89,7 +99,12 @@ export async function removeRegion(call: Call): Promise<number> {
     const stays = kept === undefined
       ? ""
       : `; its group ${group} stays, with the acceptors ${kept.acceptors.join(", ")}`;
-    return { done: `Removed region ${name}${stays}` };
+    const others = shardNames(regionIn(before, name)!).slice(1).filter((shard) =>
+      now.groups.some((one) => one.name === shard)
+    );
+    return {
+      done: `Removed region ${name}${stays}${others.length === 0 ? "" : `; so do ${others.join(", ")}`}`,
+    };
   };
   return await change(
     call,
@@ -123,26 +138,38 @@ async function untilJoined(call: Call, carillon: CarillonWithAdmin, name: string
   await interruptible(call, "waiting", wait, ". Nothing was changed");
 }
 
-/** Waits for the moves from and to the region's group, and for no others. */
+/** Waits for the moves from and to the region's groups, and for no others. */
 function withMoves(name: string): (now: ClusterConfig, asked: ClusterConfig) => readonly string[] {
-  return (now, asked) => pendingWithMoves(now, regionIn(asked, name)?.policy?.group);
+  return (now, asked) => {
+    const region = regionIn(asked, name);
+    return pendingWithMoves(now, region === undefined ? [] : shardNames(region));
+  };
 }
 
 function policyKept(name: string, verb: string): Judge {
   return (now, asked) => {
     const region = regionIn(now, name);
-    if (!region?.policy || JSON.stringify(region.policy) !== JSON.stringify(regionIn(asked, name)?.policy)) {
+    if (!region?.policy || settingsOf(region) !== settingsOf(regionIn(asked, name))) {
       return overwritten(`region ${name}`, "regions");
     }
+    const stuck = now.pending.find((sentence) =>
+      stuckEmptying.exec(sentence)?.[1] === (region.policy!.emptying ?? "")
+    );
+    if (stuck !== undefined) return { failed: `The policy is changed, but ${stuck}` };
     const { storedIn, localIn } = region;
     return {
       done: `${verb} region ${name}: it owns ${ownedText(now, region, name) ?? "no keys"}, survives ${
         survivesText(region)
       }, and is stored in ${storedIn.join(", ")}${
         localIn === undefined ? "" : `; reads are local in ${localIn.join(", ")}`
-      }`,
+      }${region.policy.shards === undefined ? "" : `; it has ${shardsText(region)}`}`,
     };
   };
+}
+
+/** The cluster itself changes which shard is being emptied. */
+function settingsOf(region: RegionConfig | undefined): string {
+  return JSON.stringify({ ...region?.policy, emptying: undefined });
 }
 
 async function showRegions({ output }: Call, config: ClusterConfig): Promise<void> {

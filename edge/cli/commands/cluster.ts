@@ -21,6 +21,26 @@ const policy: readonly Flag[] = [
     value: "none|home|all",
     help: "where linearizable reads need no round trip; writes then wait for every replica there",
   },
+  {
+    name: "shards",
+    value: "auto|N|off",
+    help: "its groups, each on 3 nodes; auto is one for every 3 nodes, and off one group on all nodes",
+  },
+  { name: "spares", value: "N", help: "nodes that auto holds back, to replace silent ones" },
+  {
+    name: "together",
+    value: "PATTERN",
+    many: true,
+    help:
+      "keys and logs that stay in one shard, such as 'fra/tenant/*/'. It replaces the earlier patterns; none removes them",
+  },
+  {
+    name: "replace-after",
+    value: "TIME|never|default",
+    help:
+      "how long a node may be silent until its roles go to another (default: 10m with shards, else never)",
+  },
+  { name: "balance", value: "on|off", help: "whether keys move between its shards automatically" },
 ];
 const notes = [
   "The command reports what it is waiting for. It is safe to interrupt and repeat: the cluster continues the change.",
@@ -47,6 +67,17 @@ export const clusterCommands: readonly Command[] = [
     operands: [{ name: "NODE", help: "names of the new nodes", many: true }],
     flags: [
       { name: "region", value: "REGION", help: "region of the node (default: local)" },
+      {
+        name: "zone",
+        value: "ZONE",
+        help: "node.zone for the printed command; replicas avoid sharing a zone",
+      },
+      {
+        name: "host",
+        value: "HOST,…",
+        help:
+          "node.host for the printed command, if a machine runs several nodes; one for all, or one for each",
+      },
       {
         name: "link",
         value: "HOST:PORT",
@@ -172,7 +203,7 @@ export const clusterCommands: readonly Command[] = [
   },
   {
     words: ["regions", "set"],
-    summary: "change what a region survives, where its replicas are, or where reads are local",
+    summary: "change what a region survives, where its replicas and local reads are, or its shards",
     operands: [region],
     flags: [...policy, dryRun],
     client: true,
@@ -180,6 +211,8 @@ export const clusterCommands: readonly Command[] = [
       "regions set syd --survive region --dry-run",
       "regions set syd --replicas sin,nrt",
       "regions set syd --local-reads home",
+      "regions set syd --shards auto --together 'syd/tenant/*/'",
+      "regions set syd --balance off",
     ],
     notes,
     run: async (call) => (await import("../cluster/regions.ts")).setRegion(call),

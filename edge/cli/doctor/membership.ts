@@ -1,5 +1,6 @@
 /** Findings about membership: groups without fault tolerance, and nodes that are absent on purpose. */
 import type { ClusterConfig } from "../../cluster/control.ts";
+import { isPlaced } from "../../cluster/regions/owner.ts";
 import { type Finding, type Report, warning } from "./findings.ts";
 
 type Group = ClusterConfig["groups"][number];
@@ -17,9 +18,7 @@ export function membershipFindings(cluster: ClusterConfig): Finding[] {
       warning(`node ${name}`, "is drained and serves no clients", `carillon nodes drain ${name} --undo`)
     ),
     // The group of a region or of global data is judged by its policy.
-    ...cluster.groups.filter(({ name }) =>
-      name !== cluster.global?.group && !cluster.regions?.some(({ policy }) => policy?.group === name)
-    )
+    ...cluster.groups.filter(({ name }) => !isPlaced(cluster, name))
       .flatMap((group) => ofGroup(group, namesIn(cluster, "member"))),
   ];
 }

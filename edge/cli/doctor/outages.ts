@@ -3,6 +3,7 @@ import { CarillonError, restated } from "../../../core/errors.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { ClusterConfig, GroupConfig, RecoveryStatus } from "../../admin/api.ts";
 import { type Uncopied, uncopiedGroups } from "../../cluster/recovery.ts";
+import { regionOfGroup } from "../../cluster/regions/owner.ts";
 import { shellWord } from "../../util/escape.ts";
 import { type Finding, wrong } from "./findings.ts";
 
@@ -129,8 +130,8 @@ function lossOf(
   const first = away.length > 0
     ? "start or reconnect the machines, which loses nothing"
     : "put the data directories back, which loses nothing";
-  const isRegion = lost !== undefined && cluster.regions?.some(({ policy }) => policy?.group === name);
-  const command = isRegion ? `rollout restore --region ${shellWord(lost.label)}` : `recover${urlFlag}`;
+  const region = lost && regionOfGroup(cluster, name);
+  const command = region ? `rollout restore --region ${shellWord(region.name)}` : `recover${urlFlag}`;
   return { text, remedy: `${first}; only if the disks are permanently lost: carillon ${command}` };
 }
 

@@ -2,6 +2,7 @@
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { ClusterConfig, GroupConfig, RegionConfig } from "../../admin/api.ts";
 import { quoted } from "../../cluster/refusals.ts";
+import { isPlaced, shardNames } from "../../cluster/regions/owner.ts";
 import { planRoles } from "../../cluster/regions/plan.ts";
 import { regionsToSurvive } from "../../cluster/regions/policy.ts";
 import { layoutOf } from "../../cluster/regions/view.ts";
@@ -11,11 +12,9 @@ import { type Finding, fine, warning } from "./findings.ts";
 const acceptorsNeeded = 5;
 
 export function regionFindings(cluster: ClusterConfig, status: Pick<ClusterStatus, "groups">): Finding[] {
-  const { regions = [], groups, global } = cluster;
+  const { regions = [], groups } = cluster;
   const added = regions.filter(({ policy }) => policy !== null);
-  const manual = groups.filter(({ name }) =>
-    name !== global?.group && added.every(({ policy }) => policy!.group !== name)
-  );
+  const manual = groups.filter(({ name }) => !isPlaced(cluster, name));
   const findings = [
     ...added.flatMap((region) => [...ofPolicy(cluster, region), ...ofCoordinator(cluster, region, status)]),
     ...ofGlobal(cluster),
@@ -104,11 +103,14 @@ function ofPolicy(cluster: ClusterConfig, { name, policy, survives, storedIn }: 
 
 function ofCoordinator(
   { nodes }: ClusterConfig,
-  { name, policy }: RegionConfig,
+  region: RegionConfig,
   { groups }: Pick<ClusterStatus, "groups">,
 ): Finding[] {
-  const coordinator = groups.find((group) => group.name === policy!.group)?.coordinator;
-  const away = nodes.find((node) => node.name === coordinator && node.region !== name);
+  const { name } = region;
+  const own = groups.filter((group) => shardNames(region).includes(group.name));
+  const away = nodes.find((node) =>
+    node.region !== name && own.some(({ coordinator }) => coordinator === node.name)
+  );
   if (away === undefined || nodes.every(({ region }) => region !== name)) return [];
   return [warning(
     `region ${name}`,

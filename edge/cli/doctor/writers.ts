@@ -3,6 +3,7 @@ import { covers } from "../../../core/key_ranges.ts";
 import type { ClusterConfig, GroupConfig, PrefixWrites, WriteReport } from "../../admin/api.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { quote, quoted } from "../../cluster/refusals.ts";
+import { regionOfGroup } from "../../cluster/regions/owner.ts";
 import { layoutOf } from "../../cluster/regions/view.ts";
 import { type Finding, warning } from "./findings.ts";
 
@@ -45,8 +46,8 @@ function ofGroup(
   group: GroupConfig,
   writes: readonly Writes[],
 ): { readonly finding: Finding; readonly writes: number }[] {
-  const { nodes, regions = [] } = cluster;
-  const owner = regions.find(({ policy }) => policy?.group === group.name);
+  const { nodes } = cluster;
+  const owner = regionOfGroup(cluster, group.name);
   const home = owner?.name ?? layoutOf(cluster, group).home;
   const whole = dominated("", writes);
   const near = group.acceptors.filter((name) =>

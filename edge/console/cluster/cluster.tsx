@@ -1,7 +1,8 @@
 /**
- * The cluster view: changes in progress, and a table each of regions, members, groups and key ranges. For these it asks only
+ * The cluster view: changes in progress, and a table each of regions, shards, members, groups and key ranges. For these it asks only
  * the node that served the page.
  */
+import type { BalanceReport } from "../../admin/api.ts";
 import type { JSX } from "preact";
 import type { ClusterConfig } from "../../cluster/config_view.ts";
 import { fewRanges } from "../../cluster/range_lists.ts";
@@ -17,6 +18,8 @@ import { listingsOf } from "./listings.tsx";
 import { Load } from "./load.tsx";
 
 const pollMs = 2_000;
+/** Each report asks every node of its region. */
+const balanceMs = 10_000;
 const loadTab = { name: "load", title: "Load", hint: "key or prefix" };
 
 export function ClusterView(
@@ -25,10 +28,13 @@ export function ClusterView(
   const { status } = cluster;
   const { isAdmin } = usePermissions();
   const { value: config, problem } = usePoll<ClusterConfig>("/v1/config", pollMs, 0, fewRanges);
+  const hasShards = config?.regions?.some(({ policy }) => policy?.shards !== undefined);
+  const balance =
+    usePoll<{ regions: BalanceReport[] }>(hasShards ? "/v1/balance" : null, balanceMs).value?.regions ?? [];
   const owners = useOwners(of.get("show") === "ranges" ? config?.groups ?? [] : []);
   if (config === null || status === null) return <Empty>{problem?.message ?? "Loading…"}</Empty>;
   const filter = of.get("filter") ?? "";
-  const listings = listingsOf(config, status, { owners, filter }).map((one) => ({
+  const listings = listingsOf(config, status, { owners, filter }, balance).map((one) => ({
     ...one,
     title: `${one.title} (${one.count ?? one.rows.length})`,
   }));
@@ -45,6 +51,9 @@ export function ClusterView(
         <h1>Cluster {config.cluster}</h1>
         <ProblemAlert problem={problem} />
         <Changes config={config} />
+        {balance.map(({ region, state, description }) => (
+          <p key={region} class={state === "stuck" ? "broken" : "dim"}>Balancer of {region}: {description}</p>
+        ))}
         <Tabs page="cluster" tabs={tabs} open={open} filter={filter} hint={open.hint} />
         {listing === undefined ? <Load cluster={cluster} filter={filter} /> : (
           <Table

@@ -3,9 +3,11 @@ import type { JSX } from "preact";
 import { normalized } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
+import type { BalanceReport } from "../../admin/api.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
 import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
 import { countOf, rangesShownMax, rangesWithin } from "../../cluster/range_lists.ts";
+import { homeReplicas, regionOfGroup, shardNames } from "../../cluster/regions/owner.ts";
 import { ownedText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { placeOf } from "../../util/places.ts";
 import { isAlive } from "../api/cluster.ts";
@@ -48,7 +50,12 @@ interface State {
 /** Longer lists are counted instead. */
 const namesMax = 9;
 
-export function listingsOf(config: ClusterConfig, status: ClusterStatus, search: RangeSearch): Listing[] {
+export function listingsOf(
+  config: ClusterConfig,
+  status: ClusterStatus,
+  search: RangeSearch,
+  balance: readonly BalanceReport[] = [],
+): Listing[] {
   const state: State = {
     config,
     groups: config.groups.concat(config.configurationGroup ?? []),
@@ -61,7 +68,13 @@ export function listingsOf(config: ClusterConfig, status: ClusterStatus, search:
     reachable: new Set(status.nodes.filter(({ connected }) => connected).map(({ name }) => name)),
   };
   // During an upgrade, a proxy may reach a node of an older release, which reports no regions.
-  return [...config.regions ? [regions(state)] : [], members(state), groups(state), ranges(state, search)];
+  return [
+    ...config.regions ? [regions(state)] : [],
+    ...shards(state, balance),
+    members(state),
+    groups(state),
+    ranges(state, search),
+  ];
 }
 
 function regions(state: State): Listing {
@@ -131,21 +144,61 @@ function regions(state: State): Listing {
   };
 }
 
+/** None unless a region has shards. */
+function shards(state: State, balance: readonly BalanceReport[]): Listing[] {
+  const sharded = state.config.regions?.filter(({ policy }) => policy?.shards !== undefined) ?? [];
+  const rows = sharded.flatMap((region): Row[] => {
+    const { name, policy, spareNodes = [] } = region;
+    const report = balance.find((one) => one.region === name);
+    const own = shardNames(region).map((shard): Row => {
+      const nodes = homeReplicas(state.config, region, shard);
+      const { cpu, index, disk } = report?.shards.find(({ group }) => group === shard) ?? {};
+      return {
+        id: shard,
+        isBroken: state.coordinators.get(shard) === null,
+        words: [shard, name, ...nodes],
+        cells: [
+          shard === policy!.emptying ? `${shard}, emptying` : shard,
+          name,
+          nodeNames(state, nodes),
+          ...[cpu, index, disk].map((share) => share === undefined ? null : `${Math.round(100 * share)} %`),
+        ],
+      };
+    });
+    const cells = ["spares", name, nodeNames(state, spareNodes), null, null, null];
+    return spareNodes.length === 0
+      ? own
+      : [...own, { id: `+${name}`, words: ["spares", name, ...spareNodes], cells }];
+  });
+  return rows.length === 0 ? [] : [{
+    name: "shards",
+    title: "Shards",
+    hint: "shard, region or node",
+    headings: ["shard", "region", "nodes", "CPU", "key index", "disk"],
+    rows,
+    count: sharded.flatMap(shardNames).length,
+    note:
+      "Each share is that of the shard's busiest node. To stop a balancer: carillon regions set REGION --balance off",
+  }];
+}
+
 function members({ config, groups, coordinators, reachable }: State): Listing {
-  const rows = config.nodes.map(({ name, region, state, http, link }): Row => {
+  const rows = config.nodes.map(({ name, region, zone, host, state, http, link }): Row => {
     const where = (test: (group: GroupConfig) => boolean): string[] =>
       groups.filter(test).map((group) => group.name);
     const votes = where(({ acceptors }) => acceptors.includes(name));
     const replicates = where((group) => config.groups.includes(group) && group.learners.includes(name));
     const isLost = state !== "invited" && !reachable.has(name);
-    const text = isLost ? `${state}, unreachable` : state;
+    const isSpare = config.regions?.some(({ spareNodes }) => spareNodes?.includes(name));
+    const text = [state, ...isSpare ? ["spare"] : [], ...isLost ? ["unreachable"] : []].join(", ");
+    const location = [region, zone, host].filter(Boolean).join(" / ");
     return {
       id: name,
       isBroken: isLost,
-      words: [name, region, text, ...votes, ...replicates],
+      words: [name, location, text, ...votes, ...replicates],
       cells: [
         name,
-        region,
+        location,
         text,
         listed(where((group) => coordinators.get(group.name) === name), "groups"),
         listed(votes, "groups"),
@@ -177,7 +230,7 @@ function groups(state: State): Listing {
         group === configurationGroup ? "the configuration" : ownedText(
           state.config,
           group,
-          state.config.regions?.find(({ policy }) => policy?.group === name)?.name,
+          regionOfGroup(state.config, name)?.name,
         ) ?? (spans.length > 0 ? `spans ${spans.join(", ")}` : null),
       ],
     };

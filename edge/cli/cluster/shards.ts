@@ -1,0 +1,90 @@
+/** What `regions ls` and `nodes ls` show of shards, spares and the balancer. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { Admin, BalanceReport, ClusterConfig, RegionConfig } from "../../admin/api.ts";
+import type { NodeConfig } from "../../cluster/config_view.ts";
+import { quoted } from "../../cluster/refusals.ts";
+import { homeReplicas, shardNames } from "../../cluster/regions/owner.ts";
+import { count } from "../../util/units.ts";
+import type { Call } from "../command.ts";
+import { timeoutOf } from "../connect.ts";
+
+type Column = readonly [heading: string, cellOf: (node: NodeConfig) => string | null];
+
+/** The balancer's node may be down, which must not hold up the commands that show that. */
+const balanceMs = 5_000;
+
+/** Empty if no region has shards, or if the node does not tell: it may be older, or refuse the token. */
+export async function balanceOf(
+  call: Call,
+  admin: Pick<Admin, "balance">,
+  config: ClusterConfig,
+): Promise<readonly BalanceReport[]> {
+  if (shardedIn(config).length === 0) return [];
+  return await admin.balance({ timeoutMs: balanceMs, ...timeoutOf(call) }).catch((error: unknown) => {
+    if (error instanceof CarillonError && error.code !== "cancelled") return [];
+    throw error;
+  });
+}
+
+/** Scripts treat each row of the output as a region, so a pipe gets only the sentences, on standard error. */
+export async function showShards(
+  { output }: Call,
+  config: ClusterConfig,
+  reports: readonly BalanceReport[],
+): Promise<void> {
+  const sharded = shardedIn(config);
+  if (sharded.length === 0) return;
+  if (output.human) {
+    const percent = (share: number | undefined): string | null =>
+      share === undefined ? null : `${Math.round(100 * share)} %`;
+    const rows = sharded.flatMap((region) =>
+      shardNames(region).map((name) => {
+        const { cpu, index, disk } = reports.flatMap(({ shards }) => shards).find(({ group }) =>
+          group === name
+        ) ?? {};
+        const title = name === region.policy!.emptying ? `${name} (emptying)` : name;
+        return [title, homeReplicas(config, region, name).join(" "), ...[cpu, index, disk].map(percent)];
+      })
+    );
+    await output.line("");
+    await output.table(["SHARD", "NODES", "CPU", "KEY INDEX", "DISK"], rows);
+    await output.line("");
+  }
+  for (const region of sharded) {
+    const { state, description } = reports.find((report) => report.region === region.name) ?? {};
+    await output.note(
+      `${region.name} has ${shardsText(region)}${description ? `. Balancer: ${description}` : ""}`,
+    );
+    const command = `carillon regions set ${quoted(region.name)} --balance`;
+    if (region.policy!.balance === false) await output.note(`  to start it: ${command} on`);
+    else if (state === "moving" || state === "waiting") await output.note(`  to stop it: ${command} off`);
+  }
+}
+
+/** Such as `2 shards and 1 spare (fra-7)`. */
+export function shardsText(region: RegionConfig): string {
+  const { spareNodes = [] } = region;
+  const spares = spareNodes.length === 0
+    ? "no spare"
+    : `${count(spareNodes.length, "spare")} (${spareNodes.join(", ")})`;
+  return `${count(shardNames(region).length, "shard")} and ${spares}`;
+}
+
+/** Only the columns in which some node has a value. */
+export function placementColumns(config: ClusterConfig): Column[] {
+  const shardsOf = ({ name, region }: NodeConfig): string | null => {
+    const home = shardedIn(config).find((one) => one.name === region);
+    if (home === undefined) return null;
+    const own = shardNames(home).filter((shard) => homeReplicas(config, home, shard).includes(name));
+    return own.join(" ") || (home.spareNodes?.includes(name) ? "spare" : null);
+  };
+  const columns: Column[] = [["SHARD", shardsOf], ["ZONE", ({ zone }) => zone ?? null], [
+    "HOST",
+    ({ host }) => host ?? null,
+  ]];
+  return columns.filter(([, cellOf]) => config.nodes.some((node) => cellOf(node) !== null));
+}
+
+function shardedIn({ regions = [] }: ClusterConfig): RegionConfig[] {
+  return regions.filter(({ policy }) => policy?.shards !== undefined);
+}

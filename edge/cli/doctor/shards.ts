@@ -1,0 +1,129 @@
+/** Findings about shards, hosts and repair: capacity that is not used, and replicas that could fail together. */
+import type { ClusterStatus } from "../../../services/api.ts";
+import { groupedBy } from "../../../services/memory/grouped.ts";
+import type { BalanceReport, ClusterConfig, GroupConfig, RegionConfig } from "../../admin/api.ts";
+import { quoted } from "../../cluster/refusals.ts";
+import { homeReplicas, regionOfGroup, shardNames } from "../../cluster/regions/owner.ts";
+import { nodesPerShard, replaceAfterMsOf } from "../../cluster/regions/policy.ts";
+import { span } from "../../util/units.ts";
+import { shardsText } from "../cluster/shards.ts";
+import { type Finding, fine, warning } from "./findings.ts";
+
+type Status = Pick<ClusterStatus, "nodes" | "commandLevel">;
+
+const shardsLevel = 4;
+
+export function shardFindings(
+  cluster: ClusterConfig,
+  status: Status,
+  reports: readonly BalanceReport[],
+): Finding[] {
+  const regions = (cluster.regions ?? []).filter(({ policy }) => policy?.state !== "leaving");
+  return [
+    ...regions.flatMap((region) => {
+      if (region.policy?.shards === undefined) {
+        return [...ofUnsharded(cluster, region, status), ...ofSilent(cluster, region, status)];
+      }
+      const findings = [
+        ...ofSilent(cluster, region, status),
+        ...ofLent(cluster, region),
+        ...ofBalancer(region, reports.find((report) => report.region === region.name)),
+      ];
+      return findings.length > 0 ? findings : [fine("shards", `${region.name} has ${shardsText(region)}`)];
+    }),
+    ...cluster.groups.concat(cluster.configurationGroup ?? []).flatMap((group) => ofHosts(cluster, group)),
+  ];
+}
+
+/** Only where one group is on all nodes, and on no others. Whoever has split a region by hand knows that. */
+function ofUnsharded(cluster: ClusterConfig, region: RegionConfig, { commandLevel = 0 }: Status): Finding[] {
+  const { name, policy, groups: [group, ...others] } = region;
+  const members = cluster.nodes.filter((node) => node.region === name && node.state === "member");
+  if (
+    group === undefined || members.length <= nodesPerShard || cluster.merge !== "ts" ||
+    commandLevel < shardsLevel
+  ) {
+    return [];
+  }
+  const replicas = homeReplicas(cluster, region, group);
+  const isElsewhere = policy === null && region.storedIn.length > 1;
+  if (others.length > 0 || isElsewhere || members.some((node) => !replicas.includes(node.name))) return [];
+  const words = policy === null ? `add ${quoted(name)} --group ${quoted(group)}` : `set ${quoted(name)}`;
+  // Nothing is wrong: shards change what some calls mean, so the operator chooses.
+  return [{
+    ...fine(
+      "shards",
+      `${name} has none, so its ${members.length} nodes carry no more load than ${nodesPerShard}`,
+    ),
+    remedy:
+      `to use them all, read docs/operating/sizing.md, and run: carillon regions ${words} --shards auto`,
+  }];
+}
+
+function ofSilent(cluster: ClusterConfig, region: RegionConfig, { nodes }: Status): Finding[] {
+  const afterMs = region.policy && replaceAfterMsOf(region.policy);
+  if (afterMs === null) return [];
+  const isUp = (node: string): boolean => nodes.some(({ name, connected }) => name === node && connected);
+  const members = cluster.nodes.filter((node) => node.region === region.name && node.state === "member")
+    .map(({ name }) => name);
+  return cluster.groups.filter(({ name }) => shardNames(region).includes(name)).flatMap((group) => {
+    const { name, acceptors, learners, q1, q2 } = group;
+    const own = members.filter((node) => acceptors.includes(node) || learners.includes(node));
+    // Without a quorum or a successor, nothing is replaced.
+    const hasSuccessor = members.some((node) => isUp(node) && !acceptors.includes(node));
+    if (!hasSuccessor || acceptors.filter(isUp).length < Math.max(q1, q2)) return [];
+    return own.filter((node) => !isUp(node)).map((node) =>
+      warning(
+        `node ${node}`,
+        `is silent; after ${span(afterMs)} of that, another node takes its place in group ${name}`,
+        `start it, or keep its place during maintenance: carillon nodes drain ${node}`,
+      )
+    );
+  });
+}
+
+function ofLent(cluster: ClusterConfig, region: RegionConfig): Finding[] {
+  return region.nodes.flatMap((node) => {
+    const shards = shardNames(region).filter((shard) =>
+      shard !== region.policy!.emptying && homeReplicas(cluster, region, shard).includes(node)
+    );
+    return shards.length < 2 ? [] : [warning(
+      `node ${node}`,
+      `serves the shards ${shards.join(" and ")}, because ${region.name} had no spare for a missing node`,
+      `start that node, or add one: carillon nodes invite NODE --region ${quoted(region.name)}`,
+    )];
+  });
+}
+
+function ofBalancer({ name }: RegionConfig, report: BalanceReport | undefined): Finding[] {
+  if (report?.state !== "stuck") return [];
+  return [
+    warning(
+      `region ${name}`,
+      `cannot be balanced: ${report.description}`,
+      "see what is busy: carillon keys top",
+    ),
+  ];
+}
+
+/** A node without a `host` is alone on one. */
+function ofHosts(cluster: ClusterConfig, { name, acceptors, learners }: GroupConfig): Finding[] {
+  const region = regionOfGroup(cluster, name);
+  // In a group on all nodes, only the votes can be kept apart.
+  const holders = region?.policy!.shards === undefined ? acceptors : [...acceptors, ...learners];
+  const nodes = cluster.nodes.filter((node) => holders.includes(node.name));
+  const byHost = groupedBy(nodes, (node) => `${node.region} ${node.host ?? node.name}`);
+  return [...byHost.values()].filter(({ length }) => length > 1).map((sharing) =>
+    warning(
+      `group ${name}`,
+      `has ${sharing.map((node) => node.name).join(" and ")} on one host, ${
+        sharing[0]!.host ?? sharing[0]!.name
+      }, so they would fail together`,
+      region === undefined && name !== cluster.configurationGroup?.name && name !== cluster.global?.group
+        ? `choose nodes on different hosts: carillon groups set --help`
+        : `add a node on another host: carillon nodes invite NODE --region ${
+          quoted(sharing[0]!.region)
+        } --host HOST`,
+    )
+  );
+}

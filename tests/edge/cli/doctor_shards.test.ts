@@ -1,0 +1,86 @@
+/** What `doctor` makes of shards, hosts and silent members. */
+import { expect, test } from "bun:test";
+import type { BalanceReport, ClusterConfig } from "../../../edge/admin/api.ts";
+import { membershipFindings } from "../../../edge/cli/doctor/membership.ts";
+import { regionFindings } from "../../../edge/cli/doctor/regions.ts";
+import { shardFindings } from "../../../edge/cli/doctor/shards.ts";
+import { configOf } from "../../../edge/cluster/config_of.ts";
+import type { ClusterStatus } from "../../../services/api.ts";
+import { founded } from "../cluster/regional.ts";
+import { sharded } from "./sharded.ts";
+
+function examine(
+  config: ClusterConfig,
+  { down = "", commandLevel = 4, balance = [] as BalanceReport[] } = {},
+): string[] {
+  const nodes = config.nodes.map(({ name }) => ({ name, connected: !down.split(" ").includes(name) }));
+  const status = { nodes, commandLevel, groups: [] } as unknown as ClusterStatus;
+  const others = [...regionFindings(config, status), ...membershipFindings(config)];
+  return [...others.filter(({ level }) => level !== "fine"), ...shardFindings(config, status, balance)]
+    .map(({ level, what, text, remedy }) => `${level}: ${what} ${text} → ${remedy}`);
+}
+
+const plain = (...founding: Parameters<typeof founded>): ClusterConfig => ({
+  ...configOf(founded(...founding)),
+  pending: [],
+});
+
+test("shards are suggested from four nodes, once the cluster could have them", () => {
+  const regions = [{ name: "fra" }];
+  expect([examine(plain({ fra: 3 }, { regions })), examine(plain({ fra: 4 }), { commandLevel: 3 })]).toEqual([
+    [],
+    [],
+  ]);
+  expect([...examine(plain({ fra: 4 }, { regions })), ...examine(plain({ fra: 4 }))]).toEqual([
+    expect.stringMatching(/^fine: shards fra has none.*: carillon regions set fra --shards auto$/),
+    expect.stringMatching(/: carillon regions add fra --group main --shards auto$/),
+  ]);
+});
+
+test("further shards and spares raise no alarm", () => {
+  expect(examine(sharded({ fra: 7 }))).toEqual(["fine: shards fra has 2 shards and 1 spare (fra-7) → null"]);
+  expect(
+    examine(sharded({ fra: 6, iad: 3, sin: 3 }, { survive: "region" })).filter((line) =>
+      !line.startsWith("fine")
+    ),
+  )
+    .toEqual([]);
+});
+
+test("a silent member is said to be replaced only if its shard can do that", () => {
+  expect(examine(sharded({ fra: 7 }), { down: "fra-5" })).toEqual([
+    expect.stringMatching(
+      /^warning: node fra-5 is silent; after 10 min.* group fra\.2 → .*nodes drain fra-5$/,
+    ),
+  ]);
+  const isQuiet = (config: ClusterConfig, down: string): boolean =>
+    !examine(config, { down }).join().includes("silent");
+  expect([
+    isQuiet(sharded({ fra: 7 }), "fra-7"),
+    isQuiet(sharded({ fra: 7 }), "fra-4 fra-5"),
+    isQuiet(sharded({ fra: 3 }), "fra-2"),
+    isQuiet(sharded({ fra: 7 }, { replaceAfter: "never" }), "fra-5"),
+  ]).toEqual([true, true, true, true]);
+});
+
+test("a lent role, a shared host and a stuck balancer are reported", () => {
+  const config = sharded({ fra: 6 });
+  const lent = ["fra-1", "fra-4", "fra-5"];
+  const groups = config.groups.map((one) =>
+    one.name === "fra.2" ? { ...one, acceptors: lent, learners: lent } : one
+  );
+  const nodes = config.nodes.map((node) =>
+    ["fra-4", "fra-5"].includes(node.name) ? { ...node, host: "big" } : node
+  );
+  const balance: BalanceReport[] = [{
+    region: "fra",
+    state: "stuck",
+    description: "one tenant has the load",
+    shards: [],
+  }];
+  expect(examine({ ...config, groups, nodes }, { balance }).map((line) => line.split(" → ")[0])).toEqual([
+    "warning: node fra-1 serves the shards fra and fra.2, because fra had no spare for a missing node",
+    "warning: region fra cannot be balanced: one tenant has the load",
+    "warning: group fra.2 has fra-4 and fra-5 on one host, big, so they would fail together",
+  ]);
+});
