@@ -9,7 +9,7 @@ import { type Call, exits } from "./command.ts";
 import { regionFlags } from "./commands/deploy.ts";
 import { urlsOf } from "./connect.ts";
 import { addedFile, configFile } from "./deploy/files.ts";
-import { type DeployNode, hostOf } from "./deploy/platform.ts";
+import { type DeployNode, hostOf, machineOf } from "./deploy/platform.ts";
 import { refreshScripts } from "./deploy/scripts.ts";
 import { noNodeRuns } from "./doctor/outages.ts";
 import { word } from "./failure.ts";
@@ -36,7 +36,7 @@ const fetchesMax = 4;
 export async function up(call: Call): Promise<number> {
   const directory = await beforeUp(call, await Directory.of(call));
   await directory.checkBackups();
-  const nodes = [...new Set(call.operands)].map((name) => nodeNamed(call, directory, name));
+  const nodes = [...new Set(call.operands.flatMap((name) => nodesCalled(call, directory, name)))];
   const options = {
     ...nodes.length > 0 && { nodes, mayWait: true },
     holds: call.on("hold"),
@@ -44,17 +44,17 @@ export async function up(call: Call): Promise<number> {
   };
   if (!call.on("dry-run")) await refreshScripts(directory.path);
   if (!call.on("here")) return await running(call, directory, (rollout) => bringUp(rollout, options));
-  if (directory.platform !== "systemd" || nodes.length !== 1) {
-    call.fail("--here takes one node of a systemd deployment");
+  if (directory.platform !== "systemd" || new Set(nodes.map(machineOf)).size !== 1) {
+    call.fail("--here takes the nodes of one machine of a systemd deployment");
   }
   // This machine need not have ssh access to the others. Their nodes are asked over HTTP, like members that no file lists.
   const driver = driverOf(call, directory);
   // An invitation has been copied here with the other files.
-  const { isInvited: _, ...node } = nodes[0]!;
+  const here = nodes.map(({ isInvited: _, ...node }) => node);
   const records: Records = {
     label: directory.label,
     path: directory.path,
-    nodes: [node],
+    nodes: here,
     regions: [],
     hasInvitation: (name) => directory.hasInvitation(name),
     saveInvitation: (name, invitation) => directory.saveInvitation(name, invitation),
@@ -64,7 +64,7 @@ export async function up(call: Call): Promise<number> {
     // Prometheus does not read this copy of the directory.
     setScraped: () => Promise.resolve(),
   };
-  return await running(call, directory, (rollout) => bringUp(rollout, { ...options, nodes: [node] }), {
+  return await running(call, directory, (rollout) => bringUp(rollout, { ...options, nodes: here }), {
     driver,
     records,
   });
@@ -84,11 +84,22 @@ export async function renew(call: Call): Promise<number> {
 }
 
 export async function replace(call: Call): Promise<number> {
+  const [name] = call.operands as [string];
+  for (const node of nodesCalled(call, await Directory.of(call), name)) {
+    await replaceNode(call, node.name, node.name !== name);
+  }
+  return exits.fine;
+}
+
+/** `isWithOthers`: all nodes of its machine are replaced. */
+async function replaceNode(call: Call, name: string, isWithOthers: boolean): Promise<void> {
   const before = await Directory.of(call);
-  const node = nodeNamed(call, before, call.operands[0]!);
+  const node = nodeNamed(call, before, name);
   const given = call.text("host");
   const host = given === undefined ? undefined : hostIn(call, before, given);
-  const move = host === undefined || host === hostOf(node) ? null : await before.moving(node, host);
+  const move = host === undefined || host === hostOf(node)
+    ? null
+    : await before.moving(node, host, isWithOthers);
   let current: readonly string[] = [];
   await running(call, before, async (rollout) => {
     await vacate(rollout, node, move?.node ?? null);
@@ -97,10 +108,10 @@ export async function replace(call: Call): Promise<number> {
     if (move !== null && rollout.begins(`changing ${change}`, `change ${change}`)) await move.apply();
     if (rollout.isDryRun) rollout.say(`would install and start ${node.name}`);
   });
-  if (call.on("dry-run")) return exits.fine;
+  if (call.on("dry-run")) return;
   const after = await Directory.of(call);
   const moved = nodeNamed(call, after, node.name);
-  return await running(call, after, async (rollout) => {
+  await running(call, after, async (rollout) => {
     await bringUp(rollout, { nodes: [moved] });
     // An added node is in no file that nodes read.
     if (host !== undefined && (!node.isInvited || node.isRebuilt)) {
@@ -302,6 +313,15 @@ export function driverOf(call: Call, { platform, path, plan }: Directory): Drive
 export function nodeNamed(call: Call, { nodes }: Directory, name: string): DeployNode {
   return nodes.find((node) => node.name === name) ??
     call.fail(`there is no node ${name}; the directory lists ${namesOf(nodes)}`);
+}
+
+/** The node with this name, or else the nodes with this `host`. */
+export function nodesCalled(call: Call, directory: Directory, name: string): readonly DeployNode[] {
+  const { nodes } = directory;
+  const hosted = nodes.filter((node) => node.host !== undefined && [node.host, hostOf(node)].includes(name));
+  return hosted.length === 0 || nodes.some((node) => node.name === name)
+    ? [nodeNamed(call, directory, name)]
+    : hosted;
 }
 
 async function firstRunning(driver: Driver, { nodes, path }: Directory): Promise<DeployNode> {

@@ -1,7 +1,7 @@
 /** carillon rollout restore: rebuilds a lost region or cluster. The steps are in `rollout/restore/`. */
 import { type Call, exits } from "./command.ts";
 import { type DeployNode, hostOf } from "./deploy/platform.ts";
-import { commandLine, driverOf, hostIn, nodeNamed, running } from "./rollout.ts";
+import { commandLine, driverOf, hostIn, nodesCalled, running } from "./rollout.ts";
 import { Directory } from "./rollout/directory.ts";
 import { regionOf } from "./rollout/loss.ts";
 import { Backups } from "./rollout/restore/backups.ts";
@@ -79,13 +79,14 @@ async function movedNodes(call: Call, directory: Directory): Promise<DeployNode[
   const moved: DeployNode[] = [];
   for (const text of call.all("host").flatMap((text) => text.split(","))) {
     const [, name, given] = /^([^=]+)=(.+)$/.exec(text) ?? call.fail(`--host takes NODE=HOST, not "${text}"`);
-    const [before, host] = [nodeNamed(call, directory, name!), hostIn(call, directory, given!)];
-    if (host === hostOf(before)) continue;
-    const { node } = await directory.moving(before, host);
-    if (moved.some((other) => other.name === name || other.link === node.link)) {
-      call.fail(`--host ${text} repeats a node or an address`);
+    const host = hostIn(call, directory, given!);
+    for (const before of nodesCalled(call, directory, name!).filter((one) => hostOf(one) !== host)) {
+      const { node } = await directory.moving(before, host, before.name !== name);
+      if (moved.some((other) => other.name === node.name || other.link === node.link)) {
+        call.fail(`--host ${text} repeats a node or an address`);
+      }
+      moved.push(node);
     }
-    moved.push(node);
   }
   return moved;
 }

@@ -22,6 +22,18 @@ const flags: readonly Flag[] = [
       "nodes in each region; 3 survive the loss of one. Gives each region a group and the key prefix REGION/",
   },
   {
+    name: "nodes-per-machine",
+    value: "N",
+    help:
+      "systemd: nodes on each machine, to use its cores. --nodes and --nodes-per-region then name and count machines",
+  },
+  {
+    name: "shards",
+    value: "auto|N|off",
+    help:
+      "groups of each region; off is for nodes of an earlier release (default for a new cluster: auto, one for every 3 nodes)",
+  },
+  {
     name: "survive",
     value: "node|region",
     help: "the failure after which each region's group still accepts writes (default: node)",
@@ -82,7 +94,9 @@ const flags: readonly Flag[] = [
 ];
 /** Those that describe an added region. */
 export const regionFlags: readonly Flag[] = flags.filter(({ name }) =>
-  ["nodes", "nodes-per-region", "survive", "replicas", "local-reads"].includes(name)
+  ["nodes", "nodes-per-region", "nodes-per-machine", "shards", "survive", "replicas", "local-reads"].includes(
+    name,
+  )
 );
 const image: Flag = {
   name: "image",
@@ -105,6 +119,7 @@ const rows: readonly Row[] = [
       "deploy systemd  # one node, on this machine",
       "deploy systemd --nodes fra-1,fra-2,fra-3  # node names are ssh host names",
       "deploy systemd --regions fra,iad,sin --nodes-per-region 3  # on fra-1, fra-2, fra-3, iad-1, …",
+      "deploy systemd --regions fra --nodes-per-region 3 --nodes-per-machine 4  # 12 nodes in 4 shards",
       "deploy systemd --config carillon.toml",
     ],
   },
@@ -152,7 +167,7 @@ export const deployCommands: readonly Command[] = rows.map((row) => ({
   examples: row.examples,
   notes: [
     "The command runs nothing. It prints the commands to run to standard output, and everything else to standard error.\nSecrets are written to a separate directory that only you can read. All other files are safe to commit.",
-    "Without --nodes-per-region, --survive and --replicas, all nodes form one group, and each stores everything.",
+    "Without --nodes-per-region, --nodes-per-machine or a flag of a policy, all nodes form one group, and each stores everything.",
     "A new cluster gets TLS from a private CA, a root token, a token for applications and one for metrics.\nAn existing cluster keeps its tokens, keys and CA, and uses TLS only if it did before or you pass --tls.",
   ],
   run: async (call) => (await import("../deploy.ts")).deploy(call),

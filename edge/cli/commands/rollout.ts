@@ -25,7 +25,12 @@ export const rolloutCommands: readonly Command[] = [
   {
     words: ["rollout", "up"],
     summary: "install or upgrade the nodes of a deployment, and apply changed settings",
-    operands: [{ name: "NODE", help: "names of the nodes (default: all)", optional: true, many: true }],
+    operands: [{
+      name: "NODE",
+      help: "names of nodes, or of hosts with several (default: all)",
+      optional: true,
+      many: true,
+    }],
     flags: [
       ...flags,
       { name: "restart", help: "also restart nodes whose files have not changed" },
@@ -33,7 +38,7 @@ export const rolloutCommands: readonly Command[] = [
         name: "hold",
         help: 'keep the command level until "rollout finish", so that you can roll the upgrade back',
       },
-      { name: "here", help: "systemd: install the one NODE on this machine, without ssh" },
+      { name: "here", help: "systemd: install these nodes on this machine, without ssh" },
     ],
     examples: ["rollout up", "rollout up --dry-run", "rollout up fra-1 --dir deploy/systemd"],
     notes: [
@@ -61,7 +66,10 @@ export const rolloutCommands: readonly Command[] = [
   {
     words: ["rollout", "replace"],
     summary: "run a node on a new or wiped machine, where it gets its data from the others",
-    operands: [{ name: "NODE", help: "name of the node, which it keeps" }],
+    operands: [{
+      name: "NODE",
+      help: "name of the node, which it keeps; or a host, for all its nodes in turn",
+    }],
     flags: [{ name: "host", value: "HOST", help: "the new machine (default: the same host name)" }, ...flags],
     examples: ["rollout replace fra-2", "rollout replace fra-2 --host fra-4"],
     notes: [repeatable],

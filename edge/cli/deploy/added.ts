@@ -14,6 +14,7 @@ import { regionSection } from "./config_text.ts";
 import { addedFile, type ConfigFile } from "./files.ts";
 import { addedLayout, placementFlags } from "./layout.ts";
 import { ownEndpoint, type Platform } from "./platform.ts";
+import { releaseWithoutShards } from "./release.ts";
 import { section } from "../../config/toml_text.ts";
 
 const heading =
@@ -61,7 +62,10 @@ export async function additionOf(
   }
   const path = joinPath(directory, addedFile);
   const before = await readTextIfThere(path) ?? `${heading}\n`;
-  const { nodes, regions: [policy] } = addedLayout(call, region);
+  // A deployment that has no shards may run a release that has none.
+  const isSharded = await releaseWithoutShards(call, directory) === null &&
+    cluster.regions.some(({ name, shards }) => name !== region && shards !== undefined);
+  const { nodes, regions: [policy] } = addedLayout(call, platform, region, isSharded);
   const present = cluster.nodes.filter((node) => node.region === region);
   const { label, listen } = cluster;
   const placed = nodes.map((node, ordinal) =>
@@ -71,7 +75,9 @@ export async function additionOf(
     )
   );
   const entries = [
-    ...placed.flatMap(({ name, link, http }) => section("[[nodes]]", { name, region, link, http })),
+    ...placed.flatMap(({ name, link, http }, index) =>
+      section("[[nodes]]", { name, region, host: nodes[index]!.host, link, http })
+    ),
     ...regionSection(policy!),
     "",
   ].join("\n");
@@ -107,6 +113,8 @@ function extended(cluster: Cluster, file: ConfigFile): Cluster {
   const invited = readNodes(table.nodes ?? []).filter(isNew(cluster.nodes)).map((node): Member => ({
     ...withScheme(cluster, ownEndpoint(node, cluster)),
     region: node.region ?? refuse(`${file.path}: node "${node.name}" has no region`),
+    ...node.zone !== undefined && { zone: node.zone },
+    ...node.host !== undefined && { host: node.host },
     keys: [],
     isInvited: true,
   }));

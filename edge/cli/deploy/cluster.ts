@@ -23,6 +23,7 @@ import {
   type Platform,
   type TlsFiles,
 } from "./platform.ts";
+import { releaseWithoutShards } from "./release.ts";
 import { checkNoProxy, chooseTls, type TlsChoice, withTls } from "./tls.ts";
 import { runtime } from "#runtime";
 
@@ -63,7 +64,7 @@ export interface Cluster extends Source {
 }
 
 /** A node before it has been given its addresses on the platform. */
-type Listed = TopologyInput["nodes"][number] & Pick<Member, "keys">;
+type Listed = TopologyInput["nodes"][number] & Pick<Member, "keys" | "zone" | "host">;
 
 export async function clusterOf(call: Call, platform: Platform, directory: string): Promise<Cluster> {
   const own = joinPath(directory, configFile);
@@ -110,8 +111,11 @@ async function withBudget(cluster: Cluster, platform: Platform, own: string): Pr
       settings: [...cluster.settings, { key: "node.memoryMb", value: memoryMb }],
     };
   }
-  const shares = platform.memoryMb !== undefined ||
-    new Set(cluster.nodes.map(machineOf)).size < cluster.nodes.length;
+  // systemd divides the memory among the nodes of one `host`.
+  const unlimited = cluster.nodes.filter(({ host }) =>
+    host === undefined || platform.insteadOfPerMachine !== undefined
+  );
+  const shares = platform.memoryMb !== undefined || new Set(unlimited.map(machineOf)).size < unlimited.length;
   const note =
     `the nodes have no memory budget, so each counts on all of a machine that it shares: set node.memoryMb in ${own}, and run this command with --force`;
   return shares ? { ...cluster, notes: [...cluster.notes, note] } : cluster;
@@ -211,8 +215,9 @@ async function newCluster(call: Call, platform: Platform, directory: string): Pr
   const hosts = listOf(call, "hosts");
   const settings = hosts === undefined ? [] : [{ key: "listen.hosts", value: hosts }];
   const tls = await chooseTls(call, platform, directory, { file: null, isOwn: false, tls: null });
-  const { nodes, regions, global } = newLayout(call, platform);
-  return place(
+  const earlier = await releaseWithoutShards(call, directory);
+  const { nodes, regions, global } = newLayout(call, platform, earlier === null);
+  const cluster = place(
     platform,
     {
       name,
@@ -229,6 +234,8 @@ async function newCluster(call: Call, platform: Platform, directory: string): Pr
     },
     nodes.map((node) => ({ ...node, keys: null })),
   );
+  const note = `${earlier} seems to be of an earlier release, so the regions get no shards`;
+  return earlier === null || regions.length === 0 ? cluster : { ...cluster, notes: [note] };
 }
 
 /** Gives the nodes their names and addresses on the platform. */
@@ -241,7 +248,9 @@ function place(platform: Platform, source: Source, nodes: readonly Listed[]): Cl
     const options = { index, label, listen: source.listen, ...source.regions.length > 0 && { ordinal } };
     const there = source.isOwn ? ownEndpoint(node, options) : platform.place(node, options);
     // A different address means a different machine, which needs its own key.
-    return { ...node, ...withScheme(source, there), keys: node.link === there.link ? keys : null };
+    if (node.link === there.link) return { ...node, ...withScheme(source, there), keys };
+    const { zone: _zone, host: _host, ...elsewhere } = node;
+    return { ...platform.dataOf === undefined ? elsewhere : node, ...withScheme(source, there), keys: null };
   });
   const names = new Map(nodes.map(({ name }, index) => [name, placed[index]!.name]));
   const groups = source.groups.map((group) => {

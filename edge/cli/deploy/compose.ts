@@ -17,6 +17,8 @@ import {
 export const compose: Platform = {
   usual: { nodes: ["n1", "n2", "n3"] },
   memoryMb: 1_024,
+  insteadOfPerMachine:
+    "all nodes share this machine already; to use more cores, ask for more nodes: --regions local --nodes-per-region 6",
   token: "env:CARILLON_TOKEN",
   tlsDirectory: tlsInVolume,
   targetOf: (index) => `localhost:${publishedPort(index)}`,

@@ -62,6 +62,8 @@ function httpOf(cluster: Cluster): string | undefined {
   if (nodes.every((node) => isBehindProxy(node, isTls)) && (listen === null || isLoopback(listen.host))) {
     return listen === null ? undefined : formatAddress(listen);
   }
-  const [port, ...more] = new Set(nodes.map((node) => portOf(node, { listen, isTls })));
+  // The unit of a node with a `host` gives it its own port.
+  const sharing = nodes.filter(({ host }, index) => host === undefined || index === 0);
+  const [port, ...more] = new Set(sharing.map((node) => portOf(node, { listen, isTls })));
   return more.length > 0 || nodes.every((node) => isLoopback(hostOf(node))) ? undefined : `:${port}`;
 }

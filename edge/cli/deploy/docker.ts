@@ -6,6 +6,8 @@ import { hostName } from "../../runtime/system.ts";
 
 export const docker: Platform = {
   usual: { nodes: [hostName()] },
+  insteadOfPerMachine:
+    "a container cannot be given a share of its machine's memory; use: carillon deploy systemd",
   token: "env:CARILLON_TOKEN",
   tlsDirectory: tlsInVolume,
   place: ownEndpoint,

@@ -32,6 +32,8 @@ export const startFile = "start.sh";
 export const fly: Platform = {
   usual: { nodes: ["n1", "n2", "n3"], regions: ["fra", "iad", "sin"] },
   namesAreGlobal: true,
+  insteadOfPerMachine:
+    "each node has a small machine of its own; ask for more nodes: --regions fra --nodes-per-region 6",
   token: "env:CARILLON_TOKEN",
   tlsDirectory: tlsInVolume,
   hostsOf: (node) => [`${appOf(node)}.flycast`, `${appOf(node)}.fly.dev`],

@@ -34,6 +34,8 @@ const domains = ["", ".default", ".default.svc", ".default.svc.cluster.local"];
 export const kubernetes: Platform = {
   usual: { nodes: ["0", "1", "2"] },
   memoryMb: 1_024,
+  insteadOfPerMachine:
+    "Kubernetes spreads the pods over its machines, and tells each its host; ask for more nodes with --regions and --nodes-per-region",
   token: `file:${tokenFile}`,
   tlsDirectory,
   hostsOf: (node, label) =>
@@ -201,6 +203,17 @@ function resources({ memoryMb }: Plan): string {
             limits: { memory: ${memoryMb}Mi }`;
 }
 
+/** Only for a region with shards: a change of the template restarts the pods, and earlier releases do not know these. */
+function failureDomains({ regions }: Plan, { region }: StatefulSet): string {
+  if (regions.find(({ name }) => name === region)?.shards === undefined) return "";
+  return `            # Replicas avoid sharing a machine or a zone. The zone is empty unless Kubernetes copies its label to pods.
+            - name: CARILLON_NODE_HOST
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+            - name: CARILLON_NODE_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+`;
+}
+
 function statefulSet(plan: Plan, set: StatefulSet): string {
   const { label } = plan;
   const { probe, url, init, mount, volumes } = tlsParts(plan);
@@ -264,7 +277,7 @@ ${init}      containers:
           env:
             - name: CARILLON_NODE_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-${url}          ports:
+${failureDomains(plan, set)}${url}          ports:
             - { name: http, containerPort: ${ports.http} }
             - { name: link, containerPort: ${ports.link} }
             - { name: link-udp, containerPort: ${ports.link}, protocol: UDP }

@@ -1,12 +1,13 @@
 /** The nodes and regions that the flags ask for. */
 import type { GlobalInput, RegionInput } from "../../cluster/regions/input.ts";
-import { defaultPolicy, regionsToSurvive } from "../../cluster/regions/policy.ts";
+import { defaultPolicy, nodesPerShard, regionsToSurvive } from "../../cluster/regions/policy.ts";
 import type { Call } from "../command.ts";
-import { globalPrefix, policyIn } from "../policy.ts";
-import type { Platform } from "./platform.ts";
+import { globalPrefix, policyIn, shardsIn } from "../policy.ts";
+import { type Machine, nodesOn, perMachineMax } from "./machines.ts";
+import type { DeployNode, Platform } from "./platform.ts";
 
 export interface Layout {
-  readonly nodes: readonly { readonly name: string; readonly region?: string }[];
+  readonly nodes: readonly (Machine & Partial<DeployNode>)[];
   /** Empty for one group of all nodes. */
   readonly regions: readonly RegionInput[];
   readonly global?: GlobalInput;
@@ -15,6 +16,8 @@ export interface Layout {
 /** Each gives every region a group. Without them, the flags describe one group, as they do in earlier releases. */
 export const placementFlags: readonly string[] = [
   "nodes-per-region",
+  "nodes-per-machine",
+  "shards",
   "survive",
   "replicas",
   "local-reads",
@@ -23,11 +26,18 @@ export const placementFlags: readonly string[] = [
 
 /** The fewest that survive the loss of one. */
 export const usualPerRegion = 3;
-const perRegionMax = 9;
+const perRegionMax = 48;
 
-export function newLayout(call: Call, { usual }: Platform): Layout {
+/** `isSharded`: whether regions have shards if no flag decides it. */
+export function newLayout(call: Call, platform: Platform, isSharded: boolean): Layout {
+  return withShards(call, platform, machinesOf(call, platform), isSharded);
+}
+
+/** The layout with one node on each machine. */
+function machinesOf(call: Call, { usual }: Platform): Layout {
   const given = listOf(call, "nodes");
-  const regions = listOf(call, "regions") ?? (given === undefined ? usual.regions : undefined) ?? [];
+  const unnamed = call.text("nodes-per-machine") === undefined ? [] : ["local"];
+  const regions = listOf(call, "regions") ?? (given === undefined ? usual.regions : undefined) ?? unnamed;
   const flag = placementFlags.find((name) => call.text(name) !== undefined);
   if (flag !== undefined && regions.length === 0) {
     call.fail(`--${flag} needs the regions, as in --regions fra,iad,sin`);
@@ -49,13 +59,37 @@ export function newLayout(call: Call, { usual }: Platform): Layout {
 }
 
 /** The layout of `--add-region`. */
-export function addedLayout(call: Call, region: string): Layout {
+export function addedLayout(call: Call, platform: Platform, region: string, isSharded: boolean): Layout {
   if (call.text("global") !== undefined) {
     call.fail(
       "global data reaches a new region automatically; to add a prefix, run: carillon global add PREFIX",
     );
   }
-  return evenLayout(call, [region], perRegion(call) ?? listOf(call, "nodes")?.length ?? usualPerRegion);
+  const count = perRegion(call) ?? listOf(call, "nodes")?.length ?? usualPerRegion;
+  return withShards(call, platform, evenLayout(call, [region], count), isSharded);
+}
+
+function withShards(call: Call, platform: Platform, layout: Layout, isSharded: boolean): Layout {
+  const count = call.number("nodes-per-machine", { min: 1, max: perMachineMax }) ?? 1;
+  const shards = shardsIn(call) ?? (isSharded || count > 1 ? "auto" : "off");
+  const regions = layout.regions.map((region) => ({ ...region, ...shards !== "off" && { shards } }));
+  if (count === 1) return { ...layout, regions };
+  if (platform.insteadOfPerMachine !== undefined) {
+    call.fail(`--nodes-per-machine is only for systemd: ${platform.insteadOfPerMachine}`);
+  }
+  if (shards === "off") {
+    call.fail("--nodes-per-machine needs shards, or all nodes of a machine would do the same work");
+  }
+  const small = regions.find(({ name }) =>
+    layout.nodes.filter(({ region }) => region === name).length < nodesPerShard
+  );
+  if (small !== undefined) {
+    call.fail(
+      `--nodes-per-machine needs ${nodesPerShard} machines in ${small.name}, one for each replica of a shard; ` +
+        "name them with --nodes, or count them with --nodes-per-region",
+    );
+  }
+  return { ...layout, regions, nodes: nodesOn(layout.nodes, count) };
 }
 
 function globalIn(call: Call, regions: readonly string[]): Pick<Layout, "global"> {

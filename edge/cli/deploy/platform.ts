@@ -14,6 +14,9 @@ export interface Endpoint {
 
 export interface DeployNode extends Endpoint {
   readonly region?: string;
+  /** Its failure domains, if its entry names them. */
+  readonly zone?: string;
+  readonly host?: string;
   /** It was added to the running cluster, so it has an invitation instead of a key. */
   readonly isInvited?: true;
   /** The configuration file lists it, but a restore has removed that node and invited this one. Only rollouts know this. */
@@ -75,6 +78,8 @@ export interface Platform {
   readonly usual: { readonly nodes: readonly string[]; readonly regions?: readonly string[] };
   /** The memory budget of a new deployment's nodes, if they do not have a machine each. */
   readonly memoryMb?: number;
+  /** What to do instead of `--nodes-per-machine`, if the platform does not take it. */
+  readonly insteadOfPerMachine?: string;
   /** Cluster names must be globally unique on this platform. */
   readonly namesAreGlobal?: boolean;
   /** Where a node finds the access token. With `env:`, the token is written as an environment file. */
@@ -141,7 +146,7 @@ export function asHost(name: string): string {
 }
 
 /** The port in the URL of a node. Null if it has none, or uses TLS and the node does not: then it is a proxy's. */
-function ownPort({ http }: Pick<Endpoint, "http">, isTls: boolean): number | null {
+export function ownPort({ http }: Pick<Endpoint, "http">, isTls: boolean): number | null {
   const { port, protocol } = new URL(http);
   return protocol === "https:" && !isTls || port === "" ? null : Number(port);
 }

@@ -4,6 +4,7 @@ import { joinPath, readBytes } from "../../runtime/system.ts";
 import { superblockFile } from "../../storage/journal/superblock.ts";
 import { configFile, invitationOf, secretPaths } from "../deploy/files.ts";
 import { keepKey, secretsInVolume, storeInvitation, tlsInVolume, volume } from "../deploy/image.ts";
+import { domainVariables } from "../deploy/machines.ts";
 import {
   type DeployNode,
   inUrl,
@@ -274,6 +275,7 @@ export class DockerDriver extends ContainerDriver {
     return [
       ...["--volume", `${containerOf(node)}:${volume}`, "--env-file", secretPaths.tokenEnv],
       ...["--env", `CARILLON_NODE_NAME=${node.name}`],
+      ...domainVariables(node).flatMap((assignment) => ["--env", assignment]),
       ...["--env", `CARILLON_URL=${schemeOf(plan)}://localhost:${portOf(node, plan)}`],
     ];
   }

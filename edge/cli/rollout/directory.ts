@@ -25,7 +25,7 @@ import { scrapesName, withTarget } from "../deploy/prometheus.ts";
 import { writeSecrets } from "../deploy/secrets.ts";
 import { word } from "../failure.ts";
 import { Output } from "../io/output.ts";
-import { type AskImage, type Release, releaseIn } from "./release.ts";
+import { type AskImage, type Release, releaseIn } from "../deploy/release.ts";
 import { type Roles, rolesFile } from "./roles.ts";
 import type { Records } from "./rollout.ts";
 import { certificateHolder } from "./systemd.ts";
@@ -195,10 +195,14 @@ export class Directory implements Records {
     await writeSecrets(this.path, files);
   }
 
-  /** The node on another host, and the step that writes its address into every file. Throws if that is not possible. */
+  /**
+   * The node on another host, and the step that writes its address into every file. Throws if that is not possible.
+   * `isWithOthers`: all nodes of its `host` move, so they keep that name.
+   */
   async moving(
     node: DeployNode,
     host: string,
+    isWithOthers: boolean = false,
   ): Promise<{ readonly node: DeployNode; apply(): Promise<void> }> {
     const to = inUrl(host);
     const url = new URL(node.http);
@@ -210,19 +214,25 @@ export class Directory implements Records {
     if (taken !== undefined) this.#call.fail(`${taken.name} has the address ${link}`);
     const file = joinPath(this.path, node.isInvited && !node.isRebuilt ? addedFile : configFile);
     const text = await readTextIfThere(file) ?? "";
-    const moved = swapped(swapped(text, node.link, link), node.http, http);
-    if (moved === text) refuse(`${file}: it has no link = "${node.link}" for ${node.name}; add that line`);
+    const addressed = swapped(swapped(text, node.link, link), node.http, http);
+    if (addressed === text) {
+      refuse(`${file}: it has no link = "${node.link}" for ${node.name}; add that line`);
+    }
+    const neighbours = this.nodes.filter((other) =>
+      other !== node && machineOf(other) === machineOf({ link })
+    );
+    const domain = node.host === undefined
+      ? {}
+      : { host: neighbours.find((other) => other.host)?.host ?? (isWithOthers ? node.host : host) };
+    const moved = domain.host === undefined ? addressed : withHost(addressed, link, domain.host);
     if (this.plan.shipsCertificates) await this.checkAuthority();
     const apply = async (): Promise<void> => {
-      const neighbours = this.nodes.filter((other) =>
-        other !== node && machineOf(other) === machineOf({ link })
-      );
       if (this.plan.shipsCertificates) await this.issue([...neighbours, { ...node, link, http }]);
       await moveScrapes(this.path, [[node.http, http]]);
       // This comes last, so that a repetition after an interruption does all of it again.
       await replaceText(file, moved);
     };
-    return { node: { ...node, link, http }, apply };
+    return { node: { ...node, ...domain, link, http }, apply };
   }
 
   /** Does what `deploy --add-region` does, without its advice. */
@@ -254,6 +264,15 @@ async function editScrapes(directory: string, edit: (text: string) => string): P
 
 function swapped(text: string, before: string, after: string): string {
   return text.replaceAll(`"${before}"`, `"${after}"`).replaceAll(`'${before}'`, `'${after}'`);
+}
+
+/** Sets `host` in the table of the node with this link. */
+function withHost(text: string, link: string, host: string): string {
+  return text.split(/(?=^\s*\[)/m).map((table) =>
+    table.includes(`"${link}"`) || table.includes(`'${link}'`)
+      ? table.replace(/^([ \t]*host\s*=\s*)(["']).*?\2/m, (_, start) => `${start}"${host}"`)
+      : table
+  ).join("");
 }
 
 export async function replaceText(path: string, text: string): Promise<void> {

@@ -14,7 +14,7 @@ import { changesBetween } from "./changes.ts";
 import type { Driver } from "./driver.ts";
 import { levelOf } from "./levels.ts";
 import { allOf } from "./lock.ts";
-import { releaseIn } from "./release.ts";
+import { releaseIn } from "../deploy/release.ts";
 import type { Ledger, Previous, Rollout } from "./rollout.ts";
 import { Seen, stateDirectory, wasReplaced } from "./seen.ts";
 import { isUnreachable, type Survey } from "./survey.ts";

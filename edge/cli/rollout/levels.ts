@@ -6,7 +6,7 @@ import { holdMarker } from "../../node/markers.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { dataPath } from "../deploy/systemd.ts";
 import { allOf } from "./lock.ts";
-import { levelOfVersion, type Release } from "./release.ts";
+import { levelOfVersion, type Release } from "../deploy/release.ts";
 import { type Rollout, rolloutLine } from "./rollout.ts";
 import { isUnreachable, type Survey, troubleOf } from "./survey.ts";
 import { complaintOf } from "./workspace.ts";

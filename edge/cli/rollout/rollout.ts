@@ -7,7 +7,7 @@ import type { Driver } from "./driver.ts";
 import { Interruption } from "./interruption.ts";
 import { Lock, type Owner } from "./lock.ts";
 import { obstacleTo } from "./quorum.ts";
-import type { AskImage, Release } from "./release.ts";
+import type { AskImage, Release } from "../deploy/release.ts";
 import type { Roles } from "./roles.ts";
 import {
   documentIn,

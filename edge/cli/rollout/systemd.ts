@@ -5,6 +5,7 @@ import { fileDigest, isOwnHost, type Ran, type RunOptions } from "../../runtime/
 import { joinPath } from "../../runtime/system.ts";
 import { superblockFile } from "../../storage/journal/superblock.ts";
 import { configFile, invitationOf, nodeFilesDirectory, secretPaths } from "../deploy/files.ts";
+import { listenOf, unitLinesOf } from "../deploy/machines.ts";
 import { type DeployNode, machineOf, type Plan, portOf, schemeOf, tlsFilesIn } from "../deploy/platform.ts";
 import { configPath, dataPath, tlsDirectory, tokenPath, unitFile } from "../deploy/systemd.ts";
 import type { Driver, ExecOptions, NodeState } from "./driver.ts";
@@ -25,7 +26,7 @@ import { commandMs, logIn, outputOf, quote, slowMs, type Workspace } from "./wor
 
 const programs = "/usr/local/bin";
 const tls = tlsFilesIn(tlsDirectory);
-/** For each node, what its process was started with: NODE.digest of the files, and NODE.url and NODE.ca, which a new file may change. */
+/** For each node, what its process was started with: NODE.digest of the files, NODE.own of its drop-in, and NODE.url and NODE.ca, which a new file may change. */
 const startedPath = `${dataPath}/.started`;
 const shared = ["carillon", configFile, unitFile, secretPaths.token];
 /** Checks run concurrently, so nothing may prompt. */
@@ -66,9 +67,11 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
     const said = await this.#must(
       node,
       "check",
-      `cat ${startedPath}/${node.name}.digest 2>/dev/null || true`,
+      `cat ${startedPath}/${node.name}.digest 2>/dev/null || true
+echo "own:$(cat ${startedPath}/${node.name}.own 2>/dev/null):"`,
     );
-    return said.includes(await this.#workspace.digestOf(shared));
+    return said.includes(await this.#workspace.digestOf(shared)) &&
+      said.includes(`own:${this.#ownLines(node).join(" ")}:`);
   }
 
   async filesOf(node: DeployNode): Promise<NodeFiles> {
@@ -155,6 +158,7 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
       put("carillon", `${programs}/carillon`, 755),
       put(configFile, configPath, 640),
       put(unitFile, `/etc/systemd/system/${unitFile}`, 644),
+      ...this.#putDropIn(node),
       "systemctl daemon-reload",
       `systemctl enable ${unitOf(node)}`,
     ]);
@@ -166,6 +170,7 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
       quote(this.#urlOf(node))
     } > ${record}.url &&
 echo ${this.#workspace.plan.shipsCertificates ? tls.ca : ""} > ${record}.ca &&
+echo ${quote(this.#ownLines(node).join(" "))} > ${record}.own &&
 echo ${await this.#workspace.digestOf(shared)} > ${record}.digest`;
     await this.#must(node, "start", script);
   }
@@ -205,7 +210,7 @@ ca=$(cat ${startedPath}/${node.name}.ca 2>/dev/null) || ca=${
     const [unit, data] = [unitOf(node), dataOf(node)];
     const script = `set -e
 if [ -f /etc/systemd/system/${unitFile} ]; then systemctl stop ${unit}; systemctl disable ${unit}; fi
-rm -f ${startedPath}/${node.name}.digest ${startedPath}/${node.name}.url ${startedPath}/${node.name}.ca ${
+rm -f ${["digest", "own", "url", "ca"].map((kind) => `${startedPath}/${node.name}.${kind}`).join(" ")} ${
       receiptOf(node)
     }
 if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
@@ -235,9 +240,29 @@ if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
     ];
   }
 
+  #ownLines(node: DeployNode): string[] {
+    return unitLinesOf(node, this.#workspace.plan);
+  }
+
+  #putDropIn(node: DeployNode): string[] {
+    const directory = `/etc/systemd/system/${unitOf(node)}.service.d`;
+    const [path, lines] = [`${directory}/10-machine.conf`, this.#ownLines(node)];
+    if (lines.length === 0) return [`rm -f ${path}`];
+    const text = [
+      "# Written by each rollout. A file with a higher number overrides it.",
+      "[Service]",
+      ...lines,
+    ];
+    return [
+      `install -d -m 755 ${directory}`,
+      `echo ${quote(text.join("\n"))} > drop-in`,
+      put("drop-in", path, 644),
+    ];
+  }
+
   /** Where the node's machine reaches it. A certificate from a public CA does not list localhost. */
   #urlOf(node: DeployNode): string {
-    const { plan } = this.#workspace;
+    const plan = { ...this.#workspace.plan, listen: listenOf(node, this.#workspace.plan) };
     const { isTls, shipsCertificates, listen } = plan;
     const isBound = listen !== null && !["", "::", "0.0.0.0"].includes(listen.host);
     if (isTls && (!shipsCertificates || isBound)) return node.http;

@@ -3,7 +3,7 @@
  * none from a record of earlier runs, so a repetition continues an interrupted run.
  */
 import { CarillonError, restated } from "../../../core/errors.ts";
-import type { RegionInput } from "../../cluster/regions/input.ts";
+import { policyFlags } from "../../cluster/regions/flags.ts";
 import { defaultPolicy } from "../../cluster/regions/policy.ts";
 import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
@@ -82,6 +82,10 @@ class Up {
     const release = await checkRelease(rollout, found);
     if (!rollout.isDryRun) await this.#checkAll(found);
     const held = this.#options.holds ? await hold(rollout, found, release) : null;
+    // A cluster with shards stores its configuration at once, so a repetition could not tell that these are outdated.
+    for (const { name, isInvited } of isNew && !rollout.isDryRun ? rollout.records.nodes : []) {
+      if (isInvited) await rollout.records.saveInvitation(name, null);
+    }
     if (!rollout.isDryRun) await rollout.driver.prepare?.(this.#members(found));
     found = await this.#startDown(found);
     // Only a node that runs can tell which of the added ones are members.
@@ -434,19 +438,13 @@ class Up {
         if (isWanted) rollout.say(`region ${name} has its group ${known.policy.group}`);
       } else if (isWanted || own.length > 0 && own.every((node) => newcomers.includes(node))) {
         if (rollout.begins(`adding region ${name}`, `add region ${name}`)) {
-          await rollout.command(addition(region));
+          await rollout.command(["regions", "add", name, ...policyFlags({ ...defaultPolicy, ...region })]);
         }
       } else if (known !== undefined && this.#options.nodes === undefined) {
         rollout.say(`region ${name} has no group; to give it one: carillon rollout add-region ${name}`);
       }
     }
   }
-}
-
-function addition(region: RegionInput): string[] {
-  const { name, survive = defaultPolicy.survive, replicas = defaultPolicy.replicas } = region;
-  const reads = region.localReads === undefined ? [] : ["--local-reads", region.localReads];
-  return ["regions", "add", name, "--survive", survive, "--replicas", [replicas].flat().join(), ...reads];
 }
 
 function unconnected(nodes: readonly DeployNode[], seen: Survey["seen"]): string | null {

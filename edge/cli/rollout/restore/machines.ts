@@ -70,7 +70,7 @@ export class Machines {
         namesOf(missing)
       } (${failure.message}). Nothing was changed. ` +
         `Provide new ones under the same host names, or add ${
-          missing.map(({ name }) => `--host ${name}=HOST`).join(" ")
+          [...new Set(missing.map(({ name, host = name }) => `--host ${host}=HOST`))].join(" ")
         }`,
     );
   }
@@ -129,7 +129,7 @@ export class Machines {
     for (const moved of this.moved.values()) {
       const directory = await this.#read();
       const node = directory.nodes.find(({ name }) => name === moved.name)!;
-      await (await directory.moving(node, hostOf(moved))).apply();
+      await (await directory.moving(node, hostOf(moved), moved.host === node.host)).apply();
     }
   }
 }

@@ -24,7 +24,7 @@ interface Volume {
 }
 interface Container {
   readonly command?: readonly string[];
-  readonly env: readonly { readonly name: string; readonly value?: string }[];
+  readonly env: readonly { name: string; value?: string; valueFrom?: { fieldRef: { fieldPath: string } } }[];
   readonly volumeMounts: readonly { name: string; mountPath: string; readOnly?: boolean }[];
 }
 interface Resource {
@@ -104,6 +104,10 @@ async function reconcile(pod: Resource): Promise<unknown> {
     });
   }
   if (!numbers.has(name)) numbers.set(name, 10 + numbers.size);
+  const fields: Record<string, string | undefined> = {
+    "metadata.name": name,
+    "spec.nodeName": spec.nodeName,
+  };
   const sandboxOf = ({ command, env, volumeMounts }: Container): Sandbox => ({
     name,
     host: `${name}.${spec.subdomain}`,
@@ -114,7 +118,11 @@ async function reconcile(pod: Resource): Promise<unknown> {
       to: mountPath,
       isReadOnly: readOnly,
     })),
-    env: Object.fromEntries(env.map((variable) => [variable.name, variable.value ?? name])),
+    env: Object.fromEntries(
+      env.map((
+        variable,
+      ) => [variable.name, variable.value ?? fields[variable.valueFrom!.fieldRef.fieldPath] ?? ""]),
+    ),
     command,
   });
   if (!spec.initContainers.every((container) => runOnce(sandboxOf(container)))) return;

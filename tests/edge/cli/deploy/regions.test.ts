@@ -100,7 +100,9 @@ describe.each([
     expect(files).toMatchObject(Object.fromEntries(kept));
     expect(Object.keys(files).filter((path) => /^secrets\/.*syd.*\.crt$/.test(path))).toHaveLength(3);
     expect(files["prometheus.yml"]).toMatch(/sin-\d\n(.*syd-\d\n){3}alerting: {}\n$/);
-    expect(files["added.toml"]).toEndWith('[regions."syd"]\nsurvive = "region"\nreplicas = "home"\n');
+    expect(files["added.toml"]).toEndWith(
+      '[regions."syd"]\nsurvive = "region"\nreplicas = "home"\nshards = "auto"\n',
+    );
   });
 });
 

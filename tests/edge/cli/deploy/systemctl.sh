@@ -20,6 +20,9 @@ case $1 in
     install -d -o "$user" -g "$user" -m "$(setting StateDirectoryMode)" "/var/lib/$(setting StateDirectory)"
     ulimit -n "$(setting LimitNOFILE)" 2>/dev/null || true
     cd /
+    for variable in $(sed -n 's/^Environment=//p' "/etc/systemd/system/$last.service.d/10-machine.conf" 2>/dev/null); do
+      export "${variable?}"
+    done
     # shellcheck disable=SC2046
     setsid setpriv --reuid "$user" --regid "$user" --init-groups --no-new-privs $(setting ExecStart) \
       >>"/var/log/$name-$node.log" 2>&1 </dev/null &

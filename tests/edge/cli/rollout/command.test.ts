@@ -198,7 +198,7 @@ test("invalid input is refused before any machine is contacted", async () => {
   expect(await complaint("up", "c")).toContain(
     "there is no node c; the directory lists a.invalid, b.invalid",
   );
-  expect(await complaint("up", "--here")).toContain("--here takes one node");
+  expect(await complaint("up", "--here")).toContain("--here takes the nodes of one machine");
   expect(await complaint("replace", "a.invalid", "--host", "b.invalid")).toContain(
     "b.invalid has the address",
   );

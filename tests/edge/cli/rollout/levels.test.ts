@@ -6,7 +6,7 @@ import { join } from "node:path";
 import type { DeployNode } from "../../../../edge/cli/deploy/platform.ts";
 import { refreshScripts } from "../../../../edge/cli/deploy/scripts.ts";
 import { finish } from "../../../../edge/cli/rollout/levels.ts";
-import { type Release, releaseIn } from "../../../../edge/cli/rollout/release.ts";
+import { type Release, releaseIn } from "../../../../edge/cli/deploy/release.ts";
 import { vacate } from "../../../../edge/cli/rollout/replace.ts";
 import { up } from "../../../../edge/cli/rollout/up.ts";
 import type { Ran } from "../../../../edge/runtime/subprocess.ts";

@@ -3,7 +3,10 @@ import { currentLevel } from "../../../services/call/command_levels.ts";
 import { matchesIn } from "../../runtime/subprocess.ts";
 import { isThere, joinPath } from "../../runtime/system.ts";
 import { version } from "../../version.ts";
-import { imageIn, kustomizedImage } from "../deploy/kept_image.ts";
+import type { Call } from "../command.ts";
+import { imageIn, kustomizedImage } from "./kept_image.ts";
+
+const shardsLevel = 4;
 
 export interface Release {
   /** The path of the executable, or the image. */
@@ -17,12 +20,7 @@ export type AskImage = (image: string) => Promise<string | null>;
 /** Null if it cannot be determined. */
 export async function releaseIn(directory: string, ask: AskImage): Promise<Release | null> {
   const image = await kustomizedImage(directory) ?? await imageIn(directory);
-  if (image !== null) {
-    const tag = /:v?(\d+\.\d+\.\d+)[^/]*$/.exec(image)?.[1] ?? "";
-    // A tag may follow the operator's own numbering, so the image is asked before it is refused.
-    const level = levelOfVersion(tag === version ? tag : await ask(image) ?? tag);
-    return level === null ? null : { name: `the image ${image}`, level };
-  }
+  if (image !== null) return await releaseOfImage(image, ask);
   const path = joinPath(directory, "carillon");
   if (!await isThere(path)) return null;
   // The executable may be for another system. It contains the keys with which it records its levels (services/call/upgraded.ts).
@@ -30,6 +28,28 @@ export async function releaseIn(directory: string, ask: AskImage): Promise<Relea
     Number(found.at(-1)) || 1
   );
   return levels.length === 0 ? null : { name: path, level: Math.max(...levels) };
+}
+
+/** The name of what the deployment installs, if that is known to refuse shards. */
+export async function releaseWithoutShards(call: Call, directory: string): Promise<string | null> {
+  const [image, ask] = [call.text("image"), (): Promise<null> => Promise.resolve(null)];
+  const release = await (image === undefined ? releaseIn(directory, ask) : releaseOfImage(image, ask));
+  if (release === null || release.level >= shardsLevel) return null;
+  // An image's tag may follow the operator's own numbering, so --shards has the last word.
+  if (call.text("shards") !== undefined) return null;
+  if (call.text("nodes-per-machine") !== undefined) {
+    call.fail(
+      `--nodes-per-machine needs shards, and ${release.name} is of a release without them; upgrade it first`,
+    );
+  }
+  return release.name;
+}
+
+async function releaseOfImage(image: string, ask: AskImage): Promise<Release | null> {
+  const tag = /:v?(\d+\.\d+\.\d+)[^/]*$/.exec(image)?.[1] ?? "";
+  // A tag may follow the operator's own numbering, so the image is asked before it is refused.
+  const level = levelOfVersion(tag === version ? tag : await ask(image) ?? tag);
+  return level === null ? null : { name: `the image ${image}`, level };
 }
 
 /** Null for a release after this one. */

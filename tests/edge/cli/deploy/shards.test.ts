@@ -1,0 +1,105 @@
+/** carillon deploy: which deployments get shards, and several nodes on a machine. */
+import { afterAll, expect, test } from "bun:test";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { loadAsNode } from "../../../../edge/cli/deploy/cluster.ts";
+import { unitLinesOf } from "../../../../edge/cli/deploy/machines.ts";
+import type { DeployNode, Plan } from "../../../../edge/cli/deploy/platform.ts";
+import { runProgram } from "../../../harness/program.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { deployment, filesIn, newFolder } from "./kit.ts";
+
+onVirtualTime();
+
+const root = newFolder();
+afterAll(() => rmSync(root, { recursive: true, force: true }));
+
+const folder = (): string => mkdtempSync(join(root, "in-"));
+const deploy = (cwd: string, words: string) => deployment(cwd, `${words} --no-tls --out d`.split(" "));
+const read = (cwd: string, name: string): string => readFileSync(join(cwd, "d", name), "utf8");
+const configIn = (cwd: string) => loadAsNode({ path: "carillon.toml", text: read(cwd, "carillon.toml") });
+const fra = "--regions fra --nodes-per-region 3";
+
+test("each node of a machine gets its ports, the machine's host and a share of its memory", async () => {
+  const cwd = folder();
+  const { notes, urls } = await deploy(cwd, `systemd ${fra} --nodes-per-machine 2`);
+  expect([notes, urls]).toEqual([
+    [],
+    [4100, 4110].flatMap((port) => [1, 2, 3].map((machine) => `http://fra-${machine}:${port}`)),
+  ]);
+  const { topology, http } = configIn(cwd);
+  const nodes = topology.nodes as DeployNode[];
+  expect(topology.regions).toMatchObject([{ name: "fra", shards: "auto" }]);
+  expect(nodes[4]).toEqual(
+    { name: "fra-2-b", region: "fra", host: "fra-2", link: "fra-2:4111", http: "http://fra-2:4110" },
+  );
+  const host = "Environment=CARILLON_NODE_HOST=fra-2";
+  const plan = { nodes, listen: http, isTls: false } as unknown as Plan;
+  expect([nodes[1]!, nodes[4]!].map((node) => unitLinesOf(node, plan))).toEqual([
+    [host, "MemoryMax=45%"],
+    [host, "Environment=CARILLON_LISTEN_HTTP=[::]:4110", "MemoryMax=45%"],
+  ]);
+  expect(unitLinesOf(nodes[1]!, { ...plan, memoryMb: 512 })).toEqual([host]);
+
+  const before = filesIn(cwd);
+  expect((await deploy(cwd, "systemd --force")).notes).toEqual([]);
+  expect(filesIn(cwd)).toEqual(before);
+
+  await deploy(cwd, "systemd --add-region syd --nodes x,y,z --nodes-per-machine 3");
+  expect(read(cwd, "added.toml")).toContain('name = "z-c"\nregion = "syd"\nhost = "z"\nlink = "z:4121"\n');
+  expect(read(cwd, "carillon.toml")).toBe(before["d/carillon.toml"]!);
+
+  // On another platform, these are not the nodes' machines.
+  await deployment(cwd, ["compose", "--config", "d/carillon.toml"]);
+  expect(filesIn(cwd)["deploy/compose/carillon.toml"]).not.toContain("host =");
+});
+
+test("machines without a region are in the region local", async () => {
+  const cwd = folder();
+  await deploy(cwd, "systemd --nodes a,b,c --nodes-per-machine 2");
+  const { nodes, regions } = configIn(cwd).topology;
+  expect([nodes.map(({ name }) => name).join(), regions])
+    .toMatchObject(["a-a,b-a,c-a,a-b,b-b,c-b", [{ name: "local", shards: "auto" }]]);
+});
+
+test("pods of a region with shards learn their host and zone", async () => {
+  const cwd = folder();
+  await deploy(cwd, `kubernetes ${fra}`);
+  expect(read(cwd, "nodes.yaml")).toMatch(/CARILLON_NODE_HOST\n.*spec\.nodeName[^]*CARILLON_NODE_ZONE/);
+});
+
+test("a deployment without shards gets none from a rerun or an added region", async () => {
+  const cwd = folder();
+  await deploy(cwd, `kubernetes ${fra} --shards off`);
+  await deploy(cwd, "kubernetes --force");
+  await deploy(cwd, "kubernetes --add-region syd");
+  expect(["carillon.toml", "added.toml", "nodes.yaml"].map((name) => read(cwd, name)).join())
+    .not.toMatch(/shards|NODE_HOST/);
+});
+
+test("an earlier release gets no field that it would refuse", async () => {
+  const cwd = folder();
+  const { notes } = await deploy(cwd, `kubernetes ${fra} --image a.invalid/c:0.2.0`);
+  expect(notes).toEqual([expect.stringContaining("the regions get no shards")]);
+  expect(read(cwd, "carillon.toml") + read(cwd, "nodes.yaml")).not.toMatch(/shards|NODE_HOST/);
+
+  const other = folder();
+  mkdirSync(join(other, "d"));
+  writeFileSync(join(other, "d/carillon"), "CARILLON_URL commands/3");
+  await expect(deploy(other, `systemd ${fra} --nodes-per-machine 2`)).rejects.toThrow("upgrade it first");
+  await deploy(other, `systemd ${fra}`);
+  expect(read(other, "carillon.toml")).not.toContain("shards");
+});
+
+test.each([
+  [`compose ${fra}`, "--nodes-per-region 6"],
+  [`fly ${fra}`, "--nodes-per-region 6"],
+  [`kubernetes ${fra}`, "spreads the pods"],
+  [`docker ${fra}`, "carillon deploy systemd"],
+  ["systemd --nodes a,b", "needs 3 machines in local"],
+  [`systemd ${fra} --shards off`, "needs shards"],
+])("%s refuses --nodes-per-machine, and says what to do", async (words, advice) => {
+  const cwd = folder();
+  const { code, stderr } = await runProgram(`deploy ${words} --nodes-per-machine 2`.split(" "), { cwd });
+  expect([code, stderr, filesIn(cwd)]).toEqual([2, expect.stringContaining(advice), {}]);
+});
