@@ -24,21 +24,28 @@ test(
     const addresses = (await freePorts(12)).map((port) => `127.0.0.1:${port}`);
     const urls = addresses.slice(0, 6).map((address) => `http://${address}`);
     const run = async (command: string): Promise<string> => {
-      const at = Number(/^nodes invite fra-(\d)/.exec(command)?.[1]) - 1;
-      const more = at > 0 ? ` --link ${addresses[6 + at]} --http ${urls[at]}` : "";
-      const { code, stdout, stderr } = await runProgram((command + more).split(" "), {
+      const words = command.replaceAll("'", "").split(" ");
+      const invited = command.startsWith("nodes invite")
+        ? command.match(/(?<=fra-)\d/g)!.map((id) => Number(id) - 1)
+        : [];
+      const more = invited.length === 0 ? [] : [
+        ...["--link", invited.map((at) => addresses[6 + at]).join()],
+        ...["--http", invited.map((at) => urls[at]).join()],
+      ];
+      const { code, stdout, stderr } = await runProgram([...words, ...more], {
         cwd,
         env: { CARILLON_URL: urls[0]! },
       });
       expect([command, code], stderr).toEqual([command, 0]);
-      if (more === "") return stdout;
-      const { words, env } = printedStart(stdout);
-      stack.use(await Running.start(words, { cwd, env }));
-      for (const probe of ["status --quiet", "nodes invite probe --dry-run"]) {
-        await until(
-          probe,
-          async () => (await runProgram([...probe.split(" "), "--url", urls[at]!])).code === 0,
-        );
+      for (const [index, at] of invited.entries()) {
+        const { words, env } = printedStart(stdout.split("\n")[index]!);
+        stack.use(await Running.start(words, { cwd, env }));
+        for (const probe of ["status --quiet", "nodes invite probe --dry-run"]) {
+          await until(
+            probe,
+            async () => (await runProgram([...probe.split(" "), "--url", urls[at]!])).code === 0,
+          );
+        }
       }
       return stdout;
     };
@@ -60,13 +67,20 @@ test(
 
     const reader = new Reader();
     for (const example of examplesOf(page)) {
-      expect(reader.compare(example, await run(example.command.slice("carillon ".length)))).toBeNull();
+      const command = example.command.slice("carillon ".length);
+      if (command === "keys stats") {
+        await until(
+          "the balancer has moved keys",
+          async () => reader.compare(example, await run(command)) === null,
+          120_000,
+        );
+      } else expect(reader.compare(example, await run(command))).toBeNull();
     }
 
     const ofNodes = (metric: string): Promise<number[]> =>
       Promise.all(urls.map(async (url) => {
         const text = await (await fetch(`${url}/metrics`)).text();
-        const series = text.matchAll(new RegExp(`^${metric}\\{group="(?:main|fra-b)".* (\\d+)$`, "gm"));
+        const series = text.matchAll(new RegExp(`^${metric}\\{group="(?:main|fra\\.2)".* (\\d+)$`, "gm"));
         return [...series].reduce((sum, [, value]) => sum + Number(value), 0);
       }));
     await until(
@@ -80,7 +94,7 @@ test(
       const after = await ofNodes("carillon_apply_commands_total");
       return after.every((count, at) => Math.abs(count - before[at]! - 100) <= 5);
     });
-    await run(/`carillon (keys merge \S+)`/.exec(page)![1]!);
+    for (const [, command] of page.matchAll(/^\| [^|]+ \| `carillon ([^`]+)`/gm)) await run(command!);
     expect(await run("keys ls")).toBe("\t\tmain\n");
   },
   120_000,
