@@ -7,7 +7,7 @@ import { compareKeys, differenceOf, indexFrom, overlapsAny } from "../../core/ke
 import { allGroups, type GroupSpec, nextGroupOf } from "../../core/topology.ts";
 import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "./document.ts";
 import { contains, isBefore, overlap } from "./ranges.ts";
-import { isGlobal, shardsOf, titleOf } from "./regions/policy.ts";
+import { isGlobal, type RegionPolicy, shardsOf, titleOf } from "./regions/policy.ts";
 
 /** Checks only what has changed, so that a flaw in a stored document does not prevent its repair. */
 export function assertChange(before: ClusterDocument, after: ClusterDocument): void {
@@ -59,29 +59,33 @@ function assertRanges({ groups }: ClusterDocument, old: GroupSpec | undefined, g
   }
 }
 
-/** Each shard exists and has one policy. Only a further shard is ever emptied or removed. */
-function assertShards(before: ClusterDocument, { regions = [], groups, order }: ClusterDocument): void {
-  if (regions === before.regions && groups === before.groups) return;
-  const all = regions.flatMap(shardsOf);
-  for (const policy of regions) {
-    const { shards, moreGroups = [], emptying, attempt } = policy;
-    if (shards === undefined && moreGroups.length === 0 && emptying === undefined) continue;
-    const what = titleOf(policy);
-    holds(shards !== undefined && !isGlobal(policy) && order.merge === "ts", `${what} cannot have shards`);
-    for (const id of shardsOf(policy)) {
-      const group = groups.find((one) => one.id === id);
-      holds(group !== undefined, `a shard of ${what} would not exist`);
-      holds(all.indexOf(id) === all.lastIndexOf(id), `a shard of ${what} would be listed twice`);
-      holds(
-        group!.closed === undefined || id !== policy.group && id !== emptying && group!.keys.length === 0,
-        `a shard of ${what} would be removed while it is in use`,
-      );
-    }
-    holds(
-      emptying === undefined ? attempt === undefined : moreGroups.includes(emptying),
-      `${what} would empty a group that is none of its further shards`,
-    );
+function assertShards(before: ClusterDocument, after: ClusterDocument): void {
+  if (after.regions === before.regions && after.groups === before.groups) return;
+  for (const policy of after.regions ?? []) {
+    const flaw = flawOf(after, policy);
+    if (flaw === null) continue;
+    const old = before.regions?.find(({ name }) => name === policy.name);
+    holds(old !== undefined && flawOf(before, old) === flaw, flaw);
   }
+}
+
+/** Each shard exists and has one policy. Only a further shard is ever emptied or removed. */
+function flawOf({ regions = [], groups, order }: ClusterDocument, policy: RegionPolicy): string | null {
+  const { shards, moreGroups = [], emptying, attempt } = policy;
+  if (shards === undefined && moreGroups.length === 0 && emptying === undefined) return null;
+  const what = titleOf(policy);
+  if (shards === undefined || isGlobal(policy) || order.merge !== "ts") return `${what} cannot have shards`;
+  const all = regions.flatMap(shardsOf);
+  for (const id of shardsOf(policy)) {
+    const group = groups.find((one) => one.id === id);
+    if (group === undefined) return `a shard of ${what} would not exist`;
+    if (all.indexOf(id) !== all.lastIndexOf(id)) return `a shard of ${what} would be listed twice`;
+    if (group.closed !== undefined && (id === policy.group || id === emptying || group.keys.length > 0)) {
+      return `a shard of ${what} would be removed while it is in use`;
+    }
+  }
+  if (emptying === undefined ? attempt === undefined : moreGroups.includes(emptying)) return null;
+  return `${what} would empty a group that is none of its further shards`;
 }
 
 /** A move's stages never go back. Only a lost group can get a committed move cancelled. */

@@ -187,8 +187,10 @@ export function checkSilent(
 
 /** A group that only lost nodes had. No other node can continue its log. */
 export interface Uncopied extends Pick<GroupSpec, "id" | "name" | "keys"> {
-  /** The name of its region, or its own if it has none. */
+  /** The name of its region if all shards of that are lost, and otherwise its own. */
   readonly label: string;
+  /** Other shards of its region still have copies. The first shard's name is the region's all the same. */
+  readonly isPartOfRegion?: true;
   readonly holders: readonly string[];
 }
 
@@ -198,7 +200,7 @@ export function uncopiedGroups(
   lost: readonly string[],
   emptied: Emptied = noneEmptied,
 ): readonly Uncopied[] {
-  return groups.flatMap(({ id, name, keys, acceptors, learners }) => {
+  const uncopied = groups.flatMap(({ id, name, keys, acceptors, learners }) => {
     const roles = new Set<NodeId | string>(
       emptied.changing?.find(({ group }) => group === name)?.holders ?? [...acceptors, ...learners],
     );
@@ -208,10 +210,20 @@ export function uncopiedGroups(
     if (holders.some((holder) => !lost.includes(holder))) return [];
     // A node that has lost one group may have fetched another again.
     if (holders.some((holder) => emptied.nodes.includes(holder)) && !emptied.groups.includes(name)) return [];
-    const region = regions.find((one) =>
-      "policy" in one ? one.policy !== null && one.groups.includes(name) : shardsOf(one).includes(id)
-    );
-    return { id, name, keys, label: region === undefined || isGlobal(region) ? name : region.name, holders };
+    return { id, name, keys, holders };
+  });
+  const lostNames = uncopied.map(({ name }) => name);
+  const shards = regions.filter((region) => !isGlobal(region)).map((region) => ({
+    region: region.name,
+    names: "policy" in region
+      ? region.policy === null ? [] : region.groups
+      : groups.filter(({ id }) => shardsOf(region).includes(id)).map(({ name }) => name),
+  }));
+  return uncopied.map((group): Uncopied => {
+    const { region = group.name, names = [] } = shards.find(({ names }) => names.includes(group.name)) ?? {};
+    return names.every((name) => lostNames.includes(name))
+      ? { ...group, label: region }
+      : { ...group, label: group.name, isPartOfRegion: true };
   });
 }
 

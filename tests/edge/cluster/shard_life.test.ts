@@ -462,17 +462,24 @@ describe("every shard", () => {
     expect(after.moveJobs!.at(-1)!.target).toBe(groupIn(after, "fra.2").id);
   });
 
-  test("can be given up by its region's name, and stays in the region", () => {
+  test("can be given up alone, and stays in the region", () => {
     const document = three();
     const lost = namesOf(document, groupIn(document, "fra.2").learners);
     expect(() => checkSurvivors(configOf(document) as never, lost)).toThrow(
-      `recover --lose ${lost} --give-up fra`,
+      `recover --lose ${lost} --give-up fra.2`,
     );
+    const region = shown(document).nodes;
+    expect(() => checkSurvivors(document, region)).toThrow(/--give-up fra$/);
+    expect(checkSurvivors(document, region, ["fra"]).map(({ name }) => name)).toEqual([
+      "fra",
+      "fra.2",
+      "fra.3",
+    ]);
     const view = { groups: [], peers: [] } as unknown as NodeView;
     const [self] = idsOf(document, "iad-1");
     const after = apply(
       document,
-      giveUpLost(lost, ["fra"], view, { self: self!, now: 1, incarnations: lives(document) }),
+      giveUpLost(lost, ["fra.2"], view, { self: self!, now: 1, incarnations: lives(document) }),
     );
     expect(shown(after)).toMatchObject({ groups: ["fra", "fra.2", "fra.3"], storedIn: ["fra"] });
     // It has six nodes now, but the restore needs the shard.

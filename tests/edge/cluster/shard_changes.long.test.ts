@@ -9,15 +9,25 @@ import { nodesIn } from "./regional.ts";
 
 function start(nodes: number, policy: Partial<RegionInput>): Promise<Cluster> {
   const regions = [{ name: "fra", balance: false, ...policy }];
-  return Cluster.start(withMeta(parseCluster({ nodes: nodesIn({ fra: nodes }), regions })), { simulation: { stepMs: 5 } });
+  return Cluster.start(withMeta(parseCluster({ nodes: nodesIn({ fra: nodes }), regions })), {
+    simulation: { stepMs: 5 },
+  });
 }
 
-async function reaches(cluster: Cluster, shards: number, isDone = (config: ClusterConfig) => config.pending.length === 0) {
+async function reaches(
+  cluster: Cluster,
+  shards: number,
+  isDone = (config: ClusterConfig) => config.pending.length === 0,
+) {
   let config: ClusterConfig;
-  return await until(() => `${shards} shards: ${JSON.stringify([config.regions, config.pending])}`, async () => {
-    config = await cluster.node("fra-1").admin.config();
-    return config.groups.length === shards && isDone(config) && config;
-  }, 90_000);
+  return await until(
+    () => `${shards} shards: ${JSON.stringify([config.regions, config.pending])}`,
+    async () => {
+      config = await cluster.node("fra-1").admin.config();
+      return config.groups.length === shards && isDone(config) && config;
+    },
+    90_000,
+  );
 }
 
 /** Puts a key and a log into each further shard. */
@@ -35,7 +45,10 @@ async function fill(cluster: Cluster, shards: number): Promise<void> {
 test("a file with shards takes effect without a command, and lowering them loses no write", async () => {
   await using cluster = await start(6, { shards: "auto" });
   const { groups } = await reaches(cluster, 2);
-  expect(groups.map(({ learners }) => learners.join(" "))).toEqual(["fra-1 fra-2 fra-3", "fra-4 fra-5 fra-6"]);
+  expect(groups.map(({ learners }) => learners.join(" "))).toEqual([
+    "fra-1 fra-2 fra-3",
+    "fra-4 fra-5 fra-6",
+  ]);
   const { kv, admin } = cluster.node("fra-1");
   const old = await kv.put("t2/old", "before the move");
   await kv.put("t2/old", "replaced");
@@ -69,10 +82,17 @@ test("nine nodes become three by removals alone, though two of them are dead", a
   cluster.kill("fra-6", "fra-9");
   // The third shard is emptied while fra-6 cannot acknowledge its removal.
   await admin.removeNode("fra-9");
-  await reaches(cluster, 3, ({ pending }) => pending.includes("group fra.3 is removed as soon as fra-6 has acknowledged the change"));
+  await reaches(
+    cluster,
+    3,
+    ({ pending }) => pending.includes("group fra.3 is removed as soon as fra-6 has acknowledged the change"),
+  );
   for (const name of ["fra-6", "fra-2", "fra-5", "fra-3", "fra-8"]) {
     await admin.removeNode(name);
-    await until(`${name} has left`, async () => (await admin.config()).nodes.every((node) => node.name !== name));
+    await until(
+      `${name} has left`,
+      async () => (await admin.config()).nodes.every((node) => node.name !== name),
+    );
   }
   const { groups } = await reaches(cluster, 1);
   expect(groups[0]!.acceptors.toSorted()).toEqual(["fra-1", "fra-4", "fra-7"]);
@@ -92,9 +112,42 @@ test("every field can be set and unset over HTTP", async () => {
   expect(await set({ shards: 2, together: ["12", "t/*/"], replaceAfter: "1h", balance: false }))
     .toEqual({ ...plain!, shards: 2, together: ["12", "t/*/"], replaceAfterMs: 3_600_000, balance: false });
   expect(await set({ shards: "auto", spares: 2, together: ["12"], replaceAfter: "never" }))
-    .toEqual({ ...plain!, shards: "auto", spares: 2, together: ["12"], replaceAfterMs: "never", balance: false });
+    .toEqual({
+      ...plain!,
+      shards: "auto",
+      spares: 2,
+      together: ["12"],
+      replaceAfterMs: "never",
+      balance: false,
+    });
   expect(await set({ spares: 0 })).not.toHaveProperty("spares");
   expect(await set({ shards: "off", together: [], replaceAfter: "default", balance: true })).toEqual(plain);
   const response = await fetch(`${cluster.url("fra-1")}/v1/regions/fra?shards=0`, { method: "PUT" });
-  expect([response.status, await response.text()]).toEqual([400, expect.stringContaining("a whole number from 1 to 256")]);
+  expect([response.status, await response.text()]).toEqual([
+    400,
+    expect.stringContaining("a whole number from 1 to 256"),
+  ]);
+});
+
+test("a further shard is recovered from one survivor, or given up", async () => {
+  await using cluster = await start(9, { shards: 3, replaceAfter: "never" });
+  await reaches(cluster, 3);
+  await fill(cluster, 3);
+  const recover = async (lost: string[], shards: number, ...flags: string[]) => {
+    cluster.kill(...lost);
+    await cluster.sleep(3_000);
+    const { code, stderr } = await cluster.carillon("fra-1", ["recover", "--lose", lost.join(), ...flags]);
+    expect(code, stderr).toBe(0);
+    return await reaches(cluster, shards);
+  };
+  const { kv } = cluster.node("fra-1");
+  const { groups } = await recover(["fra-7", "fra-8", "fra-9"], 3, "--give-up", "fra.3");
+  expect(groups[2]).toMatchObject({ name: "fra.3", id: 4, keys: [{ from: "t3/", to: "t30" }] });
+  expect([await kv.get("t3/key"), (await kv.put("t3/key", "again")).ok]).toEqual([null, true]);
+
+  await cluster.node("fra-1").admin.finishRestore();
+  await cluster.node("fra-1").admin.setRegion("fra", { shards: 2 });
+  await reaches(cluster, 2);
+  expect((await recover(["fra-5", "fra-6"], 2)).regions![0]!.survives).toMatchObject({ nodes: 1 });
+  expect([(await kv.get("t2/key"))?.text(), (await kv.get("t3/key"))?.text()]).toEqual(["first", "again"]);
 });
