@@ -56,17 +56,15 @@ export function betterVoters(
 }
 
 /**
- * Returns live acceptors in place of those that have failed, or null unless they survive more further failures. All new
- * acceptors must be up, so five of which two have failed may become three. They are five again when nodes return.
+ * Returns live acceptors in place of all that are down, or null unless they survive more further failures. All new
+ * acceptors must be up, so five of which two are down may become three. They are five again when nodes return.
  */
 export function repairedVoters(
   document: ClusterDocument,
   down: readonly NodeId[],
-  failed: readonly NodeId[],
   present: readonly NodeId[],
 ): readonly NodeId[] | null {
   const { acceptors } = document.meta;
-  if (acceptors.some((id) => down.includes(id) && !failed.includes(id))) return null;
   const best = bestLive(document, down, present);
   // Votes that gather in the remaining regions would have to spread again after the outage.
   if (criticalRegion(best) !== null && criticalRegion(nodesOf(document, acceptors)) === null) return null;
@@ -74,7 +72,8 @@ export function repairedVoters(
     ids.filter((id) => !down.includes(id)).length - majority(ids.length);
   const voters = inOrder(document, best);
   const isStuck = acceptors.join() !== present.join() && acceptors.some((id) => down.includes(id));
-  return margin(voters) + (isStuck ? 1 : 0) > margin(present) && voters.length >= 3 ? voters : null;
+  const isBetter = isStuck ? margin(voters) >= margin(present) : margin(voters) > margin(acceptors);
+  return isBetter && voters.length >= 3 ? voters : null;
 }
 
 function bestLive(

@@ -104,7 +104,7 @@ export class RegionKeeper {
     const step = (current: ClusterDocument): ClusterDocument => {
       const [policy, view] = [policyOf(current, first), this.#options.view()];
       if (!policy || !this.#coordinates(current, first) || isAdvancing(current, policy, view)) return current;
-      const down = [...silentIn(view), ...this.#repairer.onProbation];
+      const down = [...silentIn(view), ...this.#repairer.onProbation(current)];
       const next = stepShards(current, policy, down, incarnationsIn(view, self));
       return next === current ? withNodesExchanged(current, policy, down) : next;
     };
@@ -180,7 +180,7 @@ export class RegionKeeper {
     const view = this.#options.view();
     const before = document.groups.find((group) => group.id === id)!;
     if (awaitsTurn(document, policy, before, view)) return { document, roles: "" };
-    const avoided = this.#repairer.onProbation.filter((node) => !membersOf(before).includes(node));
+    const avoided = this.#repairer.onProbation(document).filter((node) => !membersOf(before).includes(node));
     const group = placed(document, policy, [...silentIn(view), ...avoided], !hasBegun(before, view), id);
     return {
       document: withGroupReplaced(document, group),

@@ -6,7 +6,7 @@ import type { ClusterDocument } from "../document.ts";
 import { silentIn } from "../placement.ts";
 import { hasBegun } from "../voters.ts";
 import type { RegionPolicy } from "./policy.ts";
-import { groupsOfShards, placed } from "./roles.ts";
+import { groupsOfShards, membersOf, placed } from "./roles.ts";
 
 /** Whether the replicas or the votes of some shard are changing. */
 export function isRepairing(document: ClusterDocument, policy: RegionPolicy, view: NodeView): boolean {
@@ -47,8 +47,18 @@ export function repaired(
     placed(document, policy, down, false, group.id, nodes);
   const whole = without(failed);
   // New acceptors take over only when all are up.
-  if (!whole.acceptors.some((id) => down.includes(id))) return whole;
-  return without(failed.filter((id) => !group.acceptors.includes(id)));
+  const next = whole.acceptors.some((id) => down.includes(id))
+    ? without(failed.filter((id) => !group.acceptors.includes(id)))
+    : whole;
+  // Any other change is the keeper's.
+  return demoted(group, next).some((id) => failed.includes(id)) ? next : group;
+}
+
+/** The nodes that have a vote or a replica in `group`, and not in `next`. */
+export function demoted(group: GroupSpec, next: GroupSpec): readonly NodeId[] {
+  return membersOf(group).filter((id) =>
+    !membersOf(next).includes(id) || group.acceptors.includes(id) && !next.acceptors.includes(id)
+  );
 }
 
 function isChanging(group: GroupSpec, view: NodeView): boolean {

@@ -15,7 +15,7 @@ import { forcedGroups } from "../recovery.ts";
 import { canVote, namesOf } from "../refusals.ts";
 import { automatically } from "./automatic.ts";
 import { isGlobal, policyOf, replaceAfterMsOf } from "./policy.ts";
-import { awaitsTurn, repaired } from "./repair.ts";
+import { awaitsTurn, demoted, repaired } from "./repair.ts";
 import { membersOf } from "./roles.ts";
 
 export const sampleMs = 2_000;
@@ -47,8 +47,9 @@ export class Repairer {
   }
 
   /** The nodes that should get no new role, even if they are up. One that keeps failing would cause copy after copy. */
-  get onProbation(): readonly NodeId[] {
-    return [...this.#probation.keys()];
+  onProbation(document: ClusterDocument): readonly NodeId[] {
+    // Without repairs there are no samples, which would end it.
+    return hasRepairs(document) ? [...this.#probation.keys()] : [];
   }
 
   /** Call this when a group has changed its roles while these nodes were down. */
@@ -98,17 +99,13 @@ export class Repairer {
     MARK: mark?.("repair: a silent voter of the configuration is being replaced", id === metaId);
     const [was, is] = [groupIn(before, id)!, groupIn(after, id)!];
     this.noteChange(before, was, is, silentIn(view()));
-    const lacking = (group: GroupSpec, other: GroupSpec): NodeId[] =>
-      membersOf(group).filter((node) =>
-        !membersOf(other).includes(node) || group.acceptors.includes(node) && !other.acceptors.includes(node)
-      );
     const silences = this.#silences.get(id);
-    const silent = lacking(was, is).filter((node) => silences?.has(node));
+    const silent = demoted(was, is).filter((node) => silences?.has(node));
     onRepair?.({
       kind: "replacing",
       group: is.name,
       silent: namesOf(before, silent),
-      by: namesOf(after, lacking(is, was)),
+      by: namesOf(after, demoted(is, was)),
       silentMs: Math.max(0, ...silent.map((node) => silences!.get(node)!.ms)),
     });
   }
@@ -126,7 +123,7 @@ export class Repairer {
     // A recovery in progress chooses the acceptors itself.
     if (failed.length === 0 || forcedGroups(document, view).length > 0) return document;
     if (id === metaId) {
-      const voters = repairedVoters(document, down, failed, seen.acceptors);
+      const voters = repairedVoters(document, down, seen.acceptors);
       return voters === null ? document : setMetaVoters(document, voters);
     }
     const policy = policyOf(document, id)!;

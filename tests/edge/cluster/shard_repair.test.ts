@@ -182,3 +182,19 @@ test("a spare is ready while it can forward", async () => {
   heal();
   await cluster.soon("ready", isReady, 5_000);
 });
+
+test("each shard has local reads, and a removed node's role is lent with its lease", async () => {
+  await using cluster = await startShards("a1 b1 c1 d1 e1 f1", 2);
+  const { admin } = cluster.node("a1");
+  await admin.setRegion("fra", { localReads: "home" });
+  await admin.removeNode("f1");
+  await cluster.reaches(/^a1 b1 c1, [abc]1 d1 e1$/);
+  expect(cluster.config().nodes).toHaveLength(5);
+  for (const { id, learners } of cluster.config().groups) {
+    const holds = (node: string) => cluster.running(node).view().groups.find(({ group }) => group === id)!.holdsLease;
+    await cluster.soon("leased", async () => {
+      await cluster.serves();
+      return learners.every(holds);
+    });
+  }
+});

@@ -1,9 +1,11 @@
 /** Which nodes get the roles of shards, as pure functions of the stored configuration. */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
+import type { NodeView } from "../../../core/view.ts";
 import {
   announce,
   announceable,
+  type Change,
   drainNode,
   removeNode,
   replaceNode,
@@ -20,6 +22,7 @@ import { betterVoters, repairedVoters } from "../../../edge/cluster/placement.ts
 import { namesOf } from "../../../edge/cluster/refusals.ts";
 import { countOf, located } from "../../../edge/cluster/regions/domains.ts";
 import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { RegionKeeper, sampleMs } from "../../../edge/cluster/regions/keeper.ts";
 import { withLeaseHolders } from "../../../edge/cluster/regions/leases.ts";
 import { policyOf, type RegionPolicy } from "../../../edge/cluster/regions/policy.ts";
 import { repaired } from "../../../edge/cluster/regions/repair.ts";
@@ -367,6 +370,73 @@ describe("a repair", () => {
   });
 });
 
+describe("a shard's coordinator", () => {
+  /** Node 1, which coordinates the first shard. */
+  function keeperOf(start: ClusterDocument) {
+    const state = { document: start, coordinates: 1, down: [] as number[], lastSeenAt: 0 };
+    const epochOf = (at: number) => state.document.groups[at]?.epoch?.number ?? 0;
+    const view = () =>
+      ({
+        groups: [{ group: 1, coordinates: state.coordinates, coordinator: 1, acceptors: [1], epoch: epochOf(0) }],
+        outside: [{ group: 2, coordinator: 4, acceptors: [4], epoch: epochOf(1) }],
+        peers: start.nodes.slice(1).map(({ id }) => (
+          { node: id, suspected: state.down.includes(id), lastSeenAt: state.lastSeenAt, incarnation: 1 }
+        )),
+      }) as unknown as NodeView;
+    const change = (make: Change) => Promise.resolve(state.document = make(state.document, state.down));
+    const keeper = new RegionKeeper({ self: 1, view, configStore: { change } });
+    /** Returns the first shard's replicas after that time. */
+    const after = async (seconds: number) => {
+      for (let ms = 0; ms < 1_000 * seconds; ms += sampleMs) {
+        await keeper.sample(state.document);
+        for (let poll = 0; poll < 4 && seconds < 1_000; poll++) await keeper.poll(state.document);
+      }
+      return replicas(state.document)[0];
+    };
+    return { state, keeper, after };
+  }
+  const four = sharded("a1@x b1@y c1@z d1@x", { replaceAfterMs: 60_000 });
+
+  test("waits again when it has just taken over, or has heard the member", async () => {
+    const { state, after } = keeperOf(four);
+    state.down = [2];
+    await after(50);
+    state.coordinates = 0;
+    await after(2);
+    state.coordinates = 2;
+    expect(await after(50)).toBe("a1 b1 c1");
+    state.lastSeenAt++;
+    expect(await after(60)).toBe("a1 b1 c1");
+    expect(await after(2)).toBe("a1 c1 d1");
+  });
+
+  test("takes a member back once it has been up for a while", async () => {
+    const { state, after } = keeperOf(four);
+    state.down = [2];
+    expect(await after(100)).toBe("a1 c1 d1");
+    [state.document, state.down] = [copied(state.document), []];
+    expect(await after(28)).toBe("a1 c1 d1");
+    expect(await after(4)).toBe("a1 b1 c1");
+  });
+
+  test("waits for the copy of another shard, but not for ever", async () => {
+    const start = sharded("a1 b1 c1 d1 e1 f1 g1 h1", { replaceAfterMs: 60_000 });
+    const { state, after } = keeperOf(replaceNode("f1", "g1")(start));
+    state.down = [2];
+    expect(await after(3_600)).toBe("a1 b1 c1");
+    expect(await after(62)).toBe("a1 c1 h1");
+  });
+
+  test("has nothing to do in a region that has not opted in, and a spare never has", () => {
+    const [plain, { keeper }] = [announced("a1 b1 c1 d1"), keeperOf(four)];
+    expect([keeper.isBusy(plain), keeper.measures(plain)]).toEqual([false, false]);
+    expect([keeper.isBusy(four), keeper.measures(four)]).toEqual([false, true]);
+    const spare = new RegionKeeper({ self: 4, view: () => ({ groups: [] }) as never, configStore: null as never });
+    const document = setMetaVoters(four, [1, 2, 3]);
+    expect([spare.isBusy(document), spare.measures(document)]).toEqual([false, false]);
+  });
+});
+
 describe("the configuration group", () => {
   const best = (document: ClusterDocument) => betterVoters(document, []) ?? document.meta.acceptors;
 
@@ -379,17 +449,15 @@ describe("the configuration group", () => {
 
   test("replaces failed voters only if it then survives more", () => {
     const document = setMetaVoters(announced("a1 b1 c1 d1 e1 f1"), [1, 2, 3, 4, 5]);
-    const without = (down: number[], failed = down) =>
-      repairedVoters(document, down, failed, [1, 2, 3, 4, 5]);
+    const without = (down: number[]) => repairedVoters(document, down, [1, 2, 3, 4, 5]);
     expect(without([2])).toEqual([1, 3, 4, 5, 6]);
-    expect(without([2, 6], [2])).toBeNull();
-    expect(without([2, 3], [2])).toBeNull();
+    expect(without([2, 6])).toBeNull();
     expect(without([2, 3])).toEqual([1, 4, 5]);
   });
 
   test("stays in a region that is down", () => {
     const document = announced("a1 b1 c1 iad-a1 iad-b1 iad-c1 sin-a1");
     const spread = setMetaVoters(document, best(document));
-    expect(repairedVoters(spread, [7], [7], spread.meta.acceptors)).toBeNull();
+    expect(repairedVoters(spread, [7], spread.meta.acceptors)).toBeNull();
   });
 });
