@@ -191,7 +191,8 @@ test("each shard has local reads, and a removed node's role is lent with its lea
   await cluster.reaches(/^a1 b1 c1, [abc]1 d1 e1$/);
   expect(cluster.config().nodes).toHaveLength(5);
   for (const { id, learners } of cluster.config().groups) {
-    const holds = (node: string) => cluster.running(node).view().groups.find(({ group }) => group === id)!.holdsLease;
+    const holds = (node: string) =>
+      cluster.running(node).view().groups.find(({ group }) => group === id)!.holdsLease;
     await cluster.soon("leased", async () => {
       await cluster.serves();
       return learners.every(holds);

@@ -377,7 +377,13 @@ describe("a shard's coordinator", () => {
     const epochOf = (at: number) => state.document.groups[at]?.epoch?.number ?? 0;
     const view = () =>
       ({
-        groups: [{ group: 1, coordinates: state.coordinates, coordinator: 1, acceptors: [1], epoch: epochOf(0) }],
+        groups: [{
+          group: 1,
+          coordinates: state.coordinates,
+          coordinator: 1,
+          acceptors: [1],
+          epoch: epochOf(0),
+        }],
         outside: [{ group: 2, coordinator: 4, acceptors: [4], epoch: epochOf(1) }],
         peers: start.nodes.slice(1).map(({ id }) => (
           { node: id, suspected: state.down.includes(id), lastSeenAt: state.lastSeenAt, incarnation: 1 }
@@ -431,7 +437,11 @@ describe("a shard's coordinator", () => {
     const [plain, { keeper }] = [announced("a1 b1 c1 d1"), keeperOf(four)];
     expect([keeper.isBusy(plain), keeper.measures(plain)]).toEqual([false, false]);
     expect([keeper.isBusy(four), keeper.measures(four)]).toEqual([false, true]);
-    const spare = new RegionKeeper({ self: 4, view: () => ({ groups: [] }) as never, configStore: null as never });
+    const spare = new RegionKeeper({
+      self: 4,
+      view: () => ({ groups: [] }) as never,
+      configStore: null as never,
+    });
     const document = setMetaVoters(four, [1, 2, 3]);
     expect([spare.isBusy(document), spare.measures(document)]).toEqual([false, false]);
   });
