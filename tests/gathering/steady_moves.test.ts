@@ -22,15 +22,17 @@ async function startMoving() {
   const cluster = await Cluster.start(topology, { delayMs: () => 40 });
   await cluster.settled();
   const nodes = cluster.names.map((name) => cluster.node(name));
+  const put = async (home: number, at: number): Promise<string> =>
+    (await nodes[home]!.kv.put(`${tenant(at)}a`, "v") as { version: string }).version;
   const written = await Promise.all(
-    Array.from({ length: tenants }, async (_, at) => (await nodes[0]!.kv.put(`${tenant(at)}a`, "0")).version),
+    Array.from({ length: tenants }, (_, at) => put(0, at)),
   );
   const state = { moved: 0, isOver: false };
   const move = async (at: number): Promise<void> => {
     const { region } = await nodes[0]!.locate(tenant(at));
     const home = (homes.indexOf(region!) + 1 + at % 2) % homes.length;
     await nodes[home]!.place(tenant(at), homes[home]!, { timeoutMs: 60_000 });
-    written.push((await nodes[home]!.kv.put(`${tenant(at)}a`, "1")).version);
+    written.push(await put(home, at));
     state.moved++;
   };
   const moving = (async () => {
