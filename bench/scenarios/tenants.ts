@@ -1,7 +1,7 @@
 /** Tenants with a home region each, on real nodes in three regions. All costs are the CPU time of all nodes. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { type CarillonWithAdmin, open, type Placement } from "../../mod.ts";
+import { CarillonError, type CarillonWithAdmin, open, type Placement } from "../../mod.ts";
 import type { RealNode } from "../../tests/harness/real_cluster.ts";
 import { Regions } from "../../tests/harness/regions.ts";
 import { until } from "../../tests/harness/until.ts";
@@ -17,6 +17,7 @@ const value = "v".repeat(100);
 const patient = { timeoutMs: 600_000 };
 /** Concurrent calls. A move takes seconds between regions, and a cluster allows 1024 unfinished jobs. */
 const placers = 768;
+const triesMax = 10;
 
 type Client = CarillonWithAdmin & Placement;
 
@@ -205,7 +206,7 @@ export class Tenants implements AsyncDisposable {
       if (home < homes.length - 1) {
         await Bun.sleep(Math.max(0, began + 1_000 * begun++ / limit - performance.now()));
       }
-      const { from } = await this.#clients[home]!.place(prefixOf(first + n), homes[home]!, patient);
+      const { from } = await placeAgain(this.#clients[home]!, prefixOf(first + n), homes[home]!);
       if (from.length > 0) endedAt.push(performance.now());
       if ((first + n + 1) % 5_000 === 0) progress(`${first + n + 1} tenants`);
     }, placers);
@@ -242,6 +243,17 @@ export class Tenants implements AsyncDisposable {
     const [code, stderr] = await Promise.all([child.exited, new Response(child.stderr).text()]);
     if (code !== 0) throw new Error(`Cannot run carillon ${args.join(" ")}: ${stderr}`);
     return used() + Number(child.resourceUsage()!.cpuTime.total) / 1e6;
+  }
+}
+
+/** On a busy machine, reading the configuration may time out. The repeated work counts. */
+async function placeAgain(client: Client, prefix: string, home: string): ReturnType<Client["place"]> {
+  for (let tries = 1;; tries++) {
+    try {
+      return await client.place(prefix, home, patient);
+    } catch (error) {
+      if (!(error instanceof CarillonError && error.retryable) || tries === triesMax) throw error;
+    }
   }
 }
 
