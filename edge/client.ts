@@ -1,6 +1,6 @@
 /**
  * A client for nodes over HTTP, with the same interface as a node in this process. Given several URLs, it
- * uses the nearest node, and fails over to the next when the request can safely be retried.
+ * sends each call to a replica in the nearest region, and fails over to the next when the request can safely be retried.
  *
  *     const carillon = connect(["http://fra-1:4100", "http://iad-1:4100"], { token });
  *     await carillon.kv.put("user/ada", { json: { name: "Ada" } });
@@ -71,10 +71,15 @@ export interface ConnectOptions<Token extends string | TokenFunction = string> {
    */
   readonly batch?: boolean;
   /**
-   * Of several URLs, prefer a healthy node that is clearly nearer than those before it in the list. Default: true, unless
-   * `send` is given.
+   * Of several URLs, prefer a healthy node that is clearly nearer than those before it in the list. In its region, send
+   * each call to a replica of its data. Default: true, unless `send` is given without `discover`.
    */
   readonly nearest?: boolean;
+  /**
+   * Also use the URLs that the replicas in the nearest region advertise, and send the token there. If one of the given URLs
+   * is https://, only such URLs are added. Default: false.
+   */
+  readonly discover?: boolean;
   /** Limit the calls in flight, and retry those that an overloaded node refuses. Default: true. */
   readonly backOff?: boolean;
   /** Called by `close` once all requests have ended. */
@@ -113,6 +118,12 @@ export function connect(
         "on Bun, Deno or Node, or add the CA to the platform's trust store",
     );
   }
+  if (options.discover === true && options.nearest === false) {
+    throw new CarillonError(
+      "config",
+      "Cannot use discover with nearest: false, which keeps the client at its first URL; leave one of them out",
+    );
+  }
   const hasSend = options.send !== undefined;
   const isObserved = (): boolean => hasSend || pass === undefined && isFetchWrapped();
   return new RemoteCarillon(bases, options, pass ?? passByFetch(), {
@@ -132,7 +143,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placem
   constructor(bases: readonly string[], options: ClientOptions, pass: Pass, path: Required<Path>) {
     const { token, send, quietMs, onClose, backOff = true } = options;
     // A program's own transport may expect exactly one request for each call.
-    const { batch, nearest = send === undefined } = options;
+    const { batch, discover = false, nearest = send === undefined || discover } = options;
     const transport = new Transport({
       platform: path.platform,
       urls: bases,
@@ -142,6 +153,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placem
       quietMs: checkDuration(quietMs ?? 40_000, "quietMs", { minMs: 1, maxMs: Infinity }),
       mayShare: () => batch ?? !path.isObserved(),
       nearest,
+      discover,
       backOff,
       waitsForRate: path.waitsForRate,
     });

@@ -88,7 +88,7 @@ export async function connectFromHere(
     await close();
     await options.onClose?.();
   };
-  const { nearest = options.send === undefined } = options;
+  const { nearest = options.send === undefined || options.discover === true } = options;
   return connect(
     urls,
     {

@@ -9,6 +9,7 @@ import { Activities } from "./call/activities.ts";
 import type { Blocked, CallOptions, Carillon, Kv, Purging, Version } from "./api.ts";
 import type { Backup, BackupOptions } from "./backup/backup.ts";
 import { takeBackup } from "./dispatch/gather/backup.ts";
+import { ClientOrder } from "./call/client_order.ts";
 import type { Level } from "./call/command_levels.ts";
 import type { CommandEvent, CommandOptions } from "./stream/commands.ts";
 import { barrier, hasLoggedCommits } from "./call/barrier.ts";
@@ -133,7 +134,8 @@ export interface Services
   readonly restoreGate: RestoreGate;
   /** The same calls, also for data that is closed for a restore. */
   readonly forRestore: ReturnType<typeof dispatched>;
-  /** Only for the check of the whole cluster, whose invariants make peer calls and order commands. */
+  readonly clientOrder: ClientOrder;
+  /** Only for hints, and for the check of the whole cluster, whose invariants make peer calls and order commands. */
   readonly context: Context;
   /** Resolves when the local replicas have applied the commands in flight in their groups. */
   barrier(): Promise<void>;
@@ -332,6 +334,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     reclaimKeys: (move) => reclaimKeys(context, move),
     discardKeys: (move) => discardKeys(context, move),
     logMover: new LogMover(context),
+    clientOrder: new ClientOrder(context),
     context,
     barrier: () => barrier(context),
     hasLoggedCommits: (lost) => hasLoggedCommits(context, lost),

@@ -23,6 +23,7 @@ import { callerBackends } from "./backends.ts";
 import { backupFiles } from "./backups.ts";
 import type { Caller } from "./caller.ts";
 import { visibleBlocked } from "./filters.ts";
+import { Hints } from "./hints.ts";
 import type { KeySamples } from "./key_samples.ts";
 import { Latency } from "./latency.ts";
 import type { Need } from "./needs.ts";
@@ -41,7 +42,8 @@ export interface AccessOptions extends NodeFigures {
     & Pick<Services, "kv">
     & Pick<Carillon, "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
     & Pick<Services, "commit" | "commands" | "linearizablePosition" | "snapshot" | "backup">
-    & Partial<Pick<Services, "supports" | "rangeSizes" | "restoreGate" | "forRestore">>;
+    & Partial<Pick<Services, "supports" | "rangeSizes" | "restoreGate" | "forRestore">>
+    & Partial<Pick<Services, "context" | "clientOrder">>;
   /** The furthest position that any replica of this node has applied. */
   readonly position: () => Version;
   /** Absent if the node is not part of a cluster. */
@@ -73,7 +75,7 @@ export interface AccessOptions extends NodeFigures {
   readonly checkBackups?: AdminSources["checkBackups"];
 }
 
-type Peer = Pick<NodeSpec, "id" | "name" | "http">;
+type Peer = Pick<NodeSpec, "id" | "name" | "http" | "region">;
 
 export type SendToNode = (node: NodeId, path: string, outgoing: Outgoing) => Promise<Response>;
 
@@ -154,6 +156,10 @@ export class Access {
       samples,
       supports: (...args) => node.carillon.supports?.(...args) ?? true,
       backendOf: backends(node, shared),
+      hintsFor(caller, hasUrls) {
+        const { context } = node.carillon;
+        return context?.peers.isNeeded ? new Hints(context, policy, caller, hasUrls) : null;
+      },
     };
     const carillon = { ...node.carillon, ...node.carillon.forRestore };
     this.#restoreStages = { ...this.#stages, backendOf: backends({ ...node, carillon }, shared) };
@@ -217,6 +223,16 @@ export class Access {
   /** Names and addresses, for requests that name their node. */
   get nodes(): readonly Peer[] {
     return this.#node.nodes ?? [];
+  }
+
+  /** Undefined if this node is not part of a cluster. */
+  get region(): string | undefined {
+    return this.nodes.find(({ name }) => name === this.nodeName)?.region;
+  }
+
+  /** For the writes of authenticated callers. */
+  get clientOrder(): Services["clientOrder"] | undefined {
+    return this.#node.carillon.clientOrder;
   }
 
   /** Whether an operator has drained this node. It still serves the requests that reach it. */

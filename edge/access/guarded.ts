@@ -54,6 +54,7 @@ class Guard implements Invoker {
     if (operation.isStream) return this.#pass(operation, args);
     const timer = this.#time(operation, args);
     const result = this.#pass(operation, args);
+    this.#pipeline.hints?.note(operation, args, this.#log);
     if (this.#log === "") this.#pipeline.samples?.note(operation, args, result as Promise<unknown>, timer);
     return result;
   }

@@ -7,6 +7,7 @@ import type { PhaseTimer } from "../../services/phases.ts";
 import type { Admission, Admitted } from "./admission.ts";
 import type { Authenticator } from "./authenticator.ts";
 import { type Caller, forbiddenTo } from "./caller.ts";
+import type { Hints } from "./hints.ts";
 import { withScopedKey } from "./idempotency.ts";
 import { type Intent, isWrite } from "./intents.ts";
 import type { KeySamples } from "./key_samples.ts";
@@ -28,6 +29,8 @@ export interface Stages {
   readonly samples: KeySamples | null;
   readonly backendOf: (caller: Caller) => Backend;
   readonly supports: Service["supports"];
+  /** Null if this node has all groups. */
+  readonly hintsFor: (caller: Caller, hasUrls: boolean) => Hints | null;
 }
 
 /**
@@ -53,6 +56,8 @@ export class Pipeline {
   isSampled = true;
   /** Measures the calls whose options have no timer of their own. */
   timer: PhaseTimer | undefined;
+  /** Null unless the client has asked for them. */
+  hints: Hints | null = null;
   readonly #stages: Stages;
   readonly #caller: Caller;
   /** The session is one request, which has been counted towards the caller's rate. */

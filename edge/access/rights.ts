@@ -43,6 +43,12 @@ export class Rights {
       );
   }
 
+  /** The widest range around the key on which the caller has any right. */
+  locatableAround(key: string): KeyRange | undefined {
+    if (this.isAdmin) return { from: "", to: null };
+    return this.#locatable.find(({ from, to }) => key >= from && (to === null || key < to));
+  }
+
   allows(need: Need): boolean {
     if (this.isAdmin) return true;
     switch (need.resource) {

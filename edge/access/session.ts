@@ -75,7 +75,18 @@ export class Session {
   forCalls(): Session {
     const session = this.fresh();
     session.#pipeline.isPrepaid = true;
+    session.#pipeline.hints = this.#pipeline.hints;
     return session;
+  }
+
+  /** Notes where the data of its further calls is. `hasUrls`: with the advertised URLs of the replicas. */
+  collectHints(hasUrls: boolean): void {
+    this.#pipeline.hints = this.#stages.hintsFor(this.#caller, hasUrls);
+  }
+
+  /** The text of `Carillon-Hints`; "" if there are none. */
+  get hints(): string {
+    return this.#pipeline.hints?.header ?? "";
   }
 
   /** Why a signal from `whileValid` has aborted; null if none has for this reason. */

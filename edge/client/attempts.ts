@@ -8,6 +8,7 @@ import { isOverQuota } from "../../services/call/rate_pacer.ts";
 import { isRefusedStream, neverSent, NoResponse } from "../requests/failure.ts";
 import { randomFraction } from "../util/timer.ts";
 import type { Node, Nodes } from "./nodes.ts";
+import { foreignPosition, isTooEarly } from "./seen.ts";
 import type { Throttle } from "./throttle.ts";
 
 /** The back-off once every node has been tried. It doubles with each attempt, up to `pauseMsMax`. */
@@ -34,8 +35,11 @@ export class Attempts {
   #order: readonly Node[] | null = null;
   #tried = 0;
   #resends = 0;
+  #hasForgotten = false;
   /** The last error that a node reported. It is more informative than a later connection failure. */
   #reported: CarillonError | null = null;
+  /** The client's position, if a node has found it far in the future. */
+  #foreign: string | undefined;
 
   constructor(nodes: Nodes, throttle: Throttle, first: Node, isKeyed: boolean, endsAt: number) {
     this.#nodes = nodes;
@@ -47,7 +51,7 @@ export class Attempts {
 
   /**
    * Returns how long to pause before the next attempt, or else the call's error. Every node is tried once. Retries
-   * continue until the timeout only to resolve an unknown outcome, or to wait for an overloaded node.
+   * continue until the timeout only to resolve an unknown outcome, or to wait for a node's load or clock.
    */
   failed(error: CarillonError, source: Source, sentAt: number): number | CarillonError {
     if (isRefusedStream(error.cause) && this.#resends++ < resendsMax) return 0;
@@ -66,8 +70,17 @@ export class Attempts {
     if (isOverload && !this.#throttle.refused(sentAt, platform.clock.mono())) return this.#final(error);
     const order = this.#order ??= this.#nodes.from(this.node);
     this.node = order[++this.#tried % order.length]!;
+    this.#foreign ??= foreignPosition(error);
     if (this.#tried < order.length) return 0;
-    const waits = isOverload ? this.#throttle.isEnabled : this.#nodes.waitsForRate && isOverQuota(error);
+    if (this.#foreign !== undefined) {
+      // No node has accepted it, so it is from before a restore. The write starts over without it.
+      this.#nodes.seen.forget(this.#foreign);
+      this.#foreign = undefined;
+      if (!this.#hasForgotten) return this.#startOver();
+    }
+    const waits = isOverload
+      ? this.#throttle.isEnabled
+      : isTooEarly(error) || this.#nodes.waitsForRate && isOverQuota(error);
     if (waits && error.retryAfterMs !== undefined) {
       // With jitter, so that the refused calls do not all return together.
       const waitMs = error.retryAfterMs * (1 + randomFraction(platform) / 2);
@@ -89,6 +102,13 @@ export class Attempts {
   /** The error of a call that this client has ended with `error`. */
   ended(error: CarillonError): CarillonError {
     return error.outcome === "none" && error.code === "timeout" ? this.#reported ?? error : error;
+  }
+
+  #startOver(): number {
+    this.#hasForgotten = true;
+    this.#reported = null;
+    this.node = this.#order![this.#tried = 0]!;
+    return 0;
   }
 
   #final(error: CarillonError): CarillonError {

@@ -35,7 +35,8 @@ export interface BatchRequest {
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
   readonly send: Send;
-  readonly onResponse: (isDraining: boolean, verbs: readonly string[]) => void;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly onResponse: (isDraining: boolean, verbs: readonly string[], answer: Answer) => void;
   /** `bytes`: the size of the encoded result. */
   readonly onResult: (index: number, result: Document, bytes: number) => void;
 }
@@ -111,12 +112,13 @@ export async function sendBatch(request: BatchRequest): Promise<BatchFailure | n
         "content-type": "application/cbor",
         accept: resultsType,
         "carillon-timeout": `${timeoutMs}ms`,
+        ...request.headers,
       },
       body: encodeResponse({ calls: items }),
       signal,
     });
     const verbs = answer.header("carillon-batch-calls")?.split(",") ?? [];
-    onResponse(answer.header("carillon-draining") !== null, verbs);
+    onResponse(answer.header("carillon-draining") !== null, verbs, answer);
     if (answer.status !== 200 || answer.header("content-type") !== resultsType) {
       return refusalOf(url, answer, await answer.bytes());
     }

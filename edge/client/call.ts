@@ -10,6 +10,17 @@ export interface CallSettings {
   readonly idempotencyKey?: string | undefined;
   /** What the token function has returned for this call. */
   readonly token?: string | null;
+  /** The token of a session, which the write has to follow in addition to what the client has seen. */
+  readonly session?: string;
+}
+
+/** The data by which a call is routed. A call with neither a key nor a log goes to the client's current node. */
+export interface Subject {
+  /** As a binary string. For a range, its start. */
+  readonly key?: string | undefined;
+  readonly log?: string | undefined;
+  /** The further data of a transaction or an append. */
+  readonly others?: readonly Subject[] | undefined;
 }
 
 /** One HTTP request. */
@@ -23,6 +34,8 @@ export interface Call extends CallSettings {
   readonly onlyReads?: boolean;
   /** The duration of a long poll. It is added to the timeout. */
   readonly waitMs?: number | undefined;
+  /** For a long poll, which bypasses the scheduler. */
+  readonly subject?: Subject;
   /** Error statuses that the caller handles itself. */
   readonly expected?: readonly number[];
 }
@@ -35,7 +48,7 @@ export interface FullAnswer {
 }
 
 /** A call in both of its forms: as an item of a batch, and as a request of its own. */
-export interface Operation<T> {
+export interface Operation<T> extends Subject {
   /** Null if it cannot be part of a batch. The transport adds the settings. */
   readonly item: Record<string, unknown> | null;
   /** The item's verb, if the node has to list it in `Carillon-Batch-Calls`. The first verbs are older than that header. */

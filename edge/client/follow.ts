@@ -111,6 +111,7 @@ export async function* eventsFrom(
         nextMs = pauseMs;
         brokenSince = null;
         if (event.id !== "") last = event.id;
+        transport.saw(event.id);
         yield event;
       }
       broken = new CarillonError("unreachable", "Cannot continue the stream: the node ended it", {

@@ -143,6 +143,7 @@ class RemoteKv implements PurgingKv {
       item,
       bytes: binary.length,
       lane: laneOf(binary),
+      key: binary,
       writes: false,
       settings: callOf(options),
       fromResult(result) {
@@ -191,7 +192,7 @@ class RemoteKv implements PurgingKv {
       path,
       content: () => ({ headers: typeHeader(content), body: content.bytes }),
       batched: { item, bytes: path.length + content.bytes.byteLength },
-      lane: laneOfRange({ prefix }),
+      ...subjectOfRange({ prefix }),
       result: (added) => ({
         ...keyIn(added),
         version: textOf(added, "version"),
@@ -212,6 +213,7 @@ class RemoteKv implements PurgingKv {
         bytes: binary.length,
       },
       lane: laneOf(binary),
+      key: binary,
       result: (result) => ({
         ...countedIn(result),
         version: textOf(result, "version"),
@@ -231,6 +233,7 @@ class RemoteKv implements PurgingKv {
       expected: [412],
       batched: { item: withTtl({ renew: itemKey(key), version }, ttlMs), bytes: binary.length },
       lane: laneOf(binary),
+      key: binary,
       result: (result) =>
         result.ok === false ? refusedResult(result) : {
           ok: true,
@@ -252,6 +255,7 @@ class RemoteKv implements PurgingKv {
       method: "DELETE",
       path: from === "" && to === null ? "/v1/kv?everything=1" : withQuery("/v1/kv", bounds),
       lane: laneOf(from),
+      key: from,
       result: (result) => ({ deleted: numberOf(result, "deleted"), position: textOf(result, "position") }),
     });
   }
@@ -296,6 +300,7 @@ class RemoteKv implements PurgingKv {
       item: { delete: itemKey(key), ...version !== undefined && { ifVersion: version } },
       bytes: binary.length,
       lane: laneOf(binary),
+      key: binary,
       writes: true,
       settings: writeOf(options),
       fromResult,
@@ -342,11 +347,18 @@ class RemoteKv implements PurgingKv {
     result: (document: Document) => T,
   ): Promise<T> {
     if (options.at !== undefined) options = { ...options, at: momentText(options.at) };
-    const lane = laneOfRange(options);
+    const subject = subjectOfRange(options);
     const batched = batchItem(operation, itemKey(options.prefix ?? ""), options);
     if (options.consistency !== "session") delete batched.item?.after;
     const content = (): Body => ({ headers: { accept } });
-    return send(this.#transport, operation, options, { method: "GET", path, content, batched, lane, result });
+    return send(this.#transport, operation, options, {
+      method: "GET",
+      path,
+      content,
+      batched,
+      ...subject,
+      result,
+    });
   }
 
   watch(range: WatchRange, options: WatchOptions = {}): Watch {
@@ -377,6 +389,7 @@ class RemoteKv implements PurgingKv {
       item: withTtl(withContent(item, content), ttlMs),
       bytes: binary.length + content.bytes.byteLength,
       lane: laneOf(binary),
+      key: binary,
       writes: true,
       settings: writeOf(options),
       fromResult: writeResult,
@@ -404,8 +417,9 @@ class RemoteKv implements PurgingKv {
   }
 }
 
-function laneOfRange({ prefix, start }: CountOptions): string {
-  return laneOf(parseBound(prefix ?? start ?? "", keyBytesMax));
+function subjectOfRange({ prefix, start }: CountOptions): { readonly lane: string; readonly key: string } {
+  const key = parseBound(prefix ?? start ?? "", keyBytesMax);
+  return { lane: laneOf(key), key };
 }
 
 /** A key that is not UTF-8, or is "." or "..", cannot be a path segment, so it is sent as base64url in the query. */

@@ -1,6 +1,7 @@
 /**
- * Keeps calls that hang or are refused from holding back calls for other data. A client does not know the groups, but the
- * names of a region's keys and logs usually begin alike. So each first segment has its own queue, limit and retry budget.
+ * Keeps calls that hang or are refused from holding back calls for other data. Each lane has its own queue, limit and
+ * retry budget. A group that hints have named is a lane. So is each first segment of other keys and logs, because those of
+ * a region usually begin alike.
  */
 import { Backlog } from "./backlog.ts";
 import { type Load, Throttle } from "./throttle.ts";
@@ -24,6 +25,11 @@ export function laneOf(key: string): string {
 
 export function laneOfLog(name: string): string {
   return laneOf(name) || name;
+}
+
+/** No key or log has this lane. */
+export function laneOfGroup(name: string): string {
+  return `/${name}\n`;
 }
 
 /** A call that needs several lanes would block each of them, so it gets another. */

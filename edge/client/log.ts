@@ -197,6 +197,7 @@ class RemoteLog implements Log {
     for await (const event of events) {
       const record = recordOf(parseDocument(event.data));
       if (after !== undefined && record.position > after) after = record.position;
+      this.#transport.saw(record.position);
       yield record;
     }
   }
@@ -284,8 +285,13 @@ class RemoteLog implements Log {
 
   /** The path of the request follows that of the log. */
   #send<T>(operation: Recorded, options: object, request: Omit<DataRequest<T>, "lane">): Promise<T> {
-    const lane = laneOfLog(String(this.name));
-    return send(this.#transport, operation, options, { ...request, path: this.#path + request.path, lane });
+    const log = String(this.name);
+    return send(this.#transport, operation, options, {
+      ...request,
+      path: this.#path + request.path,
+      lane: laneOfLog(log),
+      log,
+    });
   }
 }
 
@@ -298,6 +304,7 @@ export async function appendToSeveral(
 ): Promise<readonly Appended[]> {
   const contents = values.map(contentOf);
   const names = Array.isArray(logs) ? [...logs] : logs;
+  const all = String(logs).split(",");
   return await send(transport, carillonOperations.append, options, {
     method: "POST",
     path: "/v1/append",
@@ -306,7 +313,9 @@ export async function appendToSeveral(
     batched: new Set(names).size === names.length
       ? batchItem(carillonOperations.append, names, options, contents)
       : undefined,
-    lane: laneOfAll(String(logs).split(",").map(laneOfLog)),
+    lane: laneOfAll(all.map(laneOfLog)),
+    log: all[0],
+    others: all.slice(1).map((log) => ({ log })),
     result: (result) => documentsOf(result, "results").map((extent) => appendedOf(extent, result)),
   });
 }

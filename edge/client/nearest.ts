@@ -1,27 +1,29 @@
 /**
- * Moves a client to the nearest healthy node. Calls trigger the measurements, which run in the background, so an idle
- * client sends nothing and has no timer.
+ * Moves a client to the nearest healthy region, and to a random node of it. Calls trigger the measurements, which run in the
+ * background, so an idle client sends nothing and has no timer. They also tell which node is at each URL.
  */
 import type { Send } from "../requests/send.ts";
 import type { Timers } from "../util/timer.ts";
 import type { Closing } from "./closing.ts";
 import { Deadline } from "./deadline.ts";
-import type { Node, Nodes } from "./nodes.ts";
+import { type Identity, type Node, type Nodes, preferred } from "./nodes.ts";
 
 const intervalMs = 30_000;
+/** While calls are forwarded to nodes that may be among the client's own. */
+const hurriedMs = 3_000;
 /** The fastest counts: the first includes the connection, and any may have waited. */
 const samples = 3;
 /** The current node is busy with this client's calls, so it is measured this much more often before it is left. */
 const rechecks = 2;
 const probeMs = 2_000;
 
-interface Measurement {
+interface Measurement extends Identity {
   /** Infinity if the node did not respond. */
   readonly roundTripMs: number;
   readonly isReady: boolean;
 }
 
-const unreachable: Measurement = { roundTripMs: Infinity, isReady: false };
+const unreachable: Measurement = { roundTripMs: Infinity, isReady: false, name: null, region: null };
 
 export class Nearest {
   readonly #clock: Timers;
@@ -29,6 +31,8 @@ export class Nearest {
   readonly #send: Send;
   readonly #closing: Closing;
   #dueAt = 0;
+  #measuredAt = -Infinity;
+  #usesData = false;
   #rechecksLeft = 0;
   #isRechecking = false;
 
@@ -39,10 +43,15 @@ export class Nearest {
     this.#closing = closing;
   }
 
-  /** To be called with every call. A program that makes only one measures nothing. */
-  poll(): void {
+  /**
+   * To be called with every call. A program that makes only one measures nothing. One that only administers is not
+   * spread, because each node has its own status and events.
+   */
+  poll(isForData: boolean = false): void {
+    this.#usesData ||= isForData;
     const now = this.#clock.mono();
     if (now < this.#dueAt || !this.#nodes.hasResponded) return;
+    this.#measuredAt = now;
     this.#dueAt = now + intervalMs;
     this.#rechecksLeft = rechecks;
     // In a Worker, a measurement never finishes if its request has ended.
@@ -51,14 +60,25 @@ export class Nearest {
     for (const node of this.#nodes.all) {
       if (node.avoidedUntil > now) measured.set(node, unreachable);
       // Each result is used immediately, so that a node that hangs does not delay the choice.
-      else void this.#measure(node).then((measurement) => this.#choose(measured.set(node, measurement)));
+      else void this.#probe(node).then((measurement) => this.#choose(measured.set(node, measurement)));
     }
   }
 
-  async #measure({ url }: Node): Promise<Measurement> {
+  /** Measures again soon if one of these replicas may be at a URL that was not ready. */
+  lookFor(names: readonly string[]): void {
+    const mayBeOne = ({ name, region }: Node): boolean =>
+      name === null ? region === null : names.includes(name);
+    if (!this.#nodes.all.some((node) => !node.isReady && mayBeOne(node))) return;
+    this.#dueAt = Math.min(this.#dueAt, this.#measuredAt + hurriedMs);
+  }
+
+  /** Sends no token. */
+  async measure(url: string): Promise<Measurement> {
     const deadline = new Deadline(this.#clock, undefined, this.#closing, probeMs);
     let roundTripMs = Infinity;
     let isReady = false;
+    let region: string | null = null;
+    const names = new Set<string | null>();
     try {
       for (let sample = 0; sample < samples; sample++) {
         const sentAt = this.#clock.mono();
@@ -71,14 +91,22 @@ export class Nearest {
         if (answer.header("carillon-position") === null) return unreachable;
         roundTripMs = Math.min(roundTripMs, this.#clock.mono() - sentAt);
         isReady = answer.status === 200;
+        region = answer.header("carillon-region");
+        names.add(answer.header("carillon-served-by"));
       }
-      return { roundTripMs, isReady };
+      return { roundTripMs, isReady, region, name: names.size === 1 ? [...names][0]! : null };
     } catch {
       // That is the result. A call that goes to this node reports the cause.
       return unreachable;
     } finally {
       deadline.clear();
     }
+  }
+
+  async #probe(node: Node): Promise<Measurement> {
+    const measurement = await this.measure(node.url);
+    this.#nodes.identify(node, measurement);
+    return measurement;
   }
 
   #choose(measured: Map<Node, Measurement>): void {
@@ -93,18 +121,29 @@ export class Nearest {
       if (isWorse(measurement, best)) [rank, best] = [rank + 1, measurement];
       node.rank = rank;
     }
-    if (nodes.current.rank === 0 || this.#isRechecking) return;
+    if (this.#isRechecking) return;
+    if (nodes.current.rank === 0) return this.#spread(measured);
     if (measured.get(nodes.current) !== unreachable && this.#rechecksLeft-- > 0) {
       return void this.#recheck(nodes.current, measured);
     }
     const now = this.#clock.mono();
     const nearest = nodes.all.find(({ rank, avoidedUntil }) => rank === 0 && avoidedUntil <= now);
-    if (nearest !== undefined) nodes.use(nearest);
+    if (nearest === undefined) return;
+    nodes.use(nearest);
+    this.#spread(measured);
+  }
+
+  /** After each round, so that clients return to a node that has restarted. Between regions, the list still decides. */
+  #spread(measured: Map<Node, Measurement>): void {
+    const nodes = this.#nodes;
+    if (!this.#usesData || !nodes.all.every((node) => measured.has(node))) return;
+    const node = preferred(nodes.neighbours());
+    if (node?.rank === 0 && node !== nodes.current) nodes.use(node);
   }
 
   async #recheck(node: Node, measured: Map<Node, Measurement>): Promise<void> {
     this.#isRechecking = true;
-    measured.set(node, await this.#measure(node));
+    measured.set(node, await this.#probe(node));
     this.#isRechecking = false;
     this.#choose(measured);
   }

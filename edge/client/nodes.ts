@@ -1,13 +1,36 @@
 /** The nodes of a client: which one gets the next call, and in which order the others are tried. */
-import type { Platform } from "../util/timer.ts";
+import { type Platform, randomFraction } from "../util/timer.ts";
+import { Seen } from "./seen.ts";
 
 /** A node that has failed is tried last for this long, unless it responds. */
 const avoidMs = 10_000;
 /** A node that has served no call for this long, while others served them, is cut off or stuck. */
 const failingMs = 2_000;
+const discoveredMax = 64;
+/** Discovered nodes divide a timeout into at most this many shares. */
+const sharesOfDiscovered = 3;
 
-export interface Node {
+/** What a probe has found at a URL. */
+export interface Identity {
+  /** Null if it is unknown, or differs from one response to the next, as behind a load balancer. */
+  readonly name: string | null;
+  /** Null if it is unknown. Earlier releases do not report it. */
+  readonly region: string | null;
+}
+
+export interface Node extends Identity {
   readonly url: string;
+  readonly isDiscovered: boolean;
+  /** Random. Of equally good nodes, a client uses the one with the most. */
+  readonly weight: number;
+  name: string | null;
+  region: string | null;
+  /** Its last probe has found it ready, and it has not failed since. */
+  isReady: boolean;
+  /** It has become the current node or that of a shard, and has not failed since. */
+  isChosen: boolean;
+  /** It has responded since then. */
+  isResponsive: boolean;
   /** 0 for the nearest nodes, and while nothing has been measured. Nodes with the same rank are equally good. */
   rank: number;
   avoidedUntil: number;
@@ -24,31 +47,37 @@ export interface Node {
 
 export class Nodes {
   readonly platform: Platform;
-  readonly all: readonly Node[];
+  readonly seen: Seen = new Seen();
+  /** Those that the client was given come first. */
+  all: readonly Node[];
   /** See `TransportOptions`. */
   readonly waitsForRate: boolean;
-  /** The node that gets the next call. */
+  /** The node that gets the next call, unless a hint names another. */
   current: Node;
   /** Whether any node has ever responded. */
   hasResponded = false;
-  /** The current node has responded, and has not failed since. */
-  #isResponsive = false;
+  /** Grows whenever `current` or `neighbours` may have changed. */
+  changes = 0;
+  readonly #given: number;
 
   constructor(platform: Platform, urls: readonly string[], waitsForRate: boolean = false) {
     this.platform = platform;
     this.waitsForRate = waitsForRate;
-    this.all = urls.map((url) => ({
-      url,
-      rank: 0,
-      avoidedUntil: 0,
-      heardAt: -Infinity,
-      pingedAt: -Infinity,
-      failingSince: Infinity,
-      hasBatches: null,
-      recheckAt: 0,
-      verbs: [],
-    }));
+    this.#given = urls.length;
+    this.all = urls.map((url) => this.#newNode(url, false));
     this.current = this.all[0]!;
+    this.current.isChosen = true;
+  }
+
+  /** A call that can fail over gives each node this share of its timeout, in case the node hangs. */
+  get shares(): number {
+    return Math.min(this.all.length, Math.max(this.#given, sharesOfDiscovered));
+  }
+
+  /** The ready nodes in the region of the current one. */
+  neighbours(): Node[] {
+    const home = this.current.region;
+    return this.all.filter(({ isReady, region }) => isReady && region !== null && region === home);
   }
 
   /** All nodes, starting with `first`. Among equally good ones, the list is followed from there. */
@@ -57,7 +86,7 @@ export class Nodes {
     if (all.length === 1) return all;
     const at = all.indexOf(first);
     const now = this.platform.clock.mono();
-    const others = [...all.slice(at + 1), ...all.slice(0, at)].sort((a, b) =>
+    const others = [...all.slice(at + 1), ...all.slice(0, Math.max(0, at))].sort((a, b) =>
       Number(a.avoidedUntil > now) - Number(b.avoidedUntil > now) || a.rank - b.rank
     );
     return [first, ...others];
@@ -65,32 +94,37 @@ export class Nodes {
 
   /** Whether a write that cannot fail over may be sent there without a probe. */
   isTrusted(node: Node): boolean {
-    return this.all.length === 1 || this.#isResponsive && node === this.current;
+    return this.all.length === 1 || node.isResponsive;
   }
 
   responded(node: Node): void {
     this.hasResponded = true;
     node.heardAt = this.platform.clock.mono();
     node.avoidedUntil = 0;
+    node.isResponsive = node.isChosen;
     const { avoidedUntil } = this.current;
-    if (node === this.current || avoidedUntil > 0 && avoidedUntil > this.platform.clock.mono()) {
-      this.use(node);
-    }
+    if (avoidedUntil > node.heardAt) this.use(node);
   }
 
   /** Sends the next calls to a node that has just responded. */
   use(node: Node): void {
+    // It may hang unnoticed once it gets no calls. A shard that keeps it chooses it again.
+    this.current.isChosen = this.current.isResponsive = false;
     this.current = node;
-    this.#isResponsive = true;
+    node.isChosen = node.isResponsive = true;
+    this.changes++;
   }
 
   /** Starts the next call at another node, because this one has failed. */
   leave(node: Node): void {
     node.avoidedUntil = this.platform.clock.mono() + avoidMs;
     node.failingSince = Infinity;
+    node.isReady = node.isChosen = node.isResponsive = false;
+    this.changes++;
     if (node !== this.current) return;
-    this.#isResponsive = false;
     this.current = this.from(node)[1] ?? node;
+    this.current.isChosen = true;
+    this.current.isResponsive = false;
   }
 
   /** A request got no response in `ms`. If the node has responded to others in the second half, the cause is elsewhere. */
@@ -104,4 +138,58 @@ export class Nodes {
     node.failingSince = Math.min(node.failingSince, now);
     if (now - node.failingSince >= failingMs) this.leave(node);
   }
+
+  /** Records the result of a probe. */
+  identify(node: Node, found: Identity & { readonly isReady: boolean }): void {
+    this.changes++;
+    // The address of a removed node may have been given to another machine.
+    if (node.isDiscovered && found.name !== null && found.name !== node.name) return this.#remove(node);
+    // It may have failed during the probe.
+    node.isReady = found.isReady && node.avoidedUntil <= this.platform.clock.mono();
+    if (found.isReady) [node.name, node.region] = [found.name, found.region];
+  }
+
+  /** For a node that a probe has just found ready. */
+  addDiscovered(url: string, { name, region }: Identity): void {
+    if (this.all.some((node) => node.url === url)) return;
+    if (this.all.length === this.#given + discoveredMax) {
+      const failed = this.all.find(({ isDiscovered, isReady }) => isDiscovered && !isReady);
+      if (failed === undefined) return;
+      this.#remove(failed);
+    }
+    const { rank } = this.current;
+    this.all = [...this.all, { ...this.#newNode(url, true), name, region, rank, isReady: true }];
+    this.changes++;
+  }
+
+  #remove(node: Node): void {
+    this.leave(node);
+    this.all = this.all.filter((other) => other !== node);
+  }
+
+  #newNode(url: string, isDiscovered: boolean): Node {
+    return {
+      url,
+      isDiscovered,
+      weight: randomFraction(this.platform),
+      name: null,
+      region: null,
+      isReady: false,
+      isChosen: false,
+      isResponsive: false,
+      rank: 0,
+      avoidedUntil: 0,
+      heardAt: -Infinity,
+      pingedAt: -Infinity,
+      failingSince: Infinity,
+      hasBatches: null,
+      recheckAt: 0,
+      verbs: [],
+    };
+  }
+}
+
+/** The nearest, and of those a random one. A client always prefers the same, and different clients spread. */
+export function preferred(nodes: readonly Node[]): Node | undefined {
+  return [...nodes].sort((a, b) => a.rank - b.rank || b.weight - a.weight)[0];
 }

@@ -11,6 +11,7 @@ const connect: Known<ConnectOptions> = {
   onClose: true,
   batch: true,
   nearest: true,
+  discover: true,
   backOff: true,
 };
 

@@ -150,8 +150,13 @@ export class RemoteConsumer implements Consumer {
 
   /** The path of the request follows that of the consumer. */
   #send<T>(operation: Recorded, options: object, request: Omit<DataRequest<T>, "lane">): Promise<T> {
-    const lane = laneOfLog(String(this.#log));
-    return send(this.#transport, operation, options, { ...request, path: this.#path + request.path, lane });
+    const log = String(this.#log);
+    return send(this.#transport, operation, options, {
+      ...request,
+      path: this.#path + request.path,
+      lane: laneOfLog(log),
+      log,
+    });
   }
 
   #item(operation: Recorded, options: object): Batched {

@@ -15,11 +15,11 @@ import type { Operation } from "../../services/operations/operation.ts";
 import { globalPlatform, inBrowser } from "../requests/platform.ts";
 import { randomId } from "../util/timer.ts";
 import type { Batched } from "./batch_item.ts";
-import type { Call, CallSettings } from "./call.ts";
+import type { Call, CallSettings, Subject } from "./call.ts";
 import { type Document, resultIn } from "./items.ts";
 import type { Transport } from "./transport.ts";
 
-export interface DataRequest<T> extends Pick<Call, "method" | "path" | "expected" | "waitMs"> {
+export interface DataRequest<T> extends Pick<Call, "method" | "path" | "expected" | "waitMs">, Subject {
   readonly lane: string;
   /** Absent if it cannot be part of a batch. */
   readonly batched?: Batched | undefined;
@@ -44,6 +44,9 @@ export function send<T>(
     expected = [],
     waitMs,
     lane,
+    key,
+    log,
+    others,
     batched,
     fields = options,
     content,
@@ -57,13 +60,19 @@ export function send<T>(
     return { method, path, expected, ...own, headers: { ...headers, ...own?.headers } };
   };
   // A long poll does no work at the node while it waits.
-  if (waitMs) return transport.callNow({ ...request(), ...settings, waitMs }).then(resultIn).then(result);
+  if (waitMs) {
+    return transport.callNow({ ...request(), ...settings, waitMs, subject: { key, log } }).then(resultIn)
+      .then(result);
+  }
   const writes = operation.effect !== "read";
   return transport.run({
     item: null,
     bytes: 0,
     ...batched,
     lane,
+    key,
+    log,
+    others,
     writes,
     isUrgent: operation.isRenewal === true,
     settings,

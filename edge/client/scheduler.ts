@@ -1,10 +1,10 @@
 /**
  * Decides when a call is sent, and with which others. Calls that are made in the same tick share a batch; a lone call is
  * sent as an ordinary request. Each keeps its own result, timeout, signal and retries. Batched calls share one timer.
- * Requests are sent in the order of their calls, unless a lane is full.
+ * Requests to one node are sent in the order of their calls, unless a lane is full.
  */
 import { CarillonError } from "../../core/errors.ts";
-import { effectsOf, withOutcome } from "../../services/call/effects.ts";
+import { effectsOf } from "../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { cancelled, closed, errorOfProblem, NoResponse } from "../requests/failure.ts";
 import type { Send } from "../requests/send.ts";
@@ -13,11 +13,24 @@ import { Attempts, type Source } from "./attempts.ts";
 import { type BatchFailure, checkBatches, failureBy, ResultSizes, sendBatch, stopBatches } from "./batch.ts";
 import { type Call, type CallSettings, type FullAnswer, type Operation, timeoutOf } from "./call.ts";
 import type { Closing } from "./closing.ts";
-import { currentContext, type InContext } from "./context.ts";
+import { currentContext } from "./context.ts";
 import { graceFor } from "./deadline.ts";
 import { asDocument, type Document, malformed, resultIn } from "./items.ts";
 import { type Lane, Lanes } from "./lanes.ts";
 import type { Node, Nodes } from "./nodes.ts";
+import {
+  type Batch,
+  canFailOver,
+  isListed,
+  itemOf,
+  leftMs,
+  outcomeOf,
+  type Pending,
+  pollMs,
+  unreadable,
+} from "./pending.ts";
+import { type Pipeline, Pipelines } from "./pipelines.ts";
+import type { Routes } from "./routes.ts";
 
 /** Smaller than a node allows, so that the client and the node work on different batches at the same time. */
 const callsPerBatch = 64;
@@ -30,13 +43,13 @@ const itemBytesMax = 32 << 10;
 const pageBytesMax = 128 << 10;
 /** A call stops counting towards the limit after this long, so that blocked calls cannot hold back the others. */
 const slotMs = 500;
-/** The least interval of the timer, and how long the error for refused calls is reused. */
-const pollMs = 10;
-/** Calls wait for the check of a node this long, or an eighth of their timeout. Then they are sent alone. */
+/** Calls wait this long, or an eighth of their timeout, for the check of a node or for the writes before them. */
 const holdMs = 1_000;
 
 export interface SchedulerOptions {
   readonly nodes: Nodes;
+  /** Null if all calls go to the current node. */
+  readonly routes: Routes | null;
   readonly backsOff: boolean;
   readonly closing: Closing;
   /** Returns a `Send` that adds the token of this call. */
@@ -47,46 +60,12 @@ export interface SchedulerOptions {
   readonly pingBefore: (node: Node, timeoutMs: number) => () => void;
 }
 
-/** The calls of a batch. One that has ended or moved on is replaced by null. */
-interface Batch {
-  readonly node: Node;
-  readonly calls: (Pending | null)[];
-  readonly controller: AbortController;
-  open: number;
-  /** Some call no longer waits for its result, so the response may take long to end. */
-  isAbandoned: boolean;
-  isDraining: boolean;
-  /** Those that the response lists. */
-  verbs: readonly string[];
-}
-
-interface Pending {
-  readonly operation: Operation<unknown>;
-  readonly resolve: (value: unknown) => void;
-  readonly reject: (error: unknown) => void;
-  readonly lane: Lane<Pending>;
-  /** Set for a waiting call that has to be sent alone, from its caller's context. */
-  readonly inContext: InContext | null;
-  readonly timeoutMs: number;
-  readonly endsAt: number;
-  /** A call that is sent `alone` has its own timer, and listens to its signal itself. */
-  state: "waiting" | "ready" | "held" | "batched" | "paused" | "alone" | "ended";
-  /** When it ends its wait, hold or pause, or its batch has had enough time. */
-  dueAt: number;
-  sentAt: number;
-  hasSlot: boolean;
-  /** Null until an attempt has failed, or it is sent alone. */
-  attempts: Attempts | null;
-  batch: Batch | null;
-  index: number;
-  onAbort: (() => void) | null;
-}
-
 export class Scheduler {
   readonly #clock: Timers;
   readonly #options: SchedulerOptions;
   readonly #pending = new Set<Pending>();
   readonly #lanes: Lanes<Pending>;
+  readonly #pipelines = new Pipelines<Pending>();
   /** The lanes in which calls wait. */
   readonly #full = new Set<Lane<Pending>>();
   /** The calls that wait for the check of their node. */
@@ -109,17 +88,21 @@ export class Scheduler {
   /** Unless the call `mayShare` a request, all of its requests are sent from the caller's context. */
   run<T>(operation: Operation<T>, mayShare: boolean): Promise<T> {
     return new Promise<T>((resolve, reject) => {
-      const { closing } = this.#options;
+      const { closing, routes } = this.#options;
       const { settings, settings: { signal } } = operation;
       const timeoutMs = timeoutOf(settings);
       if (closing.closed) return reject(closed("none"));
       if (signal?.aborted) return reject(cancelled("none", signal.reason));
       const now = this.#clock.mono();
-      const lane = this.#lanes.enter(operation.lane, now);
+      const shard = routes?.shardOf(operation);
+      const name = routes !== null && operation.writes ? operation.key ?? operation.log : undefined;
+      const pipeline = name === undefined ? null : this.#pipelines.enter(name, shard?.lane ?? operation.lane);
+      const lane = this.#lanes.enter(pipeline?.lane ?? shard?.lane ?? operation.lane, now);
       const { backlog, throttle } = lane;
       const waits = operation.isUrgent !== true && (backlog.length > 0 || !throttle.hasRoom);
       if (waits && backlog.isTooLong(timeoutMs, now, throttle.share / slotMs)) {
         this.#lanes.leave(lane);
+        if (pipeline !== null) this.#pipelines.leave(pipeline, false);
         return this.#refuse(reject);
       }
       const call: Pending = {
@@ -128,6 +111,9 @@ export class Scheduler {
         reject,
         lane,
         inContext: waits && !mayShare ? currentContext() : null,
+        shard,
+        pipeline,
+        node: null,
         timeoutMs,
         endsAt: now + timeoutMs,
         state: "waiting",
@@ -145,7 +131,12 @@ export class Scheduler {
         call.onAbort = () => this.#fail(call, cancelled(outcomeOf(call), signal.reason)),
       );
       if (this.#pending.add(call).size === 1) closing.add(this.#onClose);
-      if (!waits) return mayShare ? this.#makeReady(call) : this.#sendAlone(call);
+      if (!waits && mayShare) return this.#makeReady(call);
+      if (!waits) {
+        if (this.#route(call, now) !== null) this.#sendAlone(call);
+        else call.inContext = currentContext();
+        return;
+      }
       backlog.push(call, now);
       this.#full.add(lane);
       this.#wakeAt(Math.min(call.dueAt, now + slotMs / 4));
@@ -220,12 +211,32 @@ export class Scheduler {
     for (const call of ready) {
       if (call.state !== "ready") continue;
       call.sentAt = now;
-      const node = call.attempts?.node ?? this.#options.nodes.current;
+      const node = call.attempts?.node ?? this.#route(call, now);
+      if (node === null) continue;
       if (call.inContext !== null) this.#sendAlone(call);
       else if (byNode.get(node)?.push(call) === undefined) byNode.set(node, [call]);
     }
     for (const [node, calls] of byNode) if (!this.#holds(node, calls, now)) this.#send(node, calls);
   };
+
+  /** Chooses the node of the first attempt. Null if the call has to wait for earlier writes at another node. */
+  #route(call: Pending, now: number): Node | null {
+    const { nodes, routes } = this.#options;
+    const node = routes?.nodeOf(call.shard) ?? nodes.current;
+    if (call.pipeline === null || this.#pipelines.admits(call.pipeline, call, node)) return call.node = node;
+    call.state = "behind";
+    this.#wakeAt(call.dueAt = now + Math.min(holdMs, call.timeoutMs / 8));
+    return null;
+  }
+
+  /** The writes that have waited precede those that are ready. */
+  #resume(pipeline: Pipeline<Pending>): void {
+    const calls = this.#pipelines.release(pipeline).filter(({ state }) => state === "behind");
+    if (calls.length === 0) return;
+    const later = this.#ready.splice(0);
+    for (const call of calls) this.#makeReady(call);
+    this.#ready = this.#ready.concat(later);
+  }
 
   /** Starts a check of the node if a batch needs one. Returns whether the calls wait for it. */
   #holds(node: Node, calls: readonly Pending[], now: number): boolean {
@@ -307,7 +318,7 @@ export class Scheduler {
     const timeoutMs = leftMs(call, this.#clock.mono());
     const send = async (): Promise<unknown> => {
       const request = { ...operation.request(), ...operation.settings, timeoutMs };
-      const reply = await this.#options.request(request, this.#attemptsOf(call, this.#options.nodes.current));
+      const reply = await this.#options.request(request, this.#attemptsOf(call, this.#firstNode(call)));
       this.#resultSizes.add(operation, reply.bytes.byteLength);
       try {
         return operation.fromReply === undefined
@@ -324,7 +335,7 @@ export class Scheduler {
   }
 
   async #sendBatch(node: Node, calls: Pending[]): Promise<void> {
-    const { nodes, closing, sendFor, pingBefore } = this.#options;
+    const { nodes, routes, closing, sendFor, pingBefore } = this.#options;
     const now = this.#clock.mono();
     const controller = new AbortController();
     const batch: Batch = {
@@ -341,16 +352,21 @@ export class Scheduler {
     const abort = (): void => controller.abort();
     closing.add(abort);
     const pings = [...new Set(shares)].map((shareMs) => pingBefore(node, shareMs));
+    const headers: Record<string, string> = {};
+    routes?.addTo(headers);
+    if (calls.some(({ operation }) => operation.writes)) nodes.seen.addTo(headers);
     const failure = await sendBatch({
       node,
+      headers,
       items: calls.map((call, index) => itemOf(call.operation, shares[index]!, timeoutMs)),
       timeoutMs,
       signal: controller.signal,
       send: sendFor(calls[0]!.operation.settings),
-      onResponse(isDraining, verbs): void {
+      onResponse(isDraining, verbs, answer): void {
         batch.verbs = verbs;
         batch.isDraining = isDraining;
         nodes.responded(node);
+        routes?.learn(answer);
       },
       onResult: (index, result, bytes) => this.#onResult(batch, batch.calls[index] ?? null, result, bytes),
     });
@@ -369,7 +385,7 @@ export class Scheduler {
 
   /** Returns the node's timeout. If the call can fail over, that is only a share, in case the node hangs. */
   #enter(call: Pending, batch: Batch, index: number, now: number): number {
-    const nodes = canFailOver(call.operation) ? this.#options.nodes.all.length : 1;
+    const nodes = canFailOver(call.operation) ? this.#options.nodes.shares : 1;
     const left = leftMs(call, now);
     const shareMs = Math.min(left, Math.ceil(call.timeoutMs / nodes));
     call.state = "batched";
@@ -404,6 +420,7 @@ export class Scheduler {
       this.#resultSizes.add(operation, bytes);
       if (operation.writes && result.ok !== false) effectsOf(operation.settings)?.add();
       batch.node.failingSince = Infinity;
+      this.#options.nodes.seen.add(result.position ?? result.version);
       call.attempts?.succeeded();
       this.#succeed(call, operation.fromResult(result));
     } catch (error) {
@@ -421,6 +438,12 @@ export class Scheduler {
     // A proxy has stopped passing on batches, but may pass on this call.
     if (failure.isForeign && !error.retryable && error.outcome === "none") return this.#sendAlone(call);
     this.#retry(call, node, error, failure.source);
+  }
+
+  /** The node may have failed while the call was held, or was in a batch that got no result. */
+  #firstNode({ node, shard }: Pending): Node {
+    const { nodes, routes } = this.#options;
+    return node?.isChosen ? node : routes?.nodeOf(shard) ?? nodes.current;
   }
 
   #attemptsOf(call: Pending, first: Node): Attempts {
@@ -470,6 +493,7 @@ export class Scheduler {
 
   #onDue(call: Pending, now: number): void {
     if (call.state === "waiting") return this.#fail(call, this.#overloaded(now));
+    if (call.state === "behind") return this.#resume(call.pipeline!);
     const node = call.batch?.node ?? call.attempts!.node;
     if (now >= call.endsAt) {
       const error = new NoResponse(node.url, call.timeoutMs, outcomeOf(call));
@@ -477,7 +501,7 @@ export class Scheduler {
       return this.#fail(call, call.attempts?.ended(error) ?? error);
     }
     if (call.state === "paused") return this.#makeReady(call);
-    const shareMs = Math.ceil(call.timeoutMs / this.#options.nodes.all.length);
+    const shareMs = Math.ceil(call.timeoutMs / this.#options.nodes.shares);
     const error = new NoResponse(node.url, shareMs, call.operation.writes ? "unknown" : "none");
     this.#abandon(call);
     this.#retry(call, node, error, "connection");
@@ -498,7 +522,11 @@ export class Scheduler {
   #end(call: Pending): void {
     call.state = "ended";
     this.#unlisten(call);
-    if (this.#pending.delete(call)) this.#lanes.leave(call.lane);
+    if (this.#pending.delete(call)) {
+      const { lane, pipeline, node } = call;
+      this.#lanes.leave(lane);
+      if (pipeline !== null && this.#pipelines.leave(pipeline, node !== null)) this.#resume(pipeline);
+    }
     this.#release(call);
     if (this.#pending.size > 0) return;
     this.#options.closing.delete(this.#onClose);
@@ -548,36 +576,4 @@ export class Scheduler {
     }
     return this.#refusal.error;
   }
-}
-
-function isListed({ verb, item }: Operation<unknown>, verbs: readonly string[]): boolean {
-  if ((item?.session ?? item?.maxStaleness) !== undefined && !verbs.includes("session")) return false;
-  return verb === undefined || verbs.includes(verb);
-}
-
-function canFailOver({ writes, settings }: Operation<unknown>): boolean {
-  return !writes || settings.idempotencyKey !== undefined;
-}
-
-/** The error for a result that cannot be parsed. */
-function unreadable({ writes }: Operation<unknown>, error: unknown): unknown {
-  return writes && error instanceof CarillonError ? withOutcome(error, "unknown") : error;
-}
-
-/** For a call that ends without a result. */
-function outcomeOf({ operation, state, attempts }: Pending): "unknown" | "none" {
-  return operation.writes && state === "batched" || attempts?.mayHaveApplied === true ? "unknown" : "none";
-}
-
-/** A short wait is not subtracted, because a node serves calls with the same timeout with one timer. */
-function leftMs({ timeoutMs, endsAt }: Pending, now: number): number {
-  const left = endsAt - now;
-  return timeoutMs - left < Math.max(pollMs, timeoutMs / 16) ? timeoutMs : Math.max(1, Math.floor(left));
-}
-
-function itemOf({ item, settings }: Operation<unknown>, timeoutMs: number, defaultMs: number): Document {
-  const { strict, idempotencyKey } = settings;
-  if (strict === true) item!.strict = true;
-  if (idempotencyKey !== undefined) item!.idempotencyKey = idempotencyKey;
-  return timeoutMs === defaultMs ? item! : { ...item, timeout: timeoutMs / 1_000 };
 }

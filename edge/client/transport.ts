@@ -26,6 +26,7 @@ import {
   defaultTimeoutMs,
   type FullAnswer,
   type Operation,
+  type Subject,
   timeoutOf,
   writes,
 } from "./call.ts";
@@ -33,9 +34,11 @@ import { Closing } from "./closing.ts";
 import { type Connections, connectionsTo } from "./connections.ts";
 import { CallersActivities, keepingContext } from "./context.ts";
 import { Deadline, Share } from "./deadline.ts";
+import { Discovery } from "./discovery.ts";
 import { Nearest } from "./nearest.ts";
 import { type Node, Nodes } from "./nodes.ts";
 import { passUntil } from "./passing.ts";
+import { Routes } from "./routes.ts";
 import { Scheduler } from "./scheduler.ts";
 import { Throttle } from "./throttle.ts";
 import { askForToken, type TokenFunction, withRenewal } from "./token.ts";
@@ -56,6 +59,7 @@ export interface TransportOptions {
   /** Whether a call that is made now may be sent with others, and so from another caller's context. */
   readonly mayShare?: () => boolean;
   readonly nearest?: boolean;
+  readonly discover?: boolean;
   readonly backOff?: boolean;
   /** A call that exceeds its credential's rate waits, until its timeout, instead of failing. */
   readonly waitsForRate?: boolean;
@@ -79,6 +83,7 @@ interface Scope {
 interface Sending {
   readonly isWrite: boolean;
   readonly isKeyed: boolean;
+  readonly subject?: Subject | undefined;
 }
 
 /** One attempt of a request. */
@@ -108,11 +113,25 @@ export class Transport {
   readonly #scheduler: Scheduler | null;
   readonly #nearest: Nearest | null;
   readonly #unready: UnreadyNodes;
+  readonly #routes: Routes | null;
   #scope: Scope | null = null;
+  /** See `inSession`. */
+  #session: string | null = null;
 
   constructor(
-    { platform, urls, send, pass, token, quietMs, mayShare, nearest, backOff = false, waitsForRate }:
-      TransportOptions,
+    {
+      platform,
+      urls,
+      send,
+      pass,
+      token,
+      quietMs,
+      mayShare,
+      nearest,
+      discover = false,
+      backOff = false,
+      waitsForRate,
+    }: TransportOptions,
   ) {
     this.platform = platform;
     this.clock = platform.clock;
@@ -124,8 +143,10 @@ export class Transport {
     this.#mayShare = mayShare ?? (() => false);
     this.#quietMs = quietMs;
     this.#throttle = new Throttle(backOff);
-    this.#nearest = nearest === true && urls.length > 1 ? new Nearest(nodes, send, this.#closing) : null;
     this.#unready = new UnreadyNodes(nodes, send, this.#closing);
+    const hasChoice = nearest === true && (urls.length > 1 || discover);
+    this.#nearest = hasChoice ? new Nearest(nodes, send, this.#closing) : null;
+    this.#routes = this.#nearest && newRoutes(nodes, this.#nearest, discover);
     this.#scheduler = inWorkerd ? null : this.#newScheduler();
   }
 
@@ -139,8 +160,12 @@ export class Transport {
   }
 
   /** Runs a call that may share a request with others. */
-  run<T>(operation: Operation<T>): Promise<T> {
-    this.#nearest?.poll();
+  run<T>(given: Operation<T>): Promise<T> {
+    this.#nearest?.poll(true);
+    // Alone, because a token from a program's user must not delay the writes of others.
+    const operation = this.#session === null || !given.writes
+      ? given
+      : { ...given, item: null, settings: { ...given.settings, session: this.#session } };
     const scheduler = this.#scheduler ?? this.#scope?.scheduler ?? this.#newScheduler();
     if (this.#tokenFunction === null) return scheduler.run(operation, this.#mayShare());
     return this.#withToken(
@@ -164,6 +189,22 @@ export class Transport {
     }
   }
 
+  /** The writes that `start` makes before it returns are ordered after the token. */
+  inSession<T>(token: string, start: () => T): T {
+    if (this.#nodes.seen.covers(token)) return start();
+    this.#session = token;
+    try {
+      return start();
+    } finally {
+      this.#session = null;
+    }
+  }
+
+  /** For the items of streams: later writes are ordered after this position. Ignores any other text. */
+  saw(position: string): void {
+    this.#nodes.seen.add(position);
+  }
+
   /** Ties a stream to the context of the caller that has created it. */
   owned<S extends AsyncIterator<unknown>>(stream: S): S {
     return this.#needsContext ? keepingContext(stream) : stream;
@@ -173,8 +214,9 @@ export class Transport {
    * Sends a request and reads the whole response. Throws CarillonError for an unexpected error status. It never waits for
    * other calls to finish, so that operators can reach an overloaded node.
    */
-  callNow(call: Call): Promise<FullAnswer> {
-    this.#nearest?.poll();
+  callNow(given: Call): Promise<FullAnswer> {
+    this.#nearest?.poll(given.subject !== undefined);
+    const call = this.#session === null ? given : { ...given, session: this.#session };
     if (this.#tokenFunction === null) return this.#request(call, null);
     return this.#withToken(call, (call) => this.#unresolved.send(call, "", () => this.#request(call, null)));
   }
@@ -187,6 +229,7 @@ export class Transport {
   #newScheduler(): Scheduler {
     return new Scheduler({
       nodes: this.#nodes,
+      routes: this.#routes,
       backsOff: this.#throttle.isEnabled,
       closing: this.#closing,
       sendFor: (settings) => this.#sendFor(settings),
@@ -229,6 +272,7 @@ export class Transport {
           throw failureOf(answer, bytes, writes(call));
         }
         if (answer.header("carillon-position") === null) throw foreign(attempt.node.url, writes(call));
+        this.#nodes.seen.add(answer.header("carillon-position"));
         if (answer.status < 300 && writes(call)) effectsOf(call)?.add();
         return { status: answer.status, bytes, header: (name) => answer.header(name) };
       });
@@ -345,7 +389,7 @@ export class Transport {
 
   /** Tries the nodes in turn. `earlier`: the attempts that the call has had in batches; null if it bypasses the scheduler. */
   async #exchange<T>(
-    { isWrite, isKeyed }: Sending,
+    { isWrite, isKeyed, subject }: Sending,
     deadline: Deadline,
     earlier: Attempts | null,
     send: (attempt: Attempt) => Promise<T>,
@@ -353,8 +397,9 @@ export class Transport {
     const held = earlier === null ? this.#scheduler?.flush(deadline.signal) : undefined;
     if (held !== undefined) await held;
     const nodes = this.#nodes;
+    const first = subject && this.#routes?.nodeOf(this.#routes.shardOf(subject));
     const attempts = earlier ??
-      new Attempts(nodes, this.#throttle, nodes.current, isKeyed, this.clock.mono() + deadline.ms);
+      new Attempts(nodes, this.#throttle, first ?? nodes.current, isKeyed, this.clock.mono() + deadline.ms);
     for (;;) {
       const { node } = attempts;
       const before = this.#ended(deadline, node, attempts.mayHaveApplied);
@@ -389,12 +434,15 @@ export class Transport {
   async #ask(attempt: Attempt, call: Call, deadline: Deadline): Promise<Answer> {
     const { node, node: { url } } = attempt;
     const { method, path, body, idempotencyKey, timeoutMs = defaultTimeoutMs, waitMs = 0 } = call;
-    const nodes = !writes(call) || idempotencyKey !== undefined ? this.#nodes.all.length : 1;
+    const nodes = !writes(call) || idempotencyKey !== undefined ? this.#nodes.shares : 1;
     const share = nodes === 1 ? null : new Share(deadline, nodes, waitMs);
     const headers: Record<string, string> = {
       "carillon-timeout": `${Math.ceil(timeoutMs / nodes)}ms`,
       ...call.headers,
     };
+    this.#routes?.addTo(headers);
+    if (writes(call)) this.#nodes.seen.addTo(headers);
+    if (writes(call) && call.session !== undefined) headers["carillon-session"] = call.session;
     if (call.strict === true) headers["carillon-strict"] = "true";
     if (idempotencyKey !== undefined) {
       headers["idempotency-key"] = `"${idempotencyKey.replace(/["\\]/g, "\\$&")}"`;
@@ -409,6 +457,7 @@ export class Transport {
         ...(body === undefined ? {} : { body }),
       });
       this.#nodes.responded(node);
+      this.#routes?.learn(answer);
       if (answer.header("carillon-via") !== null) attempt.source = "cluster";
       return answer;
     } catch (error) {
@@ -455,7 +504,7 @@ export class Transport {
    * so a hanging node would leave its outcome unknown.
    */
   async #probe({ url }: Node, deadline: Deadline): Promise<void> {
-    const share = new Share(deadline, this.#nodes.all.length);
+    const share = new Share(deadline, this.#nodes.shares);
     try {
       const answer = await this.#sendPublic(`${url}/livez`, {
         method: "GET",
@@ -494,7 +543,19 @@ export class Transport {
 }
 
 function sendingOf(call: Call): Sending {
-  return { isWrite: writes(call), isKeyed: call.idempotencyKey !== undefined };
+  return { isWrite: writes(call), isKeyed: call.idempotencyKey !== undefined, subject: call.subject };
+}
+
+function newRoutes(nodes: Nodes, nearest: Nearest, discovers: boolean): Routes {
+  const discovery = discovers ? new Discovery(nodes, nearest) : null;
+  return new Routes({
+    nodes,
+    wantsUrls: discovers,
+    onUnusable(hint): void {
+      nearest.lookFor(hint.nodes);
+      discovery?.add(hint);
+    },
+  });
 }
 
 /** A node refuses such a path too, but URL normalization would turn it into another key's path first. */

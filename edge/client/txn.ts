@@ -45,7 +45,10 @@ export class RemoteTransaction extends Steps {
     });
     const [isReading, isWriting] = [reads(steps), writes(steps)];
     const batched = batchItem(carillonOperations.commit, bodyOf(({ type, bytes }) => ({ type, bytes })), {});
+    const [first, ...others] = steps.map(({ kind, key }) => kind === "append" ? { log: key } : { key });
     return this.#transport.run<TxnResult>({
+      ...first,
+      others,
       verb: batched.verb,
       // A batch limits the size of its results, which it cannot do after a write.
       item: isReading && isWriting ? null : batched.item,

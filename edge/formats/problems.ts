@@ -131,7 +131,7 @@ export const problems: Readonly<Record<ErrorCode, Problem>> = {
   behind: problem(
     504,
     "Behind",
-    "This node did not reach the position in `Carillon-Position` in time. Retry, or use another node.",
+    "This node did not reach the position in `Carillon-Position`, `Carillon-After` or `Carillon-Session` in time. Retry, or use another node.",
   ),
   cancelled: problem(499, "Cancelled", "The client has closed the connection."),
   closed: problem(

@@ -4,6 +4,7 @@
  */
 import { formatPosition, start } from "../../core/position.ts";
 import type * as api from "../../services/api.ts";
+import type { ClientOrder } from "../../services/call/client_order.ts";
 import { parseAfter } from "../../services/call/parse.ts";
 import type { Pausing } from "../../services/call/rate_pacer.ts";
 import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
@@ -20,15 +21,23 @@ import { transact } from "./transact.ts";
 export interface Calls extends Omit<api.Session, "transact" | "sessionToken"> {
   readonly snapshot: TakeSnapshot;
   readonly callers?: Callers & Pausing;
+  /** That of an embedded node. */
+  readonly clientOrder?: Pick<ClientOrder, "followSession">;
 }
 
 /** How the client keeps the parts of a call with their caller (docs/design/calls.md). */
 interface Callers {
   together<T>(start: () => T): T;
   owned<S extends AsyncIterator<unknown>>(stream: S): S;
+  /** The writes that `start` makes before it returns are ordered after the token. */
+  inSession<T>(token: string, start: () => T): T;
 }
 
-const oneCaller: Callers = { together: (start) => start(), owned: (stream) => stream };
+const oneCaller: Callers = {
+  together: (start) => start(),
+  owned: (stream) => stream,
+  inSession: (_, start) => start(),
+};
 
 /**
  * `node` and `client`: the session of a handle that `open` returns, which only its `session` reads use. A node's own replicas
@@ -48,7 +57,7 @@ export class TrackedSession implements api.Session {
   constructor(calls: Calls, platform: Platform, kind: Kind, token: string = empty) {
     this.#calls = calls;
     this.#platform = platform;
-    this.#state = new State(kind, token);
+    this.#state = new State(kind, token, calls);
     this.#invoker = new Tracker(calls, this.#state);
     this.kv = new TrackedKv(calls.kv, this.#state, calls.callers);
   }
@@ -70,7 +79,7 @@ export class TrackedSession implements api.Session {
   txn(): api.NewTxn {
     const txn: api.Txn = this.#calls.txn();
     const { commit } = txn;
-    txn.commit = (options) => commit.call(txn, options).then(this.#state.observe);
+    txn.commit = (options) => this.#state.write(() => commit.call(txn, options));
     return txn;
   }
 
@@ -102,10 +111,22 @@ interface Positioned {
 class State {
   readonly kind: Kind;
   token: string;
+  /** The token with which the session began. The node or the client has seen every later position itself. */
+  readonly #given: string;
+  readonly #calls: Calls;
 
-  constructor(kind: Kind, token: string) {
+  constructor(kind: Kind, token: string, calls: Calls) {
     this.kind = kind;
-    this.token = token;
+    this.token = this.#given = token;
+    this.#calls = calls;
+  }
+
+  /** Orders a write after the session's earlier calls, which another process may have made. */
+  write<T>(start: () => Promise<T>): Promise<T> {
+    if (this.#given === empty) return start().then(this.observe);
+    const { callers = oneCaller, clientOrder } = this.#calls;
+    const following = clientOrder?.followSession(parseAfter(this.#given));
+    return (following?.then(start) ?? callers.inSession(this.#given, start)).then(this.observe);
   }
 
   readonly observe = <T>(result: T): T => {
@@ -156,11 +177,12 @@ class Tracker implements Invoker {
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     const { effect, isStream, parameters } = operation;
     if (isStream || effect === "ongoing") return callOn(this.#target, operation, args);
-    if (effect === "read") {
-      const options = optionsIn<api.KvReadOptions>(operation, args);
-      if (isOutside(options)) return callOn(this.#target, operation, args);
-      if (this.#state.covers(options)) args[parameters.length] = this.#state.optionsFor(options);
+    if (effect !== "read") {
+      return this.#state.write(() => callOn<Promise<unknown>>(this.#target, operation, args)) as Result;
     }
+    const options = optionsIn<api.KvReadOptions>(operation, args);
+    if (isOutside(options)) return callOn(this.#target, operation, args);
+    if (this.#state.covers(options)) args[parameters.length] = this.#state.optionsFor(options);
     return callOn<Promise<unknown>>(this.#target, operation, args).then(this.#state.observe) as Result;
   }
 }

@@ -61,6 +61,13 @@ export class Partitions {
     });
   }
 
+  /** Undefined if no group owns the key. */
+  around(key: string): Partition | undefined {
+    const ranges = this.#ranges;
+    const range = ranges[rangeFrom(ranges, key)];
+    return range !== undefined && range.from <= key ? range : undefined;
+  }
+
   /** Throws `no-quorum` while keys of the range have no owner, because the source of their move was given up. */
   checkSettled(from: string, to: string | null): void {
     for (const move of this.#topology.openMoves ?? []) {

@@ -11,6 +11,7 @@ import { AbandonedBody, type Arrival } from "../../access/admission.ts";
 import type { StreamKind } from "../../access/open_streams.ts";
 import { insteadOf } from "../../access/pipeline.ts";
 import type { Session } from "../../access/session.ts";
+import { hintsHeader } from "../../formats/hints.ts";
 import { asCarillonError } from "../../formats/problems.ts";
 import type { Connection } from "../../runtime.ts";
 import { refuseBody } from "./api/check.ts";
@@ -19,6 +20,7 @@ import type { Result, Route, ServerContext } from "./context.ts";
 import { authenticate } from "./guard.ts";
 import { largeBytes, noRoomFor } from "./large_responses.ts";
 import { forwardToNode } from "./named_node.ts";
+import { followClient } from "./order.ts";
 import { none, type Query } from "./params.ts";
 import { problemReply, type Reply } from "./reply.ts";
 import { serverTiming } from "./server_timing.ts";
@@ -81,6 +83,8 @@ export class Exchange implements Arrival {
     if (session === undefined) return;
     attachSession(this.#request, session);
     session.timer = this.#timer;
+    const hints = this.#received.headers.get(hintsHeader);
+    if (hints !== null) session.collectHints(hints === "urls");
     // Forwarding is work like any other, and takes as long as the other node likes.
     if (this.#route.exempt === true && this.#otherNode === undefined) return session.charge();
     const { responses, access, limits } = this.#server;
@@ -112,7 +116,11 @@ export class Exchange implements Arrival {
   }
 
   #serve(): Result {
-    return this.#route.handle!(this.#request, this.#query, this.#session);
+    const { handle, runs } = this.#route;
+    const writes = runs !== undefined && runs.effect !== "read";
+    const following = writes ? followClient(this.#server.access, this.#request) : undefined;
+    if (following === undefined) return handle!(this.#request, this.#query, this.#session);
+    return following.then(() => handle!(this.#request, this.#query, this.#session));
   }
 
   async run(): Promise<void> {
@@ -183,6 +191,8 @@ export class Exchange implements Arrival {
       ? access.nodeName
       : access.nameOf(trail.servedBy);
     if (trail?.servedBy !== undefined) headers["carillon-via"] = access.nodeName;
+    const hints = this.#session?.hints;
+    if (hints) headers[hintsHeader] = hints;
     headers["server-timing"] = serverTiming(totalMs, reply.timer ?? this.#timer);
     headers["x-content-type-options"] = "nosniff";
     headers["cache-control"] ??= "no-store";

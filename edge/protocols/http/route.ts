@@ -81,7 +81,10 @@ function withCommon(own: DeclaredRoute, runs: Recorded): DeclaredRoute {
   if (runs.isStream) return { ...own, errors };
   const [query, headers] = runs.effect === "read"
     ? [parameter.reading, parameter.readHeaders]
-    : [parameter.writing, isKeyed ? parameter.writeHeaders : parameter.timeoutHeader];
+    : [parameter.writing, {
+      ...isKeyed ? parameter.writeHeaders : parameter.timeoutHeader,
+      ...parameter.orderHeaders,
+    }];
   return { ...own, errors, query: { ...own.query, ...query }, headers: { ...headers, ...own.headers } };
 }
 

@@ -91,7 +91,7 @@ export const batchDescription: Operation = {
     "`too-large` and can be sent as a request of its own. A `take` does not wait for records. If the response breaks off, writes without a result may have been applied. " +
     "The same in CBOR has `bytes` in place of `json`.",
   query: parameter.writing,
-  headers,
+  headers: { ...headers, ...parameter.orderHeaders },
   refuses: {
     "if-match": noVersions,
     "if-none-match": noVersions,
@@ -113,6 +113,6 @@ export const batchDescription: Operation = {
       body: { ndjson: "BatchResult", "cbor-seq": "BatchResult" },
     },
   },
-  errors: [...guarded, "too-large", "unsupported-type", [408, "timeout"]],
+  errors: [...guarded, "bad-position", "too-large", "unsupported-type", [408, "timeout"]],
   curl: `curl localhost:4100/v1/batch -d '{"calls":[{"put":"user/bob","text":"hello"},{"get":"user/ada"}]}'`,
 };

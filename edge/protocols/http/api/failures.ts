@@ -35,7 +35,7 @@ export function failuresOf(
   isKeyed: boolean,
 ): Failure[] {
   if (effect === "read") return [...isStream ? streaming : reading];
-  const failures = [...writing];
+  const failures: Failure[] = [...writing, "bad-position", "behind"];
   // Without a body, only a key can be too large.
   if (hasBody || scope !== "log") failures.push("too-large");
   // The body may arrive too slowly.

@@ -272,8 +272,28 @@ export const strictHeader = {
   ),
 };
 
+const hintsHeader = {
+  "carillon-hints": plain(
+    "Asks where the data is, if this node has no replica of it: the `names` of the replicas, or also their `urls`.",
+    "names",
+  ),
+};
+
+/** For every write of data. */
+export const orderHeaders = {
+  "carillon-after": position(
+    "The greatest position that the client has seen. The write is ordered after it.",
+  ),
+  "carillon-session": plain(
+    "The token from the last response, or `new`. The write is ordered after it.",
+    "new",
+  ),
+  ...hintsHeader,
+};
+
 export const readHeaders = {
   ...strictHeader,
+  ...hintsHeader,
   "carillon-position": position("With `consistency=session`: the position of an earlier response."),
   "carillon-max-staleness": maxStaleness,
   "carillon-session": plain(

@@ -25,6 +25,9 @@ export const commonHeaders = {
   }),
   "Carillon-Served-By": text("The name of the node that served the request."),
   "Carillon-Via": text("The nodes that forwarded the request, in order. Absent if none did."),
+  "Carillon-Hints": text(
+    "If the request has this header, and the node has no replica of its keys or logs: the nodes of its region that have one.",
+  ),
   "Carillon-Draining": text("`true` while the node is stopping. Send writes to another one."),
   "Server-Timing": text(
     "Milliseconds at this node: `total`, and of that `admission`, `forwarding`, `consensus`, `conflict` and `storage`.",
@@ -49,6 +52,7 @@ export const responseHeaders = {
   "Carillon-Batch-Calls": text(
     "The calls that this node accepts in a batch, separated by commas, and `session` if reads have the fields `session` and `maxStaleness`.",
   ),
+  "Carillon-Region": text("The region of the node."),
   "Idempotent-Replayed": text("`true` if the write was already applied under the same `Idempotency-Key`."),
   "Preference-Applied": text("`return=representation` if `Prefer` asked for the current entry."),
   "Retry-After": offset("Seconds to wait before retrying."),

@@ -14,6 +14,7 @@ import { isCborBody, readBody } from "../body.ts";
 import type { Method, ServerContext } from "../context.ts";
 import { leftMs } from "../deadline.ts";
 import { accepted, type Format } from "../negotiate.ts";
+import { followClient } from "../order.ts";
 import { writeOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
@@ -74,6 +75,8 @@ class Batch {
   readonly #session: Session;
   readonly #kv: Kv;
   readonly #since: number;
+  /** What its writes wait for. It stays if it has rejected. */
+  #following: Promise<unknown> | undefined;
   #waitedMs = 0;
   #started = 0;
   #running = 0;
@@ -92,6 +95,11 @@ class Batch {
     this.#session = session.forCalls();
     this.#kv = this.#session.service.kv;
     this.#since = session.timer!.startedMs;
+    this.#following = followClient(server.access, request);
+    this.#following?.then(() => {
+      this.#following = undefined;
+      this.#waitedMs = server.access.clock.mono() - this.#since;
+    }, () => {});
   }
 
   /** Starts the next calls, in order, as far as the batch's share of the node allows. */
@@ -114,6 +122,7 @@ class Batch {
     try {
       call = parseCall(calls[index], this.#server.limits);
       withTimer(call.options, timer);
+      if (this.#following !== undefined && call.verb.operation.effect !== "read") await this.#following;
       const result = await this.#start(call);
       data = call.verb.name === "take"
         ? await this.#taken(call, index, result as Taken)

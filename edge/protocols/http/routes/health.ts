@@ -32,7 +32,13 @@ export const healthRoutes: Routes = {
       verbose: parameter.flag("List the checks, and what the node is waiting for."),
       exclude: parameter.list("Checks to skip, separated by commas.", "lag"),
     },
-    answers: { 200: { description: "The node is ready for requests.", body: { json: "Ready" } } },
+    answers: {
+      200: {
+        description: "The node is ready for requests.",
+        headers: ["Carillon-Region"],
+        body: { json: "Ready" },
+      },
+    },
     errors: [...unguarded, "joining", "draining"],
     curl: "curl localhost:4100/readyz",
     serve: readiness,
@@ -100,12 +106,17 @@ async function readiness(
   }
   const readiness = await access.readiness(bearerToken(request));
   const checks = readiness.checks.filter(({ name }) => !excluded.includes(name));
-  return checked(
+  const reply = checked(
     "ready",
     checks,
     given.verbose ? readiness.details() : null,
     access.isDraining() ? "draining" : "joining",
   );
+  const { region } = access;
+  if (reply.status === 200 && region !== undefined) {
+    reply.headers!["carillon-region"] = encodeURIComponent(region);
+  }
+  return reply;
 }
 
 /** `facts`: additional fields for `verbose`; null without it. */

@@ -1,0 +1,113 @@
+/**
+ * Sends a call to a replica of its data, by the hints in earlier responses (docs/design/calls.md). Any node serves any
+ * call, so a wrong hint costs only a forward, whose response corrects it.
+ */
+import { type Hint, hintsHeader, parseHints } from "../formats/hints.ts";
+import type { Answer } from "../requests/send.ts";
+import { randomFraction } from "../util/timer.ts";
+import type { Subject } from "./call.ts";
+import { laneOfGroup } from "./lanes.ts";
+import { type Node, type Nodes, preferred } from "./nodes.ts";
+import { RangeCache } from "./range_cache.ts";
+
+/** About 65 000 ranges with short keys. */
+const rangesBytesMax = 8 << 20;
+const logsMax = 16_384;
+const groupsMax = 4_096;
+/** Hints of an earlier configuration are ignored for this long. Not for ever, since a restored cluster counts anew. */
+const versionMs = 2_000;
+
+/** A group, as far as the client knows it. */
+export interface Shard {
+  readonly lane: string;
+  /** The names of its replicas. */
+  replicas: readonly string[];
+  /** The one that gets its calls; null if the client can use none. */
+  node: Node | null;
+  /** `Nodes.changes` when that was chosen. */
+  chosenAt: number;
+}
+
+export interface RoutesOptions {
+  readonly nodes: Nodes;
+  readonly wantsUrls: boolean;
+  /** Called with a hint that names replicas, of which the client can use none. */
+  readonly onUnusable: (hint: Hint) => void;
+}
+
+export class Routes {
+  readonly #options: RoutesOptions;
+  readonly #ranges: RangeCache<Shard>;
+  /** Oldest first. */
+  readonly #logs = new Map<string, Shard>();
+  /** By group name, oldest first. */
+  readonly #shards = new Map<string, Shard>();
+  #version = 0;
+  #versionUntil = 0;
+
+  constructor(options: RoutesOptions) {
+    this.#options = options;
+    this.#ranges = new RangeCache(rangesBytesMax, () => randomFraction(options.nodes.platform));
+  }
+
+  /** Undefined unless hints put all of the subject in one group. */
+  shardOf({ key, log, others }: Subject): Shard | undefined {
+    const shard = key !== undefined
+      ? this.#ranges.get(key)
+      : log !== undefined
+      ? this.#logs.get(log)
+      : undefined;
+    if (shard === undefined || others === undefined) return shard;
+    return others.every((other) => this.shardOf(other) === shard) ? shard : undefined;
+  }
+
+  nodeOf(shard: Shard | undefined): Node {
+    const { nodes } = this.#options;
+    if (shard !== undefined && shard.chosenAt !== nodes.changes) this.#choose(shard);
+    return shard?.node ?? nodes.current;
+  }
+
+  /** Makes a request ask for hints. */
+  addTo(headers: Record<string, string>): void {
+    headers[hintsHeader] = this.#options.wantsUrls ? "urls" : "names";
+  }
+
+  learn(answer: Pick<Answer, "header">): void {
+    const header = answer.header(hintsHeader);
+    if (header === null) return;
+    const now = this.#options.nodes.platform.clock.mono();
+    for (const hint of parseHints(header)) {
+      if (hint.version < this.#version && now < this.#versionUntil) continue;
+      if (hint.version !== this.#version) {
+        [this.#version, this.#versionUntil] = [hint.version, now + versionMs];
+      }
+      this.#add(hint);
+    }
+  }
+
+  #add(hint: Hint): void {
+    const shard = this.#shards.get(hint.group) ??
+      { lane: laneOfGroup(hint.group), replicas: [], node: null, chosenAt: 0 };
+    setBounded(this.#shards, hint.group, shard, groupsMax);
+    shard.replicas = hint.nodes;
+    this.#choose(shard);
+    for (const range of hint.ranges) this.#ranges.set(range, shard);
+    for (const log of hint.logs) setBounded(this.#logs, log, shard, logsMax);
+    if (shard.node === null && hint.nodes.length > 0) this.#options.onUnusable(hint);
+  }
+
+  /** Keeps its choice while it can, so that batches stay large and connections few. */
+  #choose(shard: Shard): void {
+    const { nodes, nodes: { current } } = this.#options;
+    const replicas = nodes.neighbours().filter(({ name }) => name !== null && shard.replicas.includes(name));
+    shard.chosenAt = nodes.changes;
+    if (replicas.includes(current)) shard.node = current;
+    else if (shard.node === null || !replicas.includes(shard.node)) shard.node = preferred(replicas) ?? null;
+    if (shard.node !== null) shard.node.isChosen = true;
+  }
+}
+
+function setBounded<T>(map: Map<string, T>, name: string, value: T, sizeMax: number): void {
+  map.set(name, value);
+  if (map.size > sizeMax) map.delete(map.keys().next().value!);
+}

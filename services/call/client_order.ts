@@ -1,0 +1,97 @@
+/**
+ * Orders a write after a position that its client has seen at another node, whose clock may be ahead
+ * (docs/design/calls.md). The node waits until its own time has reached the position. Adopting the timestamp instead would
+ * let any client move the cluster's clock.
+ */
+import { CarillonError } from "../../core/errors.ts";
+import type { Micros, Millis } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
+import { formatPosition, type Position } from "../../core/position.ts";
+import { groupById, hasGroup } from "../../core/topology.ts";
+import { foreignAheadMs, orderWaitMsMax } from "../limits.ts";
+import type { Context } from "./context.ts";
+
+interface Waiter {
+  readonly position: Position;
+  readonly until: Millis;
+  readonly resolve: () => void;
+  readonly reject: (error: CarillonError) => void;
+}
+
+export class ClientOrder {
+  readonly #context: Pick<Context, "orderer" | "after" | "mono">;
+  /** In the order of arrival, which the writes keep. */
+  #waiters: Waiter[] = [];
+  #cancelTimer = (): void => {};
+
+  constructor(context: Pick<Context, "orderer" | "after" | "mono">) {
+    this.#context = context;
+  }
+
+  /**
+   * This node's later commands follow the position, once the promise has resolved if there is one. That rejects with
+   * `behind`.
+   */
+  follow(position: Position): Promise<void> | undefined {
+    const { orderer, mono } = this.#context;
+    // Under `rr`, positions count each group's commands, and no clock orders two groups.
+    if (orderer.topology.order.merge !== "ts") return;
+    if (this.#waiters.length === 0 && this.#tryToFollow(position) === 0) return;
+    return new Promise((resolve, reject) => {
+      this.#waiters.push({ position, until: mono() + orderWaitMsMax, resolve, reject });
+      this.#poll();
+    });
+  }
+
+  /** Like `follow`, but ignores a token of another history, because its session could otherwise never write again. */
+  followSession(token: Position): Promise<void> | undefined {
+    return this.#aheadMicros(token) > foreignAheadMs * 1_000 ? undefined : this.follow(token);
+  }
+
+  #poll(): void {
+    const { after, mono } = this.#context;
+    const now = mono();
+    let nextMs = Infinity;
+    this.#cancelTimer();
+    this.#waiters = this.#waiters.filter(({ position, until, resolve, reject }) => {
+      const aheadMs = this.#tryToFollow(position) / 1_000;
+      if (aheadMs === 0) resolve();
+      else if (now + aheadMs > until) reject(behind(position, Math.ceil(aheadMs)));
+      else {
+        nextMs = Math.min(nextMs, Math.ceil(aheadMs));
+        return true;
+      }
+      return false;
+    });
+    if (nextMs === Infinity) return;
+    MARK: mark?.("order: a write waits for its client's position");
+    this.#cancelTimer = after(nextMs, () => this.#poll());
+  }
+
+  /** Returns how far the position is still ahead. */
+  #tryToFollow(position: Position): Micros {
+    const ahead = this.#aheadMicros(position);
+    if (ahead === 0) this.#context.orderer.session.follow(position.major);
+    return ahead;
+  }
+
+  #aheadMicros({ major, group }: Position): Micros {
+    const { session, topology, multiGroup, timekeeping } = this.#context.orderer;
+    if (major <= session.latest()) return 0;
+    // The lead is added to the steady time. A client could raise the hybrid clock by it again and again.
+    const lead = hasGroup(topology, group) ? groupById(topology, group).leadMicros : 0;
+    return Math.max(0, major - Math.max(multiGroup.clock().stamp, timekeeping.now() + lead));
+  }
+}
+
+function behind(position: Position, aheadMs: Millis): CarillonError {
+  const after = formatPosition(position);
+  const advice = aheadMs > foreignAheadMs
+    ? "send it without that position if the cluster has been restored or recreated since"
+    : "try again, or use another node";
+  return new CarillonError(
+    "behind",
+    `Cannot order this write after ${after}: that is ${aheadMs} ms ahead of this node's clock; nothing was written, so ${advice}`,
+    { retryable: true, retryAfterMs: Math.min(aheadMs, orderWaitMsMax), facts: { after, aheadMs } },
+  );
+}

@@ -1,0 +1,174 @@
+/** A client's writes keep their order, although it sends them to nodes whose clocks differ. */
+import { expect, test } from "bun:test";
+import { formatPosition, parsePosition } from "../../../core/position.ts";
+import type { Send } from "../../../edge/requests/send.ts";
+import type { Session } from "../../../mod.ts";
+import type { Cluster } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+import { high, low, recordedClient, twoShards } from "./shards.ts";
+
+onVirtualTime();
+
+/** The clocks of `high` are ahead. */
+async function skewed(ms: number): Promise<Cluster> {
+  const cluster = await twoShards();
+  await cluster.node("a1").log("early").create({ group: "low" });
+  for (const node of high) cluster.machine(node).clock.step(ms);
+  return cluster;
+}
+
+function later(position: string, ms: number): string {
+  const parsed = parsePosition(position)!;
+  return formatPosition({ ...parsed, major: parsed.major + ms * 1_000 });
+}
+
+async function put(session: Session, key: string): Promise<string> {
+  const result = await session.kv.put(key, "");
+  return result.ok ? result.version : "";
+}
+
+function putAt(cluster: Cluster, node: string, key: string, headers: Record<string, string>) {
+  return fetch(`${cluster.url(node)}/v1/kv/${key}`, { method: "PUT", body: "", headers });
+}
+
+test(
+  "successive writes to two shards keep their order under clock skew",
+  reaching(["order: a write waits for its client's position"], async () => {
+    await using cluster = await skewed(10);
+    await using recorded = recordedClient(cluster, cluster.names);
+    const { client, warm } = recorded;
+    await warm("a", "z");
+    await client.log("early").append("");
+    const seconds: Record<string, () => Promise<string>> = {
+      put: () => put(client, "a"),
+      batch: async () => (await Promise.all([put(client, "a"), put(client, "b")])).sort()[0]!,
+      transaction: async () => (await client.txn().put("a", "").put("b", "").commit()).position,
+      append: async () => (await client.log("early").append("")).position,
+      session: () => put(client.session(), "a"),
+    };
+    const reversed: string[] = [];
+    for (const [name, second] of Object.entries(seconds)) {
+      for (let pair = 0; pair < 4; pair++) {
+        const first = await put(client, "z");
+        if (await second() < first) reversed.push(name);
+        await cluster.sleep(37);
+      }
+    }
+    expect(reversed).toEqual([]);
+  }),
+);
+
+test("a write follows what its client has read or watched, and needs nothing of the other group", async () => {
+  await using cluster = await skewed(200);
+  await using recorded = recordedClient(cluster, cluster.names);
+  const { client, warm } = recorded;
+  await warm("a", "z");
+  await using watcher = recordedClient(cluster, ["b1", "a1"], { nearest: false });
+  cluster.partition(high);
+  const written = await put(cluster.node("b1"), "z");
+  await client.kv.get("z");
+  expect(await put(client, "a") > written).toBe(true);
+
+  const watch = watcher.client.kv.watch({ key: "y" })[Symbol.asyncIterator]();
+  await watch.next();
+  const watched = await put(cluster.node("b1"), "y");
+  while ((await watch.next()).value.kind !== "put");
+  await watch.return?.();
+  cluster.kill(...high);
+  await watcher.client.kv.get("a");
+  expect(await put(watcher.client, "a") > watched).toBe(true);
+});
+
+test("a session keeps its order in another process: by HTTP, through a forward, and embedded", async () => {
+  await using cluster = await skewed(200);
+  cluster.partition(high);
+  const seconds: Record<string, (token: string) => Promise<string>> = {
+    http: async (token) =>
+      (await putAt(cluster, "a1", "a", { "carillon-session": token })).headers.get("carillon-position")!,
+    client: async (token) => put((await cluster.client("a2")).session(token), "a"),
+    transaction: async (token) =>
+      (await (await cluster.client("a2")).session(token).txn().put("a", "").commit()).position,
+    embedded: (token) => put(cluster.node("a3").session(token), "a"),
+  };
+  for (const [name, second] of Object.entries(seconds)) {
+    const token = await put(cluster.node("b1"), "z");
+    expect([name, await second(token) > token]).toEqual([name, true]);
+  }
+});
+
+test("the position holds when the node forwards the write to a group whose clocks are behind", async () => {
+  await using cluster = await skewed(200);
+  // A position that only the clocks of `high` have reached.
+  const position = later(await put(cluster.node("a1"), "a"), 150);
+  const response = await putAt(cluster, "b1", "a", { "carillon-after": position });
+  expect(response.headers.get("carillon-via")).toBe("b1");
+  expect(response.headers.get("carillon-position")! > position).toBe(true);
+});
+
+test("a node waits at most a second, and never takes over a client's timestamp", async () => {
+  await using cluster = await twoShards();
+  const began = await put(cluster.node("a1"), "a");
+  const send = (ms: number) => putAt(cluster, "a1", "b", { "carillon-after": later(began, ms) });
+  for (const ms of [1_500, 3_600_000]) {
+    expect(await (await send(ms)).json()).toMatchObject({ code: "behind", outcome: "none", retryable: true });
+  }
+  const batch = await fetch(`${cluster.url("a1")}/v1/batch`, {
+    method: "POST",
+    headers: { "carillon-after": later(began, 1_500) },
+    body: JSON.stringify({ calls: [{ put: "b", text: "" }, { get: "b" }] }),
+  });
+  const results = (await batch.text()).trim().split("\n").map((line) => JSON.parse(line));
+  expect(results.sort((a, b) => a.index - b.index)).toMatchObject([
+    { error: { code: "behind", outcome: "none" } },
+    { entry: null },
+  ]);
+  expect(await put(cluster.node("a1"), "a") < later(began, 200)).toBe(true);
+  expect(await cluster.time(async () => expect((await send(900)).status).toBe(201))).toBeGreaterThan(600);
+  expect((await putAt(cluster, "a1", "b", { "carillon-after": "soon" })).status).toBe(400);
+});
+
+test("a position from the far future blocks neither a client nor a session", async () => {
+  await using cluster = await twoShards();
+  let aheadMs = 0;
+  // As if the response came from the cluster that this one has replaced.
+  const shifting = (send: Send): Send => async (url, outgoing) => {
+    const answer = await send(url, outgoing);
+    const header = (name: string) =>
+      name === "carillon-position" ? later(answer.header(name)!, aheadMs) : answer.header(name);
+    return { ...answer, header };
+  };
+  await using recorded = recordedClient(cluster, ["a1", "a2"], {}, shifting);
+  const { client, sent } = recorded;
+  for (const [ms, withinMs] of [[86_400_000, 100], [3_000, 4_000]] as const) {
+    aheadMs = ms;
+    await client.kv.get("a");
+    aheadMs = 0;
+    expect(await cluster.time(() => Promise.all([put(client, "a"), put(client, "b")]))).toBeLessThan(withinMs);
+  }
+  const now = await put(client, "a");
+  const session = client.session(later(now, 86_400_000));
+  await session.kv.get("a");
+  expect(await put(session, "a") < later(now, 1_000)).toBe(true);
+  // The token of one session does not reach the client's other writes.
+  await put(client, "a");
+  expect(sent.at(-1)!.headers["carillon-after"]! < later(now, 1_000)).toBe(true);
+});
+
+test("a group's lead delays no write, and under the merge rr no position does", async () => {
+  const groups = [
+    { name: "low", acceptors: low, learners: low, keys: [{ from: "", to: "m" }] },
+    { name: "high", acceptors: high, learners: high, keys: [{ from: "m" }], leadMs: 500 },
+  ];
+  {
+    await using cluster = await twoShards({ groups });
+    const after = await put(cluster.node("b1"), "z");
+    const write = async () => {
+      const response = await putAt(cluster, "a1", "a", { "carillon-after": after });
+      expect(response.headers.get("carillon-position")! > after).toBe(true);
+    };
+    expect(await cluster.time(write)).toBeLessThan(100);
+  }
+  await using cluster = await twoShards({ merge: "rr" });
+  expect((await putAt(cluster, "a1", "a", { "carillon-after": "000fffffffffff000100" })).status).toBe(201);
+});
