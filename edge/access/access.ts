@@ -75,7 +75,7 @@ export interface AccessOptions extends NodeFigures {
   readonly checkBackups?: AdminSources["checkBackups"];
 }
 
-type Peer = Pick<NodeSpec, "id" | "name" | "http" | "region">;
+type Peer = Pick<NodeSpec, "id" | "name" | "http"> & Partial<Pick<NodeSpec, "region">>;
 
 export type SendToNode = (node: NodeId, path: string, outgoing: Outgoing) => Promise<Response>;
 

@@ -13,6 +13,8 @@ import type { Context } from "./context.ts";
 
 interface Waiter {
   readonly position: Position;
+  /** When the clock will have reached it, and when the write stops waiting. */
+  dueAt: Millis;
   readonly until: Millis;
   readonly resolve: () => void;
   readonly reject: (error: CarillonError) => void;
@@ -38,7 +40,7 @@ export class ClientOrder {
     if (orderer.topology.order.merge !== "ts") return;
     if (this.#waiters.length === 0 && this.#tryToFollow(position) === 0) return;
     return new Promise((resolve, reject) => {
-      this.#waiters.push({ position, until: mono() + orderWaitMsMax, resolve, reject });
+      this.#waiters.push({ position, dueAt: -Infinity, until: mono() + orderWaitMsMax, resolve, reject });
       this.#poll();
     });
   }
@@ -49,23 +51,27 @@ export class ClientOrder {
   }
 
   #poll(): void {
-    const { after, mono } = this.#context;
+    const { orderer, after, mono } = this.#context;
     const now = mono();
-    let nextMs = Infinity;
-    this.#cancelTimer();
-    this.#waiters = this.#waiters.filter(({ position, until, resolve, reject }) => {
-      const aheadMs = this.#tryToFollow(position) / 1_000;
-      if (aheadMs === 0) resolve();
-      else if (now + aheadMs > until) reject(behind(position, Math.ceil(aheadMs)));
+    for (const waiter of this.#waiters) {
+      if (waiter.dueAt <= now) waiter.dueAt = now + Math.ceil(this.#tryToFollow(waiter.position) / 1_000);
+    }
+    // Not in the same pass, or a write could overtake an earlier one that is due a moment later.
+    const followed = orderer.session.latest();
+    let nextAt = Infinity;
+    this.#waiters = this.#waiters.filter(({ position, dueAt, until, resolve, reject }) => {
+      if (position.major <= followed) resolve();
+      else if (dueAt > until) reject(behind(position, Math.ceil(dueAt - now)));
       else {
-        nextMs = Math.min(nextMs, Math.ceil(aheadMs));
+        nextAt = Math.min(nextAt, dueAt);
         return true;
       }
       return false;
     });
-    if (nextMs === Infinity) return;
+    this.#cancelTimer();
+    if (nextAt === Infinity) return;
     MARK: mark?.("order: a write waits for its client's position");
-    this.#cancelTimer = after(nextMs, () => this.#poll());
+    this.#cancelTimer = after(Math.ceil(nextAt - now), () => this.#poll());
   }
 
   /** Returns how far the position is still ahead. */

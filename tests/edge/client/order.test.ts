@@ -147,12 +147,13 @@ test("a position from the far future blocks neither a client nor a session", asy
     expect(await cluster.time(() => Promise.all([put(client, "a"), put(client, "b")]))).toBeLessThan(withinMs);
   }
   const now = await put(client, "a");
+  const from = sent.length;
   const session = client.session(later(now, 86_400_000));
   await session.kv.get("a");
   expect(await put(session, "a") < later(now, 1_000)).toBe(true);
   // The token of one session does not reach the client's other writes.
   await put(client, "a");
-  expect(sent.at(-1)!.headers["carillon-after"]! < later(now, 1_000)).toBe(true);
+  expect(sent.slice(from).filter(({ headers }) => headers["carillon-after"]! > later(now, 1_000))).toEqual([]);
 });
 
 test("a group's lead delays no write, and under the merge rr no position does", async () => {
