@@ -6,6 +6,7 @@ import { RangeCache } from "../../../edge/client/range_cache.ts";
 import { Routes } from "../../../edge/client/routes.ts";
 import { groupFields, hintsBytesMax, parseHints, rangeField } from "../../../edge/formats/hints.ts";
 import { testSeed } from "../../harness/seed.ts";
+import { elapse } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { Prng } from "../../sim/prng.ts";
 import { high, low, twoShards } from "./shards.ts";
@@ -16,7 +17,9 @@ const root = "a-root-token-for-this-test";
 const tenant = (at: number): string => `t/${String(at).padStart(5, "0")}/`;
 
 test("a hint covers only what its caller has a grant on, and is sent only on request", async () => {
-  await using cluster = await twoShards({}, { options: () => ({ token: root, origins: ["https://app.example"] }) });
+  await using cluster = await twoShards({}, {
+    options: () => ({ token: root, origins: ["https://app.example"] }),
+  });
   const client = await cluster.client("a1", root);
   await client.log("jobs").create({ group: "high" });
   const { token } = await client.admin.createToken("ada", {
@@ -29,10 +32,15 @@ test("a hint covers only what its caller has a grant on, and is sent only on req
     parseHints((await get(...request)).headers.get("carillon-hints") ?? "");
   const common = { group: "high", version: expect.any(Number), nodes: high, urls: [], ranges: [], logs: [] };
   expect(await hints("kv/t/ada/1", root)).toEqual([{ ...common, ranges: [{ from: "m", to: null }] }]);
-  expect(await hints("kv/t/ada/1", token)).toEqual([{ ...common, ranges: [{ from: "t/ada/", to: "t/ada0" }] }]);
+  expect(await hints("kv/t/ada/1", token)).toEqual([{
+    ...common,
+    ranges: [{ from: "t/ada/", to: "t/ada0" }],
+  }]);
   expect(await hints("logs/jobs", root, { "carillon-hints": "urls" }))
     .toEqual([{ ...common, logs: ["jobs"], urls: high.map((node) => cluster.url(node)) }]);
-  for (const path of ["kv/t/bob/1", "kv?prefix=t/bob/", "logs/jobs"]) expect(await hints(path, token)).toEqual([]);
+  for (const path of ["kv/t/bob/1", "kv?prefix=t/bob/", "logs/jobs"]) {
+    expect(await hints(path, token)).toEqual([]);
+  }
   expect(await hints("kv/a", root)).toEqual([]);
   const plain = await get("kv/z", root, { origin: "https://app.example" });
   expect(plain.headers.get("carillon-hints")).toBeNull();
@@ -69,19 +77,21 @@ test("a client remembers 50 000 tenants, and ignores late and malformed hints", 
   const learn = (group: string, version: number, at: number) =>
     routes.learn({
       header: () =>
-        groupFields({ group, version, nodes: [], urls: [] }) + rangeField({ from: tenant(at), to: tenant(at + 1) }),
+        groupFields({ group, version, nodes: [], urls: [] }) +
+        rangeField({ from: tenant(at), to: tenant(at + 1) }),
     });
   const groupOf = (at: number) => routes.shardOf({ key: `${tenant(at)}key` })?.lane.slice(1, -1);
   const all = Array.from({ length: 50_000 }, (_, at) => at * 7_919 % 50_000);
   for (const at of all) learn(`g${at % 3}`, 7, at);
   expect(all.filter((at) => groupOf(at) !== `g${at % 3}`)).toEqual([]);
   learn("late", 6, 0);
-  for (const text of ["", "group=x&version=z&range=.", "group=x&version=7&range=*.*&range=YQ&range=Yg.YQ", "%"]) {
+  for (
+    const text of ["", "group=x&version=z&range=.", "group=x&version=7&range=*.*&range=YQ&range=Yg.YQ", "%"]
+  ) {
     routes.learn({ header: () => text });
   }
   expect(groupOf(0)).toBe("g0");
-  // A restored cluster counts its versions anew.
-  await new Promise((resolve) => setTimeout(resolve, 2_001));
+  await elapse(2_001, "a restored cluster counts its versions anew");
   learn("restored", 1, 0);
   expect(groupOf(0)).toBe("restored");
 });
@@ -89,13 +99,17 @@ test("a client remembers 50 000 tenants, and ignores late and malformed hints", 
 test("the cache returns the latest range around a key, or nothing once it is full", () => {
   const prng = new Prng(testSeed);
   const letters = [..."abcdefghijklmnopqrst"];
-  const [whole, small] = [Infinity, 500].map((bytesMax) => new RangeCache<number>(bytesMax, () => prng.unit()));
+  const [whole, small] = [Infinity, 500].map((bytesMax) =>
+    new RangeCache<number>(bytesMax, () => prng.unit())
+  );
   const model = new Map<string, number>();
   for (let value = 0; value < 500; value++) {
     const start = Math.floor(prng.range(0, letters.length));
     const range = { from: letters[start]!, to: letters[start + Math.floor(prng.range(1, 5))] ?? null };
     for (const cache of [whole!, small!]) cache.set(range, value);
-    for (const key of letters) if (key >= range.from && (range.to === null || key < range.to)) model.set(key, value);
+    for (const key of letters) {
+      if (key >= range.from && (range.to === null || key < range.to)) model.set(key, value);
+    }
     expect(letters.map((key) => whole!.get(key))).toEqual(letters.map((key) => model.get(key)));
     expect(letters.filter((key) => (small!.get(key) ?? model.get(key)) !== model.get(key))).toEqual([]);
     expect(small!.size).toBeLessThanOrEqual(5);

@@ -144,7 +144,9 @@ test("a position from the far future blocks neither a client nor a session", asy
     aheadMs = ms;
     await client.kv.get("a");
     aheadMs = 0;
-    expect(await cluster.time(() => Promise.all([put(client, "a"), put(client, "b")]))).toBeLessThan(withinMs);
+    expect(await cluster.time(() => Promise.all([put(client, "a"), put(client, "b")]))).toBeLessThan(
+      withinMs,
+    );
   }
   const now = await put(client, "a");
   const from = sent.length;
@@ -153,7 +155,9 @@ test("a position from the far future blocks neither a client nor a session", asy
   expect(await put(session, "a") < later(now, 1_000)).toBe(true);
   // The token of one session does not reach the client's other writes.
   await put(client, "a");
-  expect(sent.slice(from).filter(({ headers }) => headers["carillon-after"]! > later(now, 1_000))).toEqual([]);
+  expect(sent.slice(from).filter(({ headers }) => headers["carillon-after"]! > later(now, 1_000))).toEqual(
+    [],
+  );
 });
 
 test("a group's lead delays no write, and under the merge rr no position does", async () => {

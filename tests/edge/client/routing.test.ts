@@ -10,7 +10,8 @@ import { high, low, recordedClient, twoShards } from "./shards.ts";
 
 onVirtualTime();
 
-const times = <T>(count: number, make: (at: number) => T): T[] => Array.from({ length: count }, (_, at) => make(at));
+const times = <T>(count: number, make: (at: number) => T): T[] =>
+  Array.from({ length: count }, (_, at) => make(at));
 const oneOf = (nodes: readonly string[]) => [expect.stringMatching(`^(${nodes.join("|")})$`)];
 
 test("calls on keys, logs and queues go to one replica of their shard, alone and in batches", async () => {
@@ -53,7 +54,9 @@ test("clients spread over the nodes of the first region in their list, unless th
   const usedBy = async (nearest: boolean): Promise<string[]> => {
     await using recorded = recordedClient(cluster, names, { nearest });
     await recorded.warm("a", "z");
-    return await recorded.nodesOf(() => Promise.all([recorded.client.kv.get("a"), recorded.client.kv.get("z")]));
+    return await recorded.nodesOf(() =>
+      Promise.all([recorded.client.kv.get("a"), recorded.client.kv.get("z")])
+    );
   };
   const used = await Promise.all(times(30, () => usedBy(true)));
   for (const nodes of used) expect(nodes).toEqual(oneOf(low));
@@ -68,7 +71,10 @@ test("a hint that a move has outdated is corrected by the next response", async 
   await warm("a", "z");
   for (const [from, to, group] of [["x", "y", "low"], ["c", "d", "high"]] as const) {
     await cluster.control("a1").change(startMove(from, to, group), false);
-    await until("the move has ended", () => cluster.names.every((node) => !cluster.control(node).config().moves!.length));
+    await until(
+      "the move has ended",
+      () => cluster.names.every((node) => !cluster.control(node).config().moves!.length),
+    );
   }
   await Promise.all([client.kv.put("x1", ""), client.kv.put("c1", "")]);
   for (const [key, nodes] of [["x2", low], ["y", high], ["w", high], ["c2", high], ["d", low]] as const) {
@@ -84,7 +90,9 @@ test("when the chosen replica stops or dies, calls continue at another of its sh
   for (const [key, nodes, end] of [["z", high, "kill"], ["a", low, "stop"]] as const) {
     const [chosen] = await nodesOf(() => client.kv.put(key, ""));
     const ending = cluster[end](chosen!);
-    await Promise.all(times(5, (at) => client.kv.increment(`${key}/n`, 1, { idempotencyKey: `${key}${at}` })));
+    await Promise.all(
+      times(5, (at) => client.kv.increment(`${key}/n`, 1, { idempotencyKey: `${key}${at}` })),
+    );
     await ending;
     await client.kv.get(key);
     const others = nodes.filter((node) => node !== chosen);
@@ -143,7 +151,9 @@ test("only a client with `discover` uses URLs that it was not given", async () =
   await using discovering = recordedClient(cluster, ["a1"], { discover: true });
   await discovering.warm("z");
   expect(await discovering.nodesOf(() => discovering.client.kv.put("z", ""))).toEqual(oneOf(high));
-  expect(() => connect(cluster.url("a1"), { discover: true, nearest: false })).toThrow("leave one of them out");
+  expect(() => connect(cluster.url("a1"), { discover: true, nearest: false })).toThrow(
+    "leave one of them out",
+  );
 });
 
 test("an advertised URL at which another node responds gets no call and no token", async () => {
@@ -157,12 +167,15 @@ test("an advertised URL at which another node responds gets no call and no token
 });
 
 test("discovery never weakens the connection, and does not take the client's machine for a node", () => {
-  const accepted = (advertised: string, ...given: string[]) => acceptedUrl(advertised, given.map((url) => new URL(url)));
+  const accepted = (advertised: string, ...given: string[]) =>
+    acceptedUrl(advertised, given.map((url) => new URL(url)));
   expect(accepted("http://fra-2:4100/", "http://fra-1:4100")).toBe("http://fra-2:4100");
   expect(accepted("https://user:secret@fra-2/db?x", "http://fra-1:4100")).toBe("https://fra-2/db");
   expect(accepted("http://127.0.0.1:4101", "http://localhost:4100")).toBe("http://127.0.0.1:4101");
   expect(accepted("http://fra-2:4100", "http://fra-1:4100", "https://iad-1:4100")).toBeNull();
-  for (const url of ["", "fra-2:4100", "file:///a", "http://localhost:1", "http://0.0.0.0:1", "http://[::1]:1"]) {
+  for (
+    const url of ["", "fra-2:4100", "file:///a", "http://localhost:1", "http://0.0.0.0:1", "http://[::1]:1"]
+  ) {
     expect(accepted(url, "http://fra-1:4100")).toBeNull();
   }
 });

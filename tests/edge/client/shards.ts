@@ -51,7 +51,9 @@ export function recordedClient(
   const nodesOf = async (act: () => Promise<unknown>): Promise<string[]> => {
     const from = sent.length;
     await act();
-    return [...new Set(sent.slice(from).filter(({ path }) => path.startsWith("/v1/")).map(({ node }) => node))];
+    return [
+      ...new Set(sent.slice(from).filter(({ path }) => path.startsWith("/v1/")).map(({ node }) => node)),
+    ];
   };
   /** Lets it measure its nodes, and learn where these keys are. */
   const warm = async (...keys: string[]): Promise<void> => {

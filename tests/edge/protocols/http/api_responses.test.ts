@@ -66,6 +66,13 @@ test("what works, and what a request can do wrong", async () => {
   await Promise.all(writes.map(late));
 });
 
+test("a write whose client has seen a position that the node cannot follow", async () => {
+  await using cluster = await start();
+  for (const after of ["soon", "000fffffffffff000100"]) {
+    await askAll(cluster.node, writes, { headers: { "carillon-after": after } });
+  }
+});
+
 test("keys", async () => {
   await using cluster = await start();
   const { node } = cluster;
