@@ -33,6 +33,7 @@ export const cases = {
   footprint: "start-up time, idle CPU time and memory",
   start: "start-up time and memory, with and without the etcd port, and of another build",
   scale: "thousands of groups, nine nodes, and 50 000 logs",
+  vertical: "puts and gets of a region that grows from three nodes, and the cost of a forwarded put",
   tenants: "a home region for each of 50 000 tenants, and the cost and rate of moving keys",
   store: "a data set larger than memory",
   space: "how soon deleted values leave the disk",

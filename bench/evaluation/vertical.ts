@@ -1,87 +1,119 @@
-/** Vertical scaling: more groups in one region. */
+/** Vertical scaling: more nodes in one region. */
 import { lineChart, type Point } from "../report/chart.ts";
+import { median, sum } from "../report/statistics.ts";
+import { count } from "../report/table.ts";
 import { type Experiment, ranged, type Report, rounds, type Settings, table } from "./experiment.ts";
-import { localLayout } from "./scaling/layouts.ts";
-import { burst } from "./scaling/load.ts";
-import { crowding, perSecond, type Row, type Study, study } from "./scaling/study.ts";
-import { ratios, verdict } from "./verdict.ts";
+import {
+  burst,
+  callsPerShard,
+  clients,
+  type Forwarding,
+  gains,
+  type Growth,
+  measureForwarding,
+  measureGrowth,
+  quotaMin,
+  rates,
+  type Row,
+} from "./scaling/growth.ts";
+import { keys, type Operation, operations, tenants, valueBytes } from "./scaling/region.ts";
+import { ratios, type Verdict, verdict } from "./verdict.ts";
 
-const [own, shared] = ["own nodes", "same three nodes"];
+export const defaults = { share: 0.1, warmUpCalls: 40_000 } as const;
 
-export const vertical: Experiment<Study> = {
+/** By number of nodes: the gain over three that counts as almost linear. */
+const aims: Readonly<Record<number, number>> = { 6: 1.8, 12: 3 };
+
+type Data = Growth & { readonly forwarding: Forwarding };
+
+export const vertical: Experiment<Data> = {
   name: "vertical",
   title: "Vertical scaling",
-  seconds: { full: 150, quick: 25 },
+  seconds: { full: 360, quick: 120 },
   paper:
     `With one to five rings on the same servers, each with its own disk, the log's throughput grows almost linearly, and latency does not change.`,
   method:
-    `A node uses one thread, so a larger machine runs more nodes. Each group has either three \`async\` nodes of its own, or the same three as all
-others. Its coordinator gets ${perSecond} appends of 1 KB per second, ${burst} at a time. One small machine cannot show throughput growing, so the figure is the
-busiest node's CPU time for each append to the cluster. That node is the limit once each node has a core.`,
+    `A node uses one thread, so a region grows by nodes. Each region starts with three \`sync\` nodes and \`shards = "auto"\`, and gets ${
+      count(keys)
+    } keys of ${tenants}
+tenants, with values of ${valueBytes} bytes. The other nodes are then invited, and the region creates and fills its shards. A cgroup caps every node at the same
+share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. ${clients} clients of the library have all URLs, and
+keep ${callsPerShard} calls for each shard in flight, on evenly used keys. Gets are linearizable. The regions take turns, and a run counts only if its busiest node
+uses ${100 * quotaMin} % of its quota. Forwarding is measured without caps: batches of ${burst} puts go to a replica, or to a fourth node that has none.`,
   measure,
   report,
 };
 
-function measure(settings: Settings): Promise<Study> {
-  const plans = (settings.quick ? [1, 5] : [1, 2, 3, 5]).flatMap((groups) =>
-    (groups === 1 ? [own] : [own, shared]).map((variant) => ({
-      variant,
-      layout: localLayout(groups, variant === shared),
-      crossPercents: [0],
-    }))
-  );
-  return study(settings, { leadMs: settings.ms(0.5, 0.4), measureMs: settings.ms(2.5, 1) }, plans);
+async function measure(settings: Settings): Promise<Data> {
+  const plan = {
+    ...settings,
+    sizes: settings.quick ? [3, 6] : [3, 6, 12],
+    share: defaults.share,
+    measureMs: settings.ms(6, 3),
+    warmUpCalls: settings.size(defaults.warmUpCalls, defaults.warmUpCalls / 2),
+  };
+  return { ...await measureGrowth(plan), forwarding: await measureForwarding(plan) };
 }
 
-function microsOf({ cpu, groups }: Row): number[] {
-  return cpu.map((share) => share * 1e6 / (groups * perSecond));
-}
-
-function report({ rows, measureMs }: Study): Report {
-  // With one group, the two layouts are the same.
-  const along = (variant: string): Row[] => rows.filter((row) => row.variant === variant || row.groups === 1);
-  const [one, most] = [rows[0]!, along(own).at(-1)!];
+function report(data: Data): Report {
+  const { rows, share, measureMs, forwarding: { local, forwarded } } = data;
   return {
-    run: `${rounds(one.cpu.length, measureMs)} for each row.`,
-    verdicts: [
-      verdict({
-        claim: "Load per node falls almost linearly",
-        what: `own nodes: CPU time with 1 group ÷ with ${most.groups}, as a share of linear`,
-        values: ratios(microsOf(one), microsOf(most)).map((ratio) => ratio / most.groups),
-        bound: "≥",
-        threshold: 0.8,
-        cause: crowding(one, most),
-      }),
-      verdict({
-        claim: "Latency does not change",
-        what: `own nodes: median with ${most.groups} groups ÷ with 1`,
-        values: ratios(most.localMs, one.localMs),
-        bound: "≤",
-        threshold: 1.5,
-        cause: crowding(one, most),
-      }),
-    ],
+    run: `${rounds(rows[0]!.put.length, measureMs)} for each figure, with ${share} cores for each node.`,
+    verdicts: rows.flatMap((row) =>
+      row.nodes in aims ? operations.map((operation) => linear(data, row, operation)) : []
+    ),
     body: [
       {
-        name: "cpu",
+        name: "throughput",
         svg: lineChart({
-          title: "CPU time of the busiest node for each append to the cluster",
-          x: { label: "groups", ticks: Array.from({ length: most.groups }, (_, at) => at + 1) },
-          y: { label: "µs" },
-          series: [own, shared].map((name) => ({
-            name,
-            points: along(name).map((row): Point => [row.groups, microsOf(row)]),
+          title: "Throughput of a region whose nodes have equal shares of a core",
+          x: { label: "nodes", ticks: rows.map(({ nodes }) => nodes) },
+          y: { label: "calls per second" },
+          series: operations.map((operation) => ({
+            name: `${operation}s`,
+            points: rows.map((row): Point => [row.nodes, rates(row, operation)]),
           })),
         }),
       },
-      table(
-        ["layout", "groups", "busiest node, µs per append", "p50 ms", "p99 ms"],
-        [...along(own), ...along(shared).slice(1)].map((row) => [
-          row.variant,
-          String(row.groups),
-          ...[microsOf(row), row.localMs, row.localP99Ms].map(ranged),
-        ]),
-      ),
+      table(...growthTable(data)),
+      `A forwarded put in a batch costs ${ranged(ratios(forwarded, local))} local ones: ${
+        ranged(forwarded)
+      } µs of all nodes' CPU time, instead of ${ranged(local)}.`,
     ],
   };
+}
+
+function linear(growth: Growth, row: Row, operation: Operation): Verdict {
+  return verdict({
+    claim: `Throughput grows almost linearly (${operation}s, ${row.nodes} nodes)`,
+    what: `${operation}s per second of ${row.nodes} nodes ÷ of ${growth.rows[0]!.nodes}`,
+    values: gains(growth, row, operation),
+    bound: "≥",
+    threshold: aims[row.nodes]!,
+    cause: `The largest of ${row.shards.length} shards has ${
+      count(100 * largestShare(row))
+    } % of the keys, and the busiest node limits all clients.`,
+  });
+}
+
+function largestShare({ shards }: Row): number {
+  return Math.max(...shards) / sum(shards);
+}
+
+export function growthTable(growth: Growth): [head: string[], rows: string[][]] {
+  return [
+    ["call", "nodes", "largest shard, %", "per second", "÷ fewest nodes", "quota used, %", "generator, cores", "failed"],
+    operations.flatMap((operation) =>
+      growth.rows.map((row) => [
+        operation,
+        String(row.nodes),
+        count(100 * largestShare(row)),
+        ranged(rates(row, operation)),
+        row === growth.rows[0] ? "" : ranged(gains(growth, row, operation)),
+        ranged(row[operation].map(({ quota }) => 100 * quota)),
+        median(row[operation].map(({ generator }) => generator)).toFixed(2),
+        count(sum(row[operation].map(({ failed }) => failed))),
+      ])
+    ),
+  ];
 }

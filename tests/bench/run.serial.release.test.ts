@@ -2,7 +2,11 @@
 import { expect, test } from "bun:test";
 
 /** Runs a case and returns the cells of its output. The figures of such short runs are not meaningful. */
-async function run(...args: string[]): Promise<string[][]> {
+function run(...args: string[]): Promise<string[][]> {
+  return runAllowing([0], ...args);
+}
+
+async function runAllowing(codes: readonly number[], ...args: string[]): Promise<string[][]> {
   const bench = Bun.spawn([process.execPath, "bench/run.ts", ...args], {
     cwd: `${import.meta.dir}/../..`,
     stdin: "ignore",
@@ -14,7 +18,7 @@ async function run(...args: string[]): Promise<string[][]> {
     new Response(bench.stdout).text(),
     new Response(bench.stderr).text(),
   ]);
-  expect(code, stderr).toBe(0);
+  expect(codes, stderr).toContain(code);
   return stdout.split("\n").map((line) => line.split(/ {2,}/).map((cell) => cell.trim()));
 }
 
@@ -69,6 +73,13 @@ test("the call-path case measures each call at both nodes", async () => {
   const measured = rows.filter(([, path]) => path === "local" || path === "forwarded");
   expect(measured.length).toBe(8);
   for (const row of measured) expect(parseFloat(row[2]!)).toBeGreaterThan(0);
+}, 120_000);
+
+// Its exit code says whether the bar is met, which a cold run cannot tell.
+test("the vertical case compares a forwarded put with a local one", async () => {
+  const rows = await runAllowing([0, 1], "vertical", "--only", "forwarding", "--rounds", "1", "--warm-up", "500");
+  const measured = rows.filter(([path]) => path === "local" || path === "forwarded");
+  expect(measured.map((row) => parseFloat(row[1]!) > 0)).toEqual([true, true]);
 }, 120_000);
 
 test("the phases case compares the measuring steps with a put", async () => {

@@ -1,13 +1,13 @@
 /** The load of the scaling experiments reports what the cluster did not carry. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../core/errors.ts";
-import { localLayout, regionalLayout } from "../../bench/evaluation/scaling/layouts.ts";
+import { regionalLayout } from "../../bench/evaluation/scaling/layouts.ts";
 import { drive, type Site } from "../../bench/evaluation/scaling/load.ts";
 
 test("a write that times out counts as failed, and does not end the experiment", async () => {
   const append = () => Promise.reject(new CarillonError("timeout", "late", { outcome: "unknown" }));
   const site: Site = {
-    layout: localLayout(1, false),
+    layout: regionalLayout(1, "ts"),
     clients: [{ log: () => ({ append }) }] as never,
     sleep: () => Promise.resolve(),
     time: (act) => act().then(() => 1),

@@ -1,4 +1,4 @@
-/** The clusters of the scaling experiments. */
+/** The clusters of the horizontal-scaling experiment. */
 import type { TopologyInput } from "../../../core/topology.ts";
 import { roundTripMs } from "../../../edge/cli/demo/distances.ts";
 import { pairsOf } from "../../../tests/harness/regions.ts";
@@ -42,15 +42,6 @@ function layoutOf(regions: readonly string[], sets: readonly (readonly number[])
     groups,
     writers: groups.map(({ name }, at) => ({ group: name, node: sets[at]![0]! })),
   };
-}
-
-/** Groups in one region: on the same three nodes, or each on three nodes of its own. */
-export function localLayout(groups: number, isShared: boolean): Layout {
-  const sets = Array.from(
-    { length: groups },
-    (_, at) => isShared ? threeFrom(at).map((node) => node % 3) : threeFrom(3 * at),
-  );
-  return layoutOf(Array<string>(isShared ? 3 : 3 * groups).fill(regionNames[0]!), sets);
 }
 
 /** Three nodes and a group in each region. With `rr`, all nodes also form the paper's global ring. */

@@ -1,4 +1,4 @@
-/** The paced appends of the scaling experiments. */
+/** The paced appends of the horizontal-scaling experiment. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Carillon } from "../../../services/api.ts";
 import type { Layout } from "./layouts.ts";

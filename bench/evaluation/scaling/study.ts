@@ -1,4 +1,4 @@
-/** The method of both scaling experiments: the CPU time and latency of real nodes at a fixed rate for each group. */
+/** The method of the horizontal-scaling experiment: the CPU time and latency of real nodes at a fixed rate for each group. */
 import { availableParallelism } from "node:os";
 import { median, percentile, sum } from "../../report/statistics.ts";
 import { inTurns, type Settings } from "../experiment.ts";

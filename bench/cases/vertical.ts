@@ -1,0 +1,84 @@
+/** The vertical-scaling experiment alone. Exits with 1 if a bar is missed, or cannot be tested. */
+import process from "node:process";
+import { builtCommand } from "../../tests/harness/real_cluster.ts";
+import { flag, parseFlags, usageError } from "../command/flags.ts";
+import { ranged } from "../evaluation/experiment.ts";
+import { gains, measureForwarding, measureGrowth, type Plan, quotaMin } from "../evaluation/scaling/growth.ts";
+import { operations } from "../evaluation/scaling/region.ts";
+import { ratios } from "../evaluation/verdict.ts";
+import { defaults, growthTable, vertical } from "../evaluation/vertical.ts";
+import { attach, machine, printLine, printTable, progress } from "../report/results.ts";
+import { median } from "../report/statistics.ts";
+import { cpuHierarchy, shareMin } from "../systems/cpu_caps.ts";
+
+/** The least gain of twice the nodes. */
+const gainMin = 1.5;
+/** The greatest cost of a forwarded put, in local ones. */
+const forwardedMax = 2;
+
+const options = parseFlags(
+  "vertical",
+  {
+    only: flag.choices(["growth", "forwarding"], "parts"),
+    nodes: flag.counts("sizes of the region", "3,6"),
+    share: flag.number("of a core, for each node", defaults.share),
+    rounds: flag.count("rounds", 3),
+    seconds: flag.number("duration of each measurement", 6),
+    "warm-up": flag.count("puts, and gets, for each shard before measuring", defaults.warmUpCalls),
+    binary: flag.binary,
+    dir: flag.directory,
+  },
+  `${vertical.method}
+
+Exits with 1 unless twice the nodes carry ${gainMin} times the calls, and a forwarded put costs at most ${forwardedMax} local ones.`,
+);
+if (options.share < shareMin) usageError(`--share needs at least ${shareMin}`);
+if (options.rounds === 0 || options.seconds === 0) usageError("--rounds and --seconds need a number above 0");
+if (options.nodes.some((nodes) => nodes < 3)) usageError("--nodes needs numbers from 3");
+try {
+  if (options.only.includes("growth")) cpuHierarchy();
+} catch (error) {
+  console.error(`${(error as Error).message}. This part needs none: npm run bench -- vertical --only forwarding`);
+  process.exit(2);
+}
+
+const plan: Plan = {
+  dir: options.dir,
+  command: options.binary === undefined ? builtCommand() : [options.binary],
+  sizes: options.nodes,
+  share: options.share,
+  rounds: options.rounds,
+  measureMs: options.seconds * 1_000,
+  warmUpCalls: options["warm-up"],
+  say: progress,
+};
+
+function miss(line: string): void {
+  printLine(line);
+  process.exitCode = 1;
+}
+
+printLine(machine(options.dir));
+if (options.only.includes("growth")) {
+  const growth = await measureGrowth(plan);
+  attach({ growth });
+  printTable(...growthTable(growth));
+  for (const row of growth.rows.filter(({ nodes }) => nodes >= 2 * options.nodes[0]!)) {
+    for (const operation of operations) {
+      const gain = median(gains(growth, row, operation));
+      if (gain < gainMin) miss(`Missed: ${row.nodes} nodes carry less than ${gainMin} times the ${operation}s.`);
+      if (!Number.isNaN(gain)) continue;
+      const why = `in no round did both regions use ${100 * quotaMin} % of their quota`;
+      miss(`Not tested: ${operation}s of ${row.nodes} nodes, because ${why}. Use an idle machine, or a lower --share.`);
+    }
+  }
+}
+if (options.only.includes("forwarding")) {
+  const { local, forwarded } = await measureForwarding(plan);
+  const costs = ratios(forwarded, local);
+  printTable(
+    ["put in a batch", "CPU time of all nodes, µs", "in local puts"],
+    [["local", ranged(local), ""], ["forwarded", ranged(forwarded), ranged(costs)]],
+  );
+  if (median(costs) > forwardedMax) miss(`Missed: a forwarded put costs more than ${forwardedMax} local ones.`);
+}
