@@ -3,7 +3,13 @@ import process from "node:process";
 import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { flag, parseFlags, usageError } from "../command/flags.ts";
 import { ranged } from "../evaluation/experiment.ts";
-import { gains, measureForwarding, measureGrowth, type Plan, quotaMin } from "../evaluation/scaling/growth.ts";
+import {
+  gains,
+  measureForwarding,
+  measureGrowth,
+  type Plan,
+  quotaMin,
+} from "../evaluation/scaling/growth.ts";
 import { operations } from "../evaluation/scaling/region.ts";
 import { ratios } from "../evaluation/verdict.ts";
 import { defaults, growthTable, vertical } from "../evaluation/vertical.ts";
@@ -38,7 +44,9 @@ if (options.nodes.some((nodes) => nodes < 3)) usageError("--nodes needs numbers 
 try {
   if (options.only.includes("growth")) cpuHierarchy();
 } catch (error) {
-  console.error(`${(error as Error).message}. This part needs none: npm run bench -- vertical --only forwarding`);
+  console.error(
+    `${(error as Error).message}. This part needs none: npm run bench -- vertical --only forwarding`,
+  );
   process.exit(2);
 }
 
@@ -66,10 +74,14 @@ if (options.only.includes("growth")) {
   for (const row of growth.rows.filter(({ nodes }) => nodes >= 2 * options.nodes[0]!)) {
     for (const operation of operations) {
       const gain = median(gains(growth, row, operation));
-      if (gain < gainMin) miss(`Missed: ${row.nodes} nodes carry less than ${gainMin} times the ${operation}s.`);
+      if (gain < gainMin) {
+        miss(`Missed: ${row.nodes} nodes carry less than ${gainMin} times the ${operation}s.`);
+      }
       if (!Number.isNaN(gain)) continue;
       const why = `in no round did both regions use ${100 * quotaMin} % of their quota`;
-      miss(`Not tested: ${operation}s of ${row.nodes} nodes, because ${why}. Use an idle machine, or a lower --share.`);
+      miss(
+        `Not tested: ${operation}s of ${row.nodes} nodes, because ${why}. Use an idle machine, or a lower --share.`,
+      );
     }
   }
 }
@@ -80,5 +92,7 @@ if (options.only.includes("forwarding")) {
     ["put in a batch", "CPU time of all nodes, µs", "in local puts"],
     [["local", ranged(local), ""], ["forwarded", ranged(forwarded), ranged(costs)]],
   );
-  if (median(costs) > forwardedMax) miss(`Missed: a forwarded put costs more than ${forwardedMax} local ones.`);
+  if (median(costs) > forwardedMax) {
+    miss(`Missed: a forwarded put costs more than ${forwardedMax} local ones.`);
+  }
 }

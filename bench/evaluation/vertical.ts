@@ -39,7 +39,9 @@ export const vertical: Experiment<Data> = {
 tenants, with values of ${valueBytes} bytes. The other nodes are then invited, and the region creates and fills its shards. A cgroup caps every node at the same
 share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. ${clients} clients of the library have all URLs, and
 keep ${callsPerShard} calls for each shard in flight, on evenly used keys. Gets are linearizable. The regions take turns, and a run counts only if its busiest node
-uses ${100 * quotaMin} % of its quota. Forwarding is measured without caps: batches of ${burst} puts go to a replica, or to a fourth node that has none.`,
+uses ${
+      100 * quotaMin
+    } % of its quota. Forwarding is measured without caps: batches of ${burst} puts go to a replica, or to a fourth node that has none.`,
   measure,
   report,
 };
@@ -102,7 +104,16 @@ function largestShare({ shards }: Row): number {
 
 export function growthTable(growth: Growth): [head: string[], rows: string[][]] {
   return [
-    ["call", "nodes", "largest shard, %", "per second", "÷ fewest nodes", "quota used, %", "generator, cores", "failed"],
+    [
+      "call",
+      "nodes",
+      "largest shard, %",
+      "per second",
+      "÷ fewest nodes",
+      "quota used, %",
+      "generator, cores",
+      "failed",
+    ],
     operations.flatMap((operation) =>
       growth.rows.map((row) => [
         operation,

@@ -31,7 +31,9 @@ function hierarchies(proc: string): Hierarchy[] {
   return read(join(proc, "mounts")).split("\n").flatMap((line): Hierarchy[] => {
     const [, mount = "", type, flags = ""] = line.split(" ");
     if (type !== "cgroup2" && !(type === "cgroup" && lists(flags, "cpu"))) return [];
-    const path = memberships.find((one) => one && (type === "cgroup2" ? one[1] === "" : lists(one[1]!, "cpu")))?.[2];
+    const path = memberships.find((one) =>
+      one && (type === "cgroup2" ? one[1] === "" : lists(one[1]!, "cpu"))
+    )?.[2];
     if (path === undefined) return [];
     const own = join(mount, path, ".").replace(/\/$/, "");
     if (type === "cgroup") return [{ version: 1, own, parent: own }];
@@ -82,7 +84,9 @@ export class CpuCaps implements Disposable {
   #remove(): void {
     for (const [pid, group] of this.#groups) {
       try {
-        if (read(join(group, "cgroup.procs")) !== "") writeFileSync(join(this.#hierarchy.own, "cgroup.procs"), String(pid));
+        if (read(join(group, "cgroup.procs")) !== "") {
+          writeFileSync(join(this.#hierarchy.own, "cgroup.procs"), String(pid));
+        }
         rmdirSync(group);
       } catch (error) {
         console.error(`Cannot remove a cgroup: ${(error as Error).message}. Remove it with: rmdir ${group}`);

@@ -77,7 +77,16 @@ test("the call-path case measures each call at both nodes", async () => {
 
 // Its exit code says whether the bar is met, which a cold run cannot tell.
 test("the vertical case compares a forwarded put with a local one", async () => {
-  const rows = await runAllowing([0, 1], "vertical", "--only", "forwarding", "--rounds", "1", "--warm-up", "500");
+  const rows = await runAllowing(
+    [0, 1],
+    "vertical",
+    "--only",
+    "forwarding",
+    "--rounds",
+    "1",
+    "--warm-up",
+    "500",
+  );
   const measured = rows.filter(([path]) => path === "local" || path === "forwarded");
   expect(measured.map((row) => parseFloat(row[1]!) > 0)).toEqual([true, true]);
 }, 120_000);

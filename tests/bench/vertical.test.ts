@@ -21,7 +21,8 @@ function machine(files: Record<string, string>): string {
 }
 
 const v1 = {
-  mounts: "cgroup ROOT/set cgroup rw,cpuset 0 0\ncgroup2 ROOT/v2 cgroup2 rw 0 0\ncgroup ROOT/cpu cgroup rw,cpu,cpuacct 0 0\n",
+  mounts:
+    "cgroup ROOT/set cgroup rw,cpuset 0 0\ncgroup2 ROOT/v2 cgroup2 rw 0 0\ncgroup ROOT/cpu cgroup rw,cpu,cpuacct 0 0\n",
   cgroup: "3:cpuset:/\n2:cpu,cpuacct:/job\n0::/\n",
   "set/tasks": "",
   "v2/cgroup.subtree_control": "",

@@ -4,6 +4,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { parseTopology, replaceTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import { proximity } from "../../edge/network/forwarding/proximity.ts";
+import type { WriteResult } from "../../services/api.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
 import { withTrail } from "../../services/call/peers/trail.ts";
 import { bundleBytesMax } from "../../services/call/peers/transport.ts";
@@ -61,6 +62,11 @@ function cluster() {
   return { ...made, peers, bare: made.services[4]! };
 }
 
+function versionOf(result: WriteResult): string {
+  if (!result.ok) throw new Error("The put was refused");
+  return result.version;
+}
+
 function times<T>(count: number, call: (index: number) => Promise<T>): Promise<T[]> {
   return Promise.all(Array.from({ length: count }, (_, index) => call(index)));
 }
@@ -70,7 +76,7 @@ test("concurrent calls take one request and one reply for each node, and run in 
   const trails = Array.from({ length: 40 }, () => ({}));
   const results = await times(40, (at) => bare.kv.put("az"[at % 2]!, `${at}`, withTrail({}, trails[at])));
   expect([peers.bundles, peers.sent.length, peers.replies.length]).toEqual([["5>1 20", "5>3 20"], 2, 2]);
-  const versions = results.filter((_, at) => at % 2 === 0).map(({ version }) => version);
+  const versions = results.filter((_, at) => at % 2 === 0).map(versionOf);
   expect(versions).toEqual(versions.toSorted());
   expect(trails.slice(-2)).toEqual([
     { servedBy: 1, position: expect.any(String) },
@@ -85,15 +91,15 @@ test("a call that travels alone does not overtake earlier ones", async () => {
   const { signal } = new AbortController();
   const results = await times(5, (at) => bare.kv.put("a", `${at}`, at === 2 ? { signal } : {}));
   expect(peers.bundles).toEqual(["5>1 2", "5>1 2"]);
-  const versions = results.map(({ version }) => version);
+  const versions = results.map(versionOf);
   expect(versions).toEqual(versions.toSorted());
 });
 
 test("pages, long polls and renewals travel alone", async () => {
   const { peers, bare } = cluster();
   await bare.log("l").create({ group: "eu" });
-  const { version } = await bare.kv.put("a", "1", { ttlMs: 60_000 });
-  await times(2, () => bare.kv.renew("a", version!, 60_000));
+  const version = versionOf(await bare.kv.put("a", "1", { ttlMs: 60_000 }));
+  await times(2, () => bare.kv.renew("a", version, 60_000));
   await times(2, () => bare.log("l").read());
   await times(2, () => bare.log("l").consumer("c").take());
   await times(2, () => bare.txn().list("a").commit());
@@ -211,21 +217,25 @@ test("a bundle and its reply keep their bytes", async () => {
   ]);
 });
 
-test.each([["call", "call"], ["calls"]])("a cluster with links sends %s", async (...kinds) => {
-  const groups = [{ name: "eu", acceptors: ["n1"], learners: ["n1"], keys: [{ from: "" }] }];
-  const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }], groups }));
-  await using cluster = await Cluster.start(topology, kinds[0] === "call" ? heldAtLevel3() : {});
-  const client = await cluster.client("n2");
-  await times(2, () => client.kv.put("a", "1"));
-  await cluster.sleep(2_000);
-  const sent: string[] = [];
-  cluster.interceptPeerCalls("n2", (send) => (node, request, ...rest) => {
-    sent.push((codec.decode(request) as { kind: string }).kind);
-    return send(node, request, ...rest);
-  });
-  const results = await times(2, () => client.kv.increment("n"));
-  expect([results.map(({ value }) => value), sent]).toEqual([[1, 2], kinds]);
-});
+test.each([3, 4])(
+  "a cluster at command level %d sends bundles only if all nodes can read them",
+  async (level) => {
+    const kinds = level === 3 ? ["call", "call"] : ["calls"];
+    const groups = [{ name: "eu", acceptors: ["n1"], learners: ["n1"], keys: [{ from: "" }] }];
+    const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }], groups }));
+    await using cluster = await Cluster.start(topology, level === 3 ? heldAtLevel3() : {});
+    const client = await cluster.client("n2");
+    await times(2, () => client.kv.put("a", "1"));
+    await cluster.sleep(2_000);
+    const sent: string[] = [];
+    cluster.interceptPeerCalls("n2", (send) => (node, request, ...rest) => {
+      sent.push((codec.decode(request) as { kind: string }).kind);
+      return send(node, request, ...rest);
+    });
+    const results = await times(2, () => client.kv.increment("n"));
+    expect([results.map(({ value }) => value), sent]).toEqual([[1, 2], kinds]);
+  },
+);
 
 test("the callers of each region spread evenly over a group's replicas, and keep theirs when members change", () => {
   const regions = ["eu", "eu", "eu", "us", "eu", "ap", "us", "eu", "ap", "us", "eu", "ap"];

@@ -106,7 +106,11 @@ async function warmUp(region: Region, calls: number): Promise<void> {
   }
 }
 
-function openClients(stack: AsyncDisposableStack, urls: string[], count: number): Promise<CarillonWithAdmin[]> {
+function openClients(
+  stack: AsyncDisposableStack,
+  urls: string[],
+  count: number,
+): Promise<CarillonWithAdmin[]> {
   return Promise.all(Array.from({ length: count }, async () => stack.use(await open(urls))));
 }
 
@@ -145,7 +149,10 @@ async function measureCapped(
     const [generator, ...used] = meters.map((meter) => meter() / seconds);
     return { perSecond: done / seconds, quota: Math.max(...used) / share, generator: generator!, failed };
   };
-  const callers = Array.from({ length: callsPerShard * Math.floor(nodes.length / 3) }, (_, at) => repeat(all[at % clients]!));
+  const callers = Array.from(
+    { length: callsPerShard * Math.floor(nodes.length / 3) },
+    (_, at) => repeat(all[at % clients]!),
+  );
   const measured = measure().finally(() => {
     isOver = true;
     caps.set(pids, null);
@@ -162,7 +169,9 @@ export async function measureForwarding(plan: Plan): Promise<Forwarding> {
   const micros = async (client: CarillonWithAdmin, bursts: number): Promise<number> => {
     const meters = region.nodes.map(({ pid }) => cpuMeter(pid));
     for (let at = 0; at < bursts; at++) {
-      await Promise.all(Array.from({ length: burst }, (_, one) => retried(() => call(client, "put", at * burst + one))));
+      await Promise.all(
+        Array.from({ length: burst }, (_, one) => retried(() => call(client, "put", at * burst + one))),
+      );
     }
     return 1e6 * sum(meters.map((meter) => meter())) / (bursts * burst);
   };

@@ -70,7 +70,8 @@ export class Region implements AsyncDisposable {
     const all = Array.from({ length: keys }, (_, number) => keyOf(number));
     return regions.find((region) => region.name === name)!.groups.map((shard) => {
       const ranges = groups.find((group) => group.name === shard)!.keys;
-      return all.filter((key) => ranges.some(({ from, to }) => key >= from && (to === null || key < to))).length;
+      return all.filter((key) => ranges.some(({ from, to }) => key >= from && (to === null || key < to)))
+        .length;
     });
   }
 
@@ -81,7 +82,12 @@ export class Region implements AsyncDisposable {
 
   async #invite(): Promise<void> {
     const { nodes, directory } = this.#cluster;
-    const node = new RealNode(`n${nodes.length + 1}`, await freePorts(2) as [number, number], directory, this.#command);
+    const node = new RealNode(
+      `n${nodes.length + 1}`,
+      await freePorts(2) as [number, number],
+      directory,
+      this.#command,
+    );
     const [http, link] = [`127.0.0.1:${node.httpPort}`, `127.0.0.1:${node.linkPort}`];
     const { invitation } = await retried(() =>
       this.#client.admin.inviteNode(node.name, { region: name, link, http: node.url })

@@ -382,8 +382,11 @@ export class Peers {
   #replicasOf(groups: readonly GroupId[]): readonly NodeId[] {
     const { topology, self } = this.#context.orderer;
     if (!groups.every((group) => hasGroup(topology, group))) return [];
-    const [first, ...others] = groups.map((group) => groupById(topology, group).learners);
-    return first!.filter((node) => node !== self && others.every((learners) => learners.includes(node)));
+    const { learners } = groupById(topology, groups[0]!);
+    if (groups.length === 1 && !learners.includes(self)) return learners;
+    return learners.filter((node) =>
+      node !== self && groups.every((group) => groupById(topology, group).learners.includes(node))
+    );
   }
 
   #namesOf(nodes: readonly NodeId[]): string[] {
