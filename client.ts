@@ -64,6 +64,7 @@ export type {
   LogMoveStatus,
   MovedLogs,
   MoveJobStatus,
+  MoveOptions,
   MoveRange,
   MoveStatus,
   NewGlobal,

@@ -217,6 +217,8 @@ export interface Resources {
   memoryLimit(): MemoryLimit;
   residentBytes(): number;
   cpuSeconds(): number;
+  /** The part of that time that the main thread has used. Absent if the runtime cannot tell. */
+  readonly mainThreadSeconds?: (() => number) | undefined;
 }
 
 export interface Runtime {

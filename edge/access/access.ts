@@ -72,6 +72,7 @@ export interface AccessOptions extends NodeFigures {
   readonly nodes?: readonly Peer[];
   /** See `PeerRequests.send`. Default: this node has no links. */
   readonly sendToNode?: SendToNode;
+  readonly balance?: AdminSources["balance"];
   readonly checkBackups?: AdminSources["checkBackups"];
 }
 
@@ -305,6 +306,7 @@ function backends(
     credentials,
     audit,
     samples,
+    balance: node.balance,
     checkBackups: node.checkBackups,
     supports: carillon.supports,
     ...cluster && { cluster },

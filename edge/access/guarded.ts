@@ -55,7 +55,7 @@ class Guard implements Invoker {
     const timer = this.#time(operation, args);
     const result = this.#pass(operation, args);
     this.#pipeline.hints?.note(operation, args, this.#log);
-    if (this.#log === "") this.#pipeline.samples?.note(operation, args, result as Promise<unknown>, timer);
+    this.#pipeline.samples?.note(operation, args, result as Promise<unknown>, timer, this.#log);
     return result;
   }
 

@@ -1,6 +1,6 @@
 /**
- * A sample of the keys that clients use through this node, for the hottest ranges and prefixes, and for `doctor`. It is
- * kept in memory only, so that no key reaches a disk outside its region.
+ * A sample of the keys that clients use through this node, for the hottest ranges and prefixes, `doctor` and the
+ * balancer. It is kept in memory only, so that no key reaches a disk outside its region.
  */
 import type { Millis } from "../../core/ids.ts";
 import { Prng } from "../../core/prng.ts";
@@ -24,6 +24,8 @@ class Period {
   /** The keys of each call, once it has succeeded. */
   sampled: KeySample[][] = [];
   calls = 0;
+  /** The balancer has it, so later calls begin another period. */
+  isTaken = false;
   /** The mean number of calls for each that is sampled. */
   #gap = 1;
   #untilNext = 1;
@@ -48,36 +50,58 @@ class Period {
 }
 
 export class KeySamples {
+  /** Only the balancer needs them, so other clusters do not count them. */
+  countsAppends = false;
   readonly #now: () => Millis;
   readonly #random = new Prng(1);
   /** Newest first. Reads have their own, so that they do not crowd out the writes. */
   readonly #reads: Period[] = [];
   readonly #writes: Period[] = [];
+  readonly #appends: Period[] = [];
 
   constructor(now: () => Millis) {
     this.#now = now;
   }
 
-  /** Counts a call that has just begun. For most calls, that only changes two numbers. */
-  note(operation: Operation, args: readonly unknown[], result: Promise<unknown>, timer?: PhaseTimer): void {
-    const periods = operation.effect === "read" ? this.#reads : this.#writes;
+  /** Counts a call that has just begun. For most calls, that only changes two numbers. `log`: its log, if any. */
+  note(
+    operation: Operation,
+    args: readonly unknown[],
+    result: Promise<unknown>,
+    timer?: PhaseTimer,
+    log = "",
+  ): void {
+    const isAppend = this.countsAppends && operation.right === "append";
+    if (log !== "" && !isAppend) return;
+    const periods = isAppend ? this.#appends : operation.effect === "read" ? this.#reads : this.#writes;
     const nowMs = timer?.startedMs ?? this.#now();
-    if (periods.length === 0 || nowMs >= periods[0]!.startMs + samplePeriodMs) {
+    if (periods.length === 0 || nowMs >= periods[0]!.startMs + samplePeriodMs || periods[0]!.isTaken) {
       periods.unshift(new Period(nowMs));
       expire(periods, nowMs);
     }
     const keys = periods[0]!.count(this.#random);
-    if (keys !== null) this.#sample(keys, operation, args, result, timer);
+    if (keys === null) return;
+    if (!isAppend) return this.#sample(keys, operation, args, result, timer);
+    result.then(() => keys.push(...this.#someOf("append", log === "" ? args[0] as string[] : [log]))).catch(() => {});
   }
 
-  /** Estimates for the last ten minutes. */
+  /** Estimates for the keys of the last ten minutes. */
   recent(): KeySample[] {
-    return [this.#reads, this.#writes].flatMap((periods) => {
-      expire(periods, this.#now());
-      return periods.flatMap(({ sampled, calls }) =>
-        sampled.flat().map((one) => ({ ...one, count: one.count * calls / sampled.length }))
-      );
-    });
+    return this.#live([this.#reads, this.#writes]).flatMap(estimatesOf);
+  }
+
+  /** Includes appends. `new`: only the calls since the last time that those were asked for. */
+  forBalancer(which: "new" | "recent"): KeySample[] {
+    const all = this.#live([this.#reads, this.#writes, this.#appends]);
+    if (which === "recent") return all.flatMap(estimatesOf);
+    const periods = all.filter(({ isTaken }) => !isTaken);
+    for (const period of periods) period.isTaken = true;
+    return periods.flatMap(estimatesOf);
+  }
+
+  #live(lists: readonly Period[][]): Period[] {
+    for (const periods of lists) expire(periods, this.#now());
+    return lists.flat();
   }
 
   /** A call that fails may lack the right to its keys, or have invalid ones, so it leaves none. */
@@ -102,12 +126,16 @@ export class KeySamples {
     }).catch(() => {});
   }
 
-  #someOf(kind: KeySample["kind"], keys: readonly string[], total: number): KeySample[] {
+  #someOf(kind: KeySample["kind"], keys: readonly string[], total = keys.length): KeySample[] {
     const some = keys.length <= keysPerCall
       ? keys
       : Array.from({ length: keysPerCall }, () => keys[this.#random.below(keys.length)]!);
     return some.map((key) => ({ kind, key: key.slice(0, sampledKeyBytesMax), count: total / some.length }));
   }
+}
+
+function estimatesOf({ sampled, calls }: Period): KeySample[] {
+  return sampled.flat().map((one) => ({ ...one, count: one.count * calls / sampled.length }));
 }
 
 function expire(periods: Period[], nowMs: Millis): void {

@@ -20,6 +20,7 @@ import type {
   IssuerTerms,
   ListOptions,
   MovedLogs,
+  MoveOptions,
   MoveRange,
   NewGlobal,
   NewGroup,
@@ -100,12 +101,15 @@ export interface AdminChanges {
   setGroup(name: string, update: GroupUpdate, options?: ChangeOptions): Promise<ClusterConfig>;
   /** The group must have no keys and no logs. An unknown name is not an error. */
   removeGroup(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
-  /** Moves a range, which must belong to one group, to `group` or to the region of that name. */
-  moveKeys(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig>;
+  /**
+   * Moves a range to `group` or to the region of that name. A move to a shard, of which `fra.1` is the first, pins the range
+   * there. One to a region leaves what is in any of its shards, and releases the pins.
+   */
+  moveKeys(group: string, range: MoveRange, options?: MoveOptions): Promise<ClusterConfig>;
   /** Cancels every move to `group` that overlaps the range. Refused once the group may have accepted writes. */
   cancelMoves(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig>;
   /** Moves logs, with their queues, to `group` or to the region of that name. */
-  moveLogs(group: string, logs: MovedLogs, options?: ChangeOptions): Promise<ClusterConfig>;
+  moveLogs(group: string, logs: MovedLogs, options?: MoveOptions): Promise<ClusterConfig>;
   /** Cancels every log move to `group` that overlaps `logs`. Logs that have finished copying stay there. */
   cancelLogMoves(group: string, logs: MovedLogs, options?: ChangeOptions): Promise<ClusterConfig>;
   /** Moves the keys from `key` to the end of its range to `group`. */

@@ -21,6 +21,7 @@ import {
   text,
   textOrNull,
   unchecked,
+  withKeywords,
 } from "../util/schema.ts";
 
 export const nodeNames = rule("a list of one or more node names", commaList);
@@ -47,6 +48,17 @@ const local = optional(flag, "Reads the node's own replica, which needs no quoru
 
 export type ChangeOptions = Static<typeof ChangeOptions>;
 export const ChangeOptions = object({ ...call, dryRun });
+
+export type MoveOptions = Static<typeof MoveOptions>;
+export const MoveOptions = object({
+  ...call,
+  // Unlike that of most flags, its `false` differs from its absence.
+  pin: optional(
+    withKeywords(flag, { enum: [true, false] }),
+    "Default true: the balancer leaves what moves to a named shard there. With false, a region's name means its first shard.",
+  ),
+  dryRun,
+});
 
 export type InviteOptions = Static<typeof InviteOptions>;
 export const InviteOptions = object({

@@ -94,9 +94,9 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   addGroups: call("PUT /v1/groups", { groups: args.NewGroups }, args.ChangeOptions, true),
   setGroup: change("PUT /v1/groups/{group}", { name, update: args.GroupUpdate }),
   removeGroup: change("DELETE /v1/groups/{group}", { name }),
-  moveKeys: change("PUT /v1/groups/{group}/keys", { group: name, range: args.MoveRange }),
+  moveKeys: call("PUT /v1/groups/{group}/keys", { group: name, range: args.MoveRange }, args.MoveOptions),
   cancelMoves: change("DELETE /v1/groups/{group}/keys", { group: name, range: args.MoveRange }),
-  moveLogs: change("PUT /v1/groups/{group}/logs", { group: name, logs: args.MovedLogs }),
+  moveLogs: call("PUT /v1/groups/{group}/logs", { group: name, logs: args.MovedLogs }, args.MoveOptions),
   cancelLogMoves: change("DELETE /v1/groups/{group}/logs", { group: name, logs: args.MovedLogs }),
   splitKeys: change("PUT /v1/splits", {
     key: about(nonEmpty, "The first key of the second part.", "user/n"),

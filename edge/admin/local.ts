@@ -11,9 +11,9 @@ import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
 import { unclearArgument } from "../../services/machines/destructive.ts";
 import { type Change, drainNode, removeNode, replaceNode, setGroup } from "../cluster/changes.ts";
 import type { ClusterControl } from "../cluster/control.ts";
-import { cancelMoves, mergeKeys, splitKeys } from "../cluster/keys.ts";
-import { cancelLogMoves } from "../cluster/log_moves.ts";
+import { mergeKeys } from "../cluster/keys.ts";
 import { prefixRange } from "../cluster/prefixes.ts";
+import { cancelByOperator, cancelLogsByOperator, splitByOperator } from "../cluster/regions/balance/targets.ts";
 import { setRegion } from "../cluster/regions/changes.ts";
 import type { AuditTrail } from "../security/credentials/audit.ts";
 import { describe, type NodeEvent } from "../health/event.ts";
@@ -51,7 +51,7 @@ export interface AdminSources extends CredentialSources {
   readonly events: Events;
   /** Undefined without scheduled backups. */
   readonly checkBackups?: (() => Promise<Omit<BackupCheck, "node">> | undefined) | undefined;
-  readonly balance?: (signal: AbortSignal | undefined) => Promise<BalanceReport[]>;
+  readonly balance?: ((signal: AbortSignal | undefined) => Promise<BalanceReport[]>) | undefined;
   readonly samples?: { recent(): readonly KeySample[] } | null;
   readonly metrics?: {
     readonly links?: () => readonly (Partial<LinkStatus> & Pick<LinkStatus, "peer">)[];
@@ -118,19 +118,16 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     async moveKeys(group, range, options) {
       const { from, to } = boundsOf(range);
       if (range.prefix === undefined) {
-        return await control(options).moveKeys({ from, to }, group, isDry(options));
+        return await control(options).moveKeys({ from, to }, group, isDry(options), options?.pin);
       }
-      return await control(options).movePrefix(range.prefix, group, isDry(options));
+      return await control(options).movePrefix(range.prefix, group, isDry(options), options?.pin);
     },
-    async cancelMoves(group, range, options) {
-      const { from, to } = boundsOf(range);
-      return await change(cancelMoves(from, to, group), options);
-    },
+    cancelMoves: async (group, range, options) => await change(cancelByOperator(boundsOf(range), group), options),
     moveLogs: async (group, logs, options) =>
-      await control(options).moveLogs(selectionOf(logs), logs.source, group, isDry(options)),
+      await control(options).moveLogs(selectionOf(logs), logs.source, group, isDry(options), options?.pin),
     cancelLogMoves: async (group, logs, options) =>
-      await change(cancelLogMoves(selectionOf(logs), group, logs.source), options),
-    splitKeys: (key, group, options) => change(splitKeys(key, group), options),
+      await change(cancelLogsByOperator(selectionOf(logs), group, logs.source), options),
+    splitKeys: (key, group, options) => change(splitByOperator(key, group), options),
     mergeKeys: (key, options) => change(mergeKeys(key), options),
 
     async recoveryStatus() {

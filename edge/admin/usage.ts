@@ -7,8 +7,8 @@ import type { PrefixUsage, PrefixWrites, UsageReport } from "./api.ts";
 export interface KeySample {
   /** The start of the key, as a binary string. For a range, its first key. */
   readonly key: string;
-  /** A `delete` is any write that stores nothing. */
-  readonly kind: "read" | "write" | "delete" | "conflict";
+  /** A `delete` is any write that stores nothing. The key of an `append` is the name of a log. */
+  readonly kind: "read" | "write" | "delete" | "conflict" | "append";
   /** How many the sample stands for. */
   readonly count: number;
 }
@@ -31,7 +31,7 @@ export function usageOf(
   for (const { key, kind, count } of samples) {
     const at = firstIndex(ranges, ({ from }) => from > key) - 1;
     const range = ranges[at];
-    if (range === undefined || range.to !== null && key >= range.to) continue;
+    if (kind === "append" || range === undefined || range.to !== null && key >= range.to) continue;
     ofRanges[at]![fields[kind]] += count;
     for (const prefix of prefixesOf(key)) {
       const counts = ofPrefixes.get(prefix) ?? { reads: 0, writes: 0, conflicts: 0, groups: new Set() };

@@ -204,8 +204,8 @@ function requestOf(method: AdminMethod, given: readonly unknown[]): Pick<Call, "
   const [verb, pattern] = adminCalls[method].route!.split(" ") as [Call["method"], string];
   const query = fieldsOf(method).flatMap((field) => {
     const value = valueIn(given, field) ?? null;
-    // `balance` is on unless it is turned off.
-    const isOmitted = value === null || value === false && field.name !== "balance";
+    // These two are on unless they are turned off.
+    const isOmitted = value === null || value === false && !["balance", "pin"].includes(field.name);
     return field.parameter === null || isOmitted ? [] : [[field.parameter, String(value)]];
   });
   const path = pattern.replace(/\{\w+\}/, () => encodeURIComponent(given[0] as string));

@@ -23,7 +23,6 @@ import type { CheckReport, RecoveryResult, RepairReport } from "./check/report.t
 import type { ClusterConfig, Emptied, QuorumLoss } from "./config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
 import { addGroup, keepingTogether, type NewGroup } from "./keys.ts";
-import { startLogMoves } from "./log_moves.ts";
 import { startAtOnce, startJob, type StartMoves } from "./move_jobs.ts";
 import { withMoves } from "./move_status.ts";
 import { removeGroup } from "./removal.ts";
@@ -35,6 +34,7 @@ import type { PrefixPlacer } from "./prefix_placer.ts";
 import { prefixRange } from "./prefixes.ts";
 import type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval } from "./regions/arguments.ts";
 import { addRegion, removeRegion } from "./regions/changes.ts";
+import { byOperator, logsByOperator } from "./regions/balance/targets.ts";
 import { addGlobal, removeGlobal } from "./regions/global.ts";
 import { checkingLeases } from "./regions/leases.ts";
 import { defaultPrefix, titleOf } from "./regions/policy.ts";
@@ -156,14 +156,14 @@ export class ClusterControl {
     return this.#configOf(document);
   }
 
-  moveKeys({ from, to }: KeyRange, target: string, dryRun: boolean): Promise<ClusterConfig> {
-    return this.change(this.#start({ from, to, target }), dryRun);
+  moveKeys({ from, to }: KeyRange, target: string, dryRun: boolean, pins = true): Promise<ClusterConfig> {
+    return this.change(byOperator(this.#start, pins)({ from, to, target }), dryRun);
   }
 
   /** Moves the keys and the logs that begin with a prefix. */
-  async movePrefix(prefix: string, target: string, dryRun: boolean): Promise<ClusterConfig> {
+  async movePrefix(prefix: string, target: string, dryRun: boolean, pins = true): Promise<ClusterConfig> {
     const logs = { prefix, homes: await this.#options.homesOf?.({ prefix }) ?? [] };
-    return await this.change(this.#start({ ...prefixRange(prefix), target, logs }), dryRun);
+    return await this.change(byOperator(this.#start, pins)({ ...prefixRange(prefix), target, logs }), dryRun);
   }
 
   /** `source`: only the logs in this group. */
@@ -172,6 +172,7 @@ export class ClusterControl {
     source: string | undefined,
     target: string,
     dryRun: boolean,
+    pins = true,
   ): Promise<ClusterConfig> {
     const homes = await this.#options.homesOf?.(selection);
     if ("name" in selection && homes?.length === 0) {
@@ -179,9 +180,8 @@ export class ClusterControl {
     }
     return await this.change((document) => {
       const only = source === undefined ? undefined : groupNamed(document, source).id;
-      return startLogMoves(selection, homes?.filter((home) => home === (only ?? home)) ?? [], target)(
-        document,
-      );
+      const sources = homes?.filter((home) => home === (only ?? home)) ?? [];
+      return logsByOperator(selection, sources, target, pins)(document);
     }, dryRun);
   }
 

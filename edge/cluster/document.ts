@@ -77,6 +77,8 @@ export interface MoveJob extends KeyRange {
   readonly source?: GroupId;
   /** It leaves global data where it is. */
   readonly keepsGlobal?: true;
+  /** It leaves what is in the other shards of the target's region. */
+  readonly keepsShards?: true;
   /** After the keys, it looks for logs with this prefix until all are in the target. */
   readonly logs?: string;
   /** The moves of the keys before this one have been started. Absent once all have. */

@@ -8,7 +8,7 @@ import { overlapsAny } from "../../core/key_ranges.ts";
 import { mark } from "../../core/mark.ts";
 import { groupName, type GroupSpec, type KeyRange } from "../../core/topology.ts";
 import type { Change } from "./changes.ts";
-import { type ClusterDocument, isActive, type MoveJob, movesOf } from "./document.ts";
+import { type ClusterDocument, isActive, type MoveJob, type MoveProgress, movesOf } from "./document.ts";
 import {
   checkMovable,
   groupsLeft,
@@ -22,7 +22,7 @@ import {
 import { canMoveLogs, followKeys, isLogPrefix, logsMustWait, logsText, startLogMoves } from "./log_moves.ts";
 import { allWithin, contains, countWithin, firstWithin, isBefore, overlap } from "./ranges.ts";
 import { quote, refuse } from "./refusals.ts";
-import { isGlobal } from "./regions/policy.ts";
+import { isGlobal, policyOf, shardsOf } from "./regions/policy.ts";
 
 /** Includes those that are being cleaned up. */
 export const movesPerJob = 16;
@@ -30,7 +30,7 @@ export const moveJobsMax = 1_024;
 /** The jobs that may wait for the same keys. The holder of one prefix must not fill the whole queue that way. */
 const queuedMax = 8;
 
-export interface MoveRequest extends KeyRange, Pick<MoveJob, "source" | "keepsGlobal"> {
+export interface MoveRequest extends KeyRange, Pick<MoveJob, "source" | "keepsGlobal" | "keepsShards"> {
   /** A group, or its region. */
   readonly target: string;
   /** The logs that follow the keys, and the groups that have some of them now. */
@@ -43,13 +43,14 @@ export type StartMoves = (request: MoveRequest) => Change;
 /** Needs command level 4. */
 export const startJob: StartMoves = (request) => (document) => {
   const wanted = jobOf(document, request);
+  const isHome = isHomeOf(document, wanted);
   const move = movesOf(document).find((one) =>
-    isActive(one) && one.target !== wanted.target && overlap(one, wanted) &&
+    isActive(one) && !isHome(one.target) && overlap(one, wanted) &&
     [one.source, one.target].includes(wanted.source ?? one.source)
   );
   if (move !== undefined) refuseMoving(document, move);
   const rival = document.moveJobs?.find((one) =>
-    one.target !== wanted.target && hasYetToStart(document, one, wanted)
+    !isHome(one.target) && hasYetToStart(document, one, wanted)
   );
   if (rival !== undefined) {
     const group = groupName(document, rival.target);
@@ -100,7 +101,7 @@ export function jobFor(document: ClusterDocument, request: MoveRequest): MoveJob
     one.target === target ? one.from === request.from && one.to === request.to : precedes(one, request)
   );
   const isSame = job?.target === target && job.source === request.source &&
-    job.keepsGlobal === request.keepsGlobal && job.logs === logsOf(request);
+    job.keepsGlobal === request.keepsGlobal && job.keepsShards === request.keepsShards && job.logs === logsOf(request);
   return isSame ? job : undefined;
 }
 
@@ -182,7 +183,7 @@ function hasYetToStart(document: ClusterDocument, job: MoveJob, other: MoveJob):
 
 /** Validates the request. The job is not in the document yet. */
 function jobOf(document: ClusterDocument, request: MoveRequest): MoveJob {
-  const { from, to, source, keepsGlobal } = request;
+  const { from, to, source, keepsGlobal, keepsShards } = request;
   const target = checkMovable(document, request, request.target).id;
   const sources = sourcesOf(document, request);
   const closed = sources.find(({ restoring }) => restoring !== undefined);
@@ -200,6 +201,7 @@ function jobOf(document: ClusterDocument, request: MoveRequest): MoveJob {
     target,
     ...source !== undefined && { source },
     ...keepsGlobal && { keepsGlobal },
+    ...keepsShards && { keepsShards },
     ...logs !== undefined && { logs },
     next: from,
     started: 0,
@@ -216,11 +218,18 @@ function withJob(document: ClusterDocument, job: MoveJob, request: MoveRequest):
   if (jobFor(document, request) !== undefined) return document;
   const { moveJobs = [] } = document;
   const earlier = moveJobs.filter((one) => precedes(one, job));
+  const isHome = isHomeOf(document, job);
+  const isBetweenShards = ({ source, target }: MoveProgress): boolean => isHome(source) && isHome(target);
   const isDone = sourcesOf(document, request).length === 0 &&
-    earlier.every((one) => one.target === job.target) &&
-    !movesOf(document).some((move) => isActive(move) && overlap(move, job)) &&
+    earlier.every((one) => isHome(one.target)) &&
+    !movesOf(document).some((move) => isActive(move) && overlap(move, job) && !isBetweenShards(move)) &&
     (job.logs === undefined ||
-      !logsMustWait(document, { prefix: job.logs }, request.logs!.homes, job.target));
+      !logsMustWait(
+        { ...document, logMoves: document.logMoves?.filter((move) => !isBetweenShards(move)) ?? [] },
+        { prefix: job.logs },
+        request.logs!.homes,
+        job.target,
+      ));
   if (isDone && (job.source === undefined || request.logs === undefined)) return document;
   if (moveJobs.length >= moveJobsMax || earlier.filter((one) => contains(one, job)).length >= queuedMax) {
     const why = moveJobs.length >= moveJobsMax
@@ -288,11 +297,22 @@ function precedes(job: MoveJob, range: KeyRange): boolean {
 }
 
 function isSourceOf(
-  { regions }: ClusterDocument,
-  { source, target, keepsGlobal }: Pick<MoveJob, "source" | "target" | "keepsGlobal">,
+  document: ClusterDocument,
+  job: Pick<MoveJob, "source" | "target" | "keepsGlobal" | "keepsShards">,
 ): (group: GroupId) => boolean {
-  const kept = keepsGlobal && regions?.find(isGlobal)?.group;
-  return (group) => group !== target && group !== kept && group === (source ?? group);
+  const kept = job.keepsGlobal && document.regions?.find(isGlobal)?.group;
+  const isHome = isHomeOf(document, job);
+  return (group) => !isHome(group) && group !== kept && group === (job.source ?? group);
+}
+
+/** Whether what a group has is where the job wants it. */
+function isHomeOf(
+  document: ClusterDocument,
+  { target, keepsShards }: Pick<MoveJob, "target" | "keepsShards">,
+): (group: GroupId) => boolean {
+  const policy = keepsShards && policyOf(document, target);
+  const homes = policy ? shardsOf(policy) : [target];
+  return (group) => homes.includes(group);
 }
 
 interface Progress {

@@ -12,10 +12,11 @@ import { selectionsOverlap } from "../../services/log/selection.ts";
 import { etcdKeys } from "../../services/machines/kv/etcd_layout.ts";
 import { type ClusterDocument, isActive, movesOf } from "./document.ts";
 import { canMoveLogs, logsMustWait, startLogMoves } from "./log_moves.ts";
-import { type MoveRequest, sourcesOf } from "./move_jobs.ts";
+import { type MoveRequest, queueJob, sourcesOf } from "./move_jobs.ts";
 import { prefixRange } from "./prefixes.ts";
 import { contains, overlap } from "./ranges.ts";
 import { quote, quoted, refuse } from "./refusals.ts";
+import { intoRegion, withPinsReleased } from "./regions/balance/targets.ts";
 import { isGlobal, policyOf } from "./regions/policy.ts";
 
 export interface Wish {
@@ -32,7 +33,11 @@ export function planPlacement(
   { prefix, region, keepHistory, homes }: Wish,
 ): { readonly request: MoveRequest; readonly placed: Placed } {
   const range = prefixRange(prefix);
-  const target = targetOf(document, region);
+  const named = targetOf(document, region);
+  const policy = policyOf(document, named.id);
+  const asked = { ...range, target: named.name, keepsGlobal: true, logs: { prefix, homes } } as const;
+  const request = policy === undefined ? asked : intoRegion(document, policy, asked);
+  const target = document.groups.find(({ name }) => name === request.target)!;
   const locate = `locate ${prefix.startsWith("-") ? "-- " : ""}${quoted(prefix)}`;
   // Any node may serve etcd's clients, and this one cannot tell.
   if (overlap(range, etcdKeys) && !contains(range, etcdKeys)) {
@@ -42,7 +47,6 @@ export function planPlacement(
   if (global !== undefined && covers(global.keys, range)) {
     refuse(`the keys with prefix ${quote(prefix)} are global, which only an operator can undo`, "global ls");
   }
-  const request = { ...range, target: target.name, keepsGlobal: true, logs: { prefix, homes } } as const;
   const sources = sourcesOf(document, request);
   // The prefix would be closed there too, and the restore would overwrite it.
   if (target.restoring !== undefined && sources.length > 0) {
@@ -73,6 +77,13 @@ export function planPlacement(
   return { request, placed: { prefix, ...homeOf(document, target), from, endsHistory } };
 }
 
+/** Starts the job of a planned placement, if it needs one. */
+export function withPlacement(document: ClusterDocument, request: MoveRequest): ClusterDocument {
+  const next = queueJob(request)(document);
+  const target = document.groups.find(({ name }) => name === request.target)!;
+  return next === document ? next : withPinsReleased(next, request, target.id);
+}
+
 /** `logHomes`: the groups that have logs with the prefix. */
 export function locationOf(document: ClusterDocument, prefix: string, logHomes: readonly GroupId[]): Located {
   const range = prefixRange(prefix);
@@ -80,8 +91,8 @@ export function locationOf(document: ClusterDocument, prefix: string, logHomes: 
   const groups = document.groups.filter(({ id, keys }) => logHomes.includes(id) || overlapsAny(keys, range));
   const homes = groups.filter(({ id }) => id !== global).map((group) => homeOf(document, group));
   const [region = null, ...others] = new Set(homes.map((home) => home.region));
-  const logsMoving = (document.logMoves ?? []).filter(({ source, selection, isLast }) =>
-    !isLast && logHomes.includes(source) && selectionsOverlap(selection, { prefix })
+  const logsMoving = (document.logMoves ?? []).filter(({ source, target, selection, isLast }) =>
+    !isLast && !areShards(document, source, target) && logHomes.includes(source) && selectionsOverlap(selection, { prefix })
   );
   const target = destinationsOf(document, prefix).at(-1) ?? logsMoving.at(-1)?.target;
   const next = document.groups.find(({ id }) => id === target);
@@ -117,10 +128,24 @@ function destinationsOf(document: ClusterDocument, prefix: string): GroupId[] {
     next !== undefined && overlap({ from: next, to }, range) && (source === undefined || hasKeys(source))
   );
   return [...movesOf(document).filter((move) => isActive(move) && overlap(move, range)), ...jobs]
+    .filter(({ source, target }) => source === undefined || !areShards(document, source, target))
     .map(({ target }) => target);
 }
 
-/** A region takes precedence over a group of the same name. */
+/** A move between the shards of a region changes nothing for the holder of a prefix. */
+function areShards(document: ClusterDocument, source: GroupId, target: GroupId): boolean {
+  const policy = policyOf(document, source);
+  return policy !== undefined && policy === policyOf(document, target);
+}
+
+/** Whether all that has been located is where `place` should have put it. */
+export function hasArrived(document: ClusterDocument, { homes }: Located, { group }: Placed): boolean {
+  const idOf = (name: string): GroupId => document.groups.find((one) => one.name === name)?.id ?? -1;
+  return homes.length > 0 &&
+    homes.every((home) => home.group === group || areShards(document, idOf(home.group), idOf(group)));
+}
+
+/** A region takes precedence over a group of the same name. A shard stands for its region. */
 function targetOf(document: ClusterDocument, name: string): GroupSpec {
   const { groups, regions = [] } = document;
   const open = groups.filter(({ id, spans, closed }) => {
@@ -130,7 +155,7 @@ function targetOf(document: ClusterDocument, name: string): GroupSpec {
   const id = regions.find((policy) => policy.name === name)?.group;
   const target = open.find((group) => id === undefined ? group.name === name : group.id === id);
   if (target !== undefined) return target;
-  const names = open.map((group) => policyOf(document, group.id)?.name ?? group.name);
+  const names = [...new Set(open.map((group) => policyOf(document, group.id)?.name ?? group.name))];
   refuse(`${quote(name)} cannot be the home of a prefix; the choices are ${names.join(", ")}`, "regions ls");
 }
 

@@ -11,8 +11,8 @@ import type { LogSelection } from "../../services/log/selection.ts";
 import { parseBound } from "../../services/machines/keys.ts";
 import type { ConfigStore } from "./config_store.ts";
 import { type ClusterDocument, initialDocument } from "./document.ts";
-import { jobFor, queueJob } from "./move_jobs.ts";
-import { locationOf, planPlacement, withLogAtKey } from "./prefix_homes.ts";
+import { jobFor } from "./move_jobs.ts";
+import { hasArrived, locationOf, planPlacement, withLogAtKey, withPlacement } from "./prefix_homes.ts";
 import { quote } from "./refusals.ts";
 
 const placeTimeoutMs = 30_000;
@@ -84,14 +84,14 @@ export class PrefixPlacer {
       const [seen, homes] = await this.#read(prefix, { signal });
       const wish = { prefix, region, keepHistory, homes };
       let { request, placed } = planPlacement(seen, wish);
-      let document = queueJob(request)(seen);
+      let document = withPlacement(seen, request);
       if (dryRun) return placed;
       if (document !== seen) {
         if (!await hasJobs({ signal })) throw notUpgraded(what);
         document = await audit(() =>
           configStore.change((current) => {
             ({ request, placed } = planPlacement(current, wish));
-            return queueJob(request)(current);
+            return withPlacement(current, request);
           }, { effects, signal })
         );
       }
@@ -100,8 +100,9 @@ export class PrefixPlacer {
       await this.#untilEnded(document.version, job, signal);
       if (document === seen && job === undefined) return placed;
       const now = await this.#options.homesOf({ prefix }, { signal });
-      const { homes: found } = locationOf(configStore.document ?? document, prefix, now);
-      if (found.length === 1 && found[0]!.group === placed.group) return placed;
+      const latest = configStore.document ?? document;
+      const located = locationOf(latest, prefix, now);
+      if (hasArrived(latest, located, placed)) return placed;
       // A job moves nothing outside its prefix, so the message names no other tenant.
       const failure = configStore.document?.failedMoves?.find((one) => job !== undefined && one.job === job);
       if (failure !== undefined) {
@@ -113,7 +114,7 @@ export class PrefixPlacer {
       throw new CarillonError(
         "exists-differently",
         `Cannot ${what}: the move was cancelled, or another one has followed it. Its keys and logs are in ${
-          found.map(({ group }) => `group ${group}`).join(" and ") || "the group for global data"
+          located.homes.map(({ group }) => `group ${group}`).join(" and ") || "the group for global data"
         }, and all are intact; repeat the call to try again`,
         { outcome: "unknown", facts: { prefix } },
       );

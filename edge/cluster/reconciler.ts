@@ -38,6 +38,7 @@ export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions
   readonly makeCheckpoints: () => Promise<void>;
   /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */
   readonly logsIn: (group: string) => Promise<readonly string[]>;
+  readonly balancer?: { wake(): void } | undefined;
   readonly after: (ms: number, callback: () => void) => () => void;
   /** Reports unexpected failures. */
   readonly log: (sentence: string) => void;
@@ -83,6 +84,7 @@ export class Reconciler {
     const hasMoves = this.#moves.review(document);
     if (hasMoves && !this.#closing.signal.aborted) this.#driveMoves(document);
     this.#sampleLater(document);
+    this.#options.balancer?.wake();
     const own = document.nodes.find(({ id }) => id === self);
     const isBusy = document.nodes.some(({ isLeaving }) => isLeaving) || hasMoves ||
       document.groups.some(({ next, closed }) => next !== undefined || closed !== undefined) ||

@@ -30,6 +30,7 @@ import { keyText } from "../network/link/keys/key.ts";
 import type { Runtime } from "../runtime.ts";
 import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import { sleep } from "../util/timer.ts";
+import { Balancing, type BalancingOptions } from "./balancing.ts";
 import { DiskRegistry } from "./disk_registry.ts";
 import type { OwnIdentity } from "./identity.ts";
 import { LeftReplicas } from "./left_replicas.ts";
@@ -51,6 +52,7 @@ export interface ClusterAgentOptions {
   /** The keys from the local configuration. */
   readonly keys: PublicKeys;
   readonly servesEtcd?: boolean;
+  readonly balancing: Pick<BalancingOptions, "samples" | "memory" | "tuning">;
   readonly log: (message: string) => void;
   readonly onRepair: (event: Happening) => void;
   /** The cluster has removed this node, which must stop. */
@@ -59,6 +61,7 @@ export interface ClusterAgentOptions {
 
 export class ClusterAgent {
   readonly control: ClusterControl;
+  readonly balancing: Balancing | undefined;
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
   readonly #reconciler: Reconciler | null;
@@ -116,6 +119,16 @@ export class ClusterAgent {
       after,
       log,
     });
+    this.balancing = this.#configStore === null ? undefined : new Balancing({
+      ...options.balancing,
+      runtime,
+      self,
+      node,
+      services,
+      configStore: this.#configStore,
+      after,
+      log,
+    });
     this.#reconciler = this.#configStore === null ? null : new Reconciler({
       configStore: this.#configStore,
       self,
@@ -134,6 +147,7 @@ export class ClusterAgent {
       makeCheckpoints: () => checkpoints.makeAll(),
       logsIn,
       homesOf,
+      balancer: this.balancing,
       newAttempt: () => runtime.entropy() || 1,
       after,
       log,
@@ -193,6 +207,7 @@ export class ClusterAgent {
   async close(): Promise<void> {
     this.#leftReplicas.close();
     this.#reconciler?.close();
+    this.balancing?.close();
     this.#placer?.close();
     this.#diskRegistry?.close();
     await this.#configStore?.close();

@@ -45,7 +45,7 @@ import { openHttpPort, sharedByApps } from "./http_port.ts";
 import type { OwnIdentity } from "./identity.ts";
 import { NodeMemory } from "./memory.ts";
 import { metricsOf } from "./metrics.ts";
-import type { Components } from "./open.ts";
+import type { Components, Internals } from "./open.ts";
 import type { LocalCarillon, NodeOptions, PublicKeys } from "./options.ts";
 import { Poller } from "./poller.ts";
 import type { ResolvedOptions } from "./resolve.ts";
@@ -71,6 +71,7 @@ export interface Parts extends ResolvedOptions {
   /** The CAs of `tls.ca`, as PEM. */
   readonly ca: string | undefined;
   readonly backups: NodeBackups | null;
+  readonly balance?: Internals["balance"];
 }
 
 export class LocalNode implements LocalCarillon, Placement {
@@ -211,6 +212,7 @@ export class LocalNode implements LocalCarillon, Placement {
       services: this.#services,
       checkpoints: this.#checkpoints,
       keys: options.keys ?? {},
+      balancing: { samples: this.#samples, memory: this.#memory, tuning: resolved.balance },
       servesEtcd: options.etcd !== undefined,
       log: (message) => options.onNotice?.(message),
       onRepair: (event) => this.tell(event),
@@ -564,6 +566,7 @@ export class LocalNode implements LocalCarillon, Placement {
       credentials: this.#security.credentials,
       verifier: this.#security.verifier,
       audit: this.#security.audit,
+      balance: this.#agent.balancing?.reports,
       checkBackups: () => this.#resolved.backups?.check(),
       sendToNode: (node, path, outgoing) => this.#node.requests.send(node, path, outgoing),
       draining: () => this.#draining,

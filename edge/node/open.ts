@@ -10,6 +10,7 @@ import type { AccessOptions } from "../access/access.ts";
 import type { NodeInfo } from "../cluster/changes.ts";
 import { readSaved, type Saved } from "../cluster/config_file.ts";
 import { publicKeysOf } from "../cluster/document.ts";
+import type { BalanceTuning } from "../cluster/regions/balance/balancer.ts";
 import type { Address } from "../config/read.ts";
 import { checkedTokens, checkRootToken } from "../config/tokens.ts";
 import { nameOf } from "../health/status.ts";
@@ -42,6 +43,8 @@ export interface Internals extends Pick<StartNodeOptions, "limits" | "segmentByt
   readonly advertised?: NodeInfo;
   /** Like `limits`, these take precedence over what follows from the memory budget. */
   readonly serviceLimits?: Partial<ServiceLimits>;
+  /** The times and thresholds of the balancer. */
+  readonly balance?: Partial<BalanceTuning> | undefined;
   /** The journal is replayed and the links are open, but there are no services yet. */
   readonly onRecovered?: (node: RunningNode, topology: Topology) => void;
   /** All components exist, and none has been restored or started. */
@@ -122,6 +125,7 @@ export async function openNode(
         ...resolved,
         advertised: more.advertised ?? resolved.advertised,
         serviceLimits: { ...resolved.serviceLimits, ...more.serviceLimits },
+        balance: more.balance,
         runtime,
         identity: own,
         traces,

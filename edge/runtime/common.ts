@@ -18,10 +18,9 @@ export const common: Pick<
     openFilesMax: openFilesMax(),
     memoryLimit,
     residentBytes: () => process.memoryUsage.rss(),
-    cpuSeconds(): number {
-      const { user, system } = process.cpuUsage();
-      return (user + system) / 1e6;
-    },
+    cpuSeconds: () => secondsOf(process.cpuUsage()),
+    // Node has it from 22.19 on.
+    mainThreadSeconds: "threadCpuUsage" in process ? () => secondsOf(process.threadCpuUsage()) : undefined,
   },
   serveRpc: async (address, serve) => (await import("./serve_rpc.ts")).serveRpc(address, serve),
   resolve,
@@ -29,3 +28,7 @@ export const common: Pick<
   entropy: () => getRandomValues(new Uint32Array(1))[0]!,
   crc32: (bytes, seed) => crc32(bytes, seed),
 };
+
+function secondsOf({ user, system }: { readonly user: number; readonly system: number }): number {
+  return (user + system) / 1e6;
+}

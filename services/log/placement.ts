@@ -1,6 +1,6 @@
 /** Chooses the group of a log whose creator names none. */
 import type { GroupId } from "../../core/ids.ts";
-import type { GroupSpec } from "../../core/topology.ts";
+import type { GroupSpec, Topology } from "../../core/topology.ts";
 import type { Context } from "../call/context.ts";
 import { partitionsOf } from "../call/partitions.ts";
 
@@ -18,12 +18,29 @@ export function isPlacedLikeKey(name: string): boolean {
   return name.includes("/");
 }
 
+/** A topology with the policies of its regions, as far as they matter here. */
+interface Regional extends Topology {
+  readonly regions?: readonly {
+    readonly name: string;
+    readonly group: GroupId;
+    readonly shards?: unknown;
+    readonly moreGroups?: readonly GroupId[];
+    readonly emptying?: GroupId;
+  }[];
+}
+
 /** A group in which this node is an acceptor, since the writers are probably here; preferably one with a coordinator. */
 function nearest({ orderer, replicas }: Context): GroupId {
   const leaderless = orderer.leaderless();
+  const { regions, nodes }: Regional = orderer.topology;
+  const home = nodes.find(({ id }) => id === orderer.self)?.region;
+  const policy = regions?.find(({ name, shards }) => name === home && shards !== undefined);
+  // A spare votes nowhere, and an acceptor of a shard that is being emptied soon will not.
+  const isForeign = (id: GroupId): boolean =>
+    policy !== undefined && (id === policy.emptying || id !== policy.group && !policy.moreGroups?.includes(id));
   // The group for global data comes last, since it would copy the log to every region.
   const rank = ({ id, name, acceptors, restoring }: GroupSpec): number =>
-    (orderer.hasGlobalData(id) ? 4 : 0) + (acceptors.includes(orderer.self) ? 0 : 2) +
+    (orderer.hasGlobalData(id) ? 8 : 0) + (isForeign(id) ? 4 : 0) + (acceptors.includes(orderer.self) ? 0 : 2) +
     (leaderless.includes(name) || restoring !== undefined ? 1 : 0);
   const ordinary = orderer.topology.groups.filter(({ spans, closed }) =>
     spans.length === 0 && closed === undefined

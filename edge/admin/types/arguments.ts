@@ -15,6 +15,19 @@ export interface ChangeOptions {
   readonly dryRun?: boolean | undefined;
 }
 
+export interface MoveOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** Default 30 000 for a change, otherwise 10 000. */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Default true: the balancer leaves what moves to a named shard there. With false, a region's name means its
+   * first shard.
+   */
+  readonly pin?: boolean | undefined;
+  /** Validates the change and returns its result, without applying it. */
+  readonly dryRun?: boolean | undefined;
+}
+
 export interface InviteOptions {
   readonly signal?: AbortSignal | undefined;
   /** Default 30 000 for a change, otherwise 10 000. */
@@ -314,6 +327,7 @@ export interface GlobalRemoval {
 export interface ArgumentsTypes {
   AdminOptions: AdminOptions;
   ChangeOptions: ChangeOptions;
+  MoveOptions: MoveOptions;
   InviteOptions: InviteOptions;
   GroupRoles: GroupRoles;
   NewGroup: NewGroup;

@@ -6,8 +6,7 @@ import type { Change } from "../changes.ts";
 import { type ClusterDocument, isMoving, withGroupReplaced } from "../document.ts";
 import { addGroup } from "../keys.ts";
 import { checkLearnersMutable, learnersOf } from "../learners.ts";
-import { canMoveLogs } from "../log_moves.ts";
-import { sourcesOf, startAtOnce, type StartMoves } from "../move_jobs.ts";
+import { startAtOnce, type StartMoves } from "../move_jobs.ts";
 import { prefixRange } from "../prefixes.ts";
 import { canVote, groupNamed, isInvited, namesOf, quote, quoted, refuse } from "../refusals.ts";
 import { removeGroup } from "../removal.ts";
@@ -28,6 +27,7 @@ import { noRoles, placedAll, situationOf, withRoles } from "./roles.ts";
 import { shardingFlags, withSharding } from "./sharding.ts";
 import { adoptableGroups, withEmptyingResumed } from "./shards.ts";
 import type { NewRegion, RegionRemoval, RegionUpdate } from "./arguments.ts";
+import { intoRegion } from "./balance/targets.ts";
 
 /** `incarnations`: the current incarnation of each reachable node. `homes`: the groups that have logs with its prefix. */
 export function addRegion(
@@ -221,7 +221,7 @@ function groupToAdopt(
   return group;
 }
 
-/** Moves the keys with a prefix to the policy's first group, and the logs if their `homes` are given. */
+/** Moves the keys with a prefix to the policy's group or one of its shards, and the logs if their `homes` are given. */
 export function withPrefix(
   document: ClusterDocument,
   policy: RegionPolicy,
@@ -229,7 +229,7 @@ export function withPrefix(
   homes: readonly GroupId[] | undefined,
   start: StartMoves,
 ): ClusterDocument {
-  const { id, name } = groupOf(document, policy);
+  const { name } = groupOf(document, policy);
   const [range, shards] = [prefixRange(prefix), shardsOf(policy)];
   const hasLogs = homes?.every((home) => shards.includes(home)) ?? true;
   if (covers(merged(groupsOf(document, policy).flatMap(({ keys }) => keys)), range) && hasLogs) {
@@ -240,13 +240,7 @@ export function withPrefix(
   const keepsGlobal = global !== undefined && overlapsAny(global.keys, range) && !covers(global.keys, range);
   const logs = homes && { prefix, homes };
   const request = { ...range, target: name, logs, ...keepsGlobal && { keepsGlobal } };
-  const sources = sourcesOf(document, request).map((group) => group.id);
-  if (sources.every((source) => !shards.includes(source))) return start(request)(document);
-  // What is in further shards stays there.
-  return sources.filter((source) => !shards.includes(source)).reduce((next, source) => {
-    const withLogs = homes?.includes(source) || canMoveLogs(next, source, id);
-    return start({ ...range, source, target: name, logs: withLogs ? logs : undefined })(next);
-  }, document);
+  return start(intoRegion(document, policy, request))(document);
 }
 
 function checkHome({ nodes }: ClusterDocument, name: string): void {

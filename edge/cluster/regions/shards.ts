@@ -299,7 +299,7 @@ function closed(document: ClusterDocument, policy: RegionPolicy, shard: GroupSpe
 }
 
 /** A restore finds the keys of a lost shard by its name, and a closed one can neither give nor take any. */
-function awaitsRestore(
+export function awaitsRestore(
   { restoring, groups, lostGroups = [] }: ClusterDocument,
   policy: RegionPolicy,
 ): boolean {

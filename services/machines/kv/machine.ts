@@ -398,6 +398,10 @@ export class KvMachine implements Machine {
     return this.#entries.index.count(from, to);
   }
 
+  spread(max: number): readonly string[] {
+    return this.#entries.index.spread(max);
+  }
+
   /** The keys of a range that can be deleted, in order. */
   keys(range: KeyRange, limit: number = Infinity): readonly string[] {
     if (this.revisions.isBlank) return this.#entries.keys(range, limit);

@@ -225,6 +225,23 @@ export class KeyIndex {
     return countIn(this.#root, binaryBytes(from), to === null ? null : binaryBytes(to));
   }
 
+  /** At most `max` evenly spaced keys, in order. It visits pages, not entries. */
+  spread(max: number): string[] {
+    const step = Math.ceil(this.#size / max);
+    const keys: string[] = [];
+    let next = step >>> 1;
+    const visit = ({ bytes, starts, count, children }: Page): void => {
+      if (children !== null) return children.forEach(visit);
+      for (; next < count; next += step) {
+        const start = starts[next]!;
+        keys.push(binaryString(bytes, start + keyAt, start + keyAt + keyBytes(bytes, start)));
+      }
+      next -= count;
+    };
+    visit(this.#root);
+    return keys;
+  }
+
   /** Returns whether to continue after this page. */
   #walk(
     page: Page,

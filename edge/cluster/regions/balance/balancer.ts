@@ -1,0 +1,380 @@
+/**
+ * Runs the planner of a region at the coordinator of its first shard: it asks the region's nodes for their usage, and
+ * commits the plans. All its state is in memory, and only delays moves when it is lost.
+ */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { Millis, NodeId } from "../../../../core/ids.ts";
+import { differenceOf, overlapsAny } from "../../../../core/key_ranges.ts";
+import { mark } from "../../../../core/mark.ts";
+import { groupName, type GroupSpec } from "../../../../core/topology.ts";
+import type { NodeView } from "../../../../core/view.ts";
+import { type Homed, plainName } from "../../../../services/machines/log/command.ts";
+import { failureLog } from "../../../util/failure_log.ts";
+import type { Change } from "../../changes.ts";
+import type { ConfigStore } from "../../config_store.ts";
+import type { ClusterDocument } from "../../document.ts";
+import { canMoveLogs, startLogMoves } from "../../log_moves.ts";
+import { startJob } from "../../move_jobs.ts";
+import { isInvited } from "../../refusals.ts";
+import { automatically } from "../automatic.ts";
+import type { RegionPolicy } from "../policy.ts";
+import { groupsOfShards } from "../roles.ts";
+import { pressuresOf, restingVerdict, retryVerdict, stuckVerdict } from "./explain.ts";
+import { type LogHomes, planLogMoves } from "./logs.ts";
+import { obstacleTo, type Verdict } from "./obstacles.ts";
+import { busyAbove, isStarved, type Plan, planFill, type PlannedMove, planRelief } from "./planner.ts";
+import type { BalanceReport } from "./report.ts";
+import { callsIn, cpuBetween, cpuOf, loadIn, replicaOf, shardsIn, type Survey } from "./survey.ts";
+import type { NodeUsage, UsageRequest } from "./usage.ts";
+import { Windows } from "./windows.ts";
+
+/** Only tests and the simulator change these. */
+export interface BalanceTuning {
+  /** The interval of surveys, and that while a shard is empty or a plan is carried out. */
+  readonly pollMs: Millis;
+  readonly quickPollMs: Millis;
+  readonly windowMs: Millis;
+  /** The pause after a move that was cancelled. It doubles four times. */
+  readonly retryMs: Millis;
+  readonly busyAbove: number;
+  /** With fewer keys in the region, no shard counts as starved. */
+  readonly refillKeysMin: number;
+}
+
+const defaultTuning: BalanceTuning = {
+  pollMs: 60_000,
+  quickPollMs: 1_000,
+  windowMs: 15 * 60_000,
+  retryMs: 5 * 60_000,
+  busyAbove,
+  refillKeysMin: 1_000,
+};
+/** Keys that grow faster than this between two polls are being imported, and a cut would miss their middle. */
+const growthMax = 1.1;
+/** An empty shard that cannot be filled is examined at every such multiple of `quickPollMs`. */
+const idlePolls = 5;
+const logMovesAtOnce = 32;
+/** How long a report measures the CPU time if there is no recent survey. */
+const measureMs: Millis = 200;
+
+export interface BalancerOptions {
+  readonly configStore: Pick<ConfigStore, "change" | "document" | "newest">;
+  readonly self: NodeId;
+  readonly view: () => NodeView;
+  readonly isUpgrading: () => boolean;
+  readonly usageAt: (node: NodeId, request: UsageRequest) => Promise<NodeUsage>;
+  readonly logs: () => Promise<readonly Homed[]>;
+  readonly mono: () => Millis;
+  readonly after: (ms: number, callback: () => void) => () => void;
+  readonly log: (sentence: string) => void;
+  readonly tuning?: Partial<BalanceTuning> | undefined;
+}
+
+/** The region as one document has it. */
+interface Region {
+  readonly document: ClusterDocument;
+  readonly policy: RegionPolicy;
+  readonly groups: readonly GroupSpec[];
+}
+
+/** What one coordinator remembers. */
+class Memory {
+  readonly windows = new Windows();
+  /** The last regular survey. */
+  polled: { readonly atMs: Millis; readonly survey: Survey; readonly cpu: ReadonlyMap<NodeId, number> } | null = null;
+  hasNewWindow = false;
+  /** The moves of the last plan, until their result is known. */
+  started: readonly PlannedMove[] = [];
+  failures = 0;
+  retryAtMs: Millis = 0;
+  /** The keys and logs of the region at the last count, and at the last attempt to fill a shard. */
+  counted = 0;
+  tried = 0;
+  /** Log moves are planned while they are fewer than this. So those that fail wait for the next window. */
+  logMovesBelow = Infinity;
+  stuck: Verdict | null = null;
+}
+
+export class Balancer {
+  readonly #options: BalancerOptions;
+  readonly #tuning: BalanceTuning;
+  readonly #onFailure: (error: unknown) => void;
+  #memory = new Memory();
+  #timer: { readonly atMs: Millis; readonly cancel: () => void } | null = null;
+  #isActing = false;
+  #wasWoken = false;
+  #isClosed = false;
+
+  constructor(options: BalancerOptions) {
+    this.#options = options;
+    this.#tuning = { ...defaultTuning, ...options.tuning };
+    this.#onFailure = failureLog(options.log, "Cannot balance the shards");
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#timer?.cancel();
+  }
+
+  /** Call this when the configuration has changed. */
+  wake(): void {
+    if (this.#isActing) this.#wasWoken = true;
+    else this.#actWithin(this.#tuning.quickPollMs);
+  }
+
+  /** Null unless this node runs the region's balancer. */
+  async report(name: string): Promise<BalanceReport | null> {
+    const region = this.#region(this.#options.configStore.newest);
+    if (region?.policy.name !== name || !this.#coordinates(region)) return null;
+    const { mono, after } = this.#options;
+    const { polled, stuck, windows, retryAtMs } = this.#memory;
+    const isRecent = polled !== null && polled.cpu.size > 0 && mono() < polled.atMs + 2 * this.#tuning.pollMs;
+    const before = isRecent ? null : await this.#survey(region);
+    if (before !== null) await new Promise<void>((resolve) => after(measureMs, resolve));
+    const survey = await this.#survey(region);
+    const shards = pressuresOf(region.groups, survey, before === null ? polled!.cpu : cpuBetween(before, survey));
+    const verdict = this.#obstacle(region) ?? silenceIn(region, survey) ??
+      (mono() < retryAtMs ? retryVerdict(retryAtMs - mono()) : stuck) ??
+      restingVerdict(region.groups, shards, windows.closed, this.#tuning);
+    return { region: name, ...verdict, shards };
+  }
+
+  #actWithin(ms: Millis): void {
+    const { configStore, mono, after } = this.#options;
+    const region = this.#region(configStore.document);
+    if (this.#isClosed || region === null || region.groups.length < 2 || region.policy.balance === false) {
+      if (this.#memory.polled !== null) this.#memory = new Memory();
+      return;
+    }
+    const atMs = mono() + ms;
+    if (this.#timer !== null && this.#timer.atMs <= atMs) return;
+    this.#timer?.cancel();
+    this.#timer = { atMs, cancel: after(ms, () => void this.#run()) };
+  }
+
+  async #run(): Promise<void> {
+    const { pollMs, quickPollMs } = this.#tuning;
+    this.#timer = null;
+    this.#isActing = true;
+    this.#wasWoken = false;
+    const waitMs = await this.#act().catch((error) => {
+      this.#onFailure(error);
+      return Math.min(pollMs, idlePolls * quickPollMs);
+    });
+    this.#isActing = false;
+    this.#actWithin(this.#wasWoken ? quickPollMs : waitMs);
+  }
+
+  /** Returns the time until it has to be called again. */
+  async #act(): Promise<Millis> {
+    const { configStore, mono } = this.#options;
+    const { pollMs, quickPollMs } = this.#tuning;
+    const region = this.#region(configStore.newest);
+    if (region === null || region.groups.length < 2 || region.policy.balance === false) return pollMs;
+    const hasEmpty = region.groups.some(({ keys }) => keys.length === 0);
+    if (!this.#coordinates(region)) {
+      this.#memory = new Memory();
+      return hasEmpty ? quickPollMs : pollMs;
+    }
+    const memory = this.#memory;
+    const isDue = mono() >= (memory.polled?.atMs ?? -Infinity) + pollMs;
+    if (isDue) await this.#poll(region);
+    const untilPollMs = Math.max(1, memory.polled!.atMs + pollMs - mono());
+    if (this.#obstacle(region) !== null) return hasEmpty || memory.started.length > 0 ? quickPollMs : untilPollMs;
+    this.#review(region);
+    if (mono() < memory.retryAtMs) return Math.min(untilPollMs, memory.retryAtMs - mono());
+    if (memory.logMovesBelow > 0 && await this.#moveLogs(region)) return quickPollMs;
+    if (hasEmpty) return Math.min(untilPollMs, await this.#fillEmpty(region));
+    if (isDue) await this.#balance(region);
+    return untilPollMs;
+  }
+
+  async #poll(region: Region): Promise<void> {
+    const memory = this.#memory;
+    const survey = await this.#survey(region, { calls: "new" });
+    const atMs = this.#options.mono();
+    memory.polled = { atMs, survey, cpu: cpuBetween(memory.polled?.survey ?? new Map(), survey) };
+    if (memory.windows.add(survey, atMs) < this.#tuning.windowMs) return;
+    memory.windows.close(survey, atMs, region.policy, region.groups, await this.#logHomes(region));
+    memory.hasNewWindow = true;
+    memory.logMovesBelow = Infinity;
+  }
+
+  /** Finds out how the last plan has ended. Call this only when no keys are moving. */
+  #review({ groups }: Region): void {
+    const memory = this.#memory;
+    if (memory.started.length === 0) return;
+    const hasFailed = memory.started.some((move) =>
+      groups.some(({ id, keys }) => id === move.source && overlapsAny(keys, move))
+    );
+    MARK: mark?.("balance: pauses after a cancelled move", hasFailed);
+    if (hasFailed) memory.retryAtMs = this.#options.mono() + this.#tuning.retryMs * 2 ** Math.min(memory.failures, 4);
+    memory.failures = hasFailed ? memory.failures + 1 : 0;
+    memory.started = [];
+    memory.tried = 0;
+    memory.logMovesBelow = Infinity;
+    memory.windows.dropOpen();
+  }
+
+  /** Rule 1. Returns the time until the next attempt. */
+  async #fillEmpty(region: Region): Promise<Millis> {
+    const { quickPollMs } = this.#tuning;
+    const memory = this.#memory;
+    const survey = await this.#survey(region);
+    if (silenceIn(region, survey) !== null) return quickPollMs;
+    const [before, count] = [memory.counted, total(countsIn(region, survey))];
+    memory.counted = count;
+    if (count > growthMax * before) return quickPollMs;
+    // Listing the logs and planning cost more than counting, so they wait for a change.
+    const isNew = memory.hasNewWindow || memory.stuck === null || Math.abs(count - memory.tried) > (growthMax - 1) * memory.tried;
+    memory.hasNewWindow = false;
+    if (isNew) await this.#fill(region, count);
+    return memory.stuck === null ? quickPollMs : idlePolls * quickPollMs;
+  }
+
+  /** Fills a starved shard, or applies rules 2 and 3. */
+  async #balance(region: Region): Promise<void> {
+    const memory = this.#memory;
+    const { hasNewWindow, polled, windows } = memory;
+    if (silenceIn(region, polled!.survey) !== null) return;
+    memory.hasNewWindow = false;
+    const counts = countsIn(region, polled!.survey);
+    const count = total(counts);
+    const mayRefill = count >= this.#tuning.refillKeysMin && counts.some((one) => isStarved(one, counts));
+    if (mayRefill && (hasNewWindow || count >= 2 * memory.tried) && await this.#fill(region, count)) return;
+    if (!hasNewWindow) return;
+    const survey = await this.#survey(region, { withKeys: true });
+    if (silenceIn(region, survey) !== null) return;
+    const shards = shardsIn(survey, region.policy, region.groups, await this.#logHomes(region));
+    const plan = planRelief(region.policy, shards, windows.closed, this.#tuning.busyAbove);
+    MARK: mark?.("balance: relieves a busy shard", plan.kind === "move");
+    await this.#carryOut(region, plan, count);
+  }
+
+  /** Returns whether it has planned a move. */
+  async #fill(region: Region, count: number): Promise<boolean> {
+    const { policy, groups } = region;
+    const memory = this.#memory;
+    const survey = await this.#survey(region, { calls: "recent", withKeys: true });
+    if (silenceIn(region, survey) !== null) return false;
+    const homes = await this.#logHomes(region);
+    memory.tried = count;
+    const plan = planFill(policy, shardsIn(survey, policy, groups, homes), {
+      latest: loadIn(callsIn(survey), policy, groups, homes),
+      cpu: total(groups.map((group) => cpuOf(group, memory.polled!.cpu))),
+      refills: count >= this.#tuning.refillKeysMin,
+    });
+    MARK: mark?.("balance: fills a shard", plan.kind === "move");
+    if (plan.kind !== "none") await this.#carryOut(region, plan, count);
+    return plan.kind === "move";
+  }
+
+  async #carryOut(region: Region, plan: Plan, count: number): Promise<void> {
+    const memory = this.#memory;
+    memory.stuck = plan.kind === "stuck" ? stuckVerdict(region.groups, plan, count) : null;
+    if (plan.kind !== "move") return;
+    const changes = plan.moves.map(({ target, ...move }) =>
+      startJob({ ...move, target: groupName(region.document, target) })
+    );
+    if (await this.#commit(region, changes)) memory.started = plan.moves;
+  }
+
+  /** Returns whether it has started moves. */
+  async #moveLogs(region: Region): Promise<boolean> {
+    const { document, policy, groups } = region;
+    const memory = this.#memory;
+    const moves = planLogMoves(policy, groups, await this.#logHomes(region))
+      .filter(({ source, target }) => canMoveLogs(document, source, target));
+    if (moves.length === 0 || moves.length >= memory.logMovesBelow) {
+      memory.logMovesBelow = 0;
+      return false;
+    }
+    MARK: mark?.("balance: logs follow their keys");
+    // Moves between other pairs could compete for a dead-letter log.
+    const some = moves.filter(({ source, target }) => source === moves[0]!.source && target === moves[0]!.target);
+    const changes = some.slice(0, logMovesAtOnce).map(({ selection, source, target }) =>
+      startLogMoves(selection, [source], groupName(document, target))
+    );
+    if (await this.#commit(region, changes)) memory.logMovesBelow = moves.length;
+    return true;
+  }
+
+  /** Applies all changes, unless something that they rest on has changed. Returns whether it has. */
+  async #commit(planned: Region, changes: readonly Change[]): Promise<boolean> {
+    if (this.#isClosed) return false;
+    let isApplied = false;
+    await this.#options.configStore.change(automatically((current, down) => {
+      const region = this.#region(current);
+      isApplied = region !== null && this.#obstacle(region) === null && isSameLayout(planned, region);
+      MARK: mark?.("balance: drops a stale plan", !isApplied);
+      return isApplied ? changes.reduce((next, change) => change(next, down), current) : current;
+    }));
+    return isApplied;
+  }
+
+  /** Asks only the nodes at home, so that keys stay in the region. */
+  async #survey({ document, policy, groups }: Region, wanted: Omit<UsageRequest, "shards"> = {}): Promise<Survey> {
+    const request = { ...wanted, shards: groups.map(({ id }) => id) };
+    const nodes = document.nodes.filter((node) => node.region === policy.name && !isInvited(node));
+    const reports = await Promise.all(nodes.map(async ({ id }) => {
+      try {
+        return [[id, await this.#options.usageAt(id, request)] as const];
+      } catch (error) {
+        if (error instanceof CarillonError) return [];
+        throw error;
+      }
+    }));
+    return new Map(reports.flat());
+  }
+
+  async #logHomes({ groups }: Region): Promise<LogHomes> {
+    const logs = (await this.#options.logs()).filter(({ home }) => groups.some(({ id }) => id === home));
+    return new Map(logs.map(({ name, home }) => [plainName(name), home]));
+  }
+
+  #obstacle({ document, policy }: Region): Verdict | null {
+    return obstacleTo(document, policy, this.#options.view(), this.#options.isUpgrading());
+  }
+
+  #coordinates({ policy }: Region): boolean {
+    return this.#options.view().groups.some(({ group, coordinates }) => group === policy.group && coordinates !== 0);
+  }
+
+  /** This node's region, if that has shards and the node votes in the first. */
+  #region(document: ClusterDocument | null): Region | null {
+    const { self } = this.#options;
+    const home = document?.regions && document.nodes.find(({ id }) => id === self)?.region;
+    const policy = document?.regions?.find(({ name }) => name === home);
+    if (document === null || policy?.shards === undefined) return null;
+    const groups = groupsOfShards(document, policy);
+    return groups[0]?.acceptors.includes(self) ? { document, policy, groups } : null;
+  }
+}
+
+/** Without the report of every replica at home, the target's room is unknown, and a repair may be due. */
+function silenceIn({ document, policy, groups }: Region, survey: Survey): Verdict | null {
+  const silent = document.nodes.find(({ id, region }) =>
+    region === policy.name && !survey.has(id) && groups.some(({ learners }) => learners.includes(id))
+  );
+  const behind = groups.find(({ id }) => replicaOf(survey, id) === undefined);
+  if (silent === undefined && behind === undefined) return null;
+  const what = silent ? `node ${silent.name} responds or is replaced` : `shard ${behind!.name} has a current replica`;
+  return { state: "waiting", description: `No keys move until ${what}` };
+}
+
+function countsIn({ groups }: Region, survey: Survey): number[] {
+  return groups.map(({ id }) => replicaOf(survey, id)!).map(({ keys, logs }) => keys + logs);
+}
+
+function total(values: readonly number[]): number {
+  return values.reduce((sum, value) => sum + value, 0);
+}
+
+function isSameLayout(a: Region, b: Region): boolean {
+  const rulesOf = ({ policy, groups }: Region): string =>
+    JSON.stringify([policy.together, policy.pinned, groups.map(({ id }) => id)]);
+  return rulesOf(a) === rulesOf(b) && a.groups.every(({ keys }, at) => {
+    const { added, removed } = differenceOf(keys, b.groups[at]!.keys);
+    return added.length + removed.length === 0;
+  });
+}

@@ -1,0 +1,80 @@
+/** The peer calls of the balancer. Only regions with shards make them, so all nodes have command level 4. */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { Millis, NodeId } from "../../../../core/ids.ts";
+import type { NodeView } from "../../../../core/view.ts";
+import type { Context } from "../../../../services/call/context.ts";
+import { peerCall } from "../../../../services/call/peers/operations.ts";
+import type { RegionalTopology, RegionPolicy } from "../policy.ts";
+import type { BalanceReport } from "./report.ts";
+import { type NodeUsage, usageOf, type UsageRequest, type UsageSources } from "./usage.ts";
+
+export interface BalanceServer {
+  readonly usage: UsageSources;
+  readonly view: () => NodeView;
+  /** Null unless this node runs the region's balancer. */
+  readonly report: (region: string) => Promise<BalanceReport | null>;
+}
+
+/** A report takes up to two surveys, of which each may wait for a silent node. */
+const usageTimeoutMs: Millis = 1_000;
+const reportTimeoutMs: Millis = 4_000;
+
+/** By node. A peer call gets only the services' context, which knows nothing of the edge. */
+const servers = new WeakMap<Context["replicas"], BalanceServer>();
+
+export function serveBalance({ replicas }: Context, server: BalanceServer): void {
+  servers.set(replicas, server);
+}
+
+const usageCall = peerCall(
+  "balance.usage",
+  (context, request: UsageRequest) => usageOf(context, servers.get(context.replicas)!.usage, request),
+);
+
+/** A node that does not run the balancer returns the first shard's coordinator, or 0. */
+const reportCall = peerCall(
+  "balance.report",
+  async ({ replicas }, { name, group }: Pick<RegionPolicy, "name" | "group">): Promise<BalanceReport | NodeId> => {
+    const { report, view } = servers.get(replicas)!;
+    return await report(name) ?? view().groups.find((one) => one.group === group)?.coordinator ?? 0;
+  },
+);
+
+export function usageAt({ peers }: Context, node: NodeId, request: UsageRequest): Promise<NodeUsage> {
+  const options = { timeoutMs: usageTimeoutMs };
+  return peers.call(usageCall, [], request, { what: () => "get a node's usage", node, options });
+}
+
+/** Asks the balancer of each region with shards. */
+export function balanceReports(
+  context: Context,
+  { regions = [] }: RegionalTopology,
+  signal: AbortSignal | undefined,
+): Promise<BalanceReport[]> {
+  const sharded = regions.filter(({ shards }) => shards !== undefined);
+  return Promise.all(sharded.map((policy) => reportOf(context, policy, signal)));
+}
+
+async function reportOf(
+  { peers }: Context,
+  { name, group }: RegionPolicy,
+  signal: AbortSignal | undefined,
+): Promise<BalanceReport> {
+  const calling = { what: () => "ask the balancer", options: { timeoutMs: reportTimeoutMs, ...signal && { signal } } };
+  try {
+    let reply = await peers.call(reportCall, [group], { name, group }, calling);
+    if (typeof reply === "number" && reply !== 0) {
+      reply = await peers.call(reportCall, [], { name, group }, { ...calling, node: reply });
+    }
+    if (typeof reply !== "number") return reply;
+  } catch (error) {
+    if (!(error instanceof CarillonError) || signal?.aborted) throw error;
+  }
+  return {
+    region: name,
+    state: "unknown",
+    description:
+      "No keys move, because no coordinator of the first shard responds in the region; try: carillon doctor",
+    shards: [],
+  };
+}

@@ -1,0 +1,83 @@
+/** The usage reports of a region's nodes at one time, and what they say about its shards. */
+import type { GroupId, NodeId } from "../../../../core/ids.ts";
+import { rangeAt } from "../../../../core/key_ranges.ts";
+import type { GroupSpec } from "../../../../core/topology.ts";
+import { type LogHomes, shardsByName } from "./logs.ts";
+import { type Point, type Rules, thinned } from "./pieces.ts";
+import type { Load, Shard, Space } from "./planner.ts";
+import type { NodeUsage, ReplicaUsage } from "./usage.ts";
+
+/** Of the nodes that have responded. */
+export type Survey = ReadonlyMap<NodeId, NodeUsage>;
+
+export interface Calls {
+  readonly calls: readonly Point[];
+  readonly appends: readonly Point[];
+}
+
+const logPointsMax = 512;
+
+/** The CPU time between two surveys as a share of a core, for the nodes that have run throughout. */
+export function cpuBetween(before: Survey, after: Survey): Map<NodeId, number> {
+  const shares = new Map<NodeId, number>();
+  for (const [node, { upMs, cpuSeconds }] of after) {
+    const earlier = before.get(node);
+    if (earlier === undefined || upMs <= earlier.upMs || cpuSeconds < earlier.cpuSeconds) continue;
+    shares.set(node, Math.min(1, 1_000 * (cpuSeconds - earlier.cpuSeconds) / (upMs - earlier.upMs)));
+  }
+  return shares;
+}
+
+/** That of the shard's busiest node. */
+export function cpuOf({ learners }: GroupSpec, shares: ReadonlyMap<NodeId, number>): number {
+  return Math.max(0, ...learners.map((node) => shares.get(node) ?? 0));
+}
+
+/** Undefined if no current replica has responded. */
+export function replicaOf(survey: Survey, group: GroupId): ReplicaUsage | undefined {
+  return [...survey.values()].flatMap(({ replicas }) => replicas).find((one) => one.group === group);
+}
+
+export function spaceOf(survey: Survey, { id, learners }: GroupSpec, resource: "index" | "disk"): Space {
+  const used = learners.flatMap((node) => survey.get(node)?.[resource] ?? []);
+  return {
+    share: Math.min(1, Math.max(0, ...used.map(({ bytes, bytesMax }) => bytes / bytesMax))),
+    bytesMax: Math.min(...used.map(({ bytesMax }) => bytesMax)),
+    keyBytes: replicaOf(survey, id)?.[resource === "index" ? "indexBytes" : "dataBytes"] ?? 0,
+  };
+}
+
+/** The planner's input. The survey must have keys. A log counts as one key. */
+export function shardsIn(survey: Survey, rules: Rules, groups: readonly GroupSpec[], homes: LogHomes): Shard[] {
+  const logs = [...shardsByName(rules, groups, homes).keys()];
+  return groups.map((group) => {
+    const { keys = 0, spread = [] } = replicaOf(survey, group.id) ?? {};
+    const isOwned = ({ key }: Point): boolean => rangeAt(group.keys, key) !== undefined;
+    return {
+      id: group.id,
+      keys: group.keys,
+      contents: [
+        ...spread.map((key) => ({ key, weight: keys / spread.length })).filter(isOwned),
+        ...thinned(logs.map((key) => ({ key, weight: 1 })).filter(isOwned), logPointsMax),
+      ],
+      index: spaceOf(survey, group, "index"),
+      disk: spaceOf(survey, group, "disk"),
+    };
+  });
+}
+
+export function callsIn(survey: Survey): Calls {
+  const all = [...survey.values()];
+  return { calls: all.flatMap(({ calls }) => calls), appends: all.flatMap(({ appends }) => appends) };
+}
+
+/** In calls. Appends count for the key of the log's name if the log follows that, and otherwise for its shard. */
+export function loadIn({ calls, appends }: Calls, rules: Rules, groups: readonly GroupSpec[], homes: LogHomes): Load {
+  const followers = shardsByName(rules, groups, homes);
+  const fixed = new Map<GroupId, number>();
+  for (const { key, weight } of appends) {
+    const home = followers.has(key) ? undefined : homes.get(key);
+    if (home !== undefined) fixed.set(home, (fixed.get(home) ?? 0) + weight);
+  }
+  return { points: [...calls, ...appends.filter(({ key }) => followers.has(key))], fixed };
+}
