@@ -19,7 +19,7 @@ import {
   startMove,
   withNewMove,
 } from "./keys.ts";
-import { canMoveLogs, followKeys, isLogPrefix, logsMustWait, logsText, startLogMoves } from "./log_moves.ts";
+import { cancelled, canMoveLogs, followKeys, isLogPrefix, logsMustWait, logsText, startLogMoves } from "./log_moves.ts";
 import { allWithin, contains, countWithin, firstWithin, isBefore, overlap } from "./ranges.ts";
 import { quote, refuse } from "./refusals.ts";
 import { isGlobal, policyOf, shardsOf } from "./regions/policy.ts";
@@ -117,6 +117,7 @@ export function advanceJobs(document: ClusterDocument): ClusterDocument {
     const { open, isCancelled, hasLostLogs, isBusy } = progress.get(job.id) ?? idle;
     if (isCancelled || !ids.has(job.target) || job.source !== undefined && !ids.has(job.source)) {
       MARK: mark?.("job: cancelled");
+      next = cancelled(next, (logs) => logs.job === job.id);
       continue;
     }
     if (hasLostLogs && job.logs !== undefined) job = without(job, "logs");

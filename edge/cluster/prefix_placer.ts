@@ -85,9 +85,9 @@ export class PrefixPlacer {
       const wish = { prefix, region, keepHistory, homes };
       let { request, placed } = planPlacement(seen, wish);
       let document = withPlacement(seen, request);
+      if (document !== seen && !await hasJobs({ signal })) throw notUpgraded(what);
       if (dryRun) return placed;
       if (document !== seen) {
-        if (!await hasJobs({ signal })) throw notUpgraded(what);
         document = await audit(() =>
           configStore.change((current) => {
             ({ request, placed } = planPlacement(current, wish));

@@ -197,6 +197,7 @@ test("beside an earlier release, place and its right are refused, and keys move 
   const { admin, place } = cluster.node(1);
   const refused = { code: "joining", outcome: "none" };
   expect(await failure(place("t/", "b"))).toMatchObject(refused);
+  expect(await failure(place("t/", "b", { dryRun: true }))).toMatchObject(refused);
   const grants = [{ kind: "keys", prefix: "t/", rights: ["place"] }] as const;
   expect(await failure(admin.createToken("signup", { grants }))).toMatchObject(refused);
   const { moves, logMoves, moveJobs } = await admin.moveKeys("b", { prefix: "t/" });
