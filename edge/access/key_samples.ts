@@ -82,7 +82,9 @@ export class KeySamples {
     const keys = periods[0]!.count(this.#random);
     if (keys === null) return;
     if (!isAppend) return this.#sample(keys, operation, args, result, timer);
-    result.then(() => keys.push(...this.#someOf("append", log === "" ? args[0] as string[] : [log]))).catch(() => {});
+    result.then(() => keys.push(...this.#someOf("append", log === "" ? args[0] as string[] : [log]))).catch(
+      () => {},
+    );
   }
 
   /** Estimates for the keys of the last ten minutes. */

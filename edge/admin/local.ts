@@ -13,7 +13,11 @@ import { type Change, drainNode, removeNode, replaceNode, setGroup } from "../cl
 import type { ClusterControl } from "../cluster/control.ts";
 import { mergeKeys } from "../cluster/keys.ts";
 import { prefixRange } from "../cluster/prefixes.ts";
-import { cancelByOperator, cancelLogsByOperator, splitByOperator } from "../cluster/regions/balance/targets.ts";
+import {
+  cancelByOperator,
+  cancelLogsByOperator,
+  splitByOperator,
+} from "../cluster/regions/balance/targets.ts";
 import { setRegion } from "../cluster/regions/changes.ts";
 import type { AuditTrail } from "../security/credentials/audit.ts";
 import { describe, type NodeEvent } from "../health/event.ts";
@@ -122,7 +126,8 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       }
       return await control(options).movePrefix(range.prefix, group, isDry(options), options?.pin);
     },
-    cancelMoves: async (group, range, options) => await change(cancelByOperator(boundsOf(range), group), options),
+    cancelMoves: async (group, range, options) =>
+      await change(cancelByOperator(boundsOf(range), group), options),
     moveLogs: async (group, logs, options) =>
       await control(options).moveLogs(selectionOf(logs), logs.source, group, isDry(options), options?.pin),
     cancelLogMoves: async (group, logs, options) =>

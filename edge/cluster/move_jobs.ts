@@ -19,7 +19,15 @@ import {
   startMove,
   withNewMove,
 } from "./keys.ts";
-import { cancelled, canMoveLogs, followKeys, isLogPrefix, logsMustWait, logsText, startLogMoves } from "./log_moves.ts";
+import {
+  cancelled,
+  canMoveLogs,
+  followKeys,
+  isLogPrefix,
+  logsMustWait,
+  logsText,
+  startLogMoves,
+} from "./log_moves.ts";
 import { allWithin, contains, countWithin, firstWithin, isBefore, overlap } from "./ranges.ts";
 import { quote, refuse } from "./refusals.ts";
 import { isGlobal, policyOf, shardsOf } from "./regions/policy.ts";
@@ -49,9 +57,7 @@ export const startJob: StartMoves = (request) => (document) => {
     [one.source, one.target].includes(wanted.source ?? one.source)
   );
   if (move !== undefined) refuseMoving(document, move);
-  const rival = document.moveJobs?.find((one) =>
-    !isHome(one.target) && hasYetToStart(document, one, wanted)
-  );
+  const rival = document.moveJobs?.find((one) => !isHome(one.target) && hasYetToStart(document, one, wanted));
   if (rival !== undefined) {
     const group = groupName(document, rival.target);
     // The request may have a wider range, and cancelling that would end other jobs too.
@@ -101,7 +107,8 @@ export function jobFor(document: ClusterDocument, request: MoveRequest): MoveJob
     one.target === target ? one.from === request.from && one.to === request.to : precedes(one, request)
   );
   const isSame = job?.target === target && job.source === request.source &&
-    job.keepsGlobal === request.keepsGlobal && job.keepsShards === request.keepsShards && job.logs === logsOf(request);
+    job.keepsGlobal === request.keepsGlobal && job.keepsShards === request.keepsShards &&
+    job.logs === logsOf(request);
   return isSame ? job : undefined;
 }
 

@@ -92,7 +92,8 @@ export function locationOf(document: ClusterDocument, prefix: string, logHomes: 
   const homes = groups.filter(({ id }) => id !== global).map((group) => homeOf(document, group));
   const [region = null, ...others] = new Set(homes.map((home) => home.region));
   const logsMoving = (document.logMoves ?? []).filter(({ source, target, selection, isLast }) =>
-    !isLast && !areShards(document, source, target) && logHomes.includes(source) && selectionsOverlap(selection, { prefix })
+    !isLast && !areShards(document, source, target) && logHomes.includes(source) &&
+    selectionsOverlap(selection, { prefix })
   );
   const target = destinationsOf(document, prefix).at(-1) ?? logsMoving.at(-1)?.target;
   const next = document.groups.find(({ id }) => id === target);

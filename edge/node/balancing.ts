@@ -11,7 +11,8 @@ import type { Runtime } from "../runtime.ts";
 import type { NodeMemory } from "./memory.ts";
 import type { RunningNode } from "./start_node.ts";
 
-export interface BalancingOptions extends Pick<BalancerOptions, "configStore" | "self" | "after" | "log" | "tuning"> {
+export interface BalancingOptions
+  extends Pick<BalancerOptions, "configStore" | "self" | "after" | "log" | "tuning"> {
   readonly runtime: Runtime;
   readonly node: RunningNode;
   readonly services: Services;
@@ -35,15 +36,20 @@ export class Balancing {
       logs: () => selectedLogs(context, { prefix: "" }),
       mono: () => clock.now().mono,
     });
-    serveBalance(context, { usage: usageSourcesOf(options), view, report: (name) => this.#balancer.report(name) });
+    serveBalance(context, {
+      usage: usageSourcesOf(options),
+      view,
+      report: (name) => this.#balancer.report(name),
+    });
   }
 
   /** Call this when the configuration has changed. */
   wake(): void {
     const { configStore: { document }, self, samples } = this.#options;
-    samples.countsAppends = document?.regions?.some(({ name, shards }) =>
-      shards !== undefined && document.nodes.some(({ id, region }) => id === self && region === name)
-    ) ?? false;
+    samples.countsAppends =
+      document?.regions?.some(({ name, shards }) =>
+        shards !== undefined && document.nodes.some(({ id, region }) => id === self && region === name)
+      ) ?? false;
     if (samples.countsAppends) this.#balancer.wake();
   }
 
@@ -57,7 +63,9 @@ export class Balancing {
   };
 }
 
-function usageSourcesOf({ runtime: { clock, resources }, node, memory, samples }: BalancingOptions): UsageSources {
+function usageSourcesOf(
+  { runtime: { clock, resources }, node, memory, samples }: BalancingOptions,
+): UsageSources {
   const startedMs = clock.mono();
   return {
     upMs: () => clock.mono() - startedMs,
@@ -67,7 +75,8 @@ function usageSourcesOf({ runtime: { clock, resources }, node, memory, samples }
       return { bytes: keyBytes, bytesMax: keyBytesMax };
     },
     // A disk that is at a quota reports space that the node cannot use.
-    freeDiskBytes: async () => node.orderer.full ? 0 : (await node.checkpointing.disk?.space?.())?.freeBytes ?? null,
+    freeDiskBytes: async () =>
+      node.orderer.full ? 0 : (await node.checkpointing.disk?.space?.())?.freeBytes ?? null,
     calls: (which) => samples.forBalancer(which),
   };
 }

@@ -37,10 +37,12 @@ function nearest({ orderer, replicas }: Context): GroupId {
   const policy = regions?.find(({ name, shards }) => name === home && shards !== undefined);
   // A spare votes nowhere, and an acceptor of a shard that is being emptied soon will not.
   const isForeign = (id: GroupId): boolean =>
-    policy !== undefined && (id === policy.emptying || id !== policy.group && !policy.moreGroups?.includes(id));
+    policy !== undefined &&
+    (id === policy.emptying || id !== policy.group && !policy.moreGroups?.includes(id));
   // The group for global data comes last, since it would copy the log to every region.
   const rank = ({ id, name, acceptors, restoring }: GroupSpec): number =>
-    (orderer.hasGlobalData(id) ? 8 : 0) + (isForeign(id) ? 4 : 0) + (acceptors.includes(orderer.self) ? 0 : 2) +
+    (orderer.hasGlobalData(id) ? 8 : 0) + (isForeign(id) ? 4 : 0) +
+    (acceptors.includes(orderer.self) ? 0 : 2) +
     (leaderless.includes(name) || restoring !== undefined ? 1 : 0);
   const ordinary = orderer.topology.groups.filter(({ spans, closed }) =>
     spans.length === 0 && closed === undefined

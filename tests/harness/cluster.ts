@@ -38,7 +38,8 @@ export interface Paused {
 /** In virtual time. */
 const markTimeoutMs: Millis = 60_000;
 
-export interface ClusterOptions extends Pick<Internals, "balance" | "limits" | "serviceLimits" | "segmentBytes"> {
+export interface ClusterOptions
+  extends Pick<Internals, "balance" | "limits" | "serviceLimits" | "segmentBytes"> {
   /** One way. With it, only distances take time in the cluster's own simulation: CPUs and disks are infinitely fast. */
   readonly delayMs?: (from: NodeId, to: NodeId) => Millis;
   /** Default `memory`. Otherwise each node has a `directory`. */

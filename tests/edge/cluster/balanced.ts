@@ -31,7 +31,10 @@ export class Balanced implements AsyncDisposable {
       },
       runtime(runtime) {
         const name = opening;
-        return { ...runtime, resources: { ...runtime.resources, mainThreadSeconds: () => cpuSeconds.get(name) ?? 0 } };
+        return {
+          ...runtime,
+          resources: { ...runtime.resources, mainThreadSeconds: () => cpuSeconds.get(name) ?? 0 },
+        };
       },
     });
     await cluster.settled();
@@ -56,7 +59,10 @@ export class Balanced implements AsyncDisposable {
 
   /** Returns the keys. */
   async write(tenants: number, keysEach: number): Promise<string[]> {
-    const keys = Array.from({ length: tenants * keysEach }, (_, at) => tenant(at % tenants) + Math.floor(at / tenants));
+    const keys = Array.from(
+      { length: tenants * keysEach },
+      (_, at) => tenant(at % tenants) + Math.floor(at / tenants),
+    );
     for (let at = 0; at < keys.length; at += 500) {
       await Promise.all(keys.slice(at, at + 500).map((key) => this.node.kv.put(key, key)));
     }

@@ -13,7 +13,12 @@ function expectEven(shares: Record<string, number>, shards: number, within: numb
 }
 
 /** Calls each key in turn through HTTP, and charges `cores` in all, until `isOver`. */
-async function load(region: Balanced, keyAt: (at: number) => string, cores: number, forMs: number): Promise<void> {
+async function load(
+  region: Balanced,
+  keyAt: (at: number) => string,
+  cores: number,
+  forMs: number,
+): Promise<void> {
   const client = await region.cluster.client("fra-2");
   for (let round = 0; round < forMs / 250; round++) {
     const keys = Array.from({ length: 20 }, (_, at) => keyAt(20 * round + at));
@@ -42,7 +47,10 @@ test(
     expect(region.topology.groups.find(({ name }) => name === "fra.2")!.keys)
       .toEqual([{ from: expect.stringMatching(/^fra\/t0\d+$/), to: null }]);
     const homes = async () => Object.fromEntries((await node.logs()).map(({ name, group }) => [name, group]));
-    const expected = { ...Object.fromEntries(logs.map((name) => [name, region.ownerOf(name)])), plain: "fra" };
+    const expected = {
+      ...Object.fromEntries(logs.map((name) => [name, region.ownerOf(name)])),
+      plain: "fra",
+    };
     await region.until("the logs have followed", async () => Bun.deepEquals(await homes(), expected));
     expect(new Set(Object.values(expected))).toEqual(new Set(["fra", "fra.2"]));
     expect((await node.kv.count({ prefix: "fra/" })).count).toBe(keys.length);

@@ -237,7 +237,11 @@ test("a job that ends with a group that is given up leaves the logs of the other
   const started = after(withTenants(20), startJob(request("t/", "sin", [1])));
   const survivor = { self: 1, now: 0, incarnations: new Map([[1, 1], [2, 1], [3, 1]]) };
   const next = after(started, giveUpGroups([2], survivor, (document) => document));
-  expect([next.moveJobs, next.logMoves]).toMatchObject([[], [{ source: 1, stage: "cancelled", isLast: true }]]);
+  expect([next.moveJobs, next.logMoves]).toMatchObject([[], [{
+    source: 1,
+    stage: "cancelled",
+    isLast: true,
+  }]]);
 });
 
 test("a change that breaks a job's invariants is caught", () => {

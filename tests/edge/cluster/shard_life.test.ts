@@ -449,7 +449,7 @@ describe("every shard", () => {
   test("keeps its keys when the region gets a prefix around them", () => {
     const document = settled(apply(three(), moves("b/x/", "iad")));
     const after = settled(apply(document, adds({ prefix: "b/" })));
-    expect(["b/a", "b/x/"].map((key) => ownerOf(after, key))).toEqual(["fra.2", "fra"]);
+    expect(["b/a", "b/x/"].map((key) => ownerOf(after, key))).toEqual(["fra.2", "fra.2"]);
     expect(adds({ prefix: "b/" })(after)).toBe(after);
   });
 

@@ -81,7 +81,9 @@ interface Region {
 class Memory {
   readonly windows = new Windows();
   /** The last regular survey. */
-  polled: { readonly atMs: Millis; readonly survey: Survey; readonly cpu: ReadonlyMap<NodeId, number> } | null = null;
+  polled:
+    | { readonly atMs: Millis; readonly survey: Survey; readonly cpu: ReadonlyMap<NodeId, number> }
+    | null = null;
   hasNewWindow = false;
   /** The moves of the last plan, until their result is known. */
   started: readonly PlannedMove[] = [];
@@ -132,7 +134,11 @@ export class Balancer {
     const before = isRecent ? null : await this.#survey(region);
     if (before !== null) await new Promise<void>((resolve) => after(measureMs, resolve));
     const survey = await this.#survey(region);
-    const shards = pressuresOf(region.groups, survey, before === null ? polled!.cpu : cpuBetween(before, survey));
+    const shards = pressuresOf(
+      region.groups,
+      survey,
+      before === null ? polled!.cpu : cpuBetween(before, survey),
+    );
     const verdict = this.#obstacle(region) ?? silenceIn(region, survey) ??
       (mono() < retryAtMs ? retryVerdict(retryAtMs - mono()) : stuck) ??
       restingVerdict(region.groups, shards, windows.closed, this.#tuning);
@@ -180,7 +186,9 @@ export class Balancer {
     const isDue = mono() >= (memory.polled?.atMs ?? -Infinity) + pollMs;
     if (isDue) await this.#poll(region);
     const untilPollMs = Math.max(1, memory.polled!.atMs + pollMs - mono());
-    if (this.#obstacle(region) !== null) return hasEmpty || memory.started.length > 0 ? quickPollMs : untilPollMs;
+    if (this.#obstacle(region) !== null) {
+      return hasEmpty || memory.started.length > 0 ? quickPollMs : untilPollMs;
+    }
     this.#review(region);
     if (mono() < memory.retryAtMs) return Math.min(untilPollMs, memory.retryAtMs - mono());
     if (memory.logMovesBelow > 0 && await this.#moveLogs(region)) return quickPollMs;
@@ -208,7 +216,9 @@ export class Balancer {
       groups.some(({ id, keys }) => id === move.source && overlapsAny(keys, move))
     );
     MARK: mark?.("balance: pauses after a cancelled move", hasFailed);
-    if (hasFailed) memory.retryAtMs = this.#options.mono() + this.#tuning.retryMs * 2 ** Math.min(memory.failures, 4);
+    if (hasFailed) {
+      memory.retryAtMs = this.#options.mono() + this.#tuning.retryMs * 2 ** Math.min(memory.failures, 4);
+    }
     memory.failures = hasFailed ? memory.failures + 1 : 0;
     memory.started = [];
     memory.tried = 0;
@@ -226,7 +236,8 @@ export class Balancer {
     memory.counted = count;
     if (count > growthMax * before) return quickPollMs;
     // Listing the logs and planning cost more than counting, so they wait for a change.
-    const isNew = memory.hasNewWindow || memory.stuck === null || Math.abs(count - memory.tried) > (growthMax - 1) * memory.tried;
+    const isNew = memory.hasNewWindow || memory.stuck === null ||
+      Math.abs(count - memory.tried) > (growthMax - 1) * memory.tried;
     memory.hasNewWindow = false;
     if (isNew) await this.#fill(region, count);
     return memory.stuck === null ? quickPollMs : idlePolls * quickPollMs;
@@ -291,7 +302,9 @@ export class Balancer {
     }
     MARK: mark?.("balance: logs follow their keys");
     // Moves between other pairs could compete for a dead-letter log.
-    const some = moves.filter(({ source, target }) => source === moves[0]!.source && target === moves[0]!.target);
+    const some = moves.filter(({ source, target }) =>
+      source === moves[0]!.source && target === moves[0]!.target
+    );
     const changes = some.slice(0, logMovesAtOnce).map(({ selection, source, target }) =>
       startLogMoves(selection, [source], groupName(document, target))
     );
@@ -313,7 +326,10 @@ export class Balancer {
   }
 
   /** Asks only the nodes at home, so that keys stay in the region. */
-  async #survey({ document, policy, groups }: Region, wanted: Omit<UsageRequest, "shards"> = {}): Promise<Survey> {
+  async #survey(
+    { document, policy, groups }: Region,
+    wanted: Omit<UsageRequest, "shards"> = {},
+  ): Promise<Survey> {
     const request = { ...wanted, shards: groups.map(({ id }) => id) };
     const nodes = document.nodes.filter((node) => node.region === policy.name && !isInvited(node));
     const reports = await Promise.all(nodes.map(async ({ id }) => {
@@ -337,7 +353,9 @@ export class Balancer {
   }
 
   #coordinates({ policy }: Region): boolean {
-    return this.#options.view().groups.some(({ group, coordinates }) => group === policy.group && coordinates !== 0);
+    return this.#options.view().groups.some(({ group, coordinates }) =>
+      group === policy.group && coordinates !== 0
+    );
   }
 
   /** This node's region, if that has shards and the node votes in the first. */
@@ -358,7 +376,9 @@ function silenceIn({ document, policy, groups }: Region, survey: Survey): Verdic
   );
   const behind = groups.find(({ id }) => replicaOf(survey, id) === undefined);
   if (silent === undefined && behind === undefined) return null;
-  const what = silent ? `node ${silent.name} responds or is replaced` : `shard ${behind!.name} has a current replica`;
+  const what = silent
+    ? `node ${silent.name} responds or is replaced`
+    : `shard ${behind!.name} has a current replica`;
   return { state: "waiting", description: `No keys move until ${what}` };
 }
 

@@ -34,7 +34,10 @@ const usageCall = peerCall(
 /** A node that does not run the balancer returns the first shard's coordinator, or 0. */
 const reportCall = peerCall(
   "balance.report",
-  async ({ replicas }, { name, group }: Pick<RegionPolicy, "name" | "group">): Promise<BalanceReport | NodeId> => {
+  async (
+    { replicas },
+    { name, group }: Pick<RegionPolicy, "name" | "group">,
+  ): Promise<BalanceReport | NodeId> => {
     const { report, view } = servers.get(replicas)!;
     return await report(name) ?? view().groups.find((one) => one.group === group)?.coordinator ?? 0;
   },
@@ -60,7 +63,10 @@ async function reportOf(
   { name, group }: RegionPolicy,
   signal: AbortSignal | undefined,
 ): Promise<BalanceReport> {
-  const calling = { what: () => "ask the balancer", options: { timeoutMs: reportTimeoutMs, ...signal && { signal } } };
+  const calling = {
+    what: () => "ask the balancer",
+    options: { timeoutMs: reportTimeoutMs, ...signal && { signal } },
+  };
   try {
     let reply = await peers.call(reportCall, [group], { name, group }, calling);
     if (typeof reply === "number" && reply !== 0) {

@@ -9,8 +9,11 @@ import { cpuOf, spaceOf, type Survey } from "./survey.ts";
 const hindrances: Readonly<Record<Hindrance, string>> = {
   indivisible:
     "most of its load is one key, one log, or keys that stay together, such as a tenant; find them with: carillon keys top",
-  shifting: "its load keeps shifting to other keys, as with ascending keys or bursts, so a move would not last",
-  full: `no other shard has room below ${roomShareMax * 100}% of its key index and disk; add nodes, memory or disk space`,
+  shifting:
+    "its load keeps shifting to other keys, as with ascending keys or bursts, so a move would not last",
+  full: `no other shard has room below ${
+    roomShareMax * 100
+  }% of its key index and disk; add nodes, memory or disk space`,
   even: "no move would lower its pressure by a tenth; add three nodes for another shard",
 };
 
@@ -35,7 +38,9 @@ export function stuckVerdict(
   count: number,
 ): Verdict {
   const { name, keys } = groups.find(({ id }) => id === shard)!;
-  if (keys.length > 0) return { state: "stuck", description: `Shard ${name} is busy, but ${hindrances[why]}` };
+  if (keys.length > 0) {
+    return { state: "stuck", description: `Shard ${name} is busy, but ${hindrances[why]}` };
+  }
   if (count < 2) return { state: "waiting", description: `Shard ${name} is filled once the region has data` };
   const reason = why === "full"
     ? "it has no room for keys of the others; give its nodes more memory or disk space"
@@ -61,11 +66,17 @@ export function restingVerdict(
 ): Verdict {
   const empty = groups.find(({ keys }) => keys.length === 0);
   if (empty !== undefined) {
-    return { state: "waiting", description: `Shard ${empty.name} is filled once the region's data grows slowly enough` };
+    return {
+      state: "waiting",
+      description: `Shard ${empty.name} is filled once the region's data grows slowly enough`,
+    };
   }
   const [busiest] = shards.toSorted((a, b) => b.pressure - a.pressure);
   if (busiest === undefined || busiest.pressure <= busyAbove) {
-    return { state: "balanced", description: `No shard's pressure is above ${busyAbove}, so no keys need to move` };
+    return {
+      state: "balanced",
+      description: `No shard's pressure is above ${busyAbove}, so no keys need to move`,
+    };
   }
   const group = groups.find(({ name }) => name === busiest.group)!;
   const space = Math.max(busiest.index, busiest.disk);

@@ -29,7 +29,9 @@ export function shardsByName({ pinned = [] }: Rules, shards: readonly Owner[], h
   for (const [name, home] of homes) {
     const queue = queues.get(name);
     const key = queue !== undefined && homes.get(queue) === home ? queue : name;
-    const owner = isPlacedLikeKey(key) && rangeAt(pinned, key) === undefined ? ownerOf(shards, key) : undefined;
+    const owner = isPlacedLikeKey(key) && rangeAt(pinned, key) === undefined
+      ? ownerOf(shards, key)
+      : undefined;
     if (owner !== undefined) owners.set(name, owner.id);
   }
   return owners;

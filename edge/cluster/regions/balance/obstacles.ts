@@ -1,5 +1,5 @@
 /** Rule 4: when the balancer must start nothing. */
-import { type GroupSpec, groupName } from "../../../../core/topology.ts";
+import { groupName, type GroupSpec } from "../../../../core/topology.ts";
 import type { NodeView } from "../../../../core/view.ts";
 import { type ClusterDocument, isMoving } from "../../document.ts";
 import { forcedGroups } from "../../recovery.ts";
@@ -35,7 +35,9 @@ export function obstacleTo(
   const leaving = groups.find(({ id, closed }) => id === emptying || closed !== undefined);
   if (leaving !== undefined) return until(`shard ${leaving.name} has been emptied and removed`);
   if (groups.some(({ id }) => isMoving(document, id))) return movingVerdict(document, groups);
-  if (awaitsRestore(document, policy)) return until("the region is restored, or opened without that; try: carillon doctor");
+  if (awaitsRestore(document, policy)) {
+    return until("the region is restored, or opened without that; try: carillon doctor");
+  }
   if (forcedGroups(document, view).length > 0) return until("the recovery is complete");
   if (isRepairing(document, policy, view)) return until("the replicas of all shards are in place");
   const drained = document.nodes.find((node) => node.region === name && (node.isDrained || node.isLeaving));
@@ -50,7 +52,10 @@ function movingVerdict(document: ClusterDocument, groups: readonly GroupSpec[]):
   const keys = document.openMoves?.find(({ source, target }) => isShard(source) && isShard(target));
   const move = keys ?? document.logMoves?.find(({ source, target }) => isShard(source) && isShard(target));
   if (move === undefined) {
-    return { state: "waiting", description: "No keys move between shards until the region's other moves end" };
+    return {
+      state: "waiting",
+      description: "No keys move between shards until the region's other moves end",
+    };
   }
   const [from, to] = [move.source, move.target].map((id) => groupName(document, id));
   return { state: "moving", description: `${keys ? "Keys" : "Logs"} are moving from shard ${from} to ${to}` };

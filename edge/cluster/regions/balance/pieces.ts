@@ -113,7 +113,10 @@ export class Pieces {
 function anchorsOf(cuts: readonly Cut[]): number[] {
   const all = cuts.flatMap(({ depth }, at) => depth === 0 || at === 0 || at === cuts.length - 1 ? at : []);
   if (all.length <= anchorsMax) return all;
-  return Array.from({ length: anchorsMax }, (_, i) => all[Math.round(i * (all.length - 1) / (anchorsMax - 1))]!);
+  return Array.from(
+    { length: anchorsMax },
+    (_, i) => all[Math.round(i * (all.length - 1) / (anchorsMax - 1))]!,
+  );
 }
 
 /** The shortest key after `before` that is not after `key`. Every region stores it, so it should reveal little. */

@@ -79,7 +79,10 @@ export function planFill(rules: Rules, shards: readonly Shard[], options: FillOp
   ).sort((a, b) => Math.sign(a.shard.keys.length) - Math.sign(b.shard.keys.length));
   if (targets.length === 0) return { kind: "none" };
   const sources = all.filter((one) => !targets.includes(one))
-    .map((one) => ({ ...one, pieces: new Pieces(rules, one.shard.keys, [one.shard.contents, latest.points]) }))
+    .map((one) => ({
+      ...one,
+      pieces: new Pieces(rules, one.shard.keys, [one.shard.contents, latest.points]),
+    }))
     .filter(({ pieces, weight }) =>
       pieces.best(([keys, load]) => isPart(weigh(keys!, load!), weight) ? 0 : Infinity, 0) !== null
     )
@@ -140,7 +143,9 @@ export function planRelief(
       others.flatMap((target) => {
         const piece = pieces.best(reliefCost(source, target, pieces, firstWindow, shareMax), tolerance);
         return piece === null ? [] : { piece, target };
-      }).sort((a, b) => a.piece.cost - b.piece.cost).map(({ piece, target }) => moveOf(piece, source, target))[0];
+      }).sort((a, b) => a.piece.cost - b.piece.cost).map(({ piece, target }) =>
+        moveOf(piece, source, target)
+      )[0];
     const move = best(0, roomShareMax);
     if (move !== undefined) return { kind: "move", moves: [move] };
     if (stuck.kind !== "none") continue;

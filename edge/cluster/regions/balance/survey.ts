@@ -48,7 +48,12 @@ export function spaceOf(survey: Survey, { id, learners }: GroupSpec, resource: "
 }
 
 /** The planner's input. The survey must have keys. A log counts as one key. */
-export function shardsIn(survey: Survey, rules: Rules, groups: readonly GroupSpec[], homes: LogHomes): Shard[] {
+export function shardsIn(
+  survey: Survey,
+  rules: Rules,
+  groups: readonly GroupSpec[],
+  homes: LogHomes,
+): Shard[] {
   const logs = [...shardsByName(rules, groups, homes).keys()];
   return groups.map((group) => {
     const { keys = 0, spread = [] } = replicaOf(survey, group.id) ?? {};
@@ -72,7 +77,12 @@ export function callsIn(survey: Survey): Calls {
 }
 
 /** In calls. Appends count for the key of the log's name if the log follows that, and otherwise for its shard. */
-export function loadIn({ calls, appends }: Calls, rules: Rules, groups: readonly GroupSpec[], homes: LogHomes): Load {
+export function loadIn(
+  { calls, appends }: Calls,
+  rules: Rules,
+  groups: readonly GroupSpec[],
+  homes: LogHomes,
+): Load {
   const followers = shardsByName(rules, groups, homes);
   const fixed = new Map<GroupId, number>();
   for (const { key, weight } of appends) {

@@ -16,7 +16,11 @@ import { openShards, policyOf, type RegionPolicy, shardsOf } from "../policy.ts"
 import { unitOf } from "../together.ts";
 
 /** In a region with shards, the request leaves what is in any of them, and takes the rest to one. */
-export function intoRegion(document: ClusterDocument, policy: RegionPolicy, request: MoveRequest): MoveRequest {
+export function intoRegion(
+  document: ClusterDocument,
+  policy: RegionPolicy,
+  request: MoveRequest,
+): MoveRequest {
   if (policy.shards === undefined) return request;
   const { name } = shardFor(document, policy, request, request.logs?.homes ?? []);
   return { ...request, target: name, keepsShards: true };
@@ -114,11 +118,15 @@ function shardFor(
   const filled = usable.filter(({ keys }) => keys.length > 0 || policy.balance === false);
   const choices = filled.length > 0 ? filled : usable.length > 0 ? usable : open;
   const after = range.to === null ? undefined : ownerOf(open, range.to);
-  return open.find(({ id }) => jobs.some((job) => job.target === id && related.some((one) => overlap(job, one)))) ??
+  return open.find(({ id }) =>
+    jobs.some((job) => job.target === id && related.some((one) => overlap(job, one)))
+  ) ??
     open.find(({ keys }) => related.some((one) => overlapsAny(keys, one))) ??
     open.find(({ id }) => logHomes.includes(id)) ??
     // Filling a hole removes two boundaries.
-    (after?.keys.some(({ to }) => to === range.from) ? after : choices[hashOf(unit ?? range.from) % choices.length]!);
+    (after?.keys.some(({ to }) => to === range.from)
+      ? after
+      : choices[hashOf(unit ?? range.from) % choices.length]!);
 }
 
 /** FNV-1a. Its low bits are poorly mixed. */
@@ -140,7 +148,12 @@ function shardNamed(document: ClusterDocument, name: string): GroupSpec {
 }
 
 /** Pins the range in the region of `shard`, and releases it in the others. `only`: the one region to change. */
-function withPin(document: ClusterDocument, { from, to }: KeyRange, shard?: GroupId, only?: string): ClusterDocument {
+function withPin(
+  document: ClusterDocument,
+  { from, to }: KeyRange,
+  shard?: GroupId,
+  only?: string,
+): ClusterDocument {
   const regions = document.regions?.map((policy) => {
     if (policy.name !== (only ?? policy.name)) return policy;
     const { pinned: before = [], ...rest } = policy;
@@ -148,16 +161,24 @@ function withPin(document: ClusterDocument, { from, to }: KeyRange, shard?: Grou
     const pinned = (isTarget ? withRange : withoutRange)(before, { from, to });
     return pinned === before ? policy : pinned.length === 0 ? rest : { ...rest, pinned };
   });
-  return regions?.some((policy, at) => policy !== document.regions![at]) ? { ...document, regions } : document;
+  return regions?.some((policy, at) => policy !== document.regions![at])
+    ? { ...document, regions }
+    : document;
 }
 
 /** A prefix that leaves a region loses its pins there. */
-export function withPinsReleased(document: ClusterDocument, range: KeyRange, target: GroupId): ClusterDocument {
+export function withPinsReleased(
+  document: ClusterDocument,
+  range: KeyRange,
+  target: GroupId,
+): ClusterDocument {
   const home = policyOf(document, target);
   return (document.regions ?? []).filter((policy) => policy !== home && policy.pinned !== undefined)
     .reduce((next, { name }) => withPin(next, range, undefined, name), document);
 }
 
 function rangeOf(selection: LogSelection): KeyRange {
-  return "prefix" in selection ? prefixRange(selection.prefix) : { from: selection.name, to: `${selection.name}\0` };
+  return "prefix" in selection
+    ? prefixRange(selection.prefix)
+    : { from: selection.name, to: `${selection.name}\0` };
 }

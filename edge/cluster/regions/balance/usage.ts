@@ -83,7 +83,9 @@ export async function usageOf(
     index: sources.index(),
     disk: {
       bytes,
-      bytesMax: freeBytes === null ? Number.MAX_SAFE_INTEGER : Math.max(1, bytes, total("heldBytes")) + freeBytes,
+      bytesMax: freeBytes === null
+        ? Number.MAX_SAFE_INTEGER
+        : Math.max(1, bytes, total("heldBytes")) + freeBytes,
     },
     replicas: shards.flatMap(({ id }) => {
       const hosted = replicas.kvs.get(id);

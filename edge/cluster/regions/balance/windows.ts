@@ -28,7 +28,10 @@ export class Windows {
     this.#open = open === null ? { startMs: nowMs, first: survey, calls: [], appends: [] } : {
       startMs: open.startMs,
       // A node that has started or restarted during the window is measured from then on.
-      first: new Map([...open.first, ...[...survey].filter(([node, { upMs }]) => !((open.first.get(node)?.upMs ?? Infinity) <= upMs))]),
+      first: new Map([
+        ...open.first,
+        ...[...survey].filter(([node, { upMs }]) => !((open.first.get(node)?.upMs ?? Infinity) <= upMs)),
+      ]),
       calls: bounded([...open.calls, ...calls]),
       appends: bounded([...open.appends, ...appends]),
     };
