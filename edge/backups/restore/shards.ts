@@ -18,7 +18,7 @@ export function shardFor(saved: RegionConfig, group: string, now: RegionConfig):
 
 /** The options of a move to `group` after which the balancer may move the data again. Earlier releases refuse them. */
 export function unpinned(now: Layout, group: string): { readonly pin?: false } {
-  return regionOfGroup(now, group)?.policy!.shards === undefined ? {} : { pin: false };
+  return regionOfGroup(now, group)?.policy?.shards === undefined ? {} : { pin: false };
 }
 
 /**
@@ -47,7 +47,7 @@ export function shardsOfLogs(layout: Layout): (name: string, group: string) => s
   const keys = new Map(layout.groups.map(({ name, keys }) => [name, normalized(keys)]));
   return (name, group) => {
     const region = regionOfGroup(layout, group);
-    if (region?.policy!.together === undefined || unitOf(region.policy, name) === null) return undefined;
+    if (region?.policy?.together === undefined || unitOf(region.policy, name) === null) return undefined;
     return shardNames(region).find((shard) => rangeAt(keys.get(shard) ?? [], name) !== undefined);
   };
 }

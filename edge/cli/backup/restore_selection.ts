@@ -119,7 +119,7 @@ async function ofGroup(
   /** For a log that the cluster lacks: whether the balancer has decided that it is this shard's. Undefined if it has not. */
   const isOfShard = (name: string, was: string): boolean | undefined => {
     if (
-      region?.policy!.shards === undefined || regionOfGroup(backup.head.layout, was)?.name !== region.name
+      region?.policy?.shards === undefined || regionOfGroup(backup.head.layout, was)?.name !== region.name
     ) return;
     const shard = shardOf(name, group) ?? "";
     if (shard !== group && awaitsRestore(config, shard)) return false;

@@ -110,7 +110,7 @@ function ofBalancer({ name }: RegionConfig, report: BalanceReport | undefined): 
 function ofHosts(cluster: ClusterConfig, { name, acceptors, learners }: GroupConfig): Finding[] {
   const region = regionOfGroup(cluster, name);
   // In a group on all nodes, only the votes can be kept apart.
-  const holders = region?.policy!.shards === undefined ? acceptors : [...acceptors, ...learners];
+  const holders = region?.policy?.shards === undefined ? acceptors : [...acceptors, ...learners];
   const nodes = cluster.nodes.filter((node) => holders.includes(node.name));
   const byHost = groupedBy(nodes, (node) => `${node.region} ${node.host ?? node.name}`);
   return [...byHost.values()].filter(({ length }) => length > 1).map((sharing) =>

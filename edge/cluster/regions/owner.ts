@@ -45,5 +45,5 @@ export function targetsCalled(
   const region = sharded.find((one) => one.name === name && one.policy!.group === group);
   if (region !== undefined) return shardNames(region);
   const isGroup = config.groups.some((one) => one.name === group);
-  return [isGroup ? group : sharded.find((one) => `${one.name}.1` === name)?.policy!.group ?? group];
+  return [isGroup ? group : sharded.find((one) => `${one.name}.1` === name)?.policy?.group ?? group];
 }

@@ -3,10 +3,10 @@ import type { ClusterConfig } from "../../../edge/admin/api.ts";
 import { configOf } from "../../../edge/cluster/config_of.ts";
 import { prefixRange } from "../../../edge/cluster/prefixes.ts";
 import type { RegionInput } from "../../../edge/cluster/regions/input.ts";
-import { stepIfUp } from "../../../edge/cluster/regions/shards.ts";
+import { hasShardStep, stepIfUp } from "../../../edge/cluster/regions/shards.ts";
 import { founded } from "../cluster/regional.ts";
 
-/** `last`: by group, the one-letter prefixes `x`, `y` or `z` that it has taken from the first region's first shard. */
+/** `last`: by group, one of the adjacent prefixes `x`, `y` and `z`, which it has taken from the first region's first shard. */
 export function sharded(
   counts: Readonly<Record<string, number>>,
   policy: Omit<RegionInput, "name"> = {},
@@ -15,10 +15,8 @@ export function sharded(
   let document = founded(counts, {
     regions: Object.keys(counts).map((name) => ({ name, shards: "auto", ...policy })),
   });
-  for (let before; before !== document;) {
-    before = document;
-    for (const policy of before.regions!) document = stepIfUp(document, policy, []);
-  }
+  const due = () => document.regions!.find((policy) => hasShardStep(document, policy));
+  while (due() !== undefined) document = stepIfUp(document, due()!, []);
   const config = configOf(document);
   const taken = Object.values(last).sort().map(prefixRange);
   const groups = config.groups.map((group, index) => {
