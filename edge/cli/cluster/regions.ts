@@ -2,7 +2,7 @@
 import type { CarillonWithAdmin, ClusterConfig, GlobalConfig, RegionConfig } from "../../admin/api.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { contains } from "../../cluster/ranges.ts";
-import { shardNames } from "../../cluster/regions/owner.ts";
+import { shardNames, shardsText } from "../../cluster/regions/owner.ts";
 import { defaultPrefix } from "../../cluster/regions/policy.ts";
 import {
   keysText,
@@ -19,7 +19,7 @@ import { interruptible } from "../io/interruptible.ts";
 import { policyIn, shardingIn } from "../policy.ts";
 import { askMs, change, pendingWithMoves, stuckEmptying, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
-import { balanceOf, shardsText, showShards } from "./shards.ts";
+import { balanceOf, showShards } from "./shards.ts";
 
 /** How long `regions add` waits for the invited nodes of its region. */
 const joinMs = 60_000;

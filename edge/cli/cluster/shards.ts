@@ -3,8 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, BalanceReport, ClusterConfig, RegionConfig } from "../../admin/api.ts";
 import type { NodeConfig } from "../../cluster/config_view.ts";
 import { quoted } from "../../cluster/refusals.ts";
-import { homeReplicas, shardNames } from "../../cluster/regions/owner.ts";
-import { count } from "../../util/units.ts";
+import { homeReplicas, shardNames, shardsText } from "../../cluster/regions/owner.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 
@@ -59,15 +58,6 @@ export async function showShards(
     if (region.policy!.balance === false) await output.note(`  to start it: ${command} on`);
     else if (state === "moving" || state === "waiting") await output.note(`  to stop it: ${command} off`);
   }
-}
-
-/** Such as `2 shards and 1 spare (fra-7)`. */
-export function shardsText(region: RegionConfig): string {
-  const { spareNodes = [] } = region;
-  const spares = spareNodes.length === 0
-    ? "no spare"
-    : `${count(spareNodes.length, "spare")} (${spareNodes.join(", ")})`;
-  return `${count(shardNames(region).length, "shard")} and ${spares}`;
 }
 
 /** Only the columns in which some node has a value. */

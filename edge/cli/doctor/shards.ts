@@ -3,10 +3,9 @@ import type { ClusterStatus } from "../../../services/api.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { BalanceReport, ClusterConfig, GroupConfig, RegionConfig } from "../../admin/api.ts";
 import { quoted } from "../../cluster/refusals.ts";
-import { homeReplicas, regionOfGroup, shardNames } from "../../cluster/regions/owner.ts";
+import { homeReplicas, regionOfGroup, shardNames, shardsText } from "../../cluster/regions/owner.ts";
 import { nodesPerShard, replaceAfterMsOf } from "../../cluster/regions/policy.ts";
 import { span } from "../../util/units.ts";
-import { shardsText } from "../cluster/shards.ts";
 import { type Finding, fine, warning } from "./findings.ts";
 
 type Status = Pick<ClusterStatus, "nodes" | "commandLevel">;

@@ -1,4 +1,5 @@
 /** Which region a group belongs to, in the configuration as clients and backups have it. */
+import { count } from "../../util/units.ts";
 import type { ClusterConfig, RegionConfig } from "../config_view.ts";
 import { groupCalled } from "./view.ts";
 
@@ -46,4 +47,13 @@ export function targetsCalled(
   if (region !== undefined) return shardNames(region);
   const isGroup = config.groups.some((one) => one.name === group);
   return [isGroup ? group : sharded.find((one) => `${one.name}.1` === name)?.policy?.group ?? group];
+}
+
+/** Such as `2 shards and 1 spare (fra-7)`. */
+export function shardsText(region: RegionConfig): string {
+  const { spareNodes = [] } = region;
+  const spares = spareNodes.length === 0
+    ? "no spare"
+    : `${count(spareNodes.length, "spare")} (${spareNodes.join(", ")})`;
+  return `${count(shardNames(region).length, "shard")} and ${spares}`;
 }

@@ -2,7 +2,7 @@
  * The cluster view: changes in progress, and a table each of regions, shards, members, groups and key ranges. For these it asks only
  * the node that served the page.
  */
-import type { BalanceReport } from "../../admin/api.ts";
+import type { BalanceReport } from "../../cluster/regions/balance/report.ts";
 import type { JSX } from "preact";
 import type { ClusterConfig } from "../../cluster/config_view.ts";
 import { fewRanges } from "../../cluster/range_lists.ts";

@@ -102,6 +102,14 @@ test("a whole backup from after a give-up names the one with the group's data", 
   });
 });
 
+test("a shard that was removed and created again is not taken for one that was given up", () => {
+  const shard = (id: number) => ({ groups: [{ name: "sin.2", id }] });
+  expect(choose([backup("1-a", shard(2)), backup("2-a", shard(3))], {}, "here").warnings).toEqual([]);
+  const losses = [{ ...loss, group: "sin.2", id: 2 }];
+  expect(choose([backup("1-a", shard(2)), backup("2-a", { ...shard(3), losses })], {}, "here").warnings)
+    .toHaveLength(1);
+});
+
 test("if old machines have returned and made backups, the question tells their cluster from its successor", () => {
   expect(() => choose([backup("2-b", { restoredFrom: "1-a" }), backup("3-a")], {}, "here"))
     .toThrow("2-b (keys: 1; its cluster was restored from 1-a) and 3-a (keys: 1)");
