@@ -53,14 +53,14 @@ export function withSharding<Policy extends Sharding>(known: Policy, input: Shar
     : replaceAfter === "never"
     ? replaceAfter
     : msOf(replaceAfter) ?? undefined;
-  return {
-    ...rest,
+  const fields: Sharding = {
     ...shards !== "off" && { shards },
     ...shards === "auto" && spares > 0 && { spares },
     ...together.length > 0 && { together: [...new Set(together)].sort() },
     ...wait !== undefined && { replaceAfterMs: wait },
     ...!balance && { balance },
-  } as Policy;
+  };
+  return { ...rest, ...fields } as unknown as Policy;
 }
 
 /** The flags that turn the fields of `before` into those of `policy`. */

@@ -50,11 +50,13 @@ test("a file with shards takes effect without a command, and lowering them loses
     "fra-4 fra-5 fra-6",
   ]);
   const { kv, admin } = cluster.node("fra-1");
-  const old = await kv.put("t2/old", "before the move");
+  await kv.put("t2/old", "before the move");
+  const old = (await kv.get("t2/old"))!;
   await kv.put("t2/old", "replaced");
   await fill(cluster, 2);
   expect((await kv.get("t2/old", { at: old.version }))?.text()).toBe("before the move");
-  const inShard = await kv.put("t2/key", "in the shard");
+  await kv.put("t2/key", "in the shard");
+  const inShard = (await kv.get("t2/key"))!;
   await kv.put("t2/key", "replaced");
 
   await admin.setRegion("fra", { shards: 1 });
