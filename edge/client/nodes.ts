@@ -21,8 +21,8 @@ export interface Identity {
 export interface Node extends Identity {
   readonly url: string;
   readonly isDiscovered: boolean;
-  /** Random. Of equally good nodes, a client uses the one with the most. */
-  readonly weight: number;
+  /** Of equally good nodes, a client uses the heaviest. Drawn at the first probe: workerd has no randomness at startup. */
+  weight: number;
   name: string | null;
   region: string | null;
   /** Its last probe has found it ready, and it has not failed since. */
@@ -146,7 +146,9 @@ export class Nodes {
     if (node.isDiscovered && found.name !== null && found.name !== node.name) return this.#remove(node);
     // It may have failed during the probe.
     node.isReady = found.isReady && node.avoidedUntil <= this.platform.clock.mono();
-    if (found.isReady) [node.name, node.region] = [found.name, found.region];
+    if (!found.isReady) return;
+    [node.name, node.region] = [found.name, found.region];
+    node.weight ||= randomFraction(this.platform);
   }
 
   /** For a node that a probe has just found ready. */
@@ -157,9 +159,9 @@ export class Nodes {
       if (failed === undefined) return;
       this.#remove(failed);
     }
-    const { rank } = this.current;
-    this.all = [...this.all, { ...this.#newNode(url, true), name, region, rank, isReady: true }];
-    this.changes++;
+    const node = { ...this.#newNode(url, true), name, rank: this.current.rank };
+    this.all = [...this.all, node];
+    this.identify(node, { name, region, isReady: true });
   }
 
   #remove(node: Node): void {
@@ -171,7 +173,7 @@ export class Nodes {
     return {
       url,
       isDiscovered,
-      weight: randomFraction(this.platform),
+      weight: 0,
       name: null,
       region: null,
       isReady: false,

@@ -175,5 +175,5 @@ test("a group's lead delays no write, and under the merge rr no position does", 
     expect(await cluster.time(write)).toBeLessThan(100);
   }
   await using cluster = await twoShards({ merge: "rr" });
-  expect((await putAt(cluster, "a1", "a", { "carillon-after": "000fffffffffff000100" })).status).toBe(201);
+  expect((await putAt(cluster, "a1", "a", { "carillon-after": "0fffffffffffff000100" })).status).toBe(201);
 });

@@ -68,7 +68,7 @@ test("what works, and what a request can do wrong", async () => {
 
 test("a write whose client has seen a position that the node cannot follow", async () => {
   await using cluster = await start();
-  for (const after of ["soon", "000fffffffffff000100"]) {
+  for (const after of ["soon", "0fffffffffffff000100"]) {
     await askAll(cluster.node, writes, { headers: { "carillon-after": after } });
   }
 });
