@@ -1,21 +1,28 @@
 /** The balancer's pure parts: fills, reliefs, cuts, and the logs that follow. */
 import { describe, expect, test } from "bun:test";
 import { type KeyRange, ownerOf, rangeAt, withoutRange, withRange } from "../../../core/key_ranges.ts";
+import { Prng } from "../../../core/prng.ts";
 import { allWithin } from "../../../edge/cluster/ranges.ts";
 import { planLogMoves } from "../../../edge/cluster/regions/balance/logs.ts";
 import { type Point, type Rules, thinned, weightOf } from "../../../edge/cluster/regions/balance/pieces.ts";
-import { type Load, type Plan, planFill, planRelief, type Shard } from "../../../edge/cluster/regions/balance/planner.ts";
+import {
+  type Load,
+  type Plan,
+  planFill,
+  planRelief,
+  type Shard,
+} from "../../../edge/cluster/regions/balance/planner.ts";
 import { mayCut } from "../../../edge/cluster/regions/together.ts";
 import { selects } from "../../../services/log/selection.ts";
 import { KeyIndex } from "../../../services/machines/store/key_index.ts";
 import { testSeed } from "../../harness/seed.ts";
-import { Prng } from "../../sim/prng.ts";
 
 const tenants = 300;
 const keyOf = (at: number) => `fra/t${String(at).padStart(3, "0")}/k`;
 const each = (value: (at: number) => number) => Array.from({ length: tenants }, (_, at) => value(at));
 const sum = (values: readonly number[]) => values.reduce((a, b) => a + b, 0);
-const scaled = (values: readonly number[], total: number) => values.map(((all) => (one) => one * total / all)(sum(values)));
+const scaled = (values: readonly number[], total: number) =>
+  values.map(((all) => (one) => one * total / all)(sum(values)));
 const even = (total: number) => each(() => total / tenants);
 const pointsOf = (weights: readonly number[]) => weights.map((weight, at) => ({ key: keyOf(at), weight }));
 const loadOf = (points: readonly Point[]): Load => ({ points, fixed: new Map() });
@@ -39,7 +46,13 @@ class Region {
     return this.groups.map(({ id, keys }) => {
       const contents = this.contents.filter(({ key }) => rangeAt(keys, key));
       const share = weightOf(contents);
-      return { id, keys, contents, index: { share, bytesMax: 1, keyBytes: share }, disk: { share: 0, bytesMax: 1, keyBytes: 0 } };
+      return {
+        id,
+        keys,
+        contents,
+        index: { share, bytesMax: 1, keyBytes: share },
+        disk: { share: 0, bytesMax: 1, keyBytes: 0 },
+      };
     });
   }
 
@@ -69,7 +82,9 @@ class Region {
         to.keys = withRange(to.keys, part);
       }
       expect([range.from, range.to].filter((key) => key !== null && !mayCut(this.rules, key))).toEqual([]);
-      if (!this.rules.pinned) expect(sum(this.groups.map(({ keys }) => keys.length))).toBeLessThanOrEqual(boundaries + 1);
+      if (!this.rules.pinned) {
+        expect(sum(this.groups.map(({ keys }) => keys.length))).toBeLessThanOrEqual(boundaries + 1);
+      }
       this.moves++;
     }
     return plan;
@@ -123,18 +138,27 @@ describe("a fill", () => {
     ["a queue and its dead-letter log", ["a/jobs", "a/jobs-failed"], {}],
     ["pinned keys", ["a", "b", "c"], { pinned: [{ from: "a", to: "d" }] }],
   ])("does not separate %s", (_, keys, rules) => {
-    const region = new Region(keys.map((key) => ({ key, weight: 0.01 })), rules, [[{ from: "", to: null }], []]);
+    const region = new Region(keys.map((key) => ({ key, weight: 0.01 })), rules, [
+      [{ from: "", to: null }],
+      [],
+    ]);
     expect(region.fill()).toEqual({ kind: "stuck", shard: 1, why: "indivisible" });
   });
 
   test("leaves pinned keys, and takes others around them", () => {
     const region = new Region(pointsOf(even(0.05)), { pinned: [{ from: "fra/t2", to: "fra/t25" }] }).grow(2);
     region.fill();
-    expect([ownerOf(region.groups, keyOf(220))!.id, rounded(region.byShard(pointsOf(even(1))))]).toEqual([0, [50, 50]]);
+    expect([ownerOf(region.groups, keyOf(220))!.id, rounded(region.byShard(pointsOf(even(1))))]).toEqual([0, [
+      50,
+      50,
+    ]]);
   });
 
   test("takes many small ranges as one piece", () => {
-    const own = each((at) => at).map((at) => ({ from: keyOf(at).slice(0, -1), to: `${keyOf(at).slice(0, -2)}0` }));
+    const own = each((at) => at).map((at) => ({
+      from: keyOf(at).slice(0, -1),
+      to: `${keyOf(at).slice(0, -2)}0`,
+    }));
     const region = new Region(pointsOf(even(0.05)), {}, [own, []]);
     region.fill();
     expect([region.moves, region.groups.map(({ keys }) => keys.length)]).toEqual([1, [150, 150]]);
@@ -162,7 +186,11 @@ describe("a fill", () => {
     const keys = [[{ from: "fra/", to: "fra/t01" }], [{ from: "fra/t01", to: "fra0" }]];
     const region = new Region(pointsOf(even(0.05)), {}, keys);
     expect(region.fill(loadOf(pointsOf(each((at) => at < 10 ? 3e4 : 1e3))), 1, true).kind).toBe("none");
-    expect([region.fill(idle, 1, false), region.fill(idle, 1, true), region.fill(idle, 1, true)].map(({ kind }) => kind))
+    expect(
+      [region.fill(idle, 1, false), region.fill(idle, 1, true), region.fill(idle, 1, true)].map(({ kind }) =>
+        kind
+      ),
+    )
       .toEqual(["none", "move", "none"]);
     expect(rounded(region.byShard(pointsOf(even(1))))).toEqual([50, 50]);
   });
@@ -171,7 +199,8 @@ describe("a fill", () => {
 describe("a relief", () => {
   const hot = (cores: number, first = 0, count = 150) =>
     loadOf(pointsOf(each((at) => at >= first && at < first + count ? cores / count : 0)));
-  const plan = (windows: readonly Load[], held = even(0.1)) => new Region(pointsOf(held), {}, halves).relieve(windows);
+  const plan = (windows: readonly Load[], held = even(0.1)) =>
+    new Region(pointsOf(held), {}, halves).relieve(windows);
 
   test("needs six windows, each above 0.5", () => {
     const busy = always(hot(0.6));
@@ -245,7 +274,12 @@ describe("in the second half of a day", () => {
     ["Zipf", zipf, even(0.8), 1.35],
     ["a hot tenth", scaled(each((at) => at < 30 ? 40 : 1), 2.2), even(0.8), 1.25],
     ["a giant tenant", plus(even(1.3), random.below(tenants), 0.9), even(0.8), 1.25],
-    ["hot few and a large rest", scaled(each((at) => at < 75 ? 30 : 1), 2.1), scaled(each((at) => at < 75 ? 1 : 10), 0.95), 1.5],
+    [
+      "hot few and a large rest",
+      scaled(each((at) => at < 75 ? 30 : 1), 2.1),
+      scaled(each((at) => at < 75 ? 1 : 10), 0.95),
+      1.5,
+    ],
   ])("moves have ended under %s, near the least possible pressure", (_, demand, held, ratioMax) => {
     const { ratio, lateMoves } = day(() => demand, held, random);
     expect(ratio).toBeLessThan(ratioMax);
@@ -261,7 +295,9 @@ describe("in the second half of a day", () => {
 });
 
 describe("logs follow their keys", () => {
-  const shards = (cut: string) => [{ id: 1, keys: [{ from: "", to: cut }] }, { id: 2, keys: [{ from: cut, to: null }] }];
+  const shards = (
+    cut: string,
+  ) => [{ id: 1, keys: [{ from: "", to: cut }] }, { id: 2, keys: [{ from: cut, to: null }] }];
   const moved = (names: readonly string[], cut: string, rules: Rules = {}) => {
     const moves = planLogMoves(rules, shards(cut), new Map(names.map((name) => [name, 1])));
     return [moves.length, names.filter((name) => moves.some(({ selection }) => selects(selection, name)))];
@@ -273,7 +309,10 @@ describe("logs follow their keys", () => {
   });
 
   test("unless they have no slash, or are pinned", () => {
-    expect(moved(["a/1", "x/1", "x/2", "xy", "z"], "b", { pinned: [{ from: "x/2", to: "x/2\0" }] })).toEqual([1, ["x/1"]]);
+    expect(moved(["a/1", "x/1", "x/2", "xy", "z"], "b", { pinned: [{ from: "x/2", to: "x/2\0" }] })).toEqual([
+      1,
+      ["x/1"],
+    ]);
   });
 
   test("and a dead-letter log follows its queue, wherever the boundary is", () => {
@@ -284,7 +323,10 @@ describe("logs follow their keys", () => {
 
 test("thinning keeps the total, a hot key's weight, and the middle", () => {
   const points = thinned(pointsOf(each((at) => at === 20 ? 301 : 1)).toReversed(), 60);
-  expect([Math.round(weightOf(points)), points.find(({ key }) => key === keyOf(20))!.weight]).toEqual([600, 300]);
+  expect([Math.round(weightOf(points)), points.find(({ key }) => key === keyOf(20))!.weight]).toEqual([
+    600,
+    300,
+  ]);
   expect(weightOf(points.filter(({ key }) => key < keyOf(150)))).toBeCloseTo(450, -1);
 });
 

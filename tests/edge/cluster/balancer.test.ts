@@ -12,7 +12,7 @@ function expectEven(shares: Record<string, number>, shards: number, within: numb
     .toEqual(Array(shards).fill("even"));
 }
 
-/** Calls each key in turn through HTTP, and charges `cores` in all, until `isOver`. */
+/** Calls each key in turn through HTTP, and charges `cores` in all. */
 async function load(
   region: Balanced,
   keyAt: (at: number) => string,
@@ -214,6 +214,8 @@ test(
     resume();
     await cluster.sleep(5_000);
     expect([region.moves, (await region.report()).state, cluster.notices]).toEqual([0, "stuck", []]);
+    await region.set({ together: [] });
+    await region.filled(2);
   }),
 );
 

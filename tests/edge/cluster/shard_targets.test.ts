@@ -7,7 +7,9 @@ import type { ClusterDocument } from "../../../edge/cluster/document.ts";
 import { Balanced, tenant } from "./balanced.ts";
 
 async function start(): Promise<Balanced> {
-  const region = await Balanced.start({ fra: 6, iad: 1 }, { balance: { quickPollMs: 250, pollMs: 250, windowMs: 500 } });
+  const region = await Balanced.start({ fra: 6, iad: 1 }, {
+    balance: { quickPollMs: 250, pollMs: 250, windowMs: 500 },
+  });
   await region.write(20, 2);
   await region.set({ shards: 2, together: ["iad/*/"] });
   await region.filled(2);
@@ -15,7 +17,8 @@ async function start(): Promise<Balanced> {
 }
 
 const pinsOf = ({ topology }: Balanced) => (topology as RegionalTopology).regions![0]!.pinned;
-const homeOf = async ({ node }: Balanced, log: string) => (await node.logs()).find(({ name }) => name === log)!.group;
+const homeOf = async ({ node }: Balanced, log: string) =>
+  (await node.logs()).find(({ name }) => name === log)!.group;
 
 test("place leaves what is in any shard, and spreads new tenants over the open ones", async () => {
   await using region = await start();
@@ -25,7 +28,9 @@ test("place leaves what is in any shard, and spreads new tenants over the open o
     await node.place(tenant(19), "fra"),
     await node.place(tenant(0), "fra.2"),
     await node.place("fra/", "fra"),
-  ]).toMatchObject(["fra.2", "fra", "fra"].map((group) => ({ region: "fra", group, from: [], endsHistory: false })));
+  ]).toMatchObject(
+    ["fra.2", "fra", "fra"].map((group) => ({ region: "fra", group, from: [], endsHistory: false })),
+  );
   expect([region.moves, await node.locate("fra/")]).toMatchObject([before, {
     region: "fra",
     homes: [{ group: "fra" }, { group: "fra.2" }],
@@ -36,7 +41,9 @@ test("place leaves what is in any shard, and spreads new tenants over the open o
   const document = region.topology as ClusterDocument;
   const prefixes = Array.from({ length: 100 }, (_, at) => `iad/${at}/`);
   const groupsIn = (document: ClusterDocument) =>
-    prefixes.map((prefix) => planPlacement(document, { prefix, region: "fra", keepHistory: false, homes: [] }).placed.group);
+    prefixes.map((prefix) =>
+      planPlacement(document, { prefix, region: "fra", keepHistory: false, homes: [] }).placed.group
+    );
   const groups = groupsIn(document);
   expect(Math.abs(groups.filter((group) => group === "fra").length - 50)).toBeLessThan(15);
   const policy = document.regions![0]!;
@@ -48,7 +55,11 @@ test("place leaves what is in any shard, and spreads new tenants over the open o
   const other = prefixes[groups.indexOf("fra")]!;
   for (const part of [`${prefix}a/`, `${prefix}b/`, other]) await node.place(part, "fra");
   await node.place("iad/", "fra");
-  expect([`${prefix}a/`, `${prefix}b/`, other].map((key) => region.ownerOf(key))).toEqual(["fra.2", "fra.2", "fra"]);
+  expect([`${prefix}a/`, `${prefix}b/`, other].map((key) => region.ownerOf(key))).toEqual([
+    "fra.2",
+    "fra.2",
+    "fra",
+  ]);
   expect((await node.locate("iad/")).region).toBe("fra");
 });
 

@@ -1,3 +1,4 @@
+/** Where an automatic move may put a boundary. */
 import { expect, test } from "bun:test";
 import { mayCut, unitOf } from "../../../edge/cluster/regions/together.ts";
 

@@ -94,7 +94,8 @@ class Memory {
   tried = 0;
   /** Log moves are planned while they are fewer than this. So those that fail wait for the next window. */
   logMovesBelow = Infinity;
-  stuck: Verdict | null = null;
+  /** Why the last plan had no move, and the document that it was for. */
+  stuck: { readonly verdict: Verdict; readonly version: number; readonly hadEmpty: boolean } | null = null;
 }
 
 export class Balancer {
@@ -140,7 +141,8 @@ export class Balancer {
       before === null ? polled!.cpu : cpuBetween(before, survey),
     );
     const verdict = this.#obstacle(region) ?? silenceIn(region, survey) ??
-      (mono() < retryAtMs ? retryVerdict(retryAtMs - mono()) : stuck) ??
+      (mono() < retryAtMs ? retryVerdict(retryAtMs - mono()) : null) ??
+      (stuck?.hadEmpty === hasEmptyShard(region) ? stuck.verdict : null) ??
       restingVerdict(region.groups, shards, windows.closed, this.#tuning);
     return { region: name, ...verdict, shards };
   }
@@ -177,7 +179,7 @@ export class Balancer {
     const { pollMs, quickPollMs } = this.#tuning;
     const region = this.#region(configStore.newest);
     if (region === null || region.groups.length < 2 || region.policy.balance === false) return pollMs;
-    const hasEmpty = region.groups.some(({ keys }) => keys.length === 0);
+    const hasEmpty = hasEmptyShard(region);
     if (!this.#coordinates(region)) {
       this.#memory = new Memory();
       return hasEmpty ? quickPollMs : pollMs;
@@ -236,7 +238,7 @@ export class Balancer {
     memory.counted = count;
     if (count > growthMax * before) return quickPollMs;
     // Listing the logs and planning cost more than counting, so they wait for a change.
-    const isNew = memory.hasNewWindow || memory.stuck === null ||
+    const isNew = memory.hasNewWindow || memory.stuck?.version !== region.document.version ||
       Math.abs(count - memory.tried) > (growthMax - 1) * memory.tried;
     memory.hasNewWindow = false;
     if (isNew) await this.#fill(region, count);
@@ -282,8 +284,13 @@ export class Balancer {
 
   async #carryOut(region: Region, plan: Plan, count: number): Promise<void> {
     const memory = this.#memory;
-    memory.stuck = plan.kind === "stuck" ? stuckVerdict(region.groups, plan, count) : null;
+    const { document: { version }, groups } = region;
+    memory.stuck = plan.kind === "stuck"
+      ? { verdict: stuckVerdict(groups, plan, count), version, hadEmpty: hasEmptyShard(region) }
+      : null;
     if (plan.kind !== "move") return;
+    // The change may be applied even if it throws.
+    memory.logMovesBelow = Infinity;
     const changes = plan.moves.map(({ target, ...move }) =>
       startJob({ ...move, target: groupName(region.document, target) })
     );
@@ -380,6 +387,10 @@ function silenceIn({ document, policy, groups }: Region, survey: Survey): Verdic
     ? `node ${silent.name} responds or is replaced`
     : `shard ${behind!.name} has a current replica`;
   return { state: "waiting", description: `No keys move until ${what}` };
+}
+
+function hasEmptyShard({ groups }: Region): boolean {
+  return groups.some(({ keys }) => keys.length === 0);
 }
 
 function countsIn({ groups }: Region, survey: Survey): number[] {

@@ -33,6 +33,7 @@ interface Cut {
 
 /** A shard may have a range for each of many tenants, and planning must not stall the node. */
 const anchorsMax = 8;
+export const roundingError = 1e-9;
 
 export class Pieces {
   /** For each series, the weight of all keys of the shard. */
@@ -93,7 +94,7 @@ export class Pieces {
       for (let at = 0; at < weights.length; at++) weights[at] = last.sums[at]! - first.sums[at]!;
       const cost = costOf(weights);
       const depth = Math.max(first.depth, last.depth);
-      if (!(cost < (byDepth.get(depth)?.cost ?? Infinity))) return;
+      if (!(cost + roundingError < (byDepth.get(depth)?.cost ?? Infinity))) return;
       byDepth.set(depth, { from: first.key!, to: last.key, weights: [...weights], cost });
     };
     for (const cuts of this.#stretches) {

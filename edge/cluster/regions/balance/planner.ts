@@ -2,7 +2,7 @@
 import type { GroupId } from "../../../../core/ids.ts";
 import { rangeAt } from "../../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../../core/topology.ts";
-import { type Piece, Pieces, type Point, type Rules, weightOf } from "./pieces.ts";
+import { type Piece, Pieces, type Point, roundingError, type Rules, weightOf } from "./pieces.ts";
 
 export interface Shard {
   readonly id: GroupId;
@@ -229,7 +229,7 @@ function spaceOf({ index, disk }: Shard): number {
 
 /** Neither nothing nor all, in spite of rounding. */
 function isPart(part: number, whole: number): boolean {
-  return part > 1e-9 && part < whole - 1e-9;
+  return part > roundingError && part < whole - roundingError;
 }
 
 function moveOf({ from, to }: Piece, source: Shard, target: Shard): PlannedMove {
