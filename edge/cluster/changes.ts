@@ -126,24 +126,19 @@ function withMember(group: GroupSpec, id: NodeId, everybody: readonly NodeId[]):
 export interface NodeInfo extends Partial<Pick<ClusterNode, "keys" | "link" | "http" | "region">> {
   /** Replaces both its zone and its host. */
   readonly domains?: Domains;
-}
-
-/**
- * Leaves out what needs a higher command level. A node that has just started may underestimate `level`, but shards
- * prove it: they must not take the node before they know its host.
- */
-export function announceable(facts: NodeInfo, level: number, document: ClusterDocument | null): NodeInfo {
-  const { domains: _, ...rest } = facts;
-  return level >= 4 || document?.regions?.some(({ shards }) => shards !== undefined) ? facts : rest;
+  /** The cluster's command level, which a node that has just started may underestimate. `domains` need level 4. */
+  readonly level?: number;
 }
 
 /** Publishes a node's own keys and addresses, after it has joined or when they have changed. */
-export function announce(id: NodeId, { domains, ...facts }: NodeInfo): Change {
+export function announce(id: NodeId, { domains, level = 4, ...facts }: NodeInfo): Change {
   return (document, down) => {
     const known = document.nodes.find((node) => node.id === id);
     if (known === undefined) refuse("this node is no longer a member", "nodes ls");
     const { zone, host, ...rest } = known;
-    const isMoved = domains !== undefined && (domains.zone !== zone || domains.host !== host);
+    // Shards prove the level, and must not take a node that has joined before they know its host.
+    const isSupported = level >= 4 || document.regions?.some(({ shards }) => shards !== undefined);
+    const isMoved = isSupported && domains !== undefined && (domains.zone !== zone || domains.host !== host);
     const next = isMoved ? { ...rest, ...facts, ...domains } : { ...known, ...facts };
     if (JSON.stringify(next) === JSON.stringify(known)) return document;
     return withMetaVoters(

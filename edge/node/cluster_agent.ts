@@ -9,7 +9,6 @@ import { announceRestore } from "../../services/losses/announce.ts";
 import { plainName } from "../../services/machines/log/command.ts";
 import { logHomes } from "../../services/move/logs/selected_logs.ts";
 import type { Services } from "../../services/services.ts";
-import { announceable } from "../cluster/changes.ts";
 import { ClusterCheck } from "../cluster/check/check.ts";
 import { ConfigFile } from "../cluster/config_file.ts";
 import { ConfigStore } from "../cluster/config_store.ts";
@@ -22,8 +21,8 @@ import type { Stored } from "../cluster/range_layers.ts";
 import { Reconciler } from "../cluster/reconciler.ts";
 import { isListing } from "../cluster/refusals.ts";
 import { withLeaseHolders } from "../cluster/regions/leases.ts";
+import type { Repair } from "../cluster/regions/repairer.ts";
 import { RestoreSteps } from "../cluster/restore_steps.ts";
-import type { Happening } from "../health/event.ts";
 import { nameOf } from "../health/status.ts";
 import { newToken } from "../network/link/join/token.ts";
 import { keyText } from "../network/link/keys/key.ts";
@@ -54,7 +53,7 @@ export interface ClusterAgentOptions {
   readonly servesEtcd?: boolean;
   readonly balancing: Pick<BalancingOptions, "samples" | "memory" | "tuning">;
   readonly log: (message: string) => void;
-  readonly onRepair: (event: Happening) => void;
+  readonly onRepair: (repair: Repair) => void;
   /** The cluster has removed this node, which must stop. */
   readonly onRemoved: (reason: Error) => void;
 }
@@ -133,8 +132,7 @@ export class ClusterAgent {
       configStore: this.#configStore,
       self,
       facts: () => {
-        const { document } = this.#configStore!;
-        const advertised = announceable(options.resolved.advertised, services.commandLevel(), document);
+        const advertised = { ...options.resolved.advertised, level: services.commandLevel() };
         return identity === null
           ? advertised
           : { ...advertised, keys: identity.keys.map(({ publicKey }) => keyText(publicKey)) };

@@ -215,7 +215,7 @@ export class LocalNode implements LocalCarillon, Placement {
       balancing: { samples: this.#samples, memory: this.#memory, tuning: resolved.balance },
       servesEtcd: options.etcd !== undefined,
       log: (message) => options.onNotice?.(message),
-      onRepair: (event) => this.tell(event),
+      onRepair: (repair) => this.tell({ kind: "replacing", ...repair }),
       onRemoved: (reason) => this.crash(reason),
     });
     this.#events = new Events(runtime.clock, this.#names.node(resolved.self));

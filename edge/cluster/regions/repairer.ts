@@ -6,7 +6,6 @@ import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { type GroupSpec, metaId } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
-import type { Happening } from "../../health/event.ts";
 import { setMetaVoters } from "../changes.ts";
 import type { ConfigStore } from "../config_store.ts";
 import { type ClusterDocument, withGroupReplaced } from "../document.ts";
@@ -24,10 +23,18 @@ const turnMsMax = 3_600_000;
 /** A member that was dropped for its silence gets a role again once it has been up for this long. */
 const probationMs = 30_000;
 
+/** A repair that has been committed: the nodes in `by` get the roles of the `silent` ones. */
+export interface Repair {
+  readonly group: string;
+  readonly silent: readonly string[];
+  readonly by: readonly string[];
+  readonly silentMs: number;
+}
+
 export interface RepairerOptions {
   readonly configStore: Pick<ConfigStore, "change">;
   readonly view: () => NodeView;
-  readonly onRepair?: (event: Happening) => void;
+  readonly onRepair?: (repair: Repair) => void;
 }
 
 interface Silence {
@@ -102,7 +109,6 @@ export class Repairer {
     const silences = this.#silences.get(id);
     const silent = demoted(was, is).filter((node) => silences?.has(node));
     onRepair?.({
-      kind: "replacing",
       group: is.name,
       silent: namesOf(before, silent),
       by: namesOf(after, demoted(is, was)),

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import type { Survive } from "../../../edge/cluster/regions/policy.ts";
 import { describe, type NodeEvent } from "../../../edge/health/event.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -10,10 +11,12 @@ import { nodeCalled } from "./regional.ts";
 const replaceAfterMs = 8_000;
 
 /** Region `fra` with this many shards, each with a key. A node's first letter is its host, and `a1` never fails. */
-async function startShards(names: string, shards: number) {
+async function startShards(names: string, shards: number, survive: Survive = "node") {
   const nodes = names.split(" ").map(nodeCalled);
   const events: NodeEvent[] = [];
-  const topology = withMeta(parseCluster({ nodes, regions: [{ name: "fra", shards, replaceAfter: "8s" }] }));
+  const topology = withMeta(
+    parseCluster({ nodes, regions: [{ name: "fra", shards, survive, balance: false, replaceAfter: "8s" }] }),
+  );
   const cluster = await Cluster.start(topology, {
     durability: "sync",
     hasPageCache: true,
@@ -43,7 +46,7 @@ async function startShards(names: string, shards: number) {
       withinMs,
     );
   await cluster.settled();
-  await reaches(new RegExp(`^${Array(shards).fill("\\w+ \\w+ \\w+").join(", ")}$`));
+  await reaches(new RegExp(`^${Array(shards).fill("\\w+ \\w+ \\w+( \\w+-\\w+)*").join(", ")}$`));
   const { kv, admin } = cluster.node("a1");
   const keys = config().groups.map(({ name }) => `${name}/key`);
   for (const { name } of config().groups.slice(1)) await admin.moveKeys(name, { prefix: `${name}/` });
@@ -198,4 +201,12 @@ test("each shard has local reads, and a removed node's role is lent with its lea
       return learners.every(holds);
     });
   }
+});
+
+test("a voter in another region is replaced there, and the shard then survives a region again", async () => {
+  await using cluster = await startShards("a1 b1 c1 iad-a1 iad-b1 iad-c1 sin-a1", 1, "region");
+  cluster.kill("iad-a1");
+  await cluster.reaches(/^a1 b1 c1 iad-b1 iad-c1 sin-a1$/);
+  cluster.kill("sin-a1", "b1");
+  await cluster.serves();
 });

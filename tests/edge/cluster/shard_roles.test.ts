@@ -4,7 +4,6 @@ import fc from "fast-check";
 import type { NodeView } from "../../../core/view.ts";
 import {
   announce,
-  announceable,
   type Change,
   drainNode,
   removeNode,
@@ -119,8 +118,8 @@ describe("a node's zone and host", () => {
 
   test("are announced from level 4, and withdrawn with the setting", () => {
     const [document, facts] = [announced("a1@x"), { region: "fra", domains: { host: "b" } }];
-    expect(announceable(facts, 3, document)).toEqual({ region: "fra" });
-    expect(announceable(facts, 4, document)).toBe(facts);
+    expect(announce(1, { ...facts, level: 3 })(document)).toBe(document);
+    expect(announce(1, { ...facts, level: 3 })(withFields(document, { shards: 1 })).nodes[0]!.host).toBe("b");
     expect(announce(1, { region: "fra" })(document)).toBe(document);
     const moved = announce(1, facts)(document);
     expect(moved.nodes.map(({ zone, host }) => [zone, host])).toEqual([[undefined, "b"]]);
