@@ -47,7 +47,7 @@ export const RegionUpdate = object({
   together: optional(
     rule(expected.together, list(wellFormed), isValid.together),
     "Prefixes whose keys and logs stay in one shard; `*` stands for one segment. It replaces the list, and may be empty.",
-    "tenant/",
+    "",
   ),
   replaceAfter: optional(
     rule(expected.replaceAfter, wellFormed, isValid.replaceAfter),

@@ -77,7 +77,7 @@ test("a file with shards takes effect without a command, and lowering them loses
 });
 
 test("nine nodes become three by removals alone, though two of them are dead", async () => {
-  await using cluster = await start(9, { shards: "auto", replaceAfter: "5s" });
+  await using cluster = await start(9, { shards: "auto", replaceAfter: "5s", balance: true });
   await reaches(cluster, 3);
   await fill(cluster, 3);
   const { kv, admin } = cluster.node("fra-1");
@@ -152,4 +152,12 @@ test("a further shard is recovered from one survivor, or given up", async () => 
   await reaches(cluster, 2);
   expect((await recover(["fra-5", "fra-6"], 2)).regions![0]!.survives).toMatchObject({ nodes: 1 });
   expect([(await kv.get("t2/key"))?.text(), (await kv.get("t3/key"))?.text()]).toEqual(["first", "again"]);
+});
+
+test("the shards of a region that survives its loss vote in the same regions", async () => {
+  const regions = [{ name: "fra", shards: "auto", survive: "region" } as const];
+  const topology = withMeta(parseCluster({ nodes: nodesIn({ fra: 6, iad: 2, sin: 1, syd: 1 }), regions }));
+  await using cluster = await Cluster.start(topology, { simulation: { stepMs: 5 } });
+  const [fra] = (await reaches(cluster, 2)).regions!;
+  expect([fra!.survives, fra!.storedIn.length]).toEqual([{ nodes: 2, region: true }, 3]);
 });
