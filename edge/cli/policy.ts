@@ -19,7 +19,7 @@ export function shardingIn(call: Call): RegionUpdate {
   return {
     shards: shardsIn(call),
     spares: call.number("spares", { min: 0 }),
-    together: together.length === 0 ? undefined : together.filter((pattern) => pattern !== ""),
+    together: together.length === 0 ? undefined : together.filter((pattern) => pattern !== "none"),
     replaceAfter: call.text("replace-after"),
     balance: balance === undefined ? undefined : balance === "on",
   };

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { open } from "../../mod.ts";
 import { printedStart } from "../harness/operator.ts";
 import { freePorts } from "../harness/ports.ts";
-import { Running, runProgram } from "../harness/program.ts";
+import { type Ended, Running, runProgram } from "../harness/program.ts";
 import { until } from "../harness/until.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 import { examplesOf, Reader } from "./console.ts";
@@ -37,13 +37,16 @@ test(
         env: { CARILLON_URL: urls[0]! },
       });
       expect([command, code], stderr).toEqual([command, 0]);
-      for (const [index, at] of invited.entries()) {
-        const { words, env } = printedStart(stdout.split("\n")[index]!);
+      for (const line of stdout.split("\n").slice(0, invited.length)) {
+        const { words, env } = printedStart(line);
         stack.use(await Running.start(words, { cwd, env }));
-        for (const probe of ["status --quiet", "nodes invite probe --dry-run"]) {
+      }
+      for (const at of invited) {
+        for (const probe of ["status", "nodes invite probe --dry-run"]) {
+          let ended: Ended;
           await until(
-            probe,
-            async () => (await runProgram([...probe.split(" "), "--url", urls[at]!])).code === 0,
+            () => `${probe} at ${urls[at]}: ${ended.stdout}${ended.stderr}`,
+            async () => (ended = await runProgram([...probe.split(" "), "--url", urls[at]!])).code === 0,
           );
         }
       }

@@ -32,7 +32,7 @@ const policy: readonly Flag[] = [
     value: "PATTERN",
     many: true,
     help:
-      "keys and logs that stay in one shard, such as 'fra/tenant/*/'. It replaces the earlier patterns; '' removes them",
+      "keys and logs that stay in one shard, such as 'fra/tenant/*/'. It replaces the earlier patterns; none removes them",
   },
   {
     name: "replace-after",

@@ -1,0 +1,83 @@
+/** The commands that set and show shards, spares, hosts and zones. */
+import { expect, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
+import { balanceOf, placementColumns } from "../../../edge/cli/cluster/shards.ts";
+import type { Call } from "../../../edge/cli/command.ts";
+import { loadAsNode } from "../../../edge/cli/deploy/cluster.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { settled } from "../../harness/regional_cluster.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+import { nodesIn } from "../cluster/regional.ts";
+import { sharded } from "./sharded.ts";
+
+onVirtualTime();
+
+test("a region gets shards by flags, which listings and the exported file then show", async () => {
+  const topology = parseCluster({ nodes: nodesIn({ fra: 7 }), regions: [{ name: "fra" }] });
+  await using cluster = await Cluster.start(withMeta(topology), { stepMs: 2 });
+  await Promise.all(cluster.names.map((name) => settled(cluster, name)));
+  const run = async (command: string) => {
+    const ended = await cluster.carillon("fra-1", command.split(" "));
+    expect(ended.code, `${command}: ${ended.stderr}`).toBe(0);
+    return ended;
+  };
+  const columns = async (command: string): Promise<number[]> =>
+    (await run(command)).stdout.trimEnd().split("\n").map((line) => line.split("\t").length);
+  const before = [await columns("regions ls"), await columns("nodes ls")];
+
+  const flags = "--shards auto --spares 1 --together a/*/ --together b/*/ --replace-after 90s --balance off";
+  expect((await run(`regions set fra ${flags}`)).stdout).toMatch(
+    /; it has 2 shards and 1 spare \(fra-\d\)\n$/,
+  );
+  expect([await columns("regions ls"), await columns("nodes ls")]).toEqual(before);
+  expect((await run("regions ls")).stderr).toContain("to start it: carillon regions set fra --balance on");
+
+  await run("keys move fra.2 --prefix a/1/");
+  expect((await run("keys move fra --prefix a/")).stdout).toBe("The keys now belong to region fra\n");
+  expect((await run("keys ls --group fra.2")).stdout).toBe("a/1/\ta/10\tfra.2\n");
+  const exported = loadAsNode({
+    path: "carillon.toml",
+    text: (await run("config export")).stdout.replaceAll(/^key.*\n/gm, ""),
+  });
+  expect([exported.topology.groups, exported.topology.regions]).toMatchObject([undefined, [
+    {
+      shards: "auto",
+      spares: 1,
+      together: ["a/*/", "b/*/"],
+      replaceAfter: "90s",
+      balance: false,
+      prefixes: [""],
+    },
+  ]]);
+  await run("keys move fra.1 --prefix a/1/");
+
+  const { stdout } = await run(
+    "regions set fra --shards 1 --spares 0 --together none --replace-after default --balance on",
+  );
+  expect(stdout).toContain("it has 1 shard and 4 spares");
+  expect(JSON.parse((await run("regions ls --json")).stdout)[0].policy)
+    .toEqual({ group: "fra", survive: "node", replicas: "home", shards: 1, state: "active" });
+  expect((await run("nodes invite x y --region fra --zone z1 --host m1,m2")).stdout.match(/--node\.zone .*/g))
+    .toEqual(["--node.zone z1 --node.host m1", "--node.zone z1 --node.host m2"]);
+});
+
+test("a terminal gets only the columns that some node has", () => {
+  const config = sharded({ fra: 7 });
+  const nodes = config.nodes.map((node) => node.name === "fra-4" ? { ...node, host: "m1" } : node);
+  const table = placementColumns({ ...config, nodes }).map(([heading, cellOf]) =>
+    `${heading} ${nodes.map(cellOf).join()}`
+  );
+  expect(table).toEqual(["SHARD fra,fra,fra,fra.2,fra.2,fra.2,spare", "HOST ,,,m1,,,"]);
+  expect(placementColumns(sharded({ fra: 3 }, { shards: undefined }))).toEqual([]);
+});
+
+test.each(["not-found", "forbidden", "timeout"] as const)(
+  "listings do without the balancer after %s",
+  async (code) => {
+    const call = { duration: () => undefined } as unknown as Call;
+    const admin = { balance: () => Promise.reject(new CarillonError(code, "Cannot tell")) };
+    expect(await balanceOf(call, admin, sharded({ fra: 6 }))).toEqual([]);
+  },
+);
