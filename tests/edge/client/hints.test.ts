@@ -32,14 +32,14 @@ test("a hint covers only what its caller has a grant on, and is sent only on req
     parseHints((await get(...request)).headers.get("carillon-hints") ?? "");
   const common = { group: "high", version: expect.any(Number), nodes: high, urls: [], ranges: [], logs: [] };
   expect(await hints("kv/t/ada/1", root)).toEqual([{ ...common, ranges: [{ from: "m", to: null }] }]);
-  expect(await hints("kv/t/ada/1", token)).toEqual([{
+  expect(await hints("kv/t/ada/1", token!)).toEqual([{
     ...common,
     ranges: [{ from: "t/ada/", to: "t/ada0" }],
   }]);
   expect(await hints("logs/jobs", root, { "carillon-hints": "urls" }))
     .toEqual([{ ...common, logs: ["jobs"], urls: high.map((node) => cluster.url(node)) }]);
   for (const path of ["kv/t/bob/1", "kv?prefix=t/bob/", "logs/jobs"]) {
-    expect(await hints(path, token)).toEqual([]);
+    expect(await hints(path, token!)).toEqual([]);
   }
   expect(await hints("kv/a", root)).toEqual([]);
   const plain = await get("kv/z", root, { origin: "https://app.example" });
