@@ -129,7 +129,8 @@ export class Reconciler {
   /** Whether the configuration group could have better acceptors if all nodes were up, or waits for new ones. */
   #maySpread(document: ClusterDocument): boolean {
     const { epoch = 0 } = this.#options.view().groups.find(({ group }) => group === metaId) ?? {};
-    return epoch < (document.meta.epoch?.number ?? 0) || betterVoters(document, []) !== null;
+    return epoch < (document.meta.epoch?.number ?? 0) ||
+      document.meta.acceptors.includes(this.#options.self) && betterVoters(document, []) !== null;
   }
 
   /** Only the coordinator of the configuration group moves its votes. */

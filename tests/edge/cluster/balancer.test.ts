@@ -1,5 +1,6 @@
 /** The balancer in whole nodes on virtual time. balance_planner.test.ts has its rules. */
 import { expect, test } from "bun:test";
+import type { Grant } from "../../../edge/admin/api.ts";
 import { reaching } from "../../harness/marks.ts";
 import { Balanced, tenant } from "./balanced.ts";
 
@@ -73,6 +74,46 @@ test.each([[[3]], [[2, 3]]])("shards that are added in the steps %j end up even"
     await region.filled(shards);
   }
   expectEven(region.shares(keys), 3, 0.1);
+});
+
+test("a fill follows the latest calls of clients", async () => {
+  await using region = await Balanced.start({ fra: 6 }, fast);
+  await region.write(100, 2);
+  const hot = Array.from({ length: 20 }, (_, at) => `${tenant(at)}0`);
+  const client = await region.cluster.client("fra-2");
+  for (let round = 0; round < 8; round++) {
+    await Promise.all(Array.from({ length: 500 }, (_, at) => client.kv.put(hot[at % 20]!, "")));
+  }
+  await region.set({ shards: 2 });
+  await region.filled(2);
+  expectEven(region.shares(hot), 2, 0.45);
+});
+
+test("the next coordinator lets the logs follow the keys that its predecessor has moved", async () => {
+  await using region = await Balanced.start({ fra: 6 }, fast);
+  const { cluster } = region;
+  await region.write(20, 2);
+  const name = `${tenant(19)}events`;
+  await region.node.log(name).create();
+  const planned = cluster.pauseAt("balance: logs follow their keys");
+  await region.set({ shards: 2 });
+  const { node } = await planned;
+  cluster.kill(node);
+  await cluster.open(node);
+  await region.until("the log has followed", async () => (await region.node.logs())[0]!.group === "fra.2");
+  expect(region.moves).toBe(1);
+});
+
+test("the report needs the right to observe", async () => {
+  await using region = await Balanced.start({ fra: 3 }, { options: () => ({ token: "a-root-token-of-some-length" }) });
+  await region.set({ shards: "auto" });
+  const reportFor = async (name: string, grants: Grant[]) => {
+    const { token } = await region.node.admin.createToken(name, { grants });
+    return await (await region.cluster.client("fra-1", token!)).admin.balance();
+  };
+  expect(await reportFor("observer", [{ kind: "cluster", rights: ["observe"] }]))
+    .toMatchObject([{ state: "balanced", description: "The region has one shard", shards: [{ group: "fra" }] }]);
+  await expect(reportFor("tenant", [{ kind: "keys", prefix: "fra/", rights: ["read"] }])).rejects.toMatchObject({ code: "forbidden" });
 });
 
 test("a region without data is cut once it has some, but never inside a tenant", async () => {

@@ -24,7 +24,7 @@ import { type LogHomes, planLogMoves } from "./logs.ts";
 import { obstacleTo, type Verdict } from "./obstacles.ts";
 import { busyAbove, isStarved, type Plan, planFill, type PlannedMove, planRelief } from "./planner.ts";
 import type { BalanceReport } from "./report.ts";
-import { callsIn, cpuBetween, cpuOf, loadIn, replicaOf, shardsIn, type Survey } from "./survey.ts";
+import { callsIn, cpuBetween, cpuOf, loadIn, replicaOf, samplesIn, shardsIn, type Survey } from "./survey.ts";
 import type { NodeUsage, UsageRequest } from "./usage.ts";
 import { Windows } from "./windows.ts";
 
@@ -274,6 +274,7 @@ export class Balancer {
     memory.tried = count;
     const plan = planFill(policy, shardsIn(survey, policy, groups, homes), {
       latest: loadIn(callsIn(survey), policy, groups, homes),
+      samples: samplesIn(survey),
       cpu: total(groups.map((group) => cpuOf(group, memory.polled!.cpu))),
       refills: count >= this.#tuning.refillKeysMin,
     });

@@ -1,6 +1,6 @@
 /** Decides which keys move between the shards of a region. It is pure (docs/design/scaling.md#the-balancer). */
 import type { GroupId } from "../../../../core/ids.ts";
-import { rangeAt } from "../../../../core/key_ranges.ts";
+import { compareKeys, rangeAt } from "../../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../../core/topology.ts";
 import { type Piece, Pieces, type Point, roundingError, type Rules, weightOf } from "./pieces.ts";
 
@@ -54,10 +54,14 @@ const tolerance = 0.04;
 const starvedBelow = 0.25;
 /** A fill by this many calls trusts them as much as the key counts. Fewer may be one client's heartbeat. */
 const trustedCalls = 2_000;
+/** Of the Kolmogorov-Smirnov test, at a significance of 1 %. */
+const chanceDistance = 1.63;
 
 export interface FillOptions {
   /** Its weights are calls. */
   readonly latest: Load;
+  /** The number of independent samples on which it rests. Default: it is exact. */
+  readonly samples?: number;
   /** The sum of the shards' shares of a core. */
   readonly cpu: number;
   /** Whether starved shards are filled too, besides those that own no range. */
@@ -69,7 +73,7 @@ export function planFill(rules: Rules, shards: readonly Shard[], options: FillOp
   const { latest, refills } = options;
   const contents = shards.map((shard) => weightOf(shard.contents));
   const calls = shards.map((shard) => loadOf(shard, latest));
-  const trust = trustIn(shards, sum(calls), options.cpu);
+  const trust = trustIn(shards, sum(calls), options);
   const weigh = (keys: number, load: number): number =>
     (1 - trust) * keys / (sum(contents) || 1) + trust * load / (sum(calls) || 1);
   const all = shards.map((shard, at) => ({ shard, weight: weigh(contents[at]!, calls[at]!) }));
@@ -207,11 +211,27 @@ function isIndivisible(source: Loaded, pieces: Pieces, others: readonly Loaded[]
 }
 
 /** How far a fill follows the calls rather than the keys, from 0 to 1. */
-function trustIn(shards: readonly Shard[], calls: number, cpu: number): number {
+function trustIn(shards: readonly Shard[], calls: number, { latest, samples = Infinity, cpu }: FillOptions): number {
   const held = shards.map(({ index, disk }) =>
     Math.max(index.keyBytes / index.bytesMax, disk.keyBytes / disk.bytesMax)
   );
-  return sum(held) > Math.max(cpu, gainMin) ? 0 : calls / (calls + trustedCalls);
+  if (calls === 0 || sum(held) > Math.max(cpu, gainMin)) return 0;
+  // Key counts are exact, so the calls count only as far as chance does not explain their difference.
+  const distance = distanceOf(shards.flatMap(({ contents }) => contents), latest.points, calls);
+  const chance = chanceDistance / Math.sqrt(samples);
+  return distance <= chance ? 0 : (1 - (chance / distance) ** 2) * calls / (calls + trustedCalls);
+}
+
+/** The greatest difference between the shares of the keys and of all `calls` that lie before some key. */
+function distanceOf(contents: readonly Point[], points: readonly Point[], calls: number): number {
+  const keys = weightOf(contents) || 1;
+  const steps = [
+    ...contents.map(({ key, weight }) => ({ key, weight: weight / keys })),
+    ...points.map(({ key, weight }) => ({ key, weight: -weight / calls })),
+  ].sort((a, b) => compareKeys(a.key, b.key));
+  let [difference, greatest] = [0, 0];
+  for (const { weight } of steps) greatest = Math.max(greatest, Math.abs(difference += weight));
+  return greatest;
 }
 
 /** The target after this part of the source's keys has arrived. */

@@ -3,7 +3,7 @@ import type { GroupId, NodeId } from "../../../../core/ids.ts";
 import { rangeAt } from "../../../../core/key_ranges.ts";
 import type { GroupSpec } from "../../../../core/topology.ts";
 import { type LogHomes, shardsByName } from "./logs.ts";
-import { type Point, type Rules, thinned } from "./pieces.ts";
+import { type Point, type Rules, thinned, weightOf } from "./pieces.ts";
 import type { Load, Shard, Space } from "./planner.ts";
 import type { NodeUsage, ReplicaUsage } from "./usage.ts";
 
@@ -74,6 +74,13 @@ export function shardsIn(
 export function callsIn(survey: Survey): Calls {
   const all = [...survey.values()];
   return { calls: all.flatMap(({ calls }) => calls), appends: all.flatMap(({ appends }) => appends) };
+}
+
+/** The number of samples of equal weight that would be as precise as those of the survey. */
+export function samplesIn(survey: Survey): number {
+  const { calls, appends } = callsIn(survey);
+  const squares = [...survey.values()].reduce((sum, one) => sum + one.squares, 0);
+  return squares === 0 ? 0 : (weightOf(calls) + weightOf(appends)) ** 2 / squares;
 }
 
 /** In calls. Appends count for the key of the log's name if the log follows that, and otherwise for its shard. */

@@ -23,6 +23,8 @@ export interface NodeUsage {
   /** The calls of this node's clients, by key, and by the name of a log. */
   readonly calls: readonly Point[];
   readonly appends: readonly Point[];
+  /** The sum of the squared weights of the samples behind both. */
+  readonly squares: number;
 }
 
 export interface Used {
@@ -73,6 +75,8 @@ export async function usageOf(
   const pointsOf = (isAppend: boolean): Point[] =>
     sampled.filter(({ kind }) => kind in costs && (kind === "append") === isAppend)
       .map(({ key, kind, count }) => ({ key: textOf(key), weight: costs[kind]! * count }));
+  const calls = pointsOf(false).filter(({ key }) => ownerOf(shards, key));
+  const appends = pointsOf(true);
   const stored = [...replicas.kvs.values(), ...replicas.logs.values()].map(({ machine }) => machine.stats());
   const total = (field: "bytes" | "heldBytes"): number => stored.reduce((sum, one) => sum + one[field], 0);
   // Moving keys frees neither other programs' files nor the history, so only current data counts as used.
@@ -101,8 +105,9 @@ export async function usageOf(
         spread: request.withKeys ? machine.spread(pointsMax).map(textOf) : [],
       };
     }),
-    calls: thinned(pointsOf(false).filter(({ key }) => ownerOf(shards, key)), pointsMax),
-    appends: thinned(pointsOf(true), pointsMax),
+    calls: thinned(calls, pointsMax),
+    appends: thinned(appends, pointsMax),
+    squares: [...calls, ...appends].reduce((sum, { weight }) => sum + weight ** 2, 0),
   };
 }
 

@@ -149,6 +149,17 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Config: config,
   Invitation: { ...config, invitation: "ci1_…" },
   Writes: { node: "n1", prefixes: [{ prefix: "tenant/42/", group: "main", writes: 5_120, samples: 640 }] },
+  Balance: {
+    regions: [{
+      region: "fra",
+      state: "balanced",
+      description: "No shard's pressure is above 0.5, so no keys need to move",
+      shards: [
+        { group: "fra", pressure: 0.31, cpu: 0.31, index: 0.12, disk: 0.04 },
+        { group: "fra.2", pressure: 0.28, cpu: 0.28, index: 0.11, disk: 0.04 },
+      ],
+    }],
+  },
   Usage: {
     node: "n1",
     ranges: [{
