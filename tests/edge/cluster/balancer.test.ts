@@ -105,15 +105,22 @@ test("the next coordinator lets the logs follow the keys that its predecessor ha
 });
 
 test("the report needs the right to observe", async () => {
-  await using region = await Balanced.start({ fra: 3 }, { options: () => ({ token: "a-root-token-of-some-length" }) });
+  await using region = await Balanced.start({ fra: 3 }, {
+    options: () => ({ token: "a-root-token-of-some-length" }),
+  });
   await region.set({ shards: "auto" });
   const reportFor = async (name: string, grants: Grant[]) => {
     const { token } = await region.node.admin.createToken(name, { grants });
     return await (await region.cluster.client("fra-1", token!)).admin.balance();
   };
   expect(await reportFor("observer", [{ kind: "cluster", rights: ["observe"] }]))
-    .toMatchObject([{ state: "balanced", description: "The region has one shard", shards: [{ group: "fra" }] }]);
-  await expect(reportFor("tenant", [{ kind: "keys", prefix: "fra/", rights: ["read"] }])).rejects.toMatchObject({ code: "forbidden" });
+    .toMatchObject([{
+      state: "balanced",
+      description: "The region has one shard",
+      shards: [{ group: "fra" }],
+    }]);
+  await expect(reportFor("tenant", [{ kind: "keys", prefix: "fra/", rights: ["read"] }])).rejects
+    .toMatchObject({ code: "forbidden" });
 });
 
 test("a region without data is cut once it has some, but never inside a tenant", async () => {

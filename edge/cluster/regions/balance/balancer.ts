@@ -258,7 +258,8 @@ export class Balancer {
     if (!hasNewWindow) return;
     const survey = await this.#survey(region, { withKeys: true });
     if (silenceIn(region, survey) !== null) return;
-    const shards = shardsIn(survey, region.policy, region.groups, await this.#logHomes(region));
+    // Logs use no key index, so here they count only by their appends.
+    const shards = shardsIn(survey, region.policy, region.groups, new Map());
     const plan = planRelief(region.policy, shards, windows.closed, this.#tuning.busyAbove);
     MARK: mark?.("balance: relieves a busy shard", plan.kind === "move");
     await this.#carryOut(region, plan, count);

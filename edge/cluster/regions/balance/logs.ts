@@ -11,6 +11,8 @@ import type { LogSelection } from "../../../../services/log/selection.ts";
 import { prefixRange } from "../../prefixes.ts";
 import type { Rules } from "./pieces.ts";
 
+const failuresSuffix = defaultFailures("");
+
 type Owner = Pick<GroupSpec, "id" | "keys">;
 
 /** The group of each log of the region's shards, by name. */
@@ -22,26 +24,32 @@ export interface PlannedLogMove {
   readonly target: GroupId;
 }
 
-/** The shard to which each log belongs by its name. The others are absent, and stay where they are. */
-export function shardsByName({ pinned = [] }: Rules, shards: readonly Owner[], homes: LogHomes): LogHomes {
-  const queues = new Map([...homes.keys()].map((name) => [defaultFailures(name), name]));
-  const owners = new Map<string, GroupId>();
-  for (const [name, home] of homes) {
-    const queue = queues.get(name);
-    const key = queue !== undefined && homes.get(queue) === home ? queue : name;
-    const owner = isPlacedLikeKey(key) && rangeAt(pinned, key) === undefined
-      ? ownerOf(shards, key)
-      : undefined;
-    if (owner !== undefined) owners.set(name, owner.id);
-  }
-  return owners;
+/** The shard to which a log belongs by its name; undefined if it stays where it is. */
+export function shardByName(
+  { pinned = [] }: Rules,
+  shards: readonly Owner[],
+  homes: LogHomes,
+  name: string,
+): GroupId | undefined {
+  const queue = name.endsWith(failuresSuffix) ? name.slice(0, -failuresSuffix.length) : name;
+  const key = homes.get(queue) === homes.get(name) ? queue : name;
+  const follows = homes.has(name) && isPlacedLikeKey(key) && rangeAt(pinned, key) === undefined;
+  return follows ? ownerOf(shards, key)?.id : undefined;
 }
 
 /** Moves that take every stray log to its shard, and no other log. Few prefixes cover many logs. */
 export function planLogMoves(rules: Rules, shards: readonly Owner[], homes: LogHomes): PlannedLogMove[] {
-  const owners = shardsByName(rules, shards, homes);
-  return shards.flatMap(({ id: source }) => {
+  // Most logs are where they belong, which takes one search to see.
+  const sources = new Set<GroupId>();
+  for (const [name, home] of homes) {
+    if (sources.has(home)) continue;
+    const isHome = !name.endsWith(failuresSuffix) &&
+      rangeAt(shards.find(({ id }) => id === home)!.keys, name);
+    if (!isHome && (shardByName(rules, shards, homes, name) ?? home) !== home) sources.add(home);
+  }
+  return [...sources].flatMap((source) => {
     const names = [...homes.keys()].filter((name) => homes.get(name) === source).sort();
+    const owners = new Map(names.map((name) => [name, shardByName(rules, shards, homes, name)]));
     const moves: PlannedLogMove[] = [];
     for (let first = 0, end = 1; first < names.length; first = end++) {
       const target = owners.get(names[first]!);

@@ -127,7 +127,7 @@ export function isStarved(count: number, counts: readonly number[]): boolean {
   return count < starvedBelow * sum(counts) / counts.length;
 }
 
-/** Rules 2 and 3: relieves the shard with the highest pressure that a move can help. `windows`: in cores, oldest first. */
+/** Rules 2 and 3: relieves the shard with the highest pressure that a move can help, by the idlest that can. `windows`: in cores, oldest first. */
 export function planRelief(
   rules: Rules,
   shards: readonly Shard[],
@@ -141,15 +141,16 @@ export function planRelief(
   }).sort((a, b) => b.pressure - a.pressure);
   let stuck: Plan = { kind: "none" };
   for (const source of all.filter(({ pressure }) => pressure > threshold)) {
-    const pieces = new Pieces(rules, source.keys, [source.contents, ...windows.map(({ points }) => points)]);
     const others = all.filter((one) => one !== source).reverse();
-    const best = (firstWindow: number, shareMax: number): PlannedMove | undefined =>
-      others.flatMap((target) => {
-        const piece = pieces.best(reliefCost(source, target, pieces, firstWindow, shareMax), tolerance);
-        return piece === null ? [] : { piece, target };
-      }).sort((a, b) => a.piece.cost - b.piece.cost).map(({ piece, target }) =>
-        moveOf(piece, source, target)
-      )[0];
+    let built: Pieces | undefined;
+    const pieces = (): Pieces =>
+      built ??= new Pieces(rules, source.keys, [source.contents, ...windows.map(({ points }) => points)]);
+    const best = (firstWindow: number, shareMax: number): PlannedMove | undefined => {
+      for (const target of others.filter((one) => couldRelieve(one, source, firstWindow))) {
+        const piece = pieces().best(reliefCost(source, target, pieces(), firstWindow, shareMax), tolerance);
+        if (piece !== null) return moveOf(piece, source, target);
+      }
+    };
     const move = best(0, roomShareMax);
     if (move !== undefined) return { kind: "move", moves: [move] };
     if (stuck.kind !== "none") continue;
@@ -157,7 +158,8 @@ export function planRelief(
       ? "full"
       : best(windows.length - 1, roomShareMax)
       ? "shifting"
-      : isIndivisible(source, pieces, others)
+      : others.some((one) => one.pressure < (1 - 2 * gainMin) * source.pressure) &&
+          isIndivisible(source, pieces())
       ? "indivisible"
       : "even";
     stuck = { kind: "stuck", shard: source.id, why };
@@ -174,6 +176,13 @@ interface Loaded extends Shard {
   readonly cpu: readonly number[];
   /** The least of all windows. */
   readonly pressure: number;
+}
+
+/** Whether even a perfect cut would gain enough. This spares a busy node the search when all shards are busy. */
+function couldRelieve(target: Loaded, source: Loaded, firstWindow: number): boolean {
+  return source.cpu.every((cpu, at) =>
+    at < firstWindow || (cpu + target.cpu[at]!) / 2 <= (1 - gainMin) * Math.max(cpu, spaceOf(source))
+  );
 }
 
 /** A piece costs the pair's higher pressure after the move ÷ that of the source before it, in the worst window. */
@@ -196,22 +205,27 @@ function reliefCost(
       const load = weights[at + 1]!;
       const higher = Math.max(source.cpu[at]! - load, target.cpu[at]! + load, filled, left);
       worst = Math.max(worst, higher / Math.max(source.cpu[at]!, spaceOf(source)));
+      if (worst > 1 - gainMin) return Infinity;
     }
-    return worst <= 1 - gainMin ? worst : Infinity;
+    return worst;
   };
 }
 
-/** Whether some other shard is idle enough to help, so that only what stays together can be in the way. */
-function isIndivisible(source: Loaded, pieces: Pieces, others: readonly Loaded[]): boolean {
+/** Whether most of its pressure comes from something that cannot be divided. */
+function isIndivisible(source: Loaded, pieces: Pieces): boolean {
   const [cpu, moving] = [source.cpu.at(-1)!, pieces.totals.at(-1)!];
   const part = cpu >= spaceOf(source)
     ? Math.max(pieces.indivisible.at(-1)!, cpu - moving) / cpu
     : pieces.indivisible[0]! / (pieces.totals[0] || 1);
-  return part > 0.5 && others.some(({ pressure }) => pressure < (1 - 2 * gainMin) * source.pressure);
+  return part > 0.5;
 }
 
 /** How far a fill follows the calls rather than the keys, from 0 to 1. */
-function trustIn(shards: readonly Shard[], calls: number, { latest, samples = Infinity, cpu }: FillOptions): number {
+function trustIn(
+  shards: readonly Shard[],
+  calls: number,
+  { latest, samples = Infinity, cpu }: FillOptions,
+): number {
   const held = shards.map(({ index, disk }) =>
     Math.max(index.keyBytes / index.bytesMax, disk.keyBytes / disk.bytesMax)
   );

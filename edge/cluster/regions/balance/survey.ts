@@ -2,8 +2,8 @@
 import type { GroupId, NodeId } from "../../../../core/ids.ts";
 import { rangeAt } from "../../../../core/key_ranges.ts";
 import type { GroupSpec } from "../../../../core/topology.ts";
-import { type LogHomes, shardsByName } from "./logs.ts";
-import { type Point, type Rules, thinned, weightOf } from "./pieces.ts";
+import { type LogHomes, shardByName } from "./logs.ts";
+import { type Point, type Rules, weightOf } from "./pieces.ts";
 import type { Load, Shard, Space } from "./planner.ts";
 import type { NodeUsage, ReplicaUsage } from "./usage.ts";
 
@@ -15,7 +15,7 @@ export interface Calls {
   readonly appends: readonly Point[];
 }
 
-const logPointsMax = 512;
+const logPointsMax = 2_048;
 
 /** The CPU time between two surveys as a share of a core, for the nodes that have run throughout. */
 export function cpuBetween(before: Survey, after: Survey): Map<NodeId, number> {
@@ -54,7 +54,10 @@ export function shardsIn(
   groups: readonly GroupSpec[],
   homes: LogHomes,
 ): Shard[] {
-  const logs = [...shardsByName(rules, groups, homes).keys()];
+  const step = Math.ceil(homes.size / logPointsMax);
+  const logs = [...homes.keys()].filter((name, at) =>
+    at % step === 0 && shardByName(rules, groups, homes, name) !== undefined
+  );
   return groups.map((group) => {
     const { keys = 0, spread = [] } = replicaOf(survey, group.id) ?? {};
     const isOwned = ({ key }: Point): boolean => rangeAt(group.keys, key) !== undefined;
@@ -63,7 +66,7 @@ export function shardsIn(
       keys: group.keys,
       contents: [
         ...spread.map((key) => ({ key, weight: keys / spread.length })).filter(isOwned),
-        ...thinned(logs.map((key) => ({ key, weight: 1 })).filter(isOwned), logPointsMax),
+        ...logs.map((key) => ({ key, weight: step })).filter(isOwned),
       ],
       index: spaceOf(survey, group, "index"),
       disk: spaceOf(survey, group, "disk"),
@@ -90,11 +93,11 @@ export function loadIn(
   groups: readonly GroupSpec[],
   homes: LogHomes,
 ): Load {
-  const followers = shardsByName(rules, groups, homes);
+  const follows = (name: string): boolean => shardByName(rules, groups, homes, name) !== undefined;
   const fixed = new Map<GroupId, number>();
   for (const { key, weight } of appends) {
-    const home = followers.has(key) ? undefined : homes.get(key);
+    const home = follows(key) ? undefined : homes.get(key);
     if (home !== undefined) fixed.set(home, (fixed.get(home) ?? 0) + weight);
   }
-  return { points: [...calls, ...appends.filter(({ key }) => followers.has(key))], fixed };
+  return { points: [...calls, ...appends.filter(({ key }) => follows(key))], fixed };
 }
