@@ -16,7 +16,7 @@ import type { Change } from "./changes.ts";
 import { type Base, ConfigEntries, type Written } from "./config_entries.ts";
 import { type ClusterDocument, documentKey, initialDocument, type PublicKeys } from "./document.ts";
 import { checkRoom } from "./document_size.ts";
-import { assertChange } from "./invariants.ts";
+import { assertAllButKeys, assertChange, assertKeys } from "./invariants.ts";
 import { silentIn } from "./placement.ts";
 import { outlineOf, type Stored } from "./range_layers.ts";
 import { withAcceptorsRestored } from "./recovery.ts";
@@ -89,7 +89,10 @@ export class ConfigStore {
         const version = document.version + 1;
         return { ...document, version, ...options.isUnmixed?.() && { unmixedVersion: version } };
       },
-      write: (document, base, signal) => this.#write(document, base, { signal }),
+      write: (document, base, signal) => {
+        assertKeys(base.document, document);
+        return this.#write(document, base, { signal });
+      },
     });
   }
 
@@ -177,7 +180,7 @@ export class ConfigStore {
       const base = isEarly ? withoutSharding(document, lost !== undefined) : document;
       const made = make(withAcceptorsRestored(base, view), silentIn(view));
       const next = this.#options.complete?.(made) ?? made;
-      assertChange(document, next);
+      (dryRun ? assertChange : assertAllButKeys)(document, next);
       const boundsSize = this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null);
       if (lost === undefined) checkRoom(document, made, { bytesMax, boundsSize });
       return next;

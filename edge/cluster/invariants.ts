@@ -11,6 +11,20 @@ import { isGlobal, type RegionPolicy, shardsOf, titleOf } from "./regions/policy
 
 /** Checks only what has changed, so that a flaw in a stored document does not prevent its repair. */
 export function assertChange(before: ClusterDocument, after: ClusterDocument): void {
+  assertAllButKeys(before, after);
+  assertKeys(before, after);
+}
+
+/** This visits every range of the groups that have changed, so a batch of changes is checked as a whole. */
+export function assertKeys(before: ClusterDocument, after: ClusterDocument): void {
+  const groups = new Map(before.groups.map((group) => [group.id, group]));
+  for (const group of after.groups) {
+    const old = groups.get(group.id);
+    if (group.keys !== old?.keys) assertRanges(after, old, group);
+  }
+}
+
+export function assertAllButKeys(before: ClusterDocument, after: ClusterDocument): void {
   const nodes = new Set(before.nodes.map(({ id }) => id));
   holds(
     after.nextNode >= before.nextNode &&
@@ -23,7 +37,6 @@ export function assertChange(before: ClusterDocument, after: ClusterDocument): v
     const old = groups.get(group.id);
     if (old === undefined) holds(group.id >= nextGroupOf(before), "a group id would be reused");
     if (group !== old) assertQuorums(old, group);
-    if (group.keys !== old?.keys && group !== after.meta) assertRanges(after, old, group);
   }
   assertStages(movesOf(before), movesOf(after));
   assertStages(before.logMoves ?? [], after.logMoves ?? []);
