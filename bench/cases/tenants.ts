@@ -15,7 +15,7 @@ import { commandAt } from "../systems/wide_area.ts";
 const options = parseFlags(
   "tenants",
   {
-    only: flag.choices(["sizes", "key", "path"], "the parts"),
+    only: flag.choices(["sizes", "restore", "key", "path"], "the parts"),
     sizes: flag.counts("numbers of tenants, ascending", "500,5000,50000"),
     configured: flag.toggle(
       "set each size up from a file, which is quick but leaves the groups no record of moves",
@@ -30,7 +30,7 @@ const options = parseFlags(
     binary: flag.binary,
     dir: flag.directory,
   },
-  `sizes and key run nodes in three regions with the demo's latencies, and count the CPU time of all. One cluster grows
+  `sizes, restore and key run nodes in three regions with the demo's latencies, and count the CPU time of all. One cluster grows
 through the sizes by calls of place. Homes alternate, so a third of the tenants is at home already and is not counted as
 placed. Each has three keys, and every tenth a log. At each size the nodes restart, so that all are equally warm.
 Rounds alternate with a new, small reference cluster, and the bars compare the costs relative to it.
@@ -90,7 +90,7 @@ async function measureAt(tenants: Tenants, size: number) {
   return {
     ...all,
     backedUp: tenants.size,
-    ...await tenants.backUpAndRestore(),
+    ...await tenants.backUp(),
   };
 }
 
@@ -116,7 +116,6 @@ async function measureSizes(): Promise<void> {
     row("start, CPU s", ({ start }) => start.seconds),
     row("tenants by the time of the backup", ({ backedUp }) => backedUp),
     row("backup, CPU s", ({ backup }) => backup),
-    row("restore, CPU s", ({ restore }) => restore),
     row("backup, MB", ({ bytes }) => bytes / 1e6),
     row("largest node, resident MB", ({ start }) => Math.max(...start.bytes) / 1e6),
     row("placed a second", ({ perSecond }) => perSecond),
@@ -133,12 +132,11 @@ async function measureSizes(): Promise<void> {
   }
   // Against the smallest size, fixed costs would hide a quadratic one.
   const before = all.at(-2)!;
-  const each = ({ size, start, backedUp, backup, restore }: Measured) => ({
+  const each = ({ size, start, backedUp, backup }: Measured) => ({
     start: start.seconds / size,
     backup: backup / backedUp,
-    restore: restore / backedUp,
   });
-  for (const name of ["start", "backup", "restore"] as const) {
+  for (const name of ["start", "backup"] as const) {
     const ratio = each(most)[name] / each(before)[name];
     bar(`${name} for each tenant, largest ÷ preceding size`, ratio, "≤", 1, "required");
   }
@@ -147,6 +145,22 @@ async function measureSizes(): Promise<void> {
   if (added >= tenantsForMemory) {
     bar("a node's memory for each tenant, KB", grown / added / 1e3, "≤", 2, "required");
   } else printLine(`Memory is judged only if the sizes differ by ${count(tenantsForMemory)} tenants.\n`);
+}
+
+/** A backup has no record of moves, so the homes can come from a file. */
+async function measureRestores(): Promise<void> {
+  const costs: number[] = [];
+  for (const size of options.sizes) {
+    await using tenants = await Tenants.start({ command, parent, nodesEach: options.nodes }, size);
+    await tenants.growTo(size);
+    costs.push(await tenants.restoringCost() / size);
+    progress(`restored ${size} tenants, each in ${decimal(1e3 * costs.at(-1)!)} ms of CPU time`);
+  }
+  printTable(["tenants", ...options.sizes.map((size) => count(size))], [
+    ["restore of a tenant, CPU ms", ...costs.map((cost) => decimal(1e3 * cost))],
+  ]);
+  if (costs.length === 1) return;
+  bar("restore for each tenant, largest ÷ preceding size", costs.at(-1)! / costs.at(-2)!, "≤", 1, "required");
 }
 
 async function measureKey(): Promise<void> {
@@ -167,5 +181,7 @@ async function measurePath(): Promise<void> {
 }
 
 printLine(`${machine(options.dir)}\n`);
-for (const part of options.only) await ({ sizes: measureSizes, key: measureKey, path: measurePath })[part]();
+for (const part of options.only) {
+  await ({ sizes: measureSizes, restore: measureRestores, key: measureKey, path: measurePath })[part]();
+}
 printTable(["bar", "measured", "limit", "kind", "result"], bars);

@@ -1,5 +1,5 @@
 /** Tenants with a home region each, on real nodes in three regions. All costs are the CPU time of all nodes. */
-import { statSync } from "node:fs";
+import { rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { CarillonError, type CarillonWithAdmin, open, type Placement } from "../../mod.ts";
 import type { RealNode } from "../../tests/harness/real_cluster.ts";
@@ -126,12 +126,16 @@ export class Tenants implements AsyncDisposable {
     return { seconds, bytes: this.#nodes.map(({ pid }) => memoryBytes([pid]).rss) };
   }
 
-  /** The CPU seconds of saving a backup, and of restoring it into a new cluster. They include the command's. */
-  async backUpAndRestore(): Promise<
-    { readonly backup: number; readonly restore: number; readonly bytes: number }
-  > {
+  /** The CPU seconds of saving a backup, including the command's. */
+  async backUp(): Promise<{ readonly file: string; readonly backup: number; readonly bytes: number }> {
     const file = join(this.#options.parent, `${this.size}.carillon`);
-    const backup = await this.#command("backup", "save", file);
+    rmSync(file, { force: true });
+    return { file, backup: await this.#command("backup", "save", file), bytes: statSync(file).size };
+  }
+
+  /** The CPU seconds of restoring a backup into a new cluster, including the command's. */
+  async restoringCost(): Promise<number> {
+    const { file } = await this.backUp();
     await using empty = await Tenants.start(this.#options);
     const restore = await empty.#command("backup", "restore", file);
     const last = this.#filled - 1;
@@ -142,7 +146,7 @@ export class Tenants implements AsyncDisposable {
         `Cannot measure a restore: it has left ${prefix} in ${found[0]}, with ${found[1]} keys`,
       );
     }
-    return { backup, restore, bytes: statSync(file).size };
+    return restore;
   }
 
   /** The CPU seconds of one of `count` calls. */
