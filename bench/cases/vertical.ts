@@ -28,6 +28,7 @@ const options = parseFlags(
     only: flag.choices(["growth", "forwarding"], "parts"),
     nodes: flag.counts("sizes of the region", "3,6"),
     share: flag.number("of a core, for each node", defaults.share),
+    burst: flag.count("calls that a caller makes at once; 1 for independent callers", defaults.burst),
     rounds: flag.count("rounds", 3),
     seconds: flag.number("duration of each measurement", 6),
     "warm-up": flag.count("puts, and gets, for each shard before measuring", defaults.warmUpCalls),
@@ -39,7 +40,9 @@ const options = parseFlags(
 Exits with 1 unless twice the nodes carry ${gainMin} times the calls, and a forwarded put costs at most ${forwardedMax} local ones.`,
 );
 if (options.share < shareMin) usageError(`--share needs at least ${shareMin}`);
-if (options.rounds === 0 || options.seconds === 0) usageError("--rounds and --seconds need a number above 0");
+for (const name of ["burst", "rounds", "seconds"] as const) {
+  if (options[name] === 0) usageError(`--${name} needs a number above 0`);
+}
 if (options.nodes.some((nodes) => nodes < 3)) usageError("--nodes needs numbers from 3");
 try {
   if (options.only.includes("growth")) cpuHierarchy();
@@ -55,10 +58,11 @@ const plan: Plan = {
   command: options.binary === undefined ? builtCommand() : [options.binary],
   sizes: options.nodes,
   share: options.share,
+  burst: options.burst,
   rounds: options.rounds,
   measureMs: options.seconds * 1_000,
   warmUpCalls: options["warm-up"],
-  say: progress,
+  say: (line) => progress(`${(performance.now() / 1_000).toFixed(0).padStart(4)} s  ${line}`),
 };
 
 function miss(line: string): void {

@@ -4,9 +4,8 @@ import { median, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
 import { type Experiment, ranged, type Report, rounds, type Settings, table } from "./experiment.ts";
 import {
-  burst,
-  callsPerShard,
-  clients,
+  callsPerClient,
+  clientsPerShard,
   type Forwarding,
   gains,
   type Growth,
@@ -19,7 +18,7 @@ import {
 import { keys, type Operation, operations, tenants, valueBytes } from "./scaling/region.ts";
 import { ratios, type Verdict, verdict } from "./verdict.ts";
 
-export const defaults = { share: 0.1, warmUpCalls: 40_000 } as const;
+export const defaults = { share: 0.1, burst: callsPerClient, warmUpCalls: 40_000 } as const;
 
 /** By number of nodes: the gain over three that counts as almost linear. */
 const aims: Readonly<Record<number, number>> = { 6: 1.8, 12: 3 };
@@ -37,11 +36,12 @@ export const vertical: Experiment<Data> = {
       count(keys)
     } keys of ${tenants}
 tenants, with values of ${valueBytes} bytes. The other nodes are then invited, and the region creates and fills its shards. A cgroup caps every node at the same
-share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. ${clients} clients of the library have all URLs, and
-keep ${callsPerShard} calls for each shard in flight, on evenly used keys. Gets are linearizable. The regions take turns, and a run counts only if its busiest node
-uses ${
+share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. For each shard, ${clientsPerShard} clients of the library have all URLs.
+Each makes ${callsPerClient} calls at once, on keys of all tenants, and waits for them. Independent callers would gain less, because their batches shrink as shards are added.
+Gets are linearizable. The regions take turns, and a run counts only if its busiest node uses ${
       100 * quotaMin
-    } % of its quota. Forwarding is measured without caps: batches of ${burst} puts go to a replica, or to a fourth node that has none.`,
+    } % of its quota. Forwarding is measured without caps:
+one client sends such bursts of puts to a replica, or to a fourth node that has none.`,
   measure,
   report,
 };
@@ -51,6 +51,7 @@ async function measure(settings: Settings): Promise<Data> {
     ...settings,
     sizes: settings.quick ? [3, 6] : [3, 6, 12],
     share: defaults.share,
+    burst: defaults.burst,
     measureMs: settings.ms(6, 3),
     warmUpCalls: settings.size(defaults.warmUpCalls, defaults.warmUpCalls / 2),
   };

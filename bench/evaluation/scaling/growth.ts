@@ -2,7 +2,6 @@
 import process from "node:process";
 import { CarillonError } from "../../../core/errors.ts";
 import { type CarillonWithAdmin, open } from "../../../mod.ts";
-import { callAll } from "../../load/callers.ts";
 import { median, sum } from "../../report/statistics.ts";
 import { CpuCaps, cpuHierarchy } from "../../systems/cpu_caps.ts";
 import { cpuMeter } from "../../systems/processes.ts";
@@ -10,19 +9,22 @@ import { inTurns } from "../experiment.ts";
 import { ratios } from "../verdict.ts";
 import { call, type Host, keys, type Operation, operations, Region, retried } from "./region.ts";
 
-export const clients = 6;
-/** The load grows with the region, so that each shard gets batches of the same size. */
-export const callsPerShard = 384;
+/** The load grows with the region, so that each shard has as many calls in flight. */
+export const clientsPerShard = 2;
+export const callsPerClient = 256;
 /** A run in which the busiest node uses less of its quota was limited by something else, such as the machine. */
 export const quotaMin = 0.9;
-/** The puts of one batch, when forwarding is measured. */
-export const burst = 500;
 
 export interface Plan extends Host {
   /** Numbers of nodes. The others are compared with the first. */
   readonly sizes: readonly number[];
   /** Of a core, for each node. */
   readonly share: number;
+  /**
+   * A caller makes this many calls at once, and waits for all. With 1, the calls that follow one response divide among
+   * the shards again and again, so batches get smaller as the region grows.
+   */
+  readonly burst: number;
   readonly rounds: number;
   readonly measureMs: number;
   /** Puts, and gets, for each shard before the nodes are capped. */
@@ -77,10 +79,17 @@ export async function measureGrowth(plan: Plan): Promise<Growth> {
     say(`growing a region to ${nodes} nodes`);
     const region = stack.use(await Region.start(plan, nodes));
     const row = { nodes, shards: await region.shardSizes(), put: [] as Sample[], get: [] as Sample[] };
+    say(`warming up, with ${row.shards.join(" + ")} keys`);
     await warmUp(region, plan.warmUpCalls * row.shards.length);
     sites.push({ region, row });
   }
   const caps = stack.use(new CpuCaps(hierarchy));
+  // Capped nodes take other paths, and compiling those would use their quota.
+  for (const { region } of sites) {
+    for (const operation of operations) {
+      await measureCapped({ ...plan, measureMs: measureMs / 2 }, region, caps, operation);
+    }
+  }
   for (let round = 0; round < plan.rounds; round++) {
     for (const operation of operations) {
       for (const { region, row } of inTurns(sites, round)) {
@@ -99,11 +108,18 @@ export async function measureGrowth(plan: Plan): Promise<Growth> {
 /** Every node compiles both paths, whichever the clients choose later. */
 async function warmUp(region: Region, calls: number): Promise<void> {
   await using stack = new AsyncDisposableStack();
-  const urls = region.nodes.map(({ url }) => url);
-  const all = await openClients(stack, urls, 2 * clients);
+  const all = await openClients(stack, region.nodes.map(({ url }) => url), region.nodes.length);
   for (const operation of operations) {
-    await callAll(calls, (number) => retried(() => call(all[number % all.length]!, operation, number)), 768);
+    await Promise.all(all.map((client) => inBursts(client, operation, calls / all.length)));
   }
+}
+
+/** Returns the number of calls, which is rounded up to whole bursts. */
+async function inBursts(client: CarillonWithAdmin, operation: Operation, calls: number): Promise<number> {
+  let next = 0;
+  const one = (number: number): Promise<void> => retried(() => call(client, operation, number));
+  while (next < calls) await Promise.all(Array.from({ length: callsPerClient }, () => one(next++)));
+  return next;
 }
 
 function openClients(
@@ -116,26 +132,28 @@ function openClients(
 
 /** Each run has new clients, because they choose their replicas at random. */
 async function measureCapped(
-  { share, measureMs }: Plan,
+  { share, measureMs, burst }: Plan,
   { nodes }: Region,
   caps: CpuCaps,
   operation: Operation,
 ): Promise<Sample> {
   await using stack = new AsyncDisposableStack();
+  const clients = clientsPerShard * Math.floor(nodes.length / 3);
   const all = await openClients(stack, nodes.map(({ url }) => url), clients);
   const pids = nodes.map(({ pid }) => pid);
   let [next, done, failed, isOver] = [0, 0, 0, false];
-  const repeat = async (client: CarillonWithAdmin): Promise<void> => {
-    while (!isOver) {
-      try {
-        await call(client, operation, next++ % keys);
-        done++;
-      } catch (error) {
-        if (!(error instanceof CarillonError)) throw error;
-        failed++;
-        await Bun.sleep(50);
-      }
+  const one = async (client: CarillonWithAdmin): Promise<void> => {
+    try {
+      await call(client, operation, next++ % keys);
+      done++;
+    } catch (error) {
+      if (!(error instanceof CarillonError)) throw error;
+      failed++;
+      await Bun.sleep(50);
     }
+  };
+  const repeat = async (client: CarillonWithAdmin): Promise<void> => {
+    while (!isOver) await Promise.all(Array.from({ length: burst }, () => one(client)));
   };
   const measure = async (): Promise<Sample> => {
     // The clients connect and learn the shards, and then the queues fill.
@@ -149,9 +167,8 @@ async function measureCapped(
     const [generator, ...used] = meters.map((meter) => meter() / seconds);
     return { perSecond: done / seconds, quota: Math.max(...used) / share, generator: generator!, failed };
   };
-  const callers = Array.from(
-    { length: callsPerShard * Math.floor(nodes.length / 3) },
-    (_, at) => repeat(all[at % clients]!),
+  const callers = all.flatMap((client) =>
+    Array.from({ length: Math.ceil(callsPerClient / burst) }, () => repeat(client))
   );
   const measured = measure().finally(() => {
     isOver = true;
@@ -166,21 +183,17 @@ export async function measureForwarding(plan: Plan): Promise<Forwarding> {
   await using region = await Region.start(plan, 4);
   await using local = await open(region.nodes[0]!.url);
   await using forwarded = await open(region.nodes[3]!.url);
-  const micros = async (client: CarillonWithAdmin, bursts: number): Promise<number> => {
+  const micros = async (client: CarillonWithAdmin): Promise<number> => {
     const meters = region.nodes.map(({ pid }) => cpuMeter(pid));
-    for (let at = 0; at < bursts; at++) {
-      await Promise.all(
-        Array.from({ length: burst }, (_, one) => retried(() => call(client, "put", at * burst + one))),
-      );
-    }
-    return 1e6 * sum(meters.map((meter) => meter())) / (bursts * burst);
+    const calls = await inBursts(client, "put", 8 * callsPerClient);
+    return 1e6 * sum(meters.map((meter) => meter())) / calls;
   };
-  for (const client of [local, forwarded]) await micros(client, Math.ceil(plan.warmUpCalls / burst));
+  for (const client of [local, forwarded]) await inBursts(client, "put", plan.warmUpCalls);
   const result = { local: [] as number[], forwarded: [] as number[] };
   for (let round = 0; round < plan.rounds; round++) {
     // Short turns and their median keep checkpoints and collections out of the ratio.
     const turns: (readonly [number, number])[] = [];
-    while (turns.length < 5) turns.push([await micros(local, 4), await micros(forwarded, 4)]);
+    while (turns.length < 5) turns.push([await micros(local), await micros(forwarded)]);
     result.local.push(median(turns.map(([micros]) => micros)));
     result.forwarded.push(median(turns.map(([, micros]) => micros)));
   }
