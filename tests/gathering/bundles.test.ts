@@ -95,6 +95,16 @@ test("a call that travels alone does not overtake earlier ones", async () => {
   expect(versions).toEqual(versions.toSorted());
 });
 
+test("a bundled write keeps the bytes that it was called with", async () => {
+  const { bare } = cluster();
+  const [key, value] = [Uint8Array.of(97), Uint8Array.of(1)];
+  const writes = [bare.kv.put(key, value), bare.txn().put("b", value).commit()];
+  [key[0], value[0]] = [99, 2];
+  await Promise.all(writes);
+  const entries = await bare.kv.getMany(["a", "b", "c"]);
+  expect(entries.map((entry) => entry?.bytes()[0])).toEqual([1, 1, undefined]);
+});
+
 test("pages, long polls and renewals travel alone", async () => {
   const { peers, bare } = cluster();
   await bare.log("l").create({ group: "eu" });

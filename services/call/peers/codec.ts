@@ -25,6 +25,12 @@ export class Packed {
   readonly strings: Uint8Array[] = [];
   /** About the size of its encoding. */
   bytes = 0;
+
+  /** Copies the byte strings, which their owner may change before this is encoded. */
+  detach(): this {
+    for (let at = 0; at < this.strings.length; at++) this.strings[at] = new Uint8Array(this.strings[at]!);
+    return this;
+  }
 }
 
 /** What `Packed.bytes` counts for each value, besides its text or byte string. */

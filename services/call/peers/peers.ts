@@ -187,7 +187,7 @@ export class Peers {
       timed: timer && true,
       own: this.#own === this || undefined,
     };
-    const request = this.#mayBundle(calling) ? this.#codec.pack(fields) : this.#codec.encode(fields);
+    const request = this.#mayBundle(calling) ? this.#codec.pack(fields).detach() : this.#codec.encode(fields);
     const endsIfSilent = effect !== "write";
     const effects = effect === "read" ? undefined : effectsOf(options);
     effects?.add();
