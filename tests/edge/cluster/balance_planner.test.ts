@@ -31,13 +31,17 @@ const always = (load: Load) => Array<Load>(6).fill(load);
 /** Shards with the ids 0, 1, … The weights of `contents` are shares of a node's key index. */
 class Region {
   readonly groups: { id: number; keys: readonly KeyRange[] }[];
+  readonly contents: readonly Point[];
+  readonly rules: Rules;
   moves = 0;
 
   constructor(
-    readonly contents: readonly Point[],
-    readonly rules: Rules = {},
+    contents: readonly Point[],
+    rules: Rules = {},
     keys: readonly (readonly KeyRange[])[] = [[{ from: "fra/", to: "fra0" }]],
   ) {
+    this.contents = contents;
+    this.rules = rules;
     this.groups = keys.map((keys, id) => ({ id, keys }));
   }
 

@@ -98,7 +98,7 @@ export class Balanced implements AsyncDisposable {
   /** Resolves when this many shards own keys, and nothing is pending. */
   filled(shards: number): Promise<void> {
     return this.until(`${shards} shards are filled`, async () => {
-      const { groups, pending, moves } = await this.node.admin.config();
+      const { groups, pending, moves = [] } = await this.node.admin.config();
       const filled = groups.filter(({ name, keys }) => name.startsWith("fra") && keys.length > 0);
       return filled.length === shards && pending.length + moves.length === 0;
     });
