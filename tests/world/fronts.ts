@@ -1,6 +1,7 @@
 /** What stands between clients and nodes: the nodes' ports and tokens, the clients' network, and the real client. */
 import type { Millis, NodeId } from "../../core/ids.ts";
 import { connect } from "../../edge/client.ts";
+import { hintsHeader } from "../../edge/formats/hints.ts";
 import type { Pass } from "../../edge/requests/send.ts";
 import { dataGrants, type TokenCredential } from "../../edge/security/credentials/record.ts";
 import { hashOf } from "../../edge/security/credentials/secret.ts";
@@ -13,6 +14,7 @@ import type { Carillon } from "../../services/api.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Buggify } from "./buggify.ts";
 import { harmless } from "./datagrams.ts";
+import { has } from "./features/feature.ts";
 import type { Incarnation } from "./machine.ts";
 import { hostOf, Network, outside } from "./network.ts";
 import { outsideClock } from "./runtime.ts";
@@ -107,22 +109,45 @@ export class Fronts {
     return this.#clients.get(name)!;
   }
 
+  /** A new client of all nodes, which routes by hints. */
+  ownClient(): Api {
+    const client = this.#connect("all", this.token, true);
+    this.#clients.set(`own ${this.#clients.size}`, client);
+    return client;
+  }
+
   /** A new HTTP client, whose requests are counted. */
   pass(): Pass {
     const pass = this.network.pass();
     return (url, outgoing) => {
       this.#world.coverage.requested(outgoing.method, url);
-      return pass(url, outgoing);
+      const response = pass(url, outgoing);
+      return has(this.#world.plan, "wrong-hints") ? response.then((one) => this.#falsify(one)) : response;
     };
   }
 
-  #connect(node: NodeId | "all", token: string | undefined): Api {
+  /** Gives half of the hints other nodes, all keys, or a version from the future. */
+  #falsify(response: Response): Response {
+    const hints = response.headers.get(hintsHeader);
+    const prng = this.#prng;
+    if (hints === null || prng.chance(0.5)) return response;
+    const [field, wrong] = prng.pick([
+      [/node=\w+/g, () => `node=n${prng.between(1, 10)}`],
+      [/range=[^&,]*/g, () => "range=."],
+      [/version=\d+/g, () => "version=1000000"],
+    ] as const);
+    response.headers.set(hintsHeader, hints.replace(field, wrong));
+    this.#world.coverage.add("wrongHints");
+    return response;
+  }
+
+  #connect(node: NodeId | "all", token: string | undefined, routes = false): Api {
     const { loop, machines, plan: { fronts: { batch } } } = this.#world;
     const nodes = node === "all" ? this.#prng.shuffle([...machines.keys()]) : [node];
     const prng = this.#prng.split(`client ${this.#clients.size}`);
     return connect(
       nodes.map((id) => urlOf(id, "http")),
-      { batch, nearest: prng.chance(0.5), ...token !== undefined && { token } },
+      { batch, nearest: prng.chance(0.5) || routes, ...token !== undefined && { token } },
       this.pass(),
       { platform: { clock: outsideClock(loop), entropy: () => prng.next() } },
     );

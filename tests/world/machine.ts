@@ -121,6 +121,8 @@ export class Machine {
   paused = false;
   /** The groups whose replicas apply nothing for now, once for each fault. See slow_replicas.ts. */
   readonly stalledGroups: GroupId[] = [];
+  /** The writes to its disk so far. */
+  writes = 0;
   /** False between a power loss and the next start. */
   powered = true;
   /** The event that runs the next deferred one. */

@@ -1,10 +1,11 @@
-/** An operator who invites machines: to grow one node into regions, or to add one, after which another may leave. */
+/** An operator who invites machines: to grow one node into regions, to add one, after which another may leave, or to resize a region. */
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import { type Change, invite, removeNode, replaceNode } from "../../edge/cluster/changes.ts";
 import type { ClusterDocument } from "../../edge/cluster/document.ts";
 import { canVote } from "../../edge/cluster/refusals.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
+import type { Sharding } from "./features/shards.ts";
 import { order, owedChanges } from "./orders.ts";
 import { regions } from "./work/survivals.ts";
 import type { World } from "./world.ts";
@@ -24,14 +25,15 @@ export class Members {
   readonly #world: World;
   /** What each invited node starts with. */
   readonly #invitations = new Map<NodeId, ClusterDocument>();
-  #hasDeparted = false;
+  readonly #departed = new Set<NodeId>();
 
   constructor(world: World) {
     this.#world = world;
   }
 
   begin(): void {
-    const { loop, plan: { membership } } = this.#world;
+    const { loop, plan: { membership, sharding } } = this.#world;
+    if (sharding !== undefined) this.#resize(sharding).catch((error) => loop.fail(error));
     if (membership !== undefined) this.#joinAndLeave(membership).catch((error) => loop.fail(error));
   }
 
@@ -55,12 +57,13 @@ export class Members {
   /** Whether the machine has yet to be invited, or has left permanently. */
   isAbsent(node: NodeId): boolean {
     const isNew = this.#world.plan.founding?.nodes.every(({ id }) => id !== node) ?? false;
-    return isNew && !this.#invitations.has(node) || this.#hasDeparted && this.departs(node);
+    return isNew && !this.#invitations.has(node) || this.#departed.has(node);
   }
 
   departs(node: NodeId): boolean {
-    const { membership } = this.#world.plan;
-    return node === membership?.peer && membership.departure !== null;
+    const { membership, sharding } = this.#world.plan;
+    return node === membership?.peer && membership.departure !== null ||
+      sharding?.removals?.some((removal) => removal.node === node) === true;
   }
 
   invitationOf(node: NodeId): ClusterDocument | null {
@@ -69,7 +72,7 @@ export class Members {
 
   /** Powers off the departing machine permanently. */
   switchOff(node: NodeId): void {
-    this.#hasDeparted = true;
+    this.#departed.add(node);
     this.#world.crash(this.#world.machines.get(node)!, "power");
   }
 
@@ -103,6 +106,20 @@ export class Members {
       (how === "removed" ? removeOrReplace : replaceNode)(`n${peer}`, newcomer.name),
     );
     coverage.add(`members: ${how}`);
+  }
+
+  async #resize({ invitedAt, removals = [] }: Sharding): Promise<void> {
+    const { loop, plan, coverage } = this.#world;
+    if (invitedAt !== undefined) {
+      await loop.sleep(invitedAt);
+      await this.#join(plan.topology.nodes.filter(({ id }) => this.isAbsent(id)));
+    }
+    for (const { at, node } of removals) {
+      await loop.sleep(Math.max(0, at - this.#world.elapsedMs));
+      while (this.isAbsent(node)) await loop.sleep(lookMs);
+      await this.#retry(`n${node} is removed`, removeNode(`n${node}`));
+      coverage.add("members: removed from a shard");
+    }
   }
 
   /** Retries the change until a node acknowledges it. A node that crashes meanwhile never responds. */

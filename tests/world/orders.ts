@@ -12,6 +12,7 @@ import { canVote, groupNamed, namesOf } from "../../edge/cluster/refusals.ts";
 import type { RegionUpdate } from "../../edge/cluster/regions/arguments.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
+import { secondShard } from "./features/changes.ts";
 import type { Plan } from "./plan.ts";
 import type { World } from "./world.ts";
 
@@ -62,10 +63,10 @@ export function beginOrders(world: World): void {
 }
 
 /** Whether a node may come to vote in a group in which its configuration file gives it no vote. */
-export function mayGainVotes({ orders, founding, loss, wipe, topology, work }: Plan): boolean {
+export function mayGainVotes({ orders, founding, loss, wipe, sharding, topology, work }: Plan): boolean {
   const isNew = (group: string): boolean => topology.groups.every(({ name }) => name !== group);
   // Once the configuration is stored, policies move votes by themselves.
-  return (founding ?? loss ?? wipe) !== undefined ||
+  return (founding ?? loss ?? wipe ?? sharding) !== undefined ||
     work.clients.placements !== undefined && topology.regions !== undefined ||
     orders.some((order) =>
       topology.regions !== undefined || order.kind === "votes" || "group" in order && isNew(order.group)
@@ -193,7 +194,7 @@ async function carryOut(control: ClusterControl, spec: OrderSpec): ReturnType<Cl
 
 async function provideGroup(control: ClusterControl, group: string): Promise<void> {
   const { nodes, groups } = control.config();
-  if (groups.some(({ name }) => name === group)) return;
+  if (group === secondShard || groups.some(({ name }) => name === group)) return;
   // Rotated, so that the groups have different coordinators.
   const acceptors = nodes.slice(0, 3).map((_, at, some) => some[(at + groups.length) % some.length]!.name);
   await control.addGroup(group, { acceptors }, false);

@@ -17,6 +17,7 @@ import type { Loss } from "./disaster.ts";
 import type { DiskFaults } from "./disk.ts";
 import type { Fault } from "./fault.ts";
 import { choose, type Wishes } from "./features/all.ts";
+import type { Sharding } from "./features/shards.ts";
 import type { Membership } from "./members.ts";
 import type { NetworkFaults } from "./network.ts";
 import type { Order } from "./orders.ts";
@@ -87,6 +88,7 @@ export interface Plan {
   readonly faults: readonly Fault[];
   readonly orders: readonly Order[];
   readonly membership?: Membership;
+  readonly sharding?: Sharding;
   /** Share of the multi-group commands that are ordered without votes, as during an upgrade. */
   readonly unvoted: number;
   /** Nodes that are permanently lost, and an operator who recovers without them. */

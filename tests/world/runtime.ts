@@ -15,6 +15,8 @@ import { cheapCryptography } from "./sealing.ts";
 
 /** Timer resolution. Timers never fire early. */
 const grainMs = 0.01;
+/** The CPU time that a process reports, so that the balancer sees which nodes are busy. */
+const secondsPerWrite = 0.004;
 
 export function simulatedRuntime(
   incarnation: Incarnation,
@@ -22,6 +24,7 @@ export function simulatedRuntime(
   { tickMs, sealing }: Pick<Plan, "tickMs" | "sealing">,
   buggify: Buggify,
 ): Runtime {
+  const writesBefore = incarnation.machine.writes;
   return {
     name: "node",
     version: "simulated",
@@ -30,7 +33,7 @@ export function simulatedRuntime(
       openFilesMax: Infinity,
       memoryLimit: () => ({ bytes: 16 * 2 ** 30, source: "machine" }),
       residentBytes: () => 0,
-      cpuSeconds: () => 0,
+      cpuSeconds: () => (incarnation.machine.writes - writesBefore) * secondsPerWrite,
     },
     serveRpc: async (address, serve) => await Promise.resolve(openRpcPort(incarnation, address, serve)),
     openDisk: () => Promise.resolve(incarnation.machine.disk.open(incarnation)),

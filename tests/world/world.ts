@@ -5,7 +5,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
-import type { Topology } from "../../core/topology.ts";
+import { metaId, type Topology } from "../../core/topology.ts";
 import { address, read } from "../../edge/config/read.ts";
 import { openNode } from "../../edge/node/open.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
@@ -24,6 +24,8 @@ import { Promises } from "./check/promises.ts";
 import { Residency } from "./check/residency.ts";
 import { Retention } from "./check/retention.ts";
 import { Samples } from "./check/samples.ts";
+import { checkSettling } from "./check/settling.ts";
+import { ShardChanges } from "./check/shards.ts";
 import { Coverage } from "./coverage.ts";
 import { Disaster } from "./disaster.ts";
 import { SimDisk } from "./disk.ts";
@@ -67,6 +69,7 @@ export class World {
   readonly coverage = new Coverage(this);
   readonly errors = new Errors(this);
   readonly retention = new Retention(this);
+  readonly shardChanges = new ShardChanges(this);
   readonly faults: Faults;
   readonly acknowledged: Acknowledged;
   readonly residency: Residency;
@@ -82,6 +85,8 @@ export class World {
   backup: BackupFile | null = null;
   isHealed = false;
   closing = false;
+  /** The links drop the messages of the configuration group. */
+  isConfigurationSilent = false;
   /** Virtual time from healing until all work was complete. */
   healedMs: Millis = 0;
   readonly #buggify: Buggify;
@@ -138,8 +143,8 @@ export class World {
 
   /** Whether the configuration changes during the run. */
   get #changes(): boolean {
-    const { orders, founding, loss, wipe } = this.plan;
-    return orders.length > 0 || (founding ?? loss ?? wipe) !== undefined || has(this.plan, "placements");
+    const { orders, founding, loss, wipe, sharding } = this.plan;
+    return orders.length > 0 || (founding ?? loss ?? wipe ?? sharding) !== undefined || has(this.plan, "placements");
   }
 
   /** Once acknowledged writes may be lost, earlier responses no longer prove a later one wrong. */
@@ -192,6 +197,9 @@ export class World {
     }
     this.closing = true;
     if (this.disaster !== null) await this.disaster.complete(convergeMsMax);
+    if (this.plan.sharding !== undefined) {
+      await this.#complete("the settling of the shards", () => checkSettling(this, begin), 5 * convergeMsMax);
+    }
     await this.#completeChanges();
     if (has(this.plan, "independence")) {
       await this.#complete("the outage", () => checkIndependence(this, begin));
@@ -240,6 +248,7 @@ export class World {
     this.samples.compare();
     this.work.check();
     this.residency.check();
+    this.shardChanges.check();
     if (this.#changes) await this.#complete("a log move", () => checkLogsCleanedUp(this));
   }
 
@@ -356,6 +365,7 @@ export class World {
     const runtime = simulatedRuntime(incarnation, this.network, plan, this.#buggify);
     const file = this.wipes?.file;
     const invitation = file ? null : this.members.invitationOf(id) ?? null;
+    const domains = plan.sharding?.domains[id];
     const local = await openNode(
       {
         self: `n${id}`,
@@ -378,7 +388,8 @@ export class World {
       {
         topology: file ?? invitation ?? plan.founding ?? plan.topology,
         ...invitation && { invited: { document: invitation, self: id } },
-        advertised: invitation === null ? {} : { keys: ["ck1_simulated"] },
+        advertised: { ...invitation && { keys: ["ck1_simulated"] }, ...domains && { domains } },
+        ...plan.sharding && { balance: plan.sharding.tuning },
         identity: (topology) => {
           const identity = testIdentity(runtime.cryptography, plan.topology, id);
           return this.disaster?.guard(incarnation, identity, topology) ?? identity;
@@ -400,8 +411,9 @@ export class World {
 
   #recovered(incarnation: Incarnation, node: RunningNode, topology: Topology): void {
     if (!incarnation.alive) return;
-    if (this.plan.durability !== "memory") this.#listen(incarnation.machine.id, node);
+    this.#listen(incarnation.machine.id, node);
     this.residency.started(node, topology);
+    if (this.plan.sharding !== undefined) this.shardChanges.started(node, topology);
     this.coverage.started(node);
     if (has(this.plan, "stream-resets")) resetStreams(this, incarnation, node);
     const { unvoted } = this.plan;
@@ -414,13 +426,18 @@ export class World {
 
   /** Observes the node's outgoing messages before the link encrypts them. */
   #listen(id: NodeId, node: RunningNode): void {
-    this.promises.started(id, node);
+    const keepsPromises = this.plan.durability !== "memory";
+    if (keepsPromises) this.promises.started(id, node);
     const { link } = node;
     if (link === null) return;
     const send = link.send.bind(link);
     link.send = (envelope) => {
-      this.promises.said(id, envelope.message);
-      send(envelope);
+      const { message } = envelope;
+      if (keepsPromises) this.promises.said(id, message);
+      if (!this.isConfigurationSilent) send(envelope);
+      else if (message.kind === "heartbeat") {
+        send({ ...envelope, message: { ...message, beats: message.beats.filter(({ group }) => group !== metaId) } });
+      } else if (!("group" in message) || message.group !== metaId) send(envelope);
     };
   }
 
@@ -428,7 +445,10 @@ export class World {
     const { plan } = this;
     const disk = new SimDisk(`n${id}`, plan.disk, prng.split("disk"), this.#buggify, {
       onSafe: (bytes) => this.acknowledged.safe(id, bytes, this.loop.queue.now),
-      onWritten: (bytes) => this.residency.written(id, bytes),
+      onWritten: (bytes) => {
+        this.machines.get(id)!.writes++;
+        this.residency.written(id, bytes);
+      },
     });
     return new Machine({
       id,

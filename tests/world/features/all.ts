@@ -7,6 +7,7 @@ import { layouts } from "./layouts.ts";
 import { placements } from "./placements.ts";
 import { recoveries } from "./recoveries.ts";
 import { fronts, settings } from "./settings.ts";
+import { shards } from "./shards.ts";
 import { shuttles } from "./shuttles.ts";
 import { workloads } from "./workloads.ts";
 
@@ -29,6 +30,7 @@ const sections: readonly (readonly [readonly Feature[], factors: readonly number
   [workloads, [0.4, 1, 1.3]],
   [[...fronts, ...settings], [1]],
   [changes, [0, 1, 1, 1, 1.5]],
+  [shards, [1]],
   [recoveries, [1]],
   [[...conditions, ...faults], [0, 0.5, 0.5, 1, 1, 1, 1, 1, 1, 2]],
   [[shuttles, placements], [1]],
@@ -60,6 +62,8 @@ export function choose(prng: Prng, wishes: Wishes): Choice {
     for (const one of favours.map(named)) if (factors.get(one)! > 0 && prng.chance(favouredChance)) add(one);
   };
   [...chosen].forEach(favour);
+  // One that is certain belongs to its layout.
+  if (only === undefined) features.filter(({ chance }) => chance === 1).forEach(add);
   // The rare ones come first, or the common ones that exclude them would leave them no seeds.
   for (const feature of prng.shuffle(features).sort((a, b) => a.chance - b.chance)) {
     if (prng.chance(feature.chance * factors.get(feature)!)) add(feature);

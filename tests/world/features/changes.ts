@@ -9,10 +9,12 @@ import { type Feature, has, homesOf, moments } from "./feature.ts";
 import { nodeOf, placed, written } from "./layouts.ts";
 
 /** The features after which a node must get data back from others. */
-const losses = ["wipe", "flip", "cut-tail", "async", "diskless"];
+export const losses = ["wipe", "flip", "cut-tail", "async", "diskless"];
 const localReads: readonly LocalReads[] = ["none", "home", "all", "all"];
 /** The group that is added and removed again. */
 const spare = "spare";
+/** The region adds it by itself. */
+export const secondShard = "g1.2";
 /** The logs of the clients in work/. */
 const selections: readonly LogSelection[] = [
   ...["first-", "second-", "saved-", "f", "a/bank/"].map((prefix) => ({ prefix })),
@@ -240,7 +242,8 @@ export const changes: readonly Feature[] = [
 export function targetsOf(plan: Plan): string[] {
   const homes = homesOf(plan.topology);
   const added = homes.length < 3 && has(plan, "key-moves", "log-moves") ? [`g${homes.length + 1}`] : [];
-  return [...homes, ...added, ...has(plan, "group-removal") ? [spare] : []];
+  const shards = has(plan, "shards") ? [secondShard] : [];
+  return [...homes, ...added, ...shards, ...has(plan, "group-removal") ? [spare] : []];
 }
 
 /** Most clients' keys begin with "a-" or "z-". */

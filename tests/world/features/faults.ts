@@ -19,6 +19,7 @@ const reconfiguring = [
   "votes",
   "policies",
   "drains",
+  "shards",
 ];
 
 export const conditions: readonly Feature[] = [

@@ -14,6 +14,10 @@ export type Trait =
   | "independent groups"
   /** Three regions, whose policies place their groups. */
   | "region policies"
+  /** The first region has enough nodes for two shards. */
+  | "hosts"
+  /** The same, if three of them are invited later. */
+  | "room to grow"
   /** The operator chooses acceptors and learners. */
   | "manual roles"
   /** Every group can replace what one node loses. */

@@ -15,6 +15,7 @@ type Drawn = ReturnType<Layout["draw"]>;
 const usual: readonly Trait[] = ["peers", "timestamps", "independent groups", "redundancy", "lasting nodes"];
 const manual: readonly Trait[] = [...usual, "manual roles"];
 const regional: readonly Trait[] = [...usual, "region policies"];
+const sharded: readonly Trait[] = ["hosts", "room to grow"];
 /** By region. The first also has the keys without a prefix. */
 const prefixes: Readonly<Record<string, string>> = { g1: "a", g2: "mnopqrs", g3: "tuvwxyz" };
 
@@ -42,6 +43,21 @@ export const layouts: readonly Layout[] = [
       const sizes = prng.chance(0.85) ? [[3, 1, 1], [3, 1, 1], [2, 1, 1]] : [[3, 3, 3], [3, 2, 2], [4, 2, 2]];
       return regions(prng, needed, prng.shuffle(prng.pick(sizes)));
     },
+  },
+  {
+    name: "hosts",
+    weight: 3,
+    offers: [...usual, ...sharded],
+    draw(prng, needed) {
+      const nodes = Array.from({ length: homeSize(prng, needed) }, (_, index) => nodeOf(index + 1, "g1"));
+      return { topology: placed({ nodes, regions: [{ name: "g1" }] }), visitors: 2 };
+    },
+  },
+  {
+    name: "hosts-in-regions",
+    weight: 1,
+    offers: [...regional, ...sharded],
+    draw: (prng, needed) => regions(prng, new Set([...needed, "timestamps"]), [homeSize(prng, needed), 1, 1]),
   },
   {
     name: "single-node",
@@ -146,6 +162,10 @@ function regions(prng: Prng, needed: ReadonlySet<Trait>, sizes: readonly number[
   const merge = !needed.has("timestamps") && prng.chance(0.1) ? roundRobin(prng) : {};
   const distanceMs = prng.pick([0, 1, 1, 3, 3, 10, 10, 35]);
   return { topology: placed({ nodes, regions }, merge), distanceMs, visitors: 1, safetyMs: 120 * distanceMs };
+}
+
+function homeSize(prng: Prng, needed: ReadonlySet<Trait>): number {
+  return needed.has("room to grow") ? 3 : prng.pick([6, 6, 7]);
 }
 
 /** Each node is barred from at least one group, also when roles change. */

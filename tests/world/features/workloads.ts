@@ -10,6 +10,7 @@ const kinds: readonly Feature[] = [
   workload("registers", 0.25, [2, 6]),
   workload("pipelines", 0.75, [2, 3]),
   workload("logs", 0.25, [1, 4]),
+  workload("routed", 0.05, [2, 3], { traits: ["timestamps", "peers"], favours: ["skew", "batching"] }),
   workload("write-once", 0.1, [1, 1]),
   workload("lists", 0.12, [1, 2]),
   workload("watches", 0.35, [1, 2], { needs: ["registers"] }),

@@ -48,9 +48,9 @@ export function newValue(world: World, destination: Destination): string {
 
 /** Whether a node may be without a replica of some group at some time. */
 export function mayLackGroups(
-  { plan: { topology: { groups, nodes }, orders, founding, wipe } }: World,
+  { plan: { topology: { groups, nodes }, orders, founding, wipe, sharding } }: World,
 ): boolean {
-  return groups.some(({ learners }) => learners.length < nodes.length) || (founding ?? wipe) !== undefined ||
+  return groups.some(({ learners }) => learners.length < nodes.length) || (founding ?? wipe ?? sharding) !== undefined ||
     orders.some(({ kind }) => kind === "learners" || kind === "policy");
 }
 

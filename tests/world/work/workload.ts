@@ -34,6 +34,7 @@ import { Registers } from "./registers.ts";
 import { RelaxedReads } from "./relaxed_reads.ts";
 import { CatalogUsers } from "./catalog.ts";
 import { Restores } from "./restores.ts";
+import { Routed } from "./routed.ts";
 import { Sequences } from "./sequences.ts";
 import { Sinks } from "./sinks.ts";
 import { Survivals } from "./survivals.ts";
@@ -50,6 +51,7 @@ const everyNodeChance = 0.25;
 const kinds = {
   "registers": (kit: Kit): Users => new Registers(kit),
   "pipelines": (kit: Kit): Users => new Pipelines(kit),
+  "routed": (kit: Kit): Users => new Routed(kit),
   "logs": (kit: Kit): Users => new Logs(kit),
   "write-once": (kit: Kit): Users => new WriteOnce(kit),
   "lists": (kit: Kit): Users => new Lists(kit),

@@ -1,0 +1,142 @@
+/**
+ * Judges every configuration that a node of a cluster with shards adopts, and the step to it from the one before. What the
+ * plan's operator has not ordered was automatic. It shares no code with the product's assertions (docs/design/scaling.md).
+ */
+import type { GroupId, NodeId } from "../../../core/ids.ts";
+import type { GroupSpec, KeyRange, Topology } from "../../../core/topology.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document.ts";
+import type { RegionPolicy } from "../../../edge/cluster/regions/policy.ts";
+import type { RunningNode } from "../../../edge/node/start_node.ts";
+import { demand } from "../../sim/oracle/violation.ts";
+import { has } from "../features/feature.ts";
+import { shardedRegion, tenantsPrefix } from "../features/shards.ts";
+import type { World } from "../world.ts";
+import { ownerOf } from "./residency.ts";
+
+type Snapshot = Pick<ClusterDocument, "version" | "nodes" | "groups" | "meta" | "regions">;
+
+/** A boundary that matches lies inside a tenant, the keys of etcd, or those of a lock. */
+const inseparable = new RegExp(`^${tenantsPrefix}[^/]*/.|^etcd/.|\\.lock/.`, "s");
+/** What can make a healthy member look silent. */
+const outages = ["a restart", "a partition", "a stall", "a bad network"] as const;
+
+export class ShardChanges {
+  readonly counts = { shardsCreated: 0, shardsRemoved: 0, shardVotesMoved: 0, shardKeysMoved: 0 };
+  readonly #world: World;
+  readonly #snapshots = new Map<number, Snapshot>();
+
+  constructor(world: World) {
+    this.#world = world;
+  }
+
+  /** Observes the configurations that a node adopts, which replace the content of `topology`. */
+  started(node: RunningNode, topology: Topology): void {
+    const configure = node.configure.bind(node);
+    node.configure = () => {
+      const { version, nodes, groups, meta, regions = [] } = topology as ClusterDocument;
+      if (version > 0) this.#snapshots.set(version, { version, nodes, groups, meta, regions });
+      configure();
+    };
+  }
+
+  check(): void {
+    const all = [...this.#snapshots.values()].sort((a, b) => a.version - b.version);
+    for (const [at, after] of all.entries()) {
+      const before = all[at - 1] ?? after;
+      const require = (holds: boolean, what: string): void =>
+        demand(holds, "shards", () => `version ${after.version} of the configuration ${what}`);
+      this.#checkKeys(before, after, require);
+      this.#checkResidency(after, require);
+      this.#checkSurvival(before, after, require);
+      this.#count(before, after);
+    }
+  }
+
+  /** Invariants 1 and 3. */
+  #checkKeys(before: Snapshot, after: Snapshot, require: (holds: boolean, what: string) => void): void {
+    const bounds = [before, after].flatMap(({ groups }) => groups.flatMap(({ keys }) => keys.map(({ from }) => from)));
+    for (const key of new Set(bounds)) {
+      require(!inseparable.test(key) || this.#ordered.some(({ from, to }) => key === from || key === to), `cuts at "${key}"`);
+      if (this.#ordered.some(({ from, to }) => from <= key && (to === null || key < to))) continue;
+      const [was, is] = [before, after].map((one) => policyWith(one, ownerOf(one as Topology, key))?.name);
+      require(was === is, `takes "${key}" from the policy ${was} to ${is}`);
+    }
+  }
+
+  /** Invariant 1. check/residency.ts ties the data on the disks to these roles. */
+  #checkResidency(snapshot: Snapshot, require: (holds: boolean, what: string) => void): void {
+    const { plan } = this.#world;
+    const { survive, replicas } = plan.topology.regions!.find(({ name }) => name === shardedRegion)!;
+    if (survive !== "node" || replicas !== "home" || has(plan, "policies")) return;
+    for (const { name, acceptors, learners, next } of shardsIn(snapshot)) {
+      // A group that an operator has made may be adopted with its roles.
+      if (!name.startsWith(shardedRegion)) continue;
+      const abroad = [...acceptors, ...learners, ...next?.learners ?? []].find((node) =>
+        plan.topology.nodes.find(({ id }) => id === node)!.region !== shardedRegion
+      );
+      require(abroad === undefined, `gives n${abroad} a role in ${name}, outside its region`);
+    }
+  }
+
+  /** Invariant 2. */
+  #checkSurvival(before: Snapshot, after: Snapshot, require: (holds: boolean, what: string) => void): void {
+    const { members, plan, errors: { causes } } = this.#world;
+    const gone = before.nodes.find(({ id }) => after.nodes.every((node) => node.id !== id || node.isLeaving));
+    require(gone === undefined || members.departs(gone.id), `removes ${gone?.name}`);
+    for (const group of [...shardsIn(after), after.meta]) {
+      const old = [...before.groups, before.meta].find(({ id }) => id === group.id);
+      require(group.forcedEpoch === undefined, `forces a recovery of ${group.name}`);
+      if (old === undefined) require(spareVotes(group) >= 1, `adds ${group.name}, which survives no failure`);
+      if (old === undefined || old.acceptors.some((node) => members.departs(node)) || has(plan, "policies")) continue;
+      // Five votes become three when a region gets shards, or when the configuration has fewer nodes.
+      const dropped = old.acceptors.filter((node) => !group.acceptors.includes(node));
+      require(spareVotes(group) >= Math.min(1, spareVotes(old)), `leaves ${group.name} without a spare vote`);
+      const mayRepair = dropped.length > 0 && outages.some((cause) => causes.lastAt(cause) > -Infinity);
+      require(
+        survivesHost(after, group) || !survivesHost(after, old) || mayRepair || has(plan, "drains"),
+        `lets one host stop ${group.name}`,
+      );
+    }
+  }
+
+  #count(before: Snapshot, after: Snapshot): void {
+    const [old, now] = [shardsIn(before), shardsIn(after)];
+    this.counts.shardsCreated += Math.max(0, now.length - old.length);
+    this.counts.shardsRemoved += Math.max(0, old.length - now.length);
+    for (const { id, acceptors, keys } of old) {
+      const group = now.find((one) => one.id === id);
+      if (group?.acceptors.some((node) => !acceptors.includes(node))) this.counts.shardVotesMoved++;
+      if (group && JSON.stringify(group.keys) !== JSON.stringify(keys) && id === old[0]!.id) this.counts.shardKeysMoved++;
+    }
+  }
+
+  /** The ranges that the operator or a tenant may move. */
+  get #ordered(): KeyRange[] {
+    const { plan } = this.#world;
+    const folder = (prefix: string): KeyRange => ({ from: prefix, to: `${prefix}\xff` });
+    return [
+      ...has(plan, "placements") ? ["b-home", "y-home"].map(folder) : [],
+      ...plan.orders.flatMap((order) => "from" in order ? order : "prefix" in order ? folder(order.prefix) : []),
+    ];
+  }
+}
+
+/** The groups of the sharded region, the first shard first. */
+export function shardsIn({ regions = [], groups }: Pick<Snapshot, "regions" | "groups">): GroupSpec[] {
+  const { group, moreGroups = [] } = regions.find(({ name }) => name === shardedRegion)!;
+  return [group, ...moreGroups].flatMap((id) => groups.filter((one) => one.id === id));
+}
+
+function policyWith({ regions = [] }: Snapshot, id: GroupId): RegionPolicy | undefined {
+  return regions.find(({ group, moreGroups = [] }) => group === id || moreGroups.includes(id));
+}
+
+function spareVotes({ acceptors, q1, q2 }: GroupSpec): number {
+  return acceptors.length - Math.max(q1, q2);
+}
+
+export function survivesHost({ nodes }: Pick<Snapshot, "nodes">, group: GroupSpec): boolean {
+  const hostOf = (node: NodeId): string => nodes.find(({ id }) => id === node)?.host ?? `n${node}`;
+  const hosts = group.acceptors.map(hostOf);
+  return hosts.every((lost) => hosts.filter((host) => host === lost).length <= spareVotes(group));
+}
