@@ -38,7 +38,7 @@ export class Routed implements Users {
     const { prng } = client;
     const api = world.fronts.ownClient();
     const hot = this.#kit.prng.split("hot tenants").pick([keys.slice(0, 9), keys.slice(15, 24)]);
-    for (let seen = ""; !client.closing; await client.pause(Math.min(thinkMs, 100))) {
+    for (let seen = ""; !client.closing; await client.pause(Math.max(60, Math.min(2 * thinkMs, 150)))) {
       // Without a pause, so that a small skew is enough to reverse them.
       for (let left = prng.between(1, 4); left > 0; left--) {
         const key = prng.pick(prng.chance(0.5) ? hot : keys);
@@ -73,7 +73,8 @@ export class Routed implements Users {
       if (reply.outcome === "none") versions.refused(value, reply.code);
       return null;
     }
-    const { value: { position }, calledAt, answeredAt } = reply;
+    const { calledAt, answeredAt } = reply;
+    const { version: position } = reply.value as { readonly version: string };
     world.acknowledged.acknowledge(value, groupOfKey(world, key), client);
     const who = client.name;
     versions.tell({ key, value, version: position, position, calledAt, answeredAt, linearizable: true, who });

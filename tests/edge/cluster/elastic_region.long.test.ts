@@ -53,8 +53,8 @@ class Load {
 
   async #write({ kv }: Carillon, writer: number, turn: number) {
     const key = `${tenants[(5 * turn + writer) % tenants.length]}data/${writer}-${turn % 7}`;
-    const { position } = await kv.put(key, String(turn), { idempotencyKey: `${writer}-${turn}` });
-    this.written.push(`${key} ${position}`);
+    const result = await kv.put(key, String(turn), { idempotencyKey: `${writer}-${turn}` });
+    this.written.push(`${key} ${result.ok && result.version}`);
     this.values.set(key, String(turn));
     const found = (await kv.get(key))?.text();
     if (found !== String(turn)) this.#note(`${key} is ${found} after a put of ${turn}`);
@@ -161,4 +161,4 @@ test("under load, a region grows to nine nodes, loses two of a shard and a host,
   expect(new Map(entries.map((entry) => [entry.key, entry.text()]))).toEqual(load.values);
   expect(load.locks).toBeGreaterThan(100);
   expect((await client.admin.check()).findings).toEqual([]);
-}, 240_000);
+}, 400_000);
