@@ -67,6 +67,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
   ["edge/state_machine/", [
     "edge/state_machine/",
     ...publicInterface,
+    "edge/util/errors.ts",
     "edge/util/warnings.ts",
     "services/call/activities.ts",
     "services/call/duration.ts",

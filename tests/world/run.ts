@@ -111,6 +111,15 @@ function countsOf(world: World): [string, number][] {
     virtualMs: Math.round(world.loop.queue.now),
     healedMs: Math.round(world.healedMs),
   };
-  return [own, counts, coverage.counts, residency.counts, world.shardChanges.counts, disaster?.counts, wipes?.counts, ...work.counts]
+  return [
+    own,
+    counts,
+    coverage.counts,
+    residency.counts,
+    world.shardChanges.counts,
+    disaster?.counts,
+    wipes?.counts,
+    ...work.counts,
+  ]
     .flatMap((some) => Object.entries(some ?? {}));
 }

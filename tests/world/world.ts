@@ -144,7 +144,8 @@ export class World {
   /** Whether the configuration changes during the run. */
   get #changes(): boolean {
     const { orders, founding, loss, wipe, sharding } = this.plan;
-    return orders.length > 0 || (founding ?? loss ?? wipe ?? sharding) !== undefined || has(this.plan, "placements");
+    return orders.length > 0 || (founding ?? loss ?? wipe ?? sharding) !== undefined ||
+      has(this.plan, "placements");
   }
 
   /** Once acknowledged writes may be lost, earlier responses no longer prove a later one wrong. */
@@ -436,7 +437,10 @@ export class World {
       if (keepsPromises) this.promises.said(id, message);
       if (!this.isConfigurationSilent) send(envelope);
       else if (message.kind === "heartbeat") {
-        send({ ...envelope, message: { ...message, beats: message.beats.filter(({ group }) => group !== metaId) } });
+        send({
+          ...envelope,
+          message: { ...message, beats: message.beats.filter(({ group }) => group !== metaId) },
+        });
       } else if (!("group" in message) || message.group !== metaId) send(envelope);
     };
   }

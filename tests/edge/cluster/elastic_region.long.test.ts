@@ -83,7 +83,9 @@ class Load {
 
 async function invite(member: RealNode, node: RealNode) {
   const addresses = `--link 127.0.0.1:${node.linkPort} --http ${node.url}`;
-  const { env, words } = printedStart(await succeed(member, `nodes invite ${node.name} --region fra ${addresses}`));
+  const { env, words } = printedStart(
+    await succeed(member, `nodes invite ${node.name} --region fra ${addresses}`),
+  );
   node.env = { ...env, CARILLON_NODE_HOST: hostOf(node) };
   node.args = words.slice(1).map((word) => word === `./${node.name}` ? node.directory : word);
   node.start();
@@ -96,10 +98,14 @@ function settled({ nodes }: RealCluster, count: number, { mayLend = false, hosts
     await elapse(500, "a poll");
     const running = nodes.filter(({ running }) => running);
     const { groups, pending } = await clusterConfig(running[0]!);
-    state = JSON.stringify([groups.map(({ name, acceptors, learners, keys }) => [name, acceptors, learners, keys]), pending]);
+    state = JSON.stringify([
+      groups.map(({ name, acceptors, learners, keys }) => [name, acceptors, learners, keys]),
+      pending,
+    ]);
     const replicas = groups.flatMap(({ learners }) => learners);
     const areWhole = groups.every(({ acceptors, learners, keys }) =>
-      keys.length > 0 && learners.length === 3 && acceptors.toSorted().join() === learners.toSorted().join() &&
+      keys.length > 0 && learners.length === 3 &&
+      acceptors.toSorted().join() === learners.toSorted().join() &&
       new Set(learners.map((name) => hostOf({ name }))).size === hosts
     );
     return groups.length === count && areWhole && pending.length === 0 &&
@@ -108,57 +114,68 @@ function settled({ nodes }: RealCluster, count: number, { mayLend = false, hosts
   }, 120_000);
 }
 
-test("under load, a region grows to nine nodes, loses two of a shard and a host, and shrinks to three", async () => {
-  await using cluster = await RealCluster.start({
-    regions: ["fra", "fra", "fra"],
-    groups: [policy],
-    beforeStart: (nodes) => Promise.resolve(nodes.forEach((node) => node.env = { CARILLON_NODE_HOST: hostOf(node) })),
-  });
-  for (let id = 4; id <= 9; id++) await newMachine(cluster, `n${id}`);
-  const { nodes } = cluster;
-  const named = (name: string) => nodes.find((node) => node.name === name)!;
-  await using client = await open(nodes.map(({ url }) => url));
-  await using rival = await open(nodes.map(({ url }) => url).reverse());
-  const load = new Load(client, rival);
-  await elapse(3_000, "the first writes");
+test(
+  "under load, a region grows to nine nodes, loses two of a shard and a host, and shrinks to three",
+  async () => {
+    await using cluster = await RealCluster.start({
+      regions: ["fra", "fra", "fra"],
+      groups: [policy],
+      beforeStart: (nodes) =>
+        Promise.resolve(nodes.forEach((node) => node.env = { CARILLON_NODE_HOST: hostOf(node) })),
+    });
+    for (let id = 4; id <= 9; id++) await newMachine(cluster, `n${id}`);
+    const { nodes } = cluster;
+    const named = (name: string) => nodes.find((node) => node.name === name)!;
+    await using client = await open(nodes.map(({ url }) => url));
+    await using rival = await open(nodes.map(({ url }) => url).reverse());
+    const load = new Load(client, rival);
+    await elapse(3_000, "the first writes");
 
-  load.stage = "growth";
-  for (const node of nodes.slice(3)) await invite(nodes[0]!, node);
-  await cluster.ready();
-  const shards = await settled(cluster, 3);
-  for (const { from } of shards.flatMap(({ keys }) => keys)) expect(from).not.toMatch(/^fra\/tenant\/\d+\/./);
+    load.stage = "growth";
+    for (const node of nodes.slice(3)) await invite(nodes[0]!, node);
+    await cluster.ready();
+    const shards = await settled(cluster, 3);
+    for (const { from } of shards.flatMap(({ keys }) => keys)) {
+      expect(from).not.toMatch(
+        /^fra\/tenant\/\d+\/./,
+      );
+    }
 
-  // Without a repair between them, these two deaths would stop the shard.
-  for (const name of shards[0]!.acceptors.slice(0, 2)) {
-    load.stage = `the death of ${name}`;
-    await named(name).kill();
-    await settled(cluster, 3, { mayLend: true });
-  }
+    // Without a repair between them, these two deaths would stop the shard.
+    for (const name of shards[0]!.acceptors.slice(0, 2)) {
+      load.stage = `the death of ${name}`;
+      await named(name).kill();
+      await settled(cluster, 3, { mayLend: true });
+    }
 
-  load.stage = "the loss of a host";
-  const host = hostOf({ name: shards[0]!.acceptors[2]! });
-  await Promise.all(nodes.filter((node) => hostOf(node) === host).map((node) => node.kill()));
-  await settled(cluster, 3, { mayLend: true, hosts: 2 });
+    load.stage = "the loss of a host";
+    const host = hostOf({ name: shards[0]!.acceptors[2]! });
+    await Promise.all(nodes.filter((node) => hostOf(node) === host).map((node) => node.kill()));
+    await settled(cluster, 3, { mayLend: true, hosts: 2 });
 
-  load.stage = "the return";
-  for (const node of nodes) if (!node.running) node.start();
-  await cluster.ready();
-  await settled(cluster, 3);
+    load.stage = "the return";
+    for (const node of nodes) if (!node.running) node.start();
+    await cluster.ready();
+    await settled(cluster, 3);
 
-  // The founders leave too.
-  for (const name of ["n1", "n2", "n3", "n4", "n5", "n6"]) {
-    load.stage = `the removal of ${name}`;
-    await succeed(named("n9"), `nodes remove ${name}`);
-    await until(`${name} has left`, () => !named(name).running, 120_000);
-  }
-  await settled(cluster, 1);
+    // The founders leave too.
+    for (const name of ["n1", "n2", "n3", "n4", "n5", "n6"]) {
+      load.stage = `the removal of ${name}`;
+      await succeed(named("n9"), `nodes remove ${name}`);
+      await until(`${name} has left`, () => !named(name).running, 120_000);
+    }
+    await settled(cluster, 1);
 
-  await load.end();
-  await until("the watch has the last write", () => load.watched.length >= load.written.length).catch(() => {});
-  expect(load.problems).toEqual([]);
-  expect(load.watched).toEqual(load.written.toSorted((a, b) => a.slice(-20) < b.slice(-20) ? -1 : 1));
-  const entries = await Array.fromAsync(client.kv.list({ prefix: "fra/tenant/" }));
-  expect(new Map(entries.map((entry) => [entry.key, entry.text()]))).toEqual(load.values);
-  expect(load.locks).toBeGreaterThan(100);
-  expect((await client.admin.check()).findings).toEqual([]);
-}, 400_000);
+    await load.end();
+    await until("the watch has the last write", () => load.watched.length >= load.written.length).catch(
+      () => {},
+    );
+    expect(load.problems).toEqual([]);
+    expect(load.watched).toEqual(load.written.toSorted((a, b) => a.slice(-20) < b.slice(-20) ? -1 : 1));
+    const entries = await Array.fromAsync(client.kv.list({ prefix: "fra/tenant/" }));
+    expect(new Map(entries.map((entry) => [entry.key, entry.text()]))).toEqual(load.values);
+    expect(load.locks).toBeGreaterThan(100);
+    expect((await client.admin.check()).findings).toEqual([]);
+  },
+  400_000,
+);

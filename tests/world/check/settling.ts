@@ -28,7 +28,10 @@ export async function checkSettling(world: World, prng: Prng): Promise<void> {
   if (has(plan, "balancing")) await checkMovesEnd(world);
   // The remaining checks compare replicas and count keys.
   const control = () => operator.at(prng.pick(world.reachable())).components.agent.control;
-  await operator.until("balance off", () => control().change(setRegion(shardedRegion, { balance: false }), false));
+  await operator.until(
+    "balance off",
+    () => control().change(setRegion(shardedRegion, { balance: false }), false),
+  );
   await shape(world);
   if (prng.chance(0.4)) await checkWithoutConfiguration(world, prng);
 }
@@ -48,20 +51,29 @@ function flawOf(world: World): string | null {
   const { shards, spares = 0, emptying } = document.regions!.find(({ name }) => name === shardedRegion)!;
   const home = document.nodes.filter(({ region }) => region === shardedRegion);
   const groups = shardsIn(document);
-  const replicas = groups.map(({ learners }) => learners.filter((node) => home.some(({ id }) => id === node)));
+  const replicas = groups.map(({ learners }) =>
+    learners.filter((node) => home.some(({ id }) => id === node))
+  );
   const flaw = (what: string): string =>
-    `${what}: ${groups.map(({ name, acceptors }, at) => `${name} votes at ${acceptors} and is at ${replicas[at]}`).join("; ")}`;
+    `${what}: ${
+      groups.map(({ name, acceptors }, at) => `${name} votes at ${acceptors} and is at ${replicas[at]}`).join(
+        "; ",
+      )
+    }`;
   if (emptying !== undefined) return flaw("a shard is being emptied");
   if (shards === undefined) return groups.length > 1 ? flaw("it still has shards") : null;
   const fitting = Math.max(1, Math.floor(home.length / 3));
   if (groups.length > (shards === "auto" ? fitting : shards)) return flaw("it has too many shards");
   if (home.some(({ isDrained }) => isDrained)) return null;
   // With at most two nodes on a host, any six make two shards on distinct hosts.
-  const perHost = (host: string | undefined): number => home.filter((node) => host && node.host === host).length;
+  const perHost = (host: string | undefined): number =>
+    home.filter((node) => host && node.host === host).length;
   const placeable = home.length - home.filter(({ host }) => perHost(host) > 2).length / 3;
   const wanted = Math.min(shards === "auto" ? (home.length - spares) / 3 : shards, placeable / 3);
   if (groups.length < Math.floor(wanted)) return flaw("it lacks a shard");
-  if (replicas.some(({ length }) => length !== Math.min(3, home.length))) return flaw("a shard lacks three replicas");
+  if (replicas.some(({ length }) => length !== Math.min(3, home.length))) {
+    return flaw("a shard lacks three replicas");
+  }
   if (placeable < 3 * groups.length) return null;
   if (new Set(replicas.flat()).size < replicas.flat().length) return flaw("a node has two shards");
   return groups.every((group) => survivesHost(document, group)) ? null : flaw("a shard depends on one host");
@@ -70,10 +82,18 @@ function flawOf(world: World): string | null {
 /** Invariant 6. The load lies mostly on three tenants, wherever they are. */
 async function checkMovesEnd(world: World): Promise<void> {
   const { loop, loop: { queue }, coverage, operator } = world;
-  const keys = [...tenants.slice(0, 3), ...tenants.slice(0, 3), ...tenants].map((tenant) => `${tenant}steady`);
+  const keys = [...tenants.slice(0, 3), ...tenants.slice(0, 3), ...tenants].map((tenant) =>
+    `${tenant}steady`
+  );
   const movesSoFar = (): number => (world.topology as ClusterDocument).moves ?? 0;
   const deadline = queue.now + steadyMsMax;
-  const client = new Client(world, "steady load", world.work.prng.split("steady"), 5_000, world.reachable()[0]!);
+  const client = new Client(
+    world,
+    "steady load",
+    world.work.prng.split("steady"),
+    5_000,
+    world.reachable()[0]!,
+  );
   const calls: Promise<unknown>[] = [];
   for (let [turn, moves, since] = [0, movesSoFar(), queue.now]; queue.now < since + quietMs; turn++) {
     calls.push(client.askEmbedded(({ kv }) => kv.put(keys[turn % keys.length]!, "steady")));
@@ -94,21 +114,34 @@ async function checkWithoutConfiguration(world: World, prng: Prng): Promise<void
   world.isConfigurationSilent = true;
   await loop.sleep(outageMs);
   const keys = [...tenants.map((tenant) => `${tenant}alone`), "z-alone"];
-  await Promise.all(world.reachable().map(async (node) => {
-    const client = new Client(world, `prober ${node}`, prng.split(`alone ${node}`), 2_000, node);
-    const deadline = client.now + 6_000;
-    for (const key of prng.sample(keys, 3)) {
-      const options = { timeoutMs: client.timeoutMs };
-      while (!(await client.ask(({ kv }) => kv.put(key, "", options).then(() => kv.get(key, options)))).ok) {
-        demand(client.now < deadline, "shards", () => `n${node} cannot serve "${key}" without the configuration group`);
-        await client.pause(50);
+  await Promise.all(
+    world.reachable().map(async (node) => {
+      const client = new Client(world, `prober ${node}`, prng.split(`alone ${node}`), 2_000, node);
+      const deadline = client.now + 6_000;
+      for (const key of prng.sample(keys, 3)) {
+        const options = { timeoutMs: client.timeoutMs };
+        while (
+          !(await client.ask(({ kv }) => kv.put(key, "", options).then(() => kv.get(key, options)))).ok
+        ) {
+          demand(
+            client.now < deadline,
+            "shards",
+            () => `n${node} cannot serve "${key}" without the configuration group`,
+          );
+          await client.pause(50);
+        }
+        coverage.add("callsWithoutConfiguration");
       }
-      coverage.add("callsWithoutConfiguration");
-    }
-  }));
+    }),
+  );
   world.isConfigurationSilent = false;
-  await world.operator.until("the configuration group", () =>
-    world.reachable().every((node) =>
-      world.operator.at(node).components.node.wholeView().groups.every(({ coordinator }) => coordinator !== 0)
-    ));
+  await world.operator.until(
+    "the configuration group",
+    () =>
+      world.reachable().every((node) =>
+        world.operator.at(node).components.node.wholeView().groups.every(({ coordinator }) =>
+          coordinator !== 0
+        )
+      ),
+  );
 }

@@ -54,9 +54,14 @@ export class ShardChanges {
 
   /** Invariants 1 and 3. */
   #checkKeys(before: Snapshot, after: Snapshot, require: (holds: boolean, what: string) => void): void {
-    const bounds = [before, after].flatMap(({ groups }) => groups.flatMap(({ keys }) => keys.map(({ from }) => from)));
+    const bounds = [before, after].flatMap(({ groups }) =>
+      groups.flatMap(({ keys }) => keys.map(({ from }) => from))
+    );
     for (const key of new Set(bounds)) {
-      require(!inseparable.test(key) || this.#ordered.some(({ from, to }) => key === from || key === to), `cuts at "${key}"`);
+      require(
+        !inseparable.test(key) || this.#ordered.some(({ from, to }) => key === from || key === to),
+        `cuts at "${key}"`,
+      );
       if (this.#ordered.some(({ from, to }) => from <= key && (to === null || key < to))) continue;
       const [was, is] = [before, after].map((one) => policyWith(one, ownerOf(one as Topology, key))?.name);
       require(was === is, `takes "${key}" from the policy ${was} to ${is}`);
@@ -87,7 +92,9 @@ export class ShardChanges {
       const old = [...before.groups, before.meta].find(({ id }) => id === group.id);
       require(group.forcedEpoch === undefined, `forces a recovery of ${group.name}`);
       if (old === undefined) require(spareVotes(group) >= 1, `adds ${group.name}, which survives no failure`);
-      if (old === undefined || old.acceptors.some((node) => members.departs(node)) || has(plan, "policies")) continue;
+      if (old === undefined || old.acceptors.some((node) => members.departs(node)) || has(plan, "policies")) {
+        continue;
+      }
       // Five votes become three when a region gets shards, or when the configuration has fewer nodes.
       const dropped = old.acceptors.filter((node) => !group.acceptors.includes(node));
       require(spareVotes(group) >= Math.min(1, spareVotes(old)), `leaves ${group.name} without a spare vote`);
@@ -106,7 +113,9 @@ export class ShardChanges {
     for (const { id, acceptors, keys } of old) {
       const group = now.find((one) => one.id === id);
       if (group?.acceptors.some((node) => !acceptors.includes(node))) this.counts.shardVotesMoved++;
-      if (group && JSON.stringify(group.keys) !== JSON.stringify(keys) && id === old[0]!.id) this.counts.shardKeysMoved++;
+      if (group && JSON.stringify(group.keys) !== JSON.stringify(keys) && id === old[0]!.id) {
+        this.counts.shardKeysMoved++;
+      }
     }
   }
 
@@ -116,7 +125,9 @@ export class ShardChanges {
     const folder = (prefix: string): KeyRange => ({ from: prefix, to: `${prefix}\xff` });
     return [
       ...has(plan, "placements") ? ["b-home", "y-home"].map(folder) : [],
-      ...plan.orders.flatMap((order) => "from" in order ? order : "prefix" in order ? folder(order.prefix) : []),
+      ...plan.orders.flatMap((order) =>
+        "from" in order ? order : "prefix" in order ? folder(order.prefix) : []
+      ),
     ];
   }
 }

@@ -37,7 +37,10 @@ export const shards: readonly Feature[] = [
     excludes: { "its newcomers would have the same ids": ["join"] },
     apply({ topology }, prng) {
       const { nodes } = topology;
-      const more = Array.from({ length: prng.pick([3, 3, 4]) }, (_, at) => nodeOf(nodes.length + at + 1, shardedRegion));
+      const more = Array.from(
+        { length: prng.pick([3, 3, 4]) },
+        (_, at) => nodeOf(nodes.length + at + 1, shardedRegion),
+      );
       return { founding: topology, topology: { ...topology, nodes: [...nodes, ...more] } };
     },
   },
@@ -106,7 +109,9 @@ export const shards: readonly Feature[] = [
           at,
           kind: "policy",
           region: shardedRegion,
-          update: { shards: turn % 2 === 0 ? prng.pick([1, 1, "off"] as const) : prng.pick(["auto", 2] as const) },
+          update: {
+            shards: turn % 2 === 0 ? prng.pick([1, 1, "off"] as const) : prng.pick(["auto", 2] as const),
+          },
         })),
       ],
     }),
@@ -133,7 +138,12 @@ export const shards: readonly Feature[] = [
     ...ofShards,
     leastMs: 9_000,
     apply: (plan, prng) => ({
-      faults: [...plan.faults, ...moments({ ...plan, safetyMs: 0.6 * plan.safetyMs }, prng, 3_000).flatMap((at) => longSilence(plan, prng, at))]
+      faults: [
+        ...plan.faults,
+        ...moments({ ...plan, safetyMs: 0.6 * plan.safetyMs }, prng, 3_000).flatMap((at) =>
+          longSilence(plan, prng, at)
+        ),
+      ]
         .sort((a, b) => a.at - b.at),
     }),
   },
@@ -159,7 +169,9 @@ function longSilence(plan: Plan, prng: Prng, at: number): Fault[] {
     return [{ at, kind: "cut", shape, target, lastsMs, breaks: prng.chance(0.5) }];
   }
   return half.map((target) =>
-    how === "pause" ? { at, kind: "pause", target, lastsMs } : { at, kind: "crash", how: "power", target, downMs: lastsMs }
+    how === "pause"
+      ? { at, kind: "pause", target, lastsMs }
+      : { at, kind: "crash", how: "power", target, downMs: lastsMs }
   );
 }
 

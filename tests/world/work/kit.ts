@@ -50,7 +50,8 @@ export function newValue(world: World, destination: Destination): string {
 export function mayLackGroups(
   { plan: { topology: { groups, nodes }, orders, founding, wipe, sharding } }: World,
 ): boolean {
-  return groups.some(({ learners }) => learners.length < nodes.length) || (founding ?? wipe ?? sharding) !== undefined ||
+  return groups.some(({ learners }) => learners.length < nodes.length) ||
+    (founding ?? wipe ?? sharding) !== undefined ||
     orders.some(({ kind }) => kind === "learners" || kind === "policy");
 }
 

@@ -11,7 +11,11 @@ import type { Api } from "../fronts.ts";
 import { groupOfKey, type Kit, newValue, type Users } from "./kit.ts";
 
 export const tenants: readonly string[] = Array.from({ length: 8 }, (_, at) => `${tenantsPrefix}${at}/`);
-const keys = [...tenants.flatMap((tenant) => [`${tenant}a`, `${tenant}b/c`, `${tenant}d`]), "n-routed", "z-routed"];
+const keys = [
+  ...tenants.flatMap((tenant) => [`${tenant}a`, `${tenant}b/c`, `${tenant}d`]),
+  "n-routed",
+  "z-routed",
+];
 
 export class Routed implements Users {
   readonly counts = { orderedWrites: 0 };
@@ -68,7 +72,10 @@ export class Routed implements Users {
   async #put(client: Client, key: string, api: Api): Promise<string | null> {
     const { world, versions } = this.#kit;
     const value = newValue(world, { keys: [key] });
-    const reply = await client.askAs(world.fronts.token, () => api.kv.put(key, value, { timeoutMs: client.timeoutMs }));
+    const reply = await client.askAs(
+      world.fronts.token,
+      () => api.kv.put(key, value, { timeoutMs: client.timeoutMs }),
+    );
     if (!reply.ok) {
       if (reply.outcome === "none") versions.refused(value, reply.code);
       return null;
@@ -84,7 +91,8 @@ export class Routed implements Users {
   /** Returns the version that it has read, or ""; null if it has failed. Without `api`, it calls the client's node. */
   async #get(client: Client, key: string, api: Api | null): Promise<string | null> {
     const read = ({ kv }: Api) => kv.read(key, { timeoutMs: client.timeoutMs });
-    const reply = await (api === null ? client.ask(read) : client.askAs(this.#kit.world.fronts.token, () => read(api)));
+    const reply =
+      await (api === null ? client.ask(read) : client.askAs(this.#kit.world.fronts.token, () => read(api)));
     if (!reply.ok) return null;
     const { value: { entry, position }, calledAt, answeredAt } = reply;
     const [value, version, who] = [entry?.text() ?? null, entry?.version ?? "", client.name];
