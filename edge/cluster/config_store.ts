@@ -4,6 +4,7 @@
  */
 import { CarillonError, restated } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { CallOptions, Entry, Kv } from "../../services/api.ts";
@@ -27,6 +28,8 @@ const retryMs = 500;
 
 export interface ConfigStoreOptions {
   readonly kv: Kv;
+  /** Without it, the store only watches the document. */
+  readonly self?: NodeId;
   /** For storing the key ranges apart from the document. Without it, they stay in the document. */
   readonly layers?: {
     /** Whether all nodes can read them. May be a false negative. */
@@ -255,9 +258,12 @@ export class ConfigStore {
     const { signal } = this.#closing;
     const onFailure = failureLog(log, "Cannot follow the cluster's changes");
     while (!signal.aborted) {
+      const waiting = new AbortController();
+      this.#learnVoters(waiting.signal).catch((error) => signal.aborted || onFailure(error));
       try {
         for await (const change of kv.watch({ prefix: documentKey }, { signal })) {
           if (signal.aborted) return;
+          waiting.abort();
           this.#turns.observe(change);
           if (change.kind !== "put" || change.entry.key !== documentKey) continue;
           await this.#take(change.entry);
@@ -267,7 +273,26 @@ export class ConfigStore {
         onFailure(error);
         this.#turns.reset();
         await sleep(this.#options.after, retryMs, signal);
+      } finally {
+        waiting.abort();
       }
+    }
+  }
+
+  /**
+   * A watch begins by asking a quorum. If the votes have gone to nodes that joined while this one was down, it learns their
+   * addresses only from the document. So it reads its own replica until the signal aborts.
+   */
+  async #learnVoters(signal: AbortSignal): Promise<void> {
+    const { self, topology, after } = this.#options;
+    while (self !== undefined) {
+      await sleep(after, retryMs, signal);
+      if (signal.aborted) return;
+      if (!this.#meta?.acceptors.some((voter) => topology.nodes.every(({ id }) => id !== voter))) continue;
+      MARK: mark?.("configuration: a node returns to voters that it does not know");
+      await this.catchUp(self, "local").catch((error) => {
+        if (!(error instanceof CarillonError)) throw error;
+      });
     }
   }
 

@@ -94,6 +94,7 @@ export class ClusterAgent {
       );
     this.#configStore = kv === null ? null : new ConfigStore({
       kv,
+      self,
       topology,
       saved,
       layers: {
