@@ -25,7 +25,11 @@ test(
       return configurationGroup!.acceptors.toSorted().join() === "n2,n3,n4,n5,n6" && pending.length === 0;
     });
     n1.start();
-    await until("n1 knows all nodes", () => clusterConfig(n1).then(({ nodes }) => nodes.length === 6, () => false), 10_000);
+    await until(
+      "n1 knows all nodes",
+      () => clusterConfig(n1).then(({ nodes }) => nodes.length === 6, () => false),
+      10_000,
+    );
     await put(n1, "a", "1");
     expect(await succeed(n2, "kv get a")).toBe("1");
   }),

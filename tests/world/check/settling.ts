@@ -24,6 +24,11 @@ const outageMs: Millis = 2_500;
 
 export async function checkSettling(world: World, prng: Prng): Promise<void> {
   const { operator, plan } = world;
+  // Faults may have kept all clients from writing, and an empty region has nothing to fill a shard with.
+  await operator.until("the tenants' keys", () => {
+    const { kv } = operator.at(prng.pick(world.reachable()));
+    return Promise.all(tenants.map((tenant) => kv.put(`${tenant}steady`, "steady")));
+  });
   await shape(world);
   if (has(plan, "balancing")) await checkMovesEnd(world);
   // The remaining checks compare replicas and count keys.
@@ -39,8 +44,8 @@ export async function checkSettling(world: World, prng: Prng): Promise<void> {
 async function shape(world: World): Promise<void> {
   const { loop, loop: { queue } } = world;
   const deadline = queue.now + shapeMs;
-  for (;; await loop.sleep(100)) {
-    const owed = owedChanges(world)[0] ?? flawOf(world);
+  for (;; await loop.sleep(250)) {
+    const owed = flawOf(world) ?? owedChanges(world)[0] ?? null;
     if (owed === null) return;
     demand(queue.now < deadline, "shards", () => `the region does not settle: ${owed}`);
   }
@@ -48,7 +53,9 @@ async function shape(world: World): Promise<void> {
 
 function flawOf(world: World): string | null {
   const document = world.topology as ClusterDocument;
-  const { shards, spares = 0, emptying } = document.regions!.find(({ name }) => name === shardedRegion)!;
+  const { shards, spares = 0, emptying, balance } = document.regions!.find(({ name }) =>
+    name === shardedRegion
+  )!;
   const home = document.nodes.filter(({ region }) => region === shardedRegion);
   const groups = shardsIn(document);
   const replicas = groups.map(({ learners }) =>
@@ -71,6 +78,9 @@ function flawOf(world: World): string | null {
   const placeable = home.length - home.filter(({ host }) => perHost(host) > 2).length / 3;
   const wanted = Math.min(shards === "auto" ? (home.length - spares) / 3 : shards, placeable / 3);
   if (groups.length < Math.floor(wanted)) return flaw("it lacks a shard");
+  // What an operator has moved stays where it is.
+  const canFill = balance !== false && !has(world.plan, "key-moves");
+  if (canFill && groups.some(({ keys }) => keys.length === 0)) return flaw("a shard has no keys");
   if (replicas.some(({ length }) => length !== Math.min(3, home.length))) {
     return flaw("a shard lacks three replicas");
   }

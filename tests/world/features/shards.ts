@@ -76,6 +76,8 @@ export const shards: readonly Feature[] = [
       return {
         topology: sharded(topology),
         ...founding && { founding: sharded(founding) },
+        // Each call costs more on so many nodes.
+        work: { ...plan.work, turns: plan.work.turns / 2 },
         sharding: {
           domains: Object.fromEntries(domains),
           tuning: { quickPollMs: 200, pollMs: 1_000, retryMs: 500 },
