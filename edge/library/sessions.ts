@@ -79,7 +79,7 @@ export class TrackedSession implements api.Session {
   txn(): api.NewTxn {
     const txn: api.Txn = this.#calls.txn();
     const { commit } = txn;
-    txn.commit = (options) => this.#state.write(() => commit.call(txn, options));
+    txn.commit = (options) => this.#state.write(() => commit.call(txn, options), options);
     return txn;
   }
 
@@ -122,10 +122,10 @@ class State {
   }
 
   /** Orders a write after the session's earlier calls, which another process may have made. */
-  write<T>(start: () => Promise<T>): Promise<T> {
+  write<T>(start: () => Promise<T>, options: api.CallOptions | undefined): Promise<T> {
     if (this.#given === empty) return start().then(this.observe);
     const { callers = oneCaller, clientOrder } = this.#calls;
-    const following = clientOrder?.followSession(parseAfter(this.#given));
+    const following = clientOrder?.followSession(parseAfter(this.#given), () => options?.timeoutMs ?? Infinity);
     return (following?.then(start) ?? callers.inSession(this.#given, start)).then(this.observe);
   }
 
@@ -177,10 +177,10 @@ class Tracker implements Invoker {
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     const { effect, isStream, parameters } = operation;
     if (isStream || effect === "ongoing") return callOn(this.#target, operation, args);
-    if (effect !== "read") {
-      return this.#state.write(() => callOn<Promise<unknown>>(this.#target, operation, args)) as Result;
-    }
     const options = optionsIn<api.KvReadOptions>(operation, args);
+    if (effect !== "read") {
+      return this.#state.write(() => callOn<Promise<unknown>>(this.#target, operation, args), options) as Result;
+    }
     if (isOutside(options)) return callOn(this.#target, operation, args);
     if (this.#state.covers(options)) args[parameters.length] = this.#state.optionsFor(options);
     return callOn<Promise<unknown>>(this.#target, operation, args).then(this.#state.observe) as Result;

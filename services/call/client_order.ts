@@ -24,6 +24,8 @@ export class ClientOrder {
   readonly #context: Pick<Context, "orderer" | "after" | "mono">;
   /** In the order of arrival, which the writes keep. */
   #waiters: Waiter[] = [];
+  /** The least timestamp for which one of them waits. */
+  #least = Infinity;
   #cancelTimer = (): void => {};
 
   constructor(context: Pick<Context, "orderer" | "after" | "mono">) {
@@ -32,22 +34,24 @@ export class ClientOrder {
 
   /**
    * This node's later commands follow the position, once the promise has resolved if there is one. That rejects with
-   * `behind`.
+   * `behind`. It waits for at most half of the write's timeout, so that its client has time to try another node.
    */
-  follow(position: Position): Promise<void> | undefined {
+  follow(position: Position, timeoutMs: () => Millis = () => Infinity): Promise<void> | undefined {
     const { orderer, mono } = this.#context;
     // Under `rr`, positions count each group's commands, and no clock orders two groups.
     if (orderer.topology.order.merge !== "ts") return;
-    if (this.#waiters.length === 0 && this.#tryToFollow(position) === 0) return;
+    // A client's position only grows, so those that wait for later ones are not its earlier writes.
+    if (position.major < this.#least && this.#tryToFollow(position) === 0) return;
+    const until = mono() + Math.min(orderWaitMsMax, timeoutMs() / 2);
     return new Promise((resolve, reject) => {
-      this.#waiters.push({ position, dueAt: -Infinity, until: mono() + orderWaitMsMax, resolve, reject });
+      this.#waiters.push({ position, dueAt: -Infinity, until, resolve, reject });
       this.#poll();
     });
   }
 
   /** Like `follow`, but ignores a token of another history, because its session could otherwise never write again. */
-  followSession(token: Position): Promise<void> | undefined {
-    return this.#aheadMicros(token) > foreignAheadMs * 1_000 ? undefined : this.follow(token);
+  followSession(token: Position, timeoutMs?: () => Millis): Promise<void> | undefined {
+    return this.#aheadMicros(token) > foreignAheadMs * 1_000 ? undefined : this.follow(token, timeoutMs);
   }
 
   #poll(): void {
@@ -58,12 +62,13 @@ export class ClientOrder {
     }
     // Not in the same pass, or a write could overtake an earlier one that is due a moment later.
     const followed = orderer.session.latest();
-    let nextAt = Infinity;
+    let nextAt = this.#least = Infinity;
     this.#waiters = this.#waiters.filter(({ position, dueAt, until, resolve, reject }) => {
       if (position.major <= followed) resolve();
       else if (dueAt > until) reject(behind(position, Math.ceil(dueAt - now)));
       else {
         nextAt = Math.min(nextAt, dueAt);
+        this.#least = Math.min(this.#least, position.major);
         return true;
       }
       return false;

@@ -118,7 +118,7 @@ export class Exchange implements Arrival {
   #serve(): Result {
     const { handle, runs } = this.#route;
     const writes = runs !== undefined && runs.effect !== "read";
-    const following = writes ? followClient(this.#server.access, this.#request) : undefined;
+    const following = writes ? followClient(this.#server, this.#request, this.#query) : undefined;
     if (following === undefined) return handle!(this.#request, this.#query, this.#session);
     return following.then(() => handle!(this.#request, this.#query, this.#session));
   }

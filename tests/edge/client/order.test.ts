@@ -4,6 +4,7 @@ import { formatPosition, parsePosition } from "../../../core/position.ts";
 import type { Send } from "../../../edge/requests/send.ts";
 import type { Session } from "../../../mod.ts";
 import type { Cluster } from "../../harness/cluster.ts";
+import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { high, low, recordedClient, twoShards } from "./shards.ts";
@@ -126,6 +127,38 @@ test("a node waits at most a second, and never takes over a client's timestamp",
   expect(await put(cluster.node("a1"), "a") < later(began, 200)).toBe(true);
   expect(await cluster.time(async () => expect((await send(900)).status).toBe(201))).toBeGreaterThan(600);
   expect((await putAt(cluster, "a1", "b", { "carillon-after": "soon" })).status).toBe(400);
+});
+
+test("a write that has no time to wait goes to a node that need not, with a known outcome", async () => {
+  await using cluster = await twoShards();
+  const began = await put(cluster.node("a1"), "a");
+  // As if only a2 had seen a position of a clock that is ahead.
+  const position = later(began, 800);
+  const ahead = (send: Send): Send => (url, outgoing) =>
+    send(url, {
+      ...outgoing,
+      headers: { ...outgoing.headers, "carillon-after": url.startsWith(cluster.url("a1")) ? position : began },
+    });
+  await using recorded = recordedClient(cluster, ["a1", "a2"], { nearest: false }, ahead);
+  const write = (key: string) => recorded.client.kv.put(key, "", { timeoutMs: 200 });
+  for (const keys of [["a"], ["b", "c"]]) {
+    expect(await recorded.nodesOf(() => Promise.all(keys.map(write)))).toEqual(["a1", "a2"]);
+  }
+  const embedded = cluster.node("a1").session(position).kv.put("a", "", { timeoutMs: 200 });
+  expect(await failure(embedded)).toMatchObject({ code: "behind", outcome: "none" });
+});
+
+test("a write that waits defers only those that may be later writes of its client", async () => {
+  await using cluster = await twoShards();
+  const began = await put(cluster.node("a1"), "a");
+  const order = cluster.at("a1").clientOrder;
+  const follow = (ms: number) => order.follow(parsePosition(later(began, ms))!);
+  const ended: string[] = [];
+  const first = follow(500)!.then(() => ended.push("first"));
+  expect(follow(0)).toBeUndefined();
+  await Promise.all([first, follow(500)!.then(() => ended.push("second"))]);
+  expect(ended).toEqual(["first", "second"]);
+  expect(follow(500)).toBeUndefined();
 });
 
 test("a position from the far future blocks neither a client nor a session", async () => {

@@ -57,7 +57,7 @@ async function serve({ server, limits, request, query }: RouteCall): Promise<Rep
   const formats: readonly Format[] = isCbor ? ["cbor-seq", "ndjson"] : ["ndjson", "cbor-seq"];
   const format = accepted(request.headers.get("accept"), formats);
   const results = new BatchResults(server.access.clock, format, calls.length);
-  const batch = new Batch(server, request, format, { timeoutMs, strict });
+  const batch = new Batch(server, request, format, { timeoutMs, strict }, followClient(server, request, query));
   batch.start(calls, results);
   const reply = await results.reply;
   reply.headers!["carillon-batch-calls"] = verbNames;
@@ -86,6 +86,7 @@ class Batch {
     request: Request,
     format: Format,
     defaults: { readonly timeoutMs: number; readonly strict: boolean },
+    following: Promise<unknown> | undefined,
   ) {
     const session = sessionOf(request)!;
     this.#server = server;
@@ -95,8 +96,8 @@ class Batch {
     this.#session = session.forCalls();
     this.#kv = this.#session.service.kv;
     this.#since = session.timer!.startedMs;
-    this.#following = followClient(server.access, request);
-    this.#following?.then(() => {
+    this.#following = following;
+    following?.then(() => {
       this.#following = undefined;
       this.#waitedMs = server.access.clock.mono() - this.#since;
     }, () => {});
