@@ -226,9 +226,9 @@ export class Access {
     return this.#node.nodes ?? [];
   }
 
-  /** Undefined if this node is not part of a cluster. */
+  /** Undefined if this node is alone: a client must not spread over nodes that have separate data. */
   get region(): string | undefined {
-    return this.nodes.find(({ name }) => name === this.nodeName)?.region;
+    return this.nodes.length > 1 ? this.nodes.find(({ name }) => name === this.nodeName)?.region : undefined;
   }
 
   /** For the writes of authenticated callers. */

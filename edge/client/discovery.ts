@@ -4,7 +4,7 @@
  */
 import type { Hint } from "../formats/hints.ts";
 import type { Nearest } from "./nearest.ts";
-import type { Nodes } from "./nodes.ts";
+import { isLocal, type Nodes } from "./nodes.ts";
 
 /** How often a URL is tried, and how many are in that time. */
 const retryMs = 30_000;
@@ -51,8 +51,4 @@ export function acceptedUrl(advertised: string, given: readonly URL[]): string |
   if (url.protocol !== "https:" && !(url.protocol === "http:" && allowsPlain)) return null;
   if (isLocal(url) && !given.some(isLocal)) return null;
   return url.origin + url.pathname.replace(/\/+$/, "");
-}
-
-function isLocal({ hostname }: URL): boolean {
-  return /^((.*\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\])$/.test(hostname);
 }

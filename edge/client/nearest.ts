@@ -24,6 +24,8 @@ interface Measurement extends Identity {
 }
 
 const unreachable: Measurement = { roundTripMs: Infinity, isReady: false, name: null, region: null };
+/** Another program has responded. No node has this name. */
+const foreign: Measurement = { ...unreachable, name: "" };
 
 export class Nearest {
   readonly #clock: Timers;
@@ -88,7 +90,7 @@ export class Nearest {
           signal: deadline.signal,
         });
         await answer.bytes();
-        if (answer.header("carillon-position") === null) return unreachable;
+        if (answer.header("carillon-position") === null) return foreign;
         roundTripMs = Math.min(roundTripMs, this.#clock.mono() - sentAt);
         isReady = answer.status === 200;
         region = answer.header("carillon-region");
@@ -123,7 +125,7 @@ export class Nearest {
     }
     if (this.#isRechecking) return;
     if (nodes.current.rank === 0) return this.#spread(measured);
-    if (measured.get(nodes.current) !== unreachable && this.#rechecksLeft-- > 0) {
+    if (measured.get(nodes.current)!.roundTripMs !== Infinity && this.#rechecksLeft-- > 0) {
       return void this.#recheck(nodes.current, measured);
     }
     const now = this.#clock.mono();

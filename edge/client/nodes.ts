@@ -9,6 +9,8 @@ const failingMs = 2_000;
 const discoveredMax = 64;
 /** Discovered nodes divide a timeout into at most this many shares. */
 const sharesOfDiscovered = 3;
+/** So do the given nodes of one region. With more, no attempt would have the time to succeed. */
+const sharesOfRegion = 5;
 
 /** What a probe has found at a URL. */
 export interface Identity {
@@ -59,11 +61,12 @@ export class Nodes {
   /** Grows whenever `current` or `neighbours` may have changed. */
   changes = 0;
   readonly #given: number;
+  #sharesOfGiven: number;
 
   constructor(platform: Platform, urls: readonly string[], waitsForRate: boolean = false) {
     this.platform = platform;
     this.waitsForRate = waitsForRate;
-    this.#given = urls.length;
+    this.#given = this.#sharesOfGiven = urls.length;
     this.all = urls.map((url) => this.#newNode(url, false));
     this.current = this.all[0]!;
     this.current.isChosen = true;
@@ -71,7 +74,7 @@ export class Nodes {
 
   /** A call that can fail over gives each node this share of its timeout, in case the node hangs. */
   get shares(): number {
-    return Math.min(this.all.length, Math.max(this.#given, sharesOfDiscovered));
+    return Math.min(this.all.length, Math.max(this.#sharesOfGiven, sharesOfDiscovered));
   }
 
   /** The ready nodes in the region of the current one. */
@@ -148,7 +151,9 @@ export class Nodes {
     node.isReady = found.isReady && node.avoidedUntil <= this.platform.clock.mono();
     if (!found.isReady) return;
     [node.name, node.region] = [found.name, found.region];
-    node.weight ||= randomFraction(this.platform);
+    // A node on the client's own machine is nearer than probes can tell.
+    node.weight ||= randomFraction(this.platform) + Number(isLocal(new URL(node.url)));
+    this.#sharesOfGiven = sharesOf(this.all.slice(0, this.#given));
   }
 
   /** For a node that a probe has just found ready. */
@@ -194,4 +199,14 @@ export class Nodes {
 /** The nearest, and of those a random one. A client always prefers the same, and different clients spread. */
 export function preferred(nodes: readonly Node[]): Node | undefined {
   return [...nodes].sort((a, b) => a.rank - b.rank || b.weight - a.weight)[0];
+}
+
+export function isLocal({ hostname }: URL): boolean {
+  return /^((.*\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\])$/.test(hostname);
+}
+
+function sharesOf(nodes: readonly Node[]): number {
+  const counts = new Map<string | null, number>();
+  for (const { region } of nodes) counts.set(region, (counts.get(region) ?? 0) + 1);
+  return [...counts].reduce((sum, [region, count]) => sum + (region === null ? count : Math.min(count, sharesOfRegion)), 0);
 }

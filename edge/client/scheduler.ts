@@ -105,12 +105,14 @@ export class Scheduler {
         if (pipeline !== null) this.#pipelines.leave(pipeline, false);
         return this.#refuse(reject);
       }
+      // Writes that have just left the pipeline go first.
+      const isNow = !waits && !mayShare && (pipeline === null || this.#ready.length === 0);
       const call: Pending = {
         operation,
         resolve: resolve as (value: unknown) => void,
         reject,
         lane,
-        inContext: waits && !mayShare ? currentContext() : null,
+        inContext: isNow || mayShare ? null : currentContext(),
         shard,
         pipeline,
         node: null,
@@ -131,8 +133,8 @@ export class Scheduler {
         call.onAbort = () => this.#fail(call, cancelled(outcomeOf(call), signal.reason)),
       );
       if (this.#pending.add(call).size === 1) closing.add(this.#onClose);
-      if (!waits && mayShare) return this.#makeReady(call);
-      if (!waits) {
+      if (!waits && !isNow) return this.#makeReady(call);
+      if (isNow) {
         if (this.#route(call, now) !== null) this.#sendAlone(call);
         else call.inContext = currentContext();
         return;

@@ -1,10 +1,14 @@
 /** A client sends each call to a replica of its data. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { connect } from "../../../edge/client.ts";
 import { acceptedUrl } from "../../../edge/client/discovery.ts";
+import { Nodes } from "../../../edge/client/nodes.ts";
 import { startMove } from "../../../edge/cluster/keys.ts";
 import type { Send } from "../../../edge/requests/send.ts";
-import { until } from "../../harness/until.ts";
+import { open } from "../../../mod.ts";
+import { failure } from "../../harness/failure.ts";
+import { elapse, until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { high, low, recordedClient, twoShards } from "./shards.ts";
 
@@ -141,6 +145,91 @@ for (const batch of [true, false]) {
     expect((await client.kv.get(key))!.text()).toBe("second");
   });
 }
+
+test("a write does not overtake one that has just stopped waiting for the old route", async () => {
+  await using cluster = await twoShards();
+  const bodies: string[] = [];
+  const slow = (send: Send): Send => async (url, outgoing) => {
+    if (outgoing.method === "PUT" && bodies.push(Buffer.from(outgoing.body!).toString()) === 1) {
+      await cluster.sleep(100);
+    }
+    if (url.includes("/slow")) await cluster.sleep(300);
+    return await send(url, outgoing);
+  };
+  await using recorded = recordedClient(cluster, cluster.names, { batch: false }, slow);
+  const { client, nodesOf } = recorded;
+  await client.logs();
+  await client.logs();
+  await cluster.sleep(100);
+  const key = low.includes((await nodesOf(() => client.logs()))[0]!) ? "z" : "a";
+  const first = client.kv.put(key, "1");
+  // The second read finds the replica responsive, so that no write begins with a probe.
+  await client.kv.get(key);
+  await client.kv.get(key);
+  await Promise.all([client.kv.put(key, "2"), client.kv.get("slow"), first.then(() => client.kv.put(key, "3"))]);
+  expect(bodies).toEqual(["1", "2", "3"]);
+});
+
+test("a client stays with a node on its own machine", async () => {
+  await using cluster = await twoShards();
+  const urls = new Map(low.map((node, at) => [at === 0 ? "http://localhost:1" : `http://${node}.test`, node]));
+  const translated = (send: Send): Send => (url, outgoing) => {
+    const { origin } = new URL(url);
+    return send(url.replace(origin, cluster.url(urls.get(origin)!)), outgoing);
+  };
+  const used = await Promise.all(times(10, async () => {
+    await using recorded = recordedClient(cluster, [...urls.keys()], {}, translated);
+    await recorded.warm("a");
+    return await recorded.nodesOf(() => recorded.client.kv.get("a"));
+  }));
+  expect(used).toEqual(times(10, () => ["http://localhost:1"]));
+});
+
+test("a client does not spread over standalone nodes, whose data is separate", async () => {
+  await using first = await open({ durability: "memory" });
+  await using second = await open({ durability: "memory" });
+  await Promise.all(times(10, async (at) => {
+    await using client = connect(
+      ["http://first", "http://second"],
+      {},
+      async (url, outgoing) => await (url.startsWith("http://first") ? first : second).fetch(new Request(url, outgoing)),
+    );
+    for (let round = 0; round < 3; round++) {
+      await client.kv.put(`${at}/${round}`, "");
+      await elapse(100, "the client measures its nodes");
+    }
+  }));
+  expect([(await first.kv.count()).count, (await second.kv.count()).count]).toEqual([30, 0]);
+});
+
+test("the URLs of a large region do not divide a timeout into ever smaller shares", () => {
+  const sharesOf = (regions: readonly string[]): number => {
+    const nodes = new Nodes(runtime, regions.map((_, at) => `http://n${at}`));
+    nodes.all.forEach((node, at) => nodes.identify(node, { name: `n${at}`, region: regions[at]!, isReady: true }));
+    return nodes.shares;
+  };
+  expect(sharesOf(times(30, () => "fra"))).toBe(5);
+  expect(sharesOf(times(9, (at) => `r${at % 3}`))).toBe(9);
+  expect(sharesOf([...times(12, () => "fra"), "iad"])).toBe(6);
+});
+
+test("a discovered URL is dropped when another program responds there", async () => {
+  await using cluster = await twoShards();
+  let isReused = false;
+  const reused = (send: Send): Send => async (url, outgoing) => {
+    const isOther = isReused && high.some((node) => url.startsWith(cluster.url(node)));
+    const answer = await send(url, outgoing);
+    return isOther ? { ...answer, header: () => null } : answer;
+  };
+  await using recorded = recordedClient(cluster, ["a1"], { discover: true }, reused);
+  const { client, warm, nodesOf } = recorded;
+  await warm("z");
+  isReused = true;
+  await cluster.sleep(30_000);
+  await warm("a");
+  cluster.kill("a1");
+  expect(await nodesOf(() => failure(client.kv.get("a")))).toEqual(["a1"]);
+});
 
 test("only a client with `discover` uses URLs that it was not given", async () => {
   await using cluster = await twoShards();
