@@ -111,7 +111,8 @@ async function measure(settings: Settings): Promise<Data> {
 async function measureRound(plan: Plan, { dir, command, say }: Settings): Promise<Round> {
   await syncDisk(dir);
   await using cluster = await RealCluster.start({ parent: dir, command, durability: "async" });
-  await using client = await open(cluster.nodes.map(({ url }) => url));
+  // It stays at the first node, which is never the victim.
+  await using client = await open(cluster.nodes.map(({ url }) => url), { nearest: false });
   const put = (): ReturnType<Kv["put"]> =>
     client.kv.put(`key-${Math.floor(Math.random() * plan.keys)}`, value);
   await callAll(plan.keys, (key) => client.kv.put(`key-${key}`, value));

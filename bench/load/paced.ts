@@ -75,7 +75,8 @@ export function carillonTarget(command: readonly string[], client: "library" | "
         pace,
       );
     }
-    const { kv } = stack.use(await open(cluster.nodes.map(({ url }) => url)));
+    // At a random node, the latencies of two rounds could not be compared.
+    const { kv } = stack.use(await open(cluster.nodes.map(({ url }) => url), { nearest: false }));
     const value = crypto.getRandomValues(new Uint8Array(pace.valueBytes));
     return (key) => kv.put(`key-${key}`, value);
   };

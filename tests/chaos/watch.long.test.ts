@@ -10,7 +10,7 @@ test(
     await using cluster = await RealCluster.start();
     const urls = cluster.nodes.map(({ url }) => url);
     await using watcher = await open(urls);
-    await using writer = await open([urls[1]!, urls[2]!, urls[0]!]);
+    await using writer = await open([urls[1]!, urls[2]!, urls[0]!], { nearest: false });
     const heard: string[] = [];
     const stop = new AbortController();
     let level = 0;

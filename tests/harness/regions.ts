@@ -67,9 +67,9 @@ export class Regions implements AsyncDisposable {
     return this.cluster.nodes.slice(first, first + nodesEach);
   }
 
-  /** A client that fails over between these nodes. It is closed with the cluster. */
+  /** A client that uses the first of these nodes, and fails over to the others. It is closed with the cluster. */
   async client(nodes: readonly RealNode[]): Promise<Carillon> {
-    const client = await open(nodes.map(({ url }) => url));
+    const client = await open(nodes.map(({ url }) => url), { nearest: false });
     this.#clients.push(client);
     return client;
   }

@@ -230,7 +230,7 @@ test(
   "a client of several nodes continues when one stops: reads, writes, and a tail without a gap",
   async () => {
     const [a, b, c] = await three("failover") as [LocalCarillon, LocalCarillon, LocalCarillon];
-    await using client = await open([a.url!, b.url!, c.url!]);
+    await using client = await open([a.url!, b.url!, c.url!], { nearest: false });
     const log = client.log("audit");
     await log.create();
     await log.appendAll(["0", "1"]);
