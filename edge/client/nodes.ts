@@ -208,5 +208,8 @@ export function isLocal({ hostname }: URL): boolean {
 function sharesOf(nodes: readonly Node[]): number {
   const counts = new Map<string | null, number>();
   for (const { region } of nodes) counts.set(region, (counts.get(region) ?? 0) + 1);
-  return [...counts].reduce((sum, [region, count]) => sum + (region === null ? count : Math.min(count, sharesOfRegion)), 0);
+  return [...counts].reduce(
+    (sum, [region, count]) => sum + (region === null ? count : Math.min(count, sharesOfRegion)),
+    0,
+  );
 }

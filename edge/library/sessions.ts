@@ -125,7 +125,10 @@ class State {
   write<T>(start: () => Promise<T>, options: api.CallOptions | undefined): Promise<T> {
     if (this.#given === empty) return start().then(this.observe);
     const { callers = oneCaller, clientOrder } = this.#calls;
-    const following = clientOrder?.followSession(parseAfter(this.#given), () => options?.timeoutMs ?? Infinity);
+    const following = clientOrder?.followSession(
+      parseAfter(this.#given),
+      () => options?.timeoutMs ?? Infinity,
+    );
     return (following?.then(start) ?? callers.inSession(this.#given, start)).then(this.observe);
   }
 
@@ -179,7 +182,10 @@ class Tracker implements Invoker {
     if (isStream || effect === "ongoing") return callOn(this.#target, operation, args);
     const options = optionsIn<api.KvReadOptions>(operation, args);
     if (effect !== "read") {
-      return this.#state.write(() => callOn<Promise<unknown>>(this.#target, operation, args), options) as Result;
+      return this.#state.write(
+        () => callOn<Promise<unknown>>(this.#target, operation, args),
+        options,
+      ) as Result;
     }
     if (isOutside(options)) return callOn(this.#target, operation, args);
     if (this.#state.covers(options)) args[parameters.length] = this.#state.optionsFor(options);

@@ -94,7 +94,9 @@ export async function contend(
   await using stack = new AsyncDisposableStack();
   const urls = cluster.nodes.map(({ url }) => url);
   const stores = await Promise.all(
-    urls.map(async (_, first) => stack.use(await open([...urls.slice(first), ...urls.slice(0, first)], { nearest: false })).kv),
+    urls.map(async (_, first) =>
+      stack.use(await open([...urls.slice(first), ...urls.slice(0, first)], { nearest: false })).kv
+    ),
   );
   const all = new Clients();
   let left = clients;

@@ -87,7 +87,10 @@ test(
     // It is awaited below. If the test fails earlier, closing the listener must not replace that error.
     listening.catch(() => {});
     const clients = await Promise.all(
-      Array.from({ length: writers }, (_, n) => open([...urls.slice(n % 3), ...urls.slice(0, n % 3)], { nearest: false })),
+      Array.from(
+        { length: writers },
+        (_, n) => open([...urls.slice(n % 3), ...urls.slice(0, n % 3)], { nearest: false }),
+      ),
     );
     await clients[0]!.log("once").create();
     let stopping = false;

@@ -37,7 +37,9 @@ test(
     /** Takes records until it crashes, abandoning the one that it holds. */
     const consumer = async (index: number): Promise<void> => {
       for (let session = 0; !isOver; session++) {
-        await using client = await open([...urls.slice(index % 3), ...urls.slice(0, index % 3)], { nearest: false });
+        await using client = await open([...urls.slice(index % 3), ...urls.slice(0, index % 3)], {
+          nearest: false,
+        });
         const jobs = client.log("jobs").consumer("c");
         for (let left = 5 + (index * 7 + session * 3) % 20; left > 0 && !isOver; left--) {
           try {

@@ -137,7 +137,10 @@ test("a write that has no time to wait goes to a node that need not, with a know
   const ahead = (send: Send): Send => (url, outgoing) =>
     send(url, {
       ...outgoing,
-      headers: { ...outgoing.headers, "carillon-after": url.startsWith(cluster.url("a1")) ? position : began },
+      headers: {
+        ...outgoing.headers,
+        "carillon-after": url.startsWith(cluster.url("a1")) ? position : began,
+      },
     });
   await using recorded = recordedClient(cluster, ["a1", "a2"], { nearest: false }, ahead);
   const write = (key: string) => recorded.client.kv.put(key, "", { timeoutMs: 200 });

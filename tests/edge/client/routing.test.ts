@@ -166,13 +166,19 @@ test("a write does not overtake one that has just stopped waiting for the old ro
   // The second read finds the replica responsive, so that no write begins with a probe.
   await client.kv.get(key);
   await client.kv.get(key);
-  await Promise.all([client.kv.put(key, "2"), client.kv.get("slow"), first.then(() => client.kv.put(key, "3"))]);
+  await Promise.all([
+    client.kv.put(key, "2"),
+    client.kv.get("slow"),
+    first.then(() => client.kv.put(key, "3")),
+  ]);
   expect(bodies).toEqual(["1", "2", "3"]);
 });
 
 test("a client stays with a node on its own machine", async () => {
   await using cluster = await twoShards();
-  const urls = new Map(low.map((node, at) => [at === 0 ? "http://localhost:1" : `http://${node}.test`, node]));
+  const urls = new Map(
+    low.map((node, at) => [at === 0 ? "http://localhost:1" : `http://${node}.test`, node]),
+  );
   const translated = (send: Send): Send => (url, outgoing) => {
     const { origin } = new URL(url);
     return send(url.replace(origin, cluster.url(urls.get(origin)!)), outgoing);
@@ -192,7 +198,10 @@ test("a client does not spread over standalone nodes, whose data is separate", a
     await using client = connect(
       ["http://first", "http://second"],
       {},
-      async (url, outgoing) => await (url.startsWith("http://first") ? first : second).fetch(new Request(url, outgoing)),
+      async (url, outgoing) =>
+        await (url.startsWith("http://first") ? first : second).fetch(
+          new Request(url, outgoing as RequestInit),
+        ),
     );
     for (let round = 0; round < 3; round++) {
       await client.kv.put(`${at}/${round}`, "");
@@ -205,7 +214,9 @@ test("a client does not spread over standalone nodes, whose data is separate", a
 test("the URLs of a large region do not divide a timeout into ever smaller shares", () => {
   const sharesOf = (regions: readonly string[]): number => {
     const nodes = new Nodes(runtime, regions.map((_, at) => `http://n${at}`));
-    nodes.all.forEach((node, at) => nodes.identify(node, { name: `n${at}`, region: regions[at]!, isReady: true }));
+    nodes.all.forEach((node, at) =>
+      nodes.identify(node, { name: `n${at}`, region: regions[at]!, isReady: true })
+    );
     return nodes.shares;
   };
   expect(sharesOf(times(30, () => "fra"))).toBe(5);

@@ -57,7 +57,13 @@ async function serve({ server, limits, request, query }: RouteCall): Promise<Rep
   const formats: readonly Format[] = isCbor ? ["cbor-seq", "ndjson"] : ["ndjson", "cbor-seq"];
   const format = accepted(request.headers.get("accept"), formats);
   const results = new BatchResults(server.access.clock, format, calls.length);
-  const batch = new Batch(server, request, format, { timeoutMs, strict }, followClient(server, request, query));
+  const batch = new Batch(
+    server,
+    request,
+    format,
+    { timeoutMs, strict },
+    followClient(server, request, query),
+  );
   batch.start(calls, results);
   const reply = await results.reply;
   reply.headers!["carillon-batch-calls"] = verbNames;
