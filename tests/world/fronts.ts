@@ -131,12 +131,12 @@ export class Fronts {
     const hints = response.headers.get(hintsHeader);
     const prng = this.#prng;
     if (hints === null || prng.chance(0.5)) return response;
-    const [field, wrong] = prng.pick(
+    const [field, wrong] = prng.pick<readonly [RegExp, () => string]>(
       [
         [/node=\w+/g, () => `node=n${prng.between(1, 10)}`],
         [/range=[^&,]*/g, () => "range=."],
         [/version=\d+/g, () => "version=1000000"],
-      ] as const,
+      ],
     );
     response.headers.set(hintsHeader, hints.replace(field, wrong));
     this.#world.coverage.add("wrongHints");

@@ -167,7 +167,7 @@ export class Residency {
   }
 }
 
-export function ownerOf({ groups }: Topology, key: string): GroupId {
+export function ownerOf({ groups }: Pick<Topology, "groups">, key: string): GroupId {
   return groups.find(({ keys }) => keys.some((range) => covers(range, key)))!.id;
 }
 

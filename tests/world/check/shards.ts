@@ -63,7 +63,7 @@ export class ShardChanges {
         `cuts at "${key}"`,
       );
       if (this.#ordered.some(({ from, to }) => from <= key && (to === null || key < to))) continue;
-      const [was, is] = [before, after].map((one) => policyWith(one, ownerOf(one as Topology, key))?.name);
+      const [was, is] = [before, after].map((one) => policyWith(one, ownerOf(one, key))?.name);
       require(was === is, `takes "${key}" from the policy ${was} to ${is}`);
     }
   }
