@@ -54,9 +54,9 @@ export async function showShards(
     await output.note(
       `${region.name} has ${shardsText(region)}${description ? `. Balancer: ${description}` : ""}`,
     );
-    const command = `carillon regions set ${quoted(region.name)} --balance`;
-    if (region.policy!.balance === false) await output.note(`  to start it: ${command} on`);
-    else if (state === "moving" || state === "waiting") await output.note(`  to stop it: ${command} off`);
+    if (region.policy!.balance !== false && (state === "moving" || state === "waiting")) {
+      await output.note(`  to stop it: carillon regions set ${quoted(region.name)} --balance off`);
+    }
   }
 }
 

@@ -223,7 +223,7 @@ export class Directory implements Records {
     );
     const domain = node.host === undefined
       ? {}
-      : { host: neighbours.find((other) => other.host)?.host ?? (isWithOthers ? node.host : host) };
+      : { host: neighbours.find((other) => other.host && hostOf(other) === host)?.host ?? (isWithOthers ? node.host : host) };
     const moved = domain.host === undefined ? addressed : withHost(addressed, link, domain.host);
     if (this.plan.shipsCertificates) await this.checkAuthority();
     const apply = async (): Promise<void> => {

@@ -32,7 +32,7 @@ test("a region gets shards by flags, which listings and the exported file then s
     /; it has 2 shards and 1 spare \(fra-\d\)\n$/,
   );
   expect([await columns("regions ls"), await columns("nodes ls")]).toEqual(before);
-  expect((await run("regions ls")).stderr).toContain("to start it: carillon regions set fra --balance on");
+  expect((await run("regions ls")).stderr).toContain("carillon regions set fra --balance on");
 
   await run("keys move fra.2 --prefix a/1/");
   expect((await run("keys move fra --prefix a/")).stdout).toBe("The keys now belong to region fra\n");

@@ -2,9 +2,12 @@
 import { afterAll, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import type { Call } from "../../../../edge/cli/command.ts";
 import { loadAsNode } from "../../../../edge/cli/deploy/cluster.ts";
 import { unitLinesOf } from "../../../../edge/cli/deploy/machines.ts";
 import type { DeployNode, Plan } from "../../../../edge/cli/deploy/platform.ts";
+import { nodesCalled } from "../../../../edge/cli/rollout.ts";
+import { Directory } from "../../../../edge/cli/rollout/directory.ts";
 import { runProgram } from "../../../harness/program.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { deployment, filesIn, newFolder } from "./kit.ts";
@@ -52,6 +55,24 @@ test("each node of a machine gets its ports, the machine's host and a share of i
   // On another platform, these are not the nodes' machines.
   await deployment(cwd, ["compose", "--config", "d/carillon.toml"]);
   expect(filesIn(cwd)["deploy/compose/carillon.toml"]).not.toContain("host =");
+});
+
+test("a node that moves alone takes the host of its new machine, and all nodes of a host keep theirs", async () => {
+  const cwd = folder();
+  await deploy(cwd, `systemd ${fra} --nodes-per-machine 2`);
+  const call = { text: () => join(cwd, "d"), system: { isTerminal: () => false } } as unknown as Call;
+  const move = async (name: string, to: string, isWithOthers: boolean): Promise<void> => {
+    const directory = await Directory.of(call);
+    await (await directory.moving(directory.nodes.find((node) => node.name === name)!, to, isWithOthers)).apply();
+  };
+  for (const name of ["fra-1-a", "fra-1-b"]) await move(name, "new", true);
+  await move("fra-2-a", "other", false);
+  await move("fra-3-b", "other", false);
+  const directory = await Directory.of(call);
+  expect(directory.nodes.map(({ host, link }) => `${host} ${link}`)).toEqual(
+    ["fra-1 new:4101", "other other:4101", "fra-3 fra-3:4101", "fra-1 new:4111", "fra-2 fra-2:4111", "other other:4111"],
+  );
+  expect(["fra-1", "new", "fra-1-b"].map((name) => nodesCalled(call, directory, name).length)).toEqual([2, 2, 1]);
 });
 
 test("machines without a region are in the region local", async () => {
