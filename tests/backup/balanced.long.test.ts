@@ -20,7 +20,6 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 async function start(fra: number, policy: Omit<RegionInput, "name">): Promise<Cluster> {
   const regions = [{ name: "sin" }, { name: "fra", ...policy }];
   const cluster = await Cluster.start(withMeta(parseCluster({ nodes: nodesIn({ sin: 1, fra }), regions })), {
-    stepMs: 2,
     delayMs: () => 4,
   });
   await Promise.all(cluster.names.map((name) => settled(cluster, name)));

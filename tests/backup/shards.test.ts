@@ -41,7 +41,7 @@ test("the saved settings return as far as the nodes allow, and the cluster's own
     "do: set region fra to --shards 1 --spares 0 --together t/*/ --replace-after 90s --balance off",
     "region fra no longer has --shards 2",
   ]);
-  expect(plan(sharded({ fra: 3 }, { shards: undefined }), saved)).toEqual([]);
+  expect(plan(sharded({ fra: 3 }, { shards: "off" }), saved)).toEqual([]);
 });
 
 test("a log that must stay with its keys is created in their shard", () => {

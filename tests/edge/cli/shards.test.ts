@@ -16,7 +16,7 @@ onVirtualTime();
 
 test("a region gets shards by flags, which listings and the exported file then show", async () => {
   const topology = parseCluster({ nodes: nodesIn({ fra: 7 }), regions: [{ name: "fra" }] });
-  await using cluster = await Cluster.start(withMeta(topology), { stepMs: 2 });
+  await using cluster = await Cluster.start(withMeta(topology));
   await Promise.all(cluster.names.map((name) => settled(cluster, name)));
   const run = async (command: string) => {
     const ended = await cluster.carillon("fra-1", command.split(" "));
@@ -70,7 +70,7 @@ test("a terminal gets only the columns that some node has", () => {
     `${heading} ${nodes.map(cellOf).join()}`
   );
   expect(table).toEqual(["SHARD fra,fra,fra,fra.2,fra.2,fra.2,spare", "HOST ,,,m1,,,"]);
-  expect(placementColumns(sharded({ fra: 3 }, { shards: undefined }))).toEqual([]);
+  expect(placementColumns(sharded({ fra: 3 }, { shards: "off" }))).toEqual([]);
 });
 
 test.each(["not-found", "forbidden", "timeout"] as const)(

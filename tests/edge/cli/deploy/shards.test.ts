@@ -63,16 +63,28 @@ test("a node that moves alone takes the host of its new machine, and all nodes o
   const call = { text: () => join(cwd, "d"), system: { isTerminal: () => false } } as unknown as Call;
   const move = async (name: string, to: string, isWithOthers: boolean): Promise<void> => {
     const directory = await Directory.of(call);
-    await (await directory.moving(directory.nodes.find((node) => node.name === name)!, to, isWithOthers)).apply();
+    await (await directory.moving(directory.nodes.find((node) => node.name === name)!, to, isWithOthers))
+      .apply();
   };
   for (const name of ["fra-1-a", "fra-1-b"]) await move(name, "new", true);
   await move("fra-2-a", "other", false);
   await move("fra-3-b", "other", false);
   const directory = await Directory.of(call);
   expect(directory.nodes.map(({ host, link }) => `${host} ${link}`)).toEqual(
-    ["fra-1 new:4101", "other other:4101", "fra-3 fra-3:4101", "fra-1 new:4111", "fra-2 fra-2:4111", "other other:4111"],
+    [
+      "fra-1 new:4101",
+      "other other:4101",
+      "fra-3 fra-3:4101",
+      "fra-1 new:4111",
+      "fra-2 fra-2:4111",
+      "other other:4111",
+    ],
   );
-  expect(["fra-1", "new", "fra-1-b"].map((name) => nodesCalled(call, directory, name).length)).toEqual([2, 2, 1]);
+  expect(["fra-1", "new", "fra-1-b"].map((name) => nodesCalled(call, directory, name).length)).toEqual([
+    2,
+    2,
+    1,
+  ]);
 });
 
 test("machines without a region are in the region local", async () => {
