@@ -21,7 +21,7 @@ import { assertAllButKeys, assertChange, assertKeys } from "./invariants.ts";
 import { silentIn } from "./placement.ts";
 import { outlineOf, type Stored } from "./range_layers.ts";
 import { withAcceptorsRestored } from "./recovery.ts";
-import { awaitingStore, withoutSharding } from "./regions/sharding.ts";
+import { awaitingStore, droppedSharding, withoutSharding } from "./regions/sharding.ts";
 import { Turns } from "./turns.ts";
 
 const retryMs = 500;
@@ -191,7 +191,11 @@ export class ConfigStore {
     // Each change reads for itself, so that without a quorum it fails within its own timeout.
     const entry = await this.#read(signal);
     if (dryRun) return apply((await this.#load(entry, signal ? { signal } : {})).document);
-    return await this.#queue.submit({ apply, entry, effects, signal });
+    const stored = await this.#queue.submit({ apply, entry, effects, signal });
+    if (entry === null && lost !== undefined) {
+      for (const sentence of droppedSharding(this.#options.topology, stored)) this.#options.log(sentence);
+    }
+    return stored;
   }
 
   /** Reads the stored document with a quorum. Before the first change, it is that of the configuration files. */

@@ -38,7 +38,7 @@ export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions
   readonly makeCheckpoints: () => Promise<void>;
   /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */
   readonly logsIn: (group: string) => Promise<readonly string[]>;
-  readonly balancer?: { wake(): void } | undefined;
+  readonly balancer?: (KeeperOptions["balancer"] & { wake(): void }) | undefined;
   readonly after: (ms: number, callback: () => void) => () => void;
   /** Reports unexpected failures. */
   readonly log: (sentence: string) => void;

@@ -7,6 +7,7 @@ import { Balancer, type BalancerOptions } from "../cluster/regions/balance/balan
 import { balanceReports, serveBalance, usageAt } from "../cluster/regions/balance/calls.ts";
 import type { BalanceReport } from "../cluster/regions/balance/report.ts";
 import type { UsageSources } from "../cluster/regions/balance/usage.ts";
+import type { Contents } from "../cluster/regions/spread.ts";
 import type { Runtime } from "../runtime.ts";
 import type { NodeMemory } from "./memory.ts";
 import type { RunningNode } from "./start_node.ts";
@@ -51,6 +52,10 @@ export class Balancing {
         shards !== undefined && document.nodes.some(({ id, region }) => id === self && region === name)
       ) ?? false;
     if (samples.countsAppends) this.#balancer.wake();
+  }
+
+  contents(): Promise<Contents> {
+    return this.#balancer.contents();
   }
 
   close(): void {

@@ -33,6 +33,8 @@ const pollIntervalMs: Millis = 250;
 /** Reports are repeated at every poll, and expire after this time. */
 const reportMs: Millis = 2_000;
 const reclaimMs: Millis = 10_000;
+/** Long enough for the coordinator of a repair to ask. */
+const failedCopyMs: Millis = 10_000;
 const notFull: DiskState = { room: "room", stopped: [] };
 
 export interface FullDisksOptions {
@@ -62,6 +64,7 @@ export class FullDisks {
   #wasFull = false;
   /** Until then, the disk counts as having room, within the allowance. */
   #reclaimedAt: Millis = 0;
+  #copyFailedAt: Millis = -Infinity;
   #cancel: () => void = () => {};
   #closed = false;
 
@@ -81,6 +84,15 @@ export class FullDisks {
     }
     this.#fullAt = full ? this.#fullAt ?? this.#options.journal.bytesWritten : null;
     this.#poll();
+  }
+
+  onCopyTooLarge(): void {
+    this.#copyFailedAt = this.#options.clock.now().mono;
+  }
+
+  /** A copy that did not fit is deleted and tried again, so the free space does not show it. */
+  get isTooSmallForCopy(): boolean {
+    return this.#options.clock.now().mono < this.#copyFailedAt + failedCopyMs;
   }
 
   /** Call this after commands are delivered. Under full load, the next poll would be too late. */

@@ -38,7 +38,8 @@ export function servicesOf(
       const { disk } = node.checkpointing;
       const space = await disk?.space?.();
       // A disk that cannot be measured is not checked. One that is at a quota reports space that the node cannot use.
-      const diskBytes = disk === null ? null : !space ? Infinity : node.orderer.full ? 0 : space.freeBytes;
+      const isFull = node.orderer.full || node.disks.isTooSmallForCopy;
+      const diskBytes = disk === null ? null : !space ? Infinity : isFull ? 0 : space.freeBytes;
       const { keyBytes, keyBytesMax, residentBytes, budgetBytes } = memory.status();
       return { index: keyBytesMax - keyBytes, memory: budgetBytes - residentBytes, disk: diskBytes };
     },

@@ -495,6 +495,7 @@ export class RunningNode {
       journalBytesWritten: () => this.#parts.journal.bytesWritten,
       mayBeWiped: () => this.standing !== "trusted",
       isDiskFull: () => this.orderer.full,
+      onCopyTooLarge: () => this.disks.onCopyTooLarge(),
       isLeftBehind: (group) => this.disks.isLeftBehind(group),
       reserve: (bytes) => this.#parts.journal.reserve(bytes),
       makeRoom: () => this.#parts.journal.makeRoom(),

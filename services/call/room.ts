@@ -91,16 +91,19 @@ function bytesOf({ indexBytes, dataBytes }: Need, { disk }: FreeBytes): Record<k
 }
 
 /** Completes "Cannot move …: ". */
-export function shortageText(node: string, { of, neededBytes, freeBytes, reservedBytes }: Shortage): string {
+export function shortageText(node: string, shortage: Shortage): string {
+  return `${lackText(node, shortage)}, delete data there, or move less`;
+}
+
+/** What the node lacks, and how to add it. */
+export function lackText(node: string, { of, neededBytes, freeBytes, reservedBytes }: Shortage): string {
   const resource = { index: "memory for its key index", memory: "memory", disk: "disk space" }[of];
   const remedy = of === "disk"
     ? "Give that node a larger disk"
     : "Give that node more memory (node.memoryMb)";
   return `node ${node} needs ${sizeText(neededBytes)} more of ${resource}, and has ${
     sizeText(freeBytes)
-  } free${
-    reservedBytes === 0 ? "" : `, of which other moves need ${sizeText(reservedBytes)}`
-  }. ${remedy}, delete data there, or move less`;
+  } free${reservedBytes === 0 ? "" : `, of which other moves need ${sizeText(reservedBytes)}`}. ${remedy}`;
 }
 
 function sizeText(bytes: number): string {

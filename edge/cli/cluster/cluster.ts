@@ -18,6 +18,7 @@ import {
   nodeUndrained,
   type Outcome,
 } from "./cluster_outcomes.ts";
+import { warnOfShardRemoval } from "./shard_removal.ts";
 import { placementColumns } from "./shards.ts";
 
 /** The poll interval and the timeout while waiting for a change to complete. */
@@ -174,6 +175,7 @@ export function change(
     const { output } = call;
     const before = await carillon.admin.config(timeoutOf(call));
     let config = await submit(carillon.admin, { ...timeoutOf(call), dryRun: call.on("dry-run") });
+    await warnOfShardRemoval(call, config, before);
     if (call.on("dry-run")) {
       if (output.format !== "text") await output.json(config);
       else {

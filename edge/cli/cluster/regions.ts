@@ -19,6 +19,7 @@ import { interruptible } from "../io/interruptible.ts";
 import { policyIn, shardingIn } from "../policy.ts";
 import { askMs, change, pendingWithMoves, stuckEmptying, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
+import { warnOfShardRemoval } from "./shard_removal.ts";
 import { balanceOf, showShards } from "./shards.ts";
 
 /** How long `regions add` waits for the invited nodes of its region. */
@@ -35,6 +36,7 @@ export function regions(call: Call): Promise<number> {
       await showRegions(call, config);
       await showShards(call, config, await balanceOf(call, carillon.admin, config));
       await warnOfPolicies(call, config);
+      await warnOfShardRemoval(call, config);
       for (const sentence of config.pending) await call.output.note(`… ${sentence}`);
     }
     return exits.fine;

@@ -18,6 +18,7 @@ import { awaitsTurn, isAdvancing } from "./repair.ts";
 import { hasRepairs, Repairer, type RepairerOptions } from "./repairer.ts";
 import { groupsOfShards, membersOf, placed, withNodesExchanged } from "./roles.ts";
 import { hasShardStep, incarnationsIn, shardStepDelayMs, stepShards } from "./shards.ts";
+import type { Contents } from "./spread.ts";
 
 export { sampleMs } from "./repairer.ts";
 
@@ -31,6 +32,8 @@ const samplesLater = 30;
 
 export interface KeeperOptions extends RepairerOptions {
   readonly self: NodeId;
+  /** `contents` is empty unless this node runs its region's balancer. */
+  readonly balancer?: { contents(): Promise<Contents> } | undefined;
   /** Makes the view have round trips to these nodes, with which this one may share no group. */
   readonly survey?: (nodes: readonly NodeId[]) => Promise<void>;
 }
@@ -70,7 +73,7 @@ export class RegionKeeper {
 
   async poll(document: ClusterDocument): Promise<void> {
     const { configStore, view } = this.#options;
-    for (const { policy: { name, successor, group: first }, group: { id } } of this.#own(document)) {
+    for (const { policy: { name, successor, shards, group: first }, group: { id } } of this.#own(document)) {
       if (
         id === first && successor !== undefined && this.#coordinates(document, id) &&
         endRegion(name)(document) !== document
@@ -79,8 +82,9 @@ export class RegionKeeper {
         continue;
       }
       if (id === first) await this.#stepShards(document, id);
-      const { roles } = this.#plan(document, id);
+      const { roles, document: planned } = this.#plan(document, id);
       if (!this.#isStable(`roles ${id}`, roles)) continue;
+      if (shards !== undefined && !await this.#repairer.hasRoom(document, planned)) continue;
       await configStore.change((current) => {
         const plan = this.#plan(current, id);
         if (plan.roles !== roles) return current;
@@ -100,12 +104,12 @@ export class RegionKeeper {
 
   /** The first shard's coordinator takes the steps that concern several shards, between their repairs. */
   async #stepShards(document: ClusterDocument, first: GroupId): Promise<void> {
-    const { configStore, self } = this.#options;
-    const step = (current: ClusterDocument): ClusterDocument => {
+    const { configStore, self, balancer } = this.#options;
+    const step = (current: ClusterDocument, contents?: Contents): ClusterDocument => {
       const [policy, view] = [policyOf(current, first), this.#options.view()];
       if (!policy || !this.#coordinates(current, first) || isAdvancing(current, policy, view)) return current;
       const down = [...silentIn(view), ...this.#repairer.onProbation(current)];
-      const next = stepShards(current, policy, down, incarnationsIn(view, self));
+      const next = stepShards(current, policy, down, incarnationsIn(view, self), contents);
       return next === current ? withNodesExchanged(current, policy, down) : next;
     };
     const planOf = (current: ClusterDocument, next: ClusterDocument): string => {
@@ -118,8 +122,11 @@ export class RegionKeeper {
     const next = step(document);
     const plan = planOf(document, next);
     if (!this.#isStable(`shards ${first}`, plan, shardStepDelayMs(policy, next))) return;
+    if (!await this.#repairer.hasRoom(document, next)) return;
+    const isFirstJob = policy.attempt === undefined && policyOf(next, first)!.attempt !== undefined;
+    const contents = isFirstJob ? await balancer?.contents() : undefined;
     await configStore.change(automatically((current) => {
-      const next = step(current);
+      const next = step(current, contents);
       return planOf(current, next) === plan ? next : current;
     }));
   }
@@ -180,8 +187,8 @@ export class RegionKeeper {
     const view = this.#options.view();
     const before = document.groups.find((group) => group.id === id)!;
     if (awaitsTurn(document, policy, before, view)) return { document, roles: "" };
-    const avoided = this.#repairer.onProbation(document).filter((node) => !membersOf(before).includes(node));
-    const group = placed(document, policy, [...silentIn(view), ...avoided], !hasBegun(before, view), id);
+    const absent = this.#repairer.absentFrom(document, before);
+    const group = placed(document, policy, absent, !hasBegun(before, view), id);
     return {
       document: withGroupReplaced(document, group),
       roles: group === before ? "" : `${group.acceptors} ${learnersOf(group)}`,

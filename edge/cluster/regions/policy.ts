@@ -48,12 +48,12 @@ export interface RegionPolicy {
 }
 
 export interface Attempt {
-  /** The latest job. Absent once an operator has asked for another. */
+  /** The latest job that takes all that is left. Absent before the first, and once an operator has asked for another. */
   readonly job?: number;
   /** The shards that were chosen for the data. All but the last had no room for any of it. */
   readonly targets: readonly GroupId[];
-  /** The number of key ranges that the shard had before the first job. */
-  readonly ranges: number;
+  /** The number of key ranges that the shard had before the first such job. */
+  readonly ranges?: number;
 }
 
 export interface RoundTrip {
@@ -102,6 +102,14 @@ export function shardsOf(policy: Pick<RegionPolicy, "group" | "moreGroups">): re
   return [policy.group, ...policy.moreGroups ?? []];
 }
 
+/** `nodes`: how many the region has. */
+export function shardsWanted(
+  { shards = 1, spares = 0 }: Pick<RegionPolicy, "shards" | "spares">,
+  nodes: number,
+): number {
+  return shards === "auto" ? Math.max(1, Math.floor((nodes - spares) / nodesPerShard)) : shards;
+}
+
 /** The shards that may get keys and logs, the first shard first: all but those that are being emptied or removed. */
 export function openShards({ groups }: Topology, policy: RegionPolicy): GroupSpec[] {
   return shardsOf(policy).map((id) => groups.find((group) => group.id === id)!)
@@ -128,7 +136,10 @@ export function isListed(
 }
 
 /** The cluster chooses the regions that vote with one that must survive its loss. */
-export function mayStoreIn(policy: RegionPolicy, region: string): boolean {
+export function mayStoreIn(
+  policy: Pick<RegionPolicy, "name" | "survive" | "replicas">,
+  region: string,
+): boolean {
   return policy.survive === "region" || isListed(policy, region);
 }
 

@@ -106,6 +106,20 @@ export function withoutSharding(document: ClusterDocument, isRecovery: boolean):
   return { ...document, regions: document.regions!.map((one) => withSharding(one, unset)) };
 }
 
+/** One sentence for each region whose fields from the file are missing in the first stored configuration. */
+export function droppedSharding(file: RegionalTopology, stored: RegionalTopology): string[] {
+  return (file.regions ?? []).flatMap((policy) => {
+    const now = stored.regions?.find(({ name }) => name === policy.name);
+    const flags = now === undefined ? [] : shardingFlags(policy, now);
+    if (flags.length === 0) return [];
+    return `The recovery has dropped the file's settings for shards and repair of ${
+      titleOf(policy)
+    }, because not all nodes were known to run 0.3.0. Once they do, run: carillon regions set ${
+      quoted(policy.name)
+    } ${flags.join(" ")}`;
+  });
+}
+
 function tooEarly(subject: string): CarillonError {
   return new CarillonError(
     "joining",

@@ -17,16 +17,19 @@ import { removeGroup } from "../removal.ts";
 import type { Change } from "../changes.ts";
 import {
   isListed,
+  mayStoreIn,
   nodesPerShard,
   openShards,
   policyOf,
   type RegionPolicy,
   replaceAfterMsOf,
   shardsOf,
+  shardsWanted,
   withoutShard,
   withPolicyReplaced,
 } from "./policy.ts";
 import { rolesOfNewShard, withRoles } from "./roles.ts";
+import { type Contents, planSpread } from "./spread.ts";
 
 export const shrinkDelayMs = 60_000;
 
@@ -44,12 +47,13 @@ export function stepShards(
   policy: RegionPolicy,
   down: readonly NodeId[],
   incarnations: Incarnations,
+  contents: Contents = new Map(),
 ): ClusterDocument {
   if (policy.shards === undefined || policy.successor !== undefined) return document;
   const open = openShards(document, policy);
   const excess = open.length - shardsKept(document, policy);
   if (policy.emptying !== undefined) {
-    return excess < 0 ? stopEmptying(document, policy) : emptied(document, policy, down, excess);
+    return excess < 0 ? stopEmptying(document, policy) : emptied(document, policy, down, excess, contents);
   }
   if (excess <= 0) return grown(document, policy, down, incarnations);
   const isLosingNode = document.nodes.some(({ region, isLeaving }) => region === policy.name && isLeaving);
@@ -95,13 +99,13 @@ export function emptyingProblem(document: ClusterDocument, policy: RegionPolicy)
 /** Lets an emptying that has stopped try its last target again. */
 export function withEmptyingResumed(document: ClusterDocument, policy: RegionPolicy): RegionPolicy {
   if (emptyingProblem(document, policy) === null) return policy;
-  const { ranges, targets } = policy.attempt!;
-  return { ...policy, attempt: { ranges, targets: targets.slice(-1) } };
+  const { job: _, targets, ...rest } = policy.attempt!;
+  return { ...policy, attempt: { ...rest, targets: targets.slice(-1) } };
 }
 
 /**
  * The groups that an operator has made by hand, and which the policy can take over as they are. They are no more than it has
- * room for, since it would merge the others.
+ * room for, since it would merge the others. A group whose data the policy could copy to a further region is left alone.
  */
 export function adoptableGroups(
   document: ClusterDocument,
@@ -110,7 +114,9 @@ export function adoptableGroups(
 ): readonly GroupSpec[] {
   if (policy.shards === undefined) return [];
   const regionOf = (id: NodeId): string => document.nodes.find((node) => node.id === id)!.region;
+  const places = document.nodes.map(({ region }) => region).filter((region) => mayStoreIn(policy, region));
   const able = document.groups.filter((group) =>
+    places.every((region) => learnersOf(group).some((id) => regionOf(id) === region)) &&
     policyOf(document, group.id) === undefined && group.closed === undefined &&
     mergedBy(document, group) === null && (group.shape === "star" || policy.localReads === undefined) &&
     group.acceptors.every((id) => regionOf(id) === policy.name) &&
@@ -139,13 +145,6 @@ export function keepingEmptied(change: Change): Change {
       "regions ls",
     );
   };
-}
-
-function shardsWanted(
-  { shards = 1, spares = 0 }: Pick<RegionPolicy, "shards" | "spares">,
-  nodes: number,
-): number {
-  return shards === "auto" ? Math.max(1, Math.floor((nodes - spares) / nodesPerShard)) : shards;
 }
 
 /**
@@ -218,14 +217,15 @@ function stopEmptying(document: ClusterDocument, policy: RegionPolicy): ClusterD
 }
 
 /**
- * All keys and logs go to one shard, so whatever stays together does. `excess`: how many of the other shards will be emptied
- * afterwards.
+ * Once the other shards have their parts, all remaining keys and logs go to one, so whatever stays together does. `excess`: how
+ * many of the other shards will be emptied afterwards.
  */
 function emptied(
   document: ClusterDocument,
   policy: RegionPolicy,
   down: readonly NodeId[],
   excess: number,
+  contents: Contents,
 ): ClusterDocument {
   const shard = document.groups.find(({ id }) => id === policy.emptying)!;
   const isTakenFrom = document.moveJobs?.some((job) => sourcesLeft(document, job).includes(shard));
@@ -237,9 +237,24 @@ function emptied(
   }
   const target = nextTarget(document, policy, down, excess);
   if (target === undefined) return document;
+  const leaving = inOrderOfRemoval(document, policy, down).slice(0, excess);
+  const staying = openShards(document, policy).filter((one) =>
+    !leaving.includes(one) && hasQuorum(one, down)
+  );
+  // Only the balancer would take the logs to the parts afterwards.
+  const spread = attempt === undefined && policy.balance !== false
+    ? planSpread(policy, shard, staying, contents)
+    : null;
   const logs = { prefix: "", homes: [shard.id] };
   let next: ClusterDocument;
   try {
+    if (spread !== null) {
+      MARK: mark?.("shards: spread over those that stay", spread.parts.length > 0);
+      return spread.parts.reduce(
+        (next, part) => startJob({ ...part, source: shard.id, target: part.target.name })(next),
+        withPolicyReplaced(document, { ...policy, attempt: { targets: [spread.rest.id] } }),
+      );
+    }
     next = startJob({ from: "", to: null, source: shard.id, target: target.name, logs })(document);
   } catch (error) {
     // Other moves are in the way. Their end is a change of the configuration too.

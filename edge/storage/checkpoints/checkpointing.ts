@@ -36,6 +36,8 @@ export interface Checkpointing {
   mayBeWiped?(): boolean;
   /** Only the reserve is left. */
   isDiskFull(): boolean;
+  /** The disk had no space for a part of a peer's checkpoint. */
+  onCopyTooLarge?(): void;
   /** Whether the group continues without this node, which accepts none of its commands because its disk is full. */
   isLeftBehind(group: GroupId): boolean;
   /** As `Journal.reserve` and `Journal.makeRoom`. */

@@ -13,7 +13,7 @@ import type { Replica } from "../../../services/replica/replica.ts";
 import type { DataStore } from "../data/store.ts";
 import type { Divergence, Quarantine } from "../integrity/quarantine.ts";
 import type { Clock } from "../../runtime.ts";
-import { describeSystemError } from "../../runtime/system_errors.ts";
+import { describeSystemError, isDiskFull } from "../../runtime/system_errors.ts";
 import type { Head } from "./blocks.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import type { Exchange } from "./exchange.ts";
@@ -137,6 +137,7 @@ export class Restorer {
     const taking = this.#tryToTake(tracked);
     this.#taking.add(taking);
     void taking.finally(() => this.#taking.delete(taking)).catch((error) => {
+      if (isDiskFull(error)) node.onCopyTooLarge?.();
       log(
         `Cannot install a checkpoint of replica "${replica.name}": ${describeSystemError(error)}; retrying`,
       );
@@ -323,6 +324,7 @@ export class Restorer {
     } catch (error) {
       if (this.#isOver(tracked)) return false;
       if (lacksFile && tracked.members.length === 1) throw error;
+      if (isDiskFull(error)) node.onCopyTooLarge?.();
       if (lacksFile) this.#options.log(describeSystemError(error));
       else await store.dropDamaged(stored, error);
       return false;

@@ -423,7 +423,14 @@ describe("the coordinator of a region's group", () => {
     const surveyed: string[] = [];
     const survey = (nodes: readonly number[]): Promise<void> =>
       Promise.resolve(void surveyed.push(nodes.join()));
-    const keeper = new RegionKeeper({ self: 1, view, survey, configStore: { change } });
+    const keeper = new RegionKeeper({
+      self: 1,
+      view,
+      survey,
+      configStore: { change },
+      services: null as never,
+      log() {},
+    });
     const run = async (task: "poll" | "sample", times: number): Promise<void> => {
       for (let time = 0; time < times; time++) await keeper[task](state.document);
     };

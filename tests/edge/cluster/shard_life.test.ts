@@ -34,7 +34,11 @@ import { addRegion, endRegion, removeRegion, setRegion } from "../../../edge/clu
 import { addGlobal, removeGlobal } from "../../../edge/cluster/regions/global.ts";
 import { withPolicyReplaced } from "../../../edge/cluster/regions/policy.ts";
 import { placedAll, withRoles } from "../../../edge/cluster/regions/roles.ts";
-import { checkingSharding, withoutSharding } from "../../../edge/cluster/regions/sharding.ts";
+import {
+  checkingSharding,
+  droppedSharding,
+  withoutSharding,
+} from "../../../edge/cluster/regions/sharding.ts";
 import {
   emptyingProblem,
   hasShardStep,
@@ -207,6 +211,11 @@ describe("the fields", () => {
       "settings for shards and repair of region fra need all nodes",
     );
     expect([withoutSharding(file, true), withoutSharding(plain, false)]).toEqual([plain, plain]);
+    expect([droppedSharding(file, plain), droppedSharding(file, file)]).toEqual([[
+      expect.stringContaining(
+        "carillon regions set fra --shards auto --spares 1 --together 'fra/tenant/*/' --replace-after 90s --balance off",
+      ),
+    ], []]);
   });
 
   test("are read from a stored configuration, whose emptying continues", () => {
@@ -290,6 +299,18 @@ describe("a region grows", () => {
       undefined,
     ]);
     expect(namesOf(after, groupIn(after, "second").learners)).toEqual(on(4, 5, 6));
+
+    // Their data was kept in the region, and the command does not name them.
+    for (const wider of [{ survive: "region" }, { replicas: ["iad"] }] as const) {
+      const spread = founded({ fra: 6, iad: 1, sin: 1 }, { groups });
+      const region = settled(
+        apply(spread, adds({ ...wider, group: "main", prefix: "a" }), set({ shards: 2 })),
+      );
+      expect([shown(region).groups, groupIn(region, "second")]).toEqual([
+        ["main", "fra.2"],
+        groupIn(spread, "second"),
+      ]);
+    }
 
     // The cluster's first group cannot be removed, so it is only emptied.
     const later = settled(apply(before, adds({ group: "second", prefix: "z" }), set({ shards: "auto" })));

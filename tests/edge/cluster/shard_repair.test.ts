@@ -14,6 +14,9 @@ const replaceAfterMs = 8_000;
 async function startShards(names: string, shards: number, survive: Survive = "node") {
   const nodes = names.split(" ").map(nodeCalled);
   const events: NodeEvent[] = [];
+  /** By node. The others have plenty. */
+  const freeBytes = new Map<string, number>();
+  let opening = "";
   const topology = withMeta(
     parseCluster({ nodes, regions: [{ name: "fra", shards, survive, balance: false, replaceAfter: "8s" }] }),
   );
@@ -21,10 +24,18 @@ async function startShards(names: string, shards: number, survive: Survive = "no
     durability: "sync",
     hasPageCache: true,
     delayMs: () => 1,
-    options: (name) => ({
-      ...nodes.find((node) => node.name === name)!.domains,
-      onEvent: (event) => void (event.kind === "replacing" && events.push(event)),
-    }),
+    options(name) {
+      opening = name;
+      return {
+        ...nodes.find((node) => node.name === name)!.domains,
+        onEvent: (event) => void (event.kind === "replacing" && events.push(event)),
+      };
+    },
+    runtime(runtime) {
+      const name = opening;
+      const space = () => Promise.resolve({ freeBytes: freeBytes.get(name) ?? 2 ** 40, totalBytes: 2 ** 40 });
+      return { ...runtime, openDisk: async (path) => ({ ...await runtime.openDisk(path), space }) };
+    },
   });
   const config = () => cluster.control("a1").config();
   const replicas = () => config().groups.map(({ learners }) => learners.toSorted().join(" "));
@@ -55,6 +66,7 @@ async function startShards(names: string, shards: number, survive: Survive = "no
   for (const key of keys) await kv.put(key, "0");
   return Object.assign(cluster, {
     config,
+    freeBytes,
     replicas,
     soon,
     reaches,
@@ -131,6 +143,76 @@ test("a newcomer that fails during its copy is replaced without another wait", a
   resume();
   await cluster.reaches(/^a1 c1 e1$/, replaceAfterMs - 2_000);
   await cluster.serves();
+});
+
+test(
+  "a node without room gets no replica, neither a spare nor one of another shard",
+  reaching(["repair: a node has no room for a replica"], async () => {
+    await using cluster = await startShards("a1 b1 c1 d1 e1 f1 g1", 2);
+    await cluster.node("a1").log("fra/log").create();
+    for (let n = 0; n < 4; n++) await cluster.node("a1").log("fra/log").append(new Uint8Array(1 << 19));
+    for (const name of ["d1", "e1", "f1", "g1"]) cluster.freeBytes.set(name, 3 << 20);
+    cluster.kill("b1");
+    await cluster.sleep(replaceAfterMs + 10_000);
+    expect([cluster.replicas(), cluster.repairs()]).toEqual([["a1 b1 c1", "d1 e1 f1"], []]);
+    expect(cluster.notices.filter((notice) => notice.includes("Cannot give g1"))).toEqual([
+      "a1: Cannot give g1 a replica of group fra: node g1 needs 4.0 MiB more of disk space, and has 3.0 MiB free. " +
+      "Give that node a larger disk, or add a node. Other nodes are tried meanwhile",
+    ]);
+    cluster.freeBytes.delete("e1");
+    await cluster.soon("lent", () => cluster.replicas()[0] === "a1 c1 e1");
+    // The spare would be the better place.
+    await cluster.sleep(5_000);
+    expect([cluster.replicas()[0], cluster.copying()]).toEqual(["a1 c1 e1", []]);
+    await cluster.serves();
+  }),
+);
+
+test(
+  "a newcomer whose disk fills during its copy is replaced",
+  reaching(["repair: a newcomer's disk is full"], async () => {
+    await using cluster = await startShards("a1 b1 c1 d1 e1 f1 g1", 1);
+    cluster.kill("b1");
+    const { resume } = await cluster.pauseAt("repair: a silent member is being replaced");
+    cluster.machine("d1").disk.full = true;
+    resume();
+    await cluster.soon("replaced", () => cluster.replicas()[0] === "a1 c1 e1");
+    await cluster.serves();
+  }),
+);
+
+test("a move goes on while its source and its target are repaired", async () => {
+  await using cluster = await startShards("a1 b1 c1 d1 e1 f1 g1 h1", 2);
+  const { kv, admin } = cluster.node("a1");
+  await Promise.all(Array.from({ length: 300 }, (_, n) => kv.put(`t/${n}`, `${n}`)));
+  cluster.kill("b1", "f1");
+  const { resume } = await cluster.pauseAt("repair: a silent member is being replaced");
+  resume();
+  await admin.moveKeys("fra.2", { prefix: "t/" });
+  expect([cluster.copying().length, cluster.config().moves!.length]).toEqual([1, 1]);
+  await cluster.reaches(/^a1 c1 [gh]1, d1 e1 [gh]1$/);
+  expect(cluster.config().groups[1]!.keys).toContainEqual({ from: "t/", to: "t0" });
+  cluster.kill("d1");
+  for (const name of ["g1", "h1"]) {
+    expect(await cluster.node(name).kv.count({ prefix: "t/" })).toMatchObject({ count: 300 });
+  }
+  await cluster.serves();
+});
+
+test("global data is repaired like a shard, and its new replica serves it", async () => {
+  await using cluster = await startShards("a1 b1 c1 d1 iad-a1 sin-a1", 1);
+  const { kv, admin } = cluster.node("a1");
+  await admin.addGlobal("global/");
+  await cluster.reaches(/, /);
+  await kv.put("global/key", "kept");
+  const [dead] = ["b1", "c1", "d1"].filter((name) => cluster.replicas()[1]!.includes(name));
+  cluster.kill(dead!);
+  const alive = ["a1", "b1", "c1", "d1"].filter((name) => name !== dead).join(" ");
+  await cluster.reaches(new RegExp(`^${alive}, ${alive} iad-a1 sin-a1$`));
+  await kv.put("global/other", "new");
+  for (const name of alive.split(" ")) {
+    expect(await cluster.node(name).kv.count({ prefix: "global/" })).toMatchObject({ count: 2 });
+  }
 });
 
 test("a member whose partition heals during the repair keeps its role if the newcomer fails", async () => {

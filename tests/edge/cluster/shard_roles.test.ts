@@ -389,7 +389,9 @@ describe("a shard's coordinator", () => {
         )),
       }) as unknown as NodeView;
     const change = (make: Change) => Promise.resolve(state.document = make(state.document, state.down));
-    const keeper = new RegionKeeper({ self: 1, view, configStore: { change } });
+    // Every node has room.
+    const services = { context: { peers: { call: () => Promise.resolve(null) } } } as never;
+    const keeper = new RegionKeeper({ self: 1, view, configStore: { change }, services, log() {} });
     /** Returns the first shard's replicas after that time. */
     const after = async (seconds: number) => {
       for (let ms = 0; ms < 1_000 * seconds; ms += sampleMs) {
@@ -424,6 +426,15 @@ describe("a shard's coordinator", () => {
     expect(await after(4)).toBe("a1 b1 c1");
   });
 
+  test("gives no role to the first nodes that return from an outage", async () => {
+    const { state, after } = keeperOf(four);
+    state.down = [2, 4];
+    await after(100);
+    state.down = [2];
+    expect(await after(28)).toBe("a1 b1 c1");
+    expect(await after(4)).toBe("a1 c1 d1");
+  });
+
   test("waits for the copy of another shard, but not for ever", async () => {
     const start = sharded("a1 b1 c1 d1 e1 f1 g1 h1", { replaceAfterMs: 60_000 });
     const { state, after } = keeperOf(replaceNode("f1", "g1")(start));
@@ -440,6 +451,8 @@ describe("a shard's coordinator", () => {
       self: 4,
       view: () => ({ groups: [] }) as never,
       configStore: null as never,
+      services: null as never,
+      log() {},
     });
     const document = setMetaVoters(four, [1, 2, 3]);
     expect([spare.isBusy(document), spare.measures(document)]).toEqual([false, false]);

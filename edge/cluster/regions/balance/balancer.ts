@@ -19,6 +19,7 @@ import { isInvited } from "../../refusals.ts";
 import { automatically } from "../automatic.ts";
 import type { RegionPolicy } from "../policy.ts";
 import { groupsOfShards } from "../roles.ts";
+import type { Contents } from "../spread.ts";
 import { pressuresOf, restingVerdict, retryVerdict, stuckVerdict } from "./explain.ts";
 import { type LogHomes, planLogMoves } from "./logs.ts";
 import { obstacleTo, type Verdict } from "./obstacles.ts";
@@ -145,6 +146,18 @@ export class Balancer {
       (stuck?.hadEmpty === hasEmptyShard(region) ? stuck.verdict : null) ??
       restingVerdict(region.groups, shards, windows.closed, this.#tuning);
     return { region: name, ...verdict, shards };
+  }
+
+  /** Samples the shards, so that one can be spread over the others. The logs follow once it is removed. */
+  async contents(): Promise<Contents> {
+    const region = this.#region(this.#options.configStore.newest);
+    if (region === null || !this.#coordinates(region)) return new Map();
+    const survey = await this.#survey(region, { withKeys: true });
+    this.#memory.logMovesBelow = Infinity;
+    const shards = shardsIn(survey, region.policy, region.groups, new Map());
+    return new Map(
+      shards.filter(({ id }) => replicaOf(survey, id)).map(({ id, contents }) => [id, contents]),
+    );
   }
 
   #actWithin(ms: Millis): void {
