@@ -20,8 +20,9 @@ const what = (): string => "pause the moves of these keys";
 /** A node has one pause for all readers, so that its moves continue together, and cannot starve. */
 interface Pause {
   readonly readers: Map<string, readonly KeyRange[]>;
-  readonly ended: Promise<void>;
-  end(): void;
+  readonly endsAt: Millis;
+  /** Wake the moves that wait. */
+  readonly onEnd: Set<() => void>;
 }
 
 /** A node has several contexts, which share its orderer. */
@@ -32,36 +33,42 @@ const requestCounts = new WeakMap<Context["orderer"], number>();
 const pauseCall = peerCall(
   "move-pause",
   (context, { reader, ranges }: { reader: string; ranges: readonly KeyRange[] }) => {
-    const pause = pauses.get(context.orderer);
+    const pause = pauseOf(context);
     if (ranges.length > 0) (pause ?? beginPause(context)).readers.set(reader, ranges);
-    else if (pause?.readers.delete(reader) && pause.readers.size === 0) pause.end();
+    else if (pause?.readers.delete(reader) && pause.readers.size === 0) {
+      pauses.delete(context.orderer);
+      for (const wake of pause.onEnd) wake();
+    }
     return Promise.resolve(null);
   },
 );
 
-function beginPause(context: Context): Pause {
-  let resolve: () => void;
-  const pause: Pause = {
-    readers: new Map(),
-    ended: new Promise((done) => resolve = done),
-    end(): void {
-      cancel();
-      pauses.delete(context.orderer);
-      resolve();
-    },
-  };
-  const cancel = context.after(pauseMsMax, pause.end);
-  pauses.set(context.orderer, pause);
+function pauseOf({ orderer, mono }: Context): Pause | undefined {
+  const pause = pauses.get(orderer);
+  return pause !== undefined && mono() < pause.endsAt ? pause : undefined;
+}
+
+function beginPause({ orderer, mono }: Context): Pause {
+  const pause: Pause = { readers: new Map(), endsAt: mono() + pauseMsMax, onEnd: new Set() };
+  pauses.set(orderer, pause);
   return pause;
 }
 
-/** What a move has to wait for before its hand-over; usually null. */
-export function pauseBefore(context: Context, move: KeyRange): Promise<void> | null {
-  const pause = pauses.get(context.orderer);
-  for (const ranges of pause?.readers.values() ?? []) {
-    if (ranges.some((range) => overlap(range, move))) return pause!.ended;
-  }
-  return null;
+/** What a move has to wait for before its hand-over; usually null. The wait also ends with the signal. */
+export function pauseBefore(context: Context, move: KeyRange, signal: AbortSignal): Promise<void> | null {
+  const pause = pauseOf(context);
+  if (pause === undefined || signal.aborted) return null;
+  if (![...pause.readers.values()].flat().some((range) => overlap(range, move))) return null;
+  return new Promise((resolve) => {
+    const wake = (): void => {
+      cancel();
+      signal.removeEventListener("abort", wake);
+      resolve();
+    };
+    const cancel = context.after(pause.endsAt - context.mono(), wake);
+    signal.addEventListener("abort", wake);
+    pause.onEnd.add(wake);
+  });
 }
 
 /** Runs a read. If the topology changes meanwhile, further moves within its ranges wait for it. */

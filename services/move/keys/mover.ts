@@ -166,7 +166,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     // Once the keys are handed over, readers wait for the move.
     const pause = context.replicas.kv(source).machine.moves.hasHandedOver(move)
       ? null
-      : pauseBefore(context, move);
+      : pauseBefore(context, move, signal);
     if (pause !== null) {
       MARK: mark?.("move: waits for a reader");
       await pause;
