@@ -4,9 +4,10 @@ import { median, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
 import { type Experiment, ranged, type Report, rounds, type Settings, table } from "./experiment.ts";
 import {
-  callsPerClient,
-  clientsPerShard,
+  callsPerShard,
+  clients,
   type Forwarding,
+  fullBurst,
   gains,
   type Growth,
   measureForwarding,
@@ -18,7 +19,7 @@ import {
 import { keys, type Operation, operations, tenants, valueBytes } from "./scaling/region.ts";
 import { ratios, type Verdict, verdict } from "./verdict.ts";
 
-export const defaults = { share: 0.1, burst: callsPerClient, warmUpCalls: 40_000 } as const;
+export const defaults = { share: 0.1, burst: fullBurst, warmUpCalls: 40_000 } as const;
 
 /** By number of nodes: the gain over three that counts as almost linear. */
 const aims: Readonly<Record<number, number>> = { 6: 1.8, 12: 3 };
@@ -36,8 +37,10 @@ export const vertical: Experiment<Data> = {
       count(keys)
     } keys of ${tenants}
 tenants, with values of ${valueBytes} bytes. The other nodes are then invited, and the region creates and fills its shards. A cgroup caps every node at the same
-share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. For each shard, ${clientsPerShard} clients of the library have all URLs.
-Each makes ${callsPerClient} calls at once, on keys of all tenants, and waits for them. Independent callers would gain less, because their batches shrink as shards are added.
+share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. ${clients} clients of the library have all URLs. They take turns to
+make ${fullBurst} calls at once, on keys of all tenants, so that ${
+      count(callsPerShard)
+    } are in flight for each shard. Independent callers would gain less, because their batches shrink as shards are added.
 Gets are linearizable. The regions take turns, and a run counts only if its busiest node uses ${
       100 * quotaMin
     } % of its quota. Forwarding is measured without caps:
@@ -122,7 +125,7 @@ export function growthTable(growth: Growth): [head: string[], rows: string[][]] 
         count(100 * largestShare(row)),
         ranged(rates(row, operation)),
         row === growth.rows[0] ? "" : ranged(gains(growth, row, operation)),
-        ranged(row[operation].map(({ quota }) => 100 * quota)),
+        ranged(row[operation].map(({ quotas }) => 100 * Math.max(...quotas))),
         median(row[operation].map(({ generator }) => generator)).toFixed(2),
         count(sum(row[operation].map(({ failed }) => failed))),
       ])

@@ -61,7 +61,7 @@ test("without the cpu controller, the error says what is needed", () => {
 
 test("a round counts only if both regions have used their quota", () => {
   const runs = (...pairs: [number, number][]) =>
-    pairs.map(([perSecond, quota]) => ({ perSecond, quota, generator: 0.1, failed: 0 }));
+    pairs.map(([perSecond, quota]) => ({ perSecond, quotas: [0.3, quota], generator: 0.1, failed: 0 }));
   const { verdicts } = vertical.report({
     share: 0.1,
     measureMs: 1_000,

@@ -9,9 +9,12 @@ import { inTurns } from "../experiment.ts";
 import { ratios } from "../verdict.ts";
 import { call, type Host, keys, type Operation, operations, Region, retried } from "./region.ts";
 
-/** The load grows with the region, so that each shard has as many calls in flight. */
-export const clientsPerShard = 2;
-export const callsPerClient = 256;
+/** Each chooses its replicas at random, so a few would load them unevenly, and the more so the more shards there are. */
+export const clients = 24;
+/** The load grows with the region. */
+export const callsPerShard = 1_024;
+/** As many calls as a new client sends without waiting. */
+export const fullBurst = 256;
 /** A run in which the busiest node uses less of its quota was limited by something else, such as the machine. */
 export const quotaMin = 0.9;
 
@@ -34,8 +37,8 @@ export interface Plan extends Host {
 
 export interface Sample {
   readonly perSecond: number;
-  /** The share of its quota that the busiest node has used. */
-  readonly quota: number;
+  /** The share of its quota that each node has used. */
+  readonly quotas: readonly number[];
   /** The cores that the load generator has used. */
   readonly generator: number;
   readonly failed: number;
@@ -62,7 +65,7 @@ export interface Growth {
 
 /** NaN for a round that does not count. */
 export function rates(row: Row, operation: Operation): number[] {
-  return row[operation].map(({ perSecond, quota }) => quota >= quotaMin ? perSecond : NaN);
+  return row[operation].map(({ perSecond, quotas }) => Math.max(...quotas) >= quotaMin ? perSecond : NaN);
 }
 
 export function gains({ rows }: Growth, row: Row, operation: Operation): number[] {
@@ -80,24 +83,33 @@ export async function measureGrowth(plan: Plan): Promise<Growth> {
     const region = stack.use(await Region.start(plan, nodes));
     const row = { nodes, shards: await region.shardSizes(), put: [] as Sample[], get: [] as Sample[] };
     say(`warming up, with ${row.shards.join(" + ")} keys`);
-    await warmUp(region, plan.warmUpCalls * row.shards.length);
-    sites.push({ region, row });
+    const urls = region.nodes.map(({ url }) => url);
+    const all = await Promise.all(Array.from({ length: clients }, async () => stack.use(await open(urls))));
+    // The clients also connect, and learn the shards.
+    for (const operation of operations) {
+      for (const client of all) {
+        await inBursts(client, operation, plan.warmUpCalls * row.shards.length / clients);
+      }
+    }
+    sites.push({ region, all, row });
   }
   const caps = stack.use(new CpuCaps(hierarchy));
   // Capped nodes take other paths, and compiling those would use their quota.
-  for (const { region } of sites) {
+  for (const site of sites) {
     for (const operation of operations) {
-      await measureCapped({ ...plan, measureMs: measureMs / 2 }, region, caps, operation);
+      await measureCapped({ ...plan, measureMs: measureMs / 2 }, site, caps, operation);
     }
   }
   for (let round = 0; round < plan.rounds; round++) {
     for (const operation of operations) {
-      for (const { region, row } of inTurns(sites, round)) {
-        const sample = await measureCapped(plan, region, caps, operation);
-        row[operation].push(sample);
+      for (const site of inTurns(sites, round)) {
+        const sample = await measureCapped(plan, site, caps, operation);
+        site.row[operation].push(sample);
+        const used = sample.quotas.map((quota) => (100 * quota).toFixed(0)).join(" ");
         say(
-          `round ${round + 1}, ${row.nodes} nodes: ${sample.perSecond.toFixed(0)} ${operation}s/s at ` +
-            `${(100 * sample.quota).toFixed(0)} % of the quota`,
+          `round ${round + 1}, ${site.row.nodes} nodes: ${
+            sample.perSecond.toFixed(0)
+          } ${operation}s/s; quotas used: ${used} %`,
         );
       }
     }
@@ -105,41 +117,21 @@ export async function measureGrowth(plan: Plan): Promise<Growth> {
   return { share, measureMs, rows: sites.map(({ row }) => row) };
 }
 
-/** Every node compiles both paths, whichever the clients choose later. */
-async function warmUp(region: Region, calls: number): Promise<void> {
-  await using stack = new AsyncDisposableStack();
-  const all = await openClients(stack, region.nodes.map(({ url }) => url), region.nodes.length);
-  for (const operation of operations) {
-    await Promise.all(all.map((client) => inBursts(client, operation, calls / all.length)));
-  }
-}
-
 /** Returns the number of calls, which is rounded up to whole bursts. */
 async function inBursts(client: CarillonWithAdmin, operation: Operation, calls: number): Promise<number> {
   let next = 0;
   const one = (number: number): Promise<void> => retried(() => call(client, operation, number));
-  while (next < calls) await Promise.all(Array.from({ length: callsPerClient }, () => one(next++)));
+  while (next < calls) await Promise.all(Array.from({ length: fullBurst }, () => one(next++)));
   return next;
 }
 
-function openClients(
-  stack: AsyncDisposableStack,
-  urls: string[],
-  count: number,
-): Promise<CarillonWithAdmin[]> {
-  return Promise.all(Array.from({ length: count }, async () => stack.use(await open(urls))));
-}
-
-/** Each run has new clients, because they choose their replicas at random. */
 async function measureCapped(
   { share, measureMs, burst }: Plan,
-  { nodes }: Region,
+  { region: { nodes }, all }: { readonly region: Region; readonly all: readonly CarillonWithAdmin[] },
   caps: CpuCaps,
   operation: Operation,
 ): Promise<Sample> {
-  await using stack = new AsyncDisposableStack();
-  const clients = clientsPerShard * Math.floor(nodes.length / 3);
-  const all = await openClients(stack, nodes.map(({ url }) => url), clients);
+  const callers = Math.ceil(callsPerShard * Math.floor(nodes.length / 3) / burst);
   const pids = nodes.map(({ pid }) => pid);
   let [next, done, failed, isOver] = [0, 0, 0, false];
   const one = async (client: CarillonWithAdmin): Promise<void> => {
@@ -152,29 +144,35 @@ async function measureCapped(
       await Bun.sleep(50);
     }
   };
-  const repeat = async (client: CarillonWithAdmin): Promise<void> => {
-    while (!isOver) await Promise.all(Array.from({ length: burst }, () => one(client)));
+  const repeat = async (caller: number): Promise<void> => {
+    // Fewer callers than clients use them in turn.
+    for (let at = caller; !isOver; at += callers < clients ? callers : 0) {
+      await Promise.all(Array.from({ length: burst }, () => one(all[at % clients]!)));
+    }
   };
   const measure = async (): Promise<Sample> => {
-    // The clients connect and learn the shards, and then the queues fill.
-    await Bun.sleep(measureMs / 16);
     caps.set(pids, share);
+    // The queues fill.
     await Bun.sleep(measureMs / 4);
     [done, failed] = [0, 0];
     const [meters, startedAt] = [[process.pid, ...pids].map(cpuMeter), performance.now()];
     await Bun.sleep(measureMs);
     const seconds = (performance.now() - startedAt) / 1_000;
     const [generator, ...used] = meters.map((meter) => meter() / seconds);
-    return { perSecond: done / seconds, quota: Math.max(...used) / share, generator: generator!, failed };
+    return {
+      perSecond: done / seconds,
+      quotas: used.map((cores) => cores / share),
+      generator: generator!,
+      failed,
+    };
   };
-  const callers = all.flatMap((client) =>
-    Array.from({ length: Math.ceil(callsPerClient / burst) }, () => repeat(client))
-  );
   const measured = measure().finally(() => {
     isOver = true;
     caps.set(pids, null);
   });
-  return (await Promise.all([measured, ...callers]))[0];
+  return (await Promise.all([measured, ...Array.from({ length: callers }, (_, caller) => repeat(caller))]))[
+    0
+  ];
 }
 
 /** The fourth node of a region is a spare. Each client has one URL, like a program behind a load balancer. */
@@ -185,7 +183,7 @@ export async function measureForwarding(plan: Plan): Promise<Forwarding> {
   await using forwarded = await open(region.nodes[3]!.url);
   const micros = async (client: CarillonWithAdmin): Promise<number> => {
     const meters = region.nodes.map(({ pid }) => cpuMeter(pid));
-    const calls = await inBursts(client, "put", 8 * callsPerClient);
+    const calls = await inBursts(client, "put", 8 * fullBurst);
     return 1e6 * sum(meters.map((meter) => meter())) / calls;
   };
   for (const client of [local, forwarded]) await inBursts(client, "put", plan.warmUpCalls);
