@@ -210,10 +210,10 @@ function inOrderOfRemoval(
 
 /** What has moved already stays where it is. */
 function stopEmptying(document: ClusterDocument, policy: RegionPolicy): ClusterDocument {
-  const { emptying: _, attempt, ...rest } = policy;
-  const isRunning = document.moveJobs?.some(({ id }) => id === attempt?.job);
+  const { emptying, attempt: _, ...rest } = policy;
+  const jobs = (document.moveJobs ?? []).filter(({ source }) => source === emptying).map(({ id }) => id);
   MARK: mark?.("shards: a shard that is being emptied is wanted again");
-  return withPolicyReplaced(isRunning ? withCancelled(document, [], [attempt!.job!]) : document, rest);
+  return withPolicyReplaced(jobs.length > 0 ? withCancelled(document, [], jobs) : document, rest);
 }
 
 /**

@@ -382,6 +382,22 @@ describe("a region shrinks", () => {
     }),
   );
 
+  test("by parts, which a stop cancels, and whose keys go with the rest if they do not fit", () => {
+    const marked = apply(filled(), set({ shards: 2 }), step());
+    const contents = new Map([[1, []], [2, []], [3, ["c/1", "e/1"].map((key) => ({ key, weight: 1 }))]]);
+    const parted = apply(
+      marked,
+      automatically((one) => stepShards(one, policyIn(one), [], lives(one), contents)),
+    );
+    const owners = (document: ClusterDocument) =>
+      ["c/1", "e/1"].map((key) => ownerOf(settled(document), key));
+    expect([parted, apply(parted, fails), apply(parted, set({ shards: 3 }), step())].map(owners)).toEqual([
+      ["fra", "fra.2"],
+      ["fra", "fra"],
+      ["fra.3", "fra.3"],
+    ]);
+  });
+
   test("into another shard if the first has no room, and waits for an operator if none has", () => {
     const document = apply(filled(), moves("e/", "fra"), movesEnd, set({ shards: 2 }), step(), step());
     const second = apply(document, fails, step());
