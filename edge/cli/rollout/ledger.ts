@@ -18,6 +18,7 @@ import { releaseIn } from "../deploy/release.ts";
 import type { Ledger, Previous, Rollout } from "./rollout.ts";
 import { Seen, stateDirectory, wasReplaced } from "./seen.ts";
 import { isUnreachable, type Survey } from "./survey.ts";
+import { certificateHolder } from "./systemd.ts";
 import {
   checkToken,
   differing,
@@ -311,10 +312,16 @@ export async function hasLaterCertificate(
   workspace: Workspace,
 ): Promise<boolean> {
   const [, path] = pairOf(node);
-  const own = await workspace.read(path);
+  // With systemd, the nodes of a machine serve the certificate of the last one, which may have been added later.
+  const isShared = (await workspace.present([unitFile])).length > 0;
+  const holder = isShared ? certificateHolder(node, workspace.plan) : node.name;
+  const own = await Promise.all(
+    [node.name, holder].map((name) => workspace.read(`${secretPaths.tls}/${name}.crt`)),
+  );
   try {
-    return workspace.plan.shipsCertificates && own !== null &&
-      factsOf(textOf(files.get(path))).validFromMs > factsOf(own).validFromMs;
+    const { validFromMs } = factsOf(textOf(files.get(path)));
+    return workspace.plan.shipsCertificates && own[0] !== null &&
+      own.every((one) => one === null || validFromMs > factsOf(one).validFromMs);
   } catch {
     return false;
   }
