@@ -533,10 +533,15 @@ describe("an automatic change", () => {
   const roles = (acceptors: number[], learners = acceptors): Change => (one) =>
     withGroupReplaced(one, withRoles(groupIn(one, "fra"), { acceptors, learners }));
 
+  test("cannot alter the policy of keys or logs", () => {
+    for (
+      const change of [moves("x/", "iad"), moves("iad/x/", "fra.2"), startLogMoves({ name: "x" }, [1], "iad")]
+    ) {
+      expect(() => automatically(change)(document())).toThrow("alter the policy of keys or logs");
+    }
+  });
+
   test.each<[string, Change]>([
-    ["alter the policy of keys or logs", moves("x/", "iad")],
-    ["alter the policy of keys or logs", moves("iad/x/", "fra.2")],
-    ["alter the policy of keys or logs", startLogMoves({ name: "x" }, [1], "iad")],
     ["alter a policy", set({ replicas: "all" })],
     ["a region that its policy excludes", roles([1, 2, 3], [1, 2, 3, 10])],
     ["lower what it survives", roles([1, 2])],
