@@ -88,9 +88,15 @@ function portableArguments(context: Context, { operation, args }: Call): unknown
 }
 
 function portableOptions(operation: Operation, options: Options | undefined): object {
-  const { signal: _, ifEntry: __, ...plain } = options ?? {};
+  const given = (options ?? {}) as Readonly<Record<string, unknown>>;
+  const plain: Record<string, unknown> = {};
+  // A rest pattern and a spread would take a twentieth of this node's time for a put. The peer call has the timeout.
+  for (const name of Object.keys(given)) {
+    if (name !== "signal" && name !== "ifEntry" && name !== "timeoutMs") plain[name] = given[name];
+  }
   // Fields that are undefined are not sent, so `ifEntry: undefined` has to be refused here.
-  return "ifEntry" in operation.options ? { ...plain, ifVersion: requiredVersion(options) } : plain;
+  if ("ifEntry" in operation.options) plain["ifVersion"] = requiredVersion(options);
+  return plain;
 }
 
 /** What peers call `Carillon.logs`. */
@@ -101,8 +107,9 @@ const methodCall = peerCall(
   "method",
   (context, { subject, method, args }: { subject: Subject; method: string; args: unknown[] }, options) => {
     const operation = operationNamed(subject, method);
-    const given = args.with(-1, { ...args.at(-1)!, ...options });
-    return runOn(localObject(context, subject), operation, given) as Promise<unknown>;
+    // The arguments have been decoded or built for this call alone.
+    Object.assign(args.at(-1)!, options);
+    return runOn(localObject(context, subject), operation, args) as Promise<unknown>;
   },
 );
 

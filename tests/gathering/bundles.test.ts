@@ -210,20 +210,28 @@ test("only the calls whose keys have moved are redirected", async () => {
 test("a bundle and its reply keep their bytes", async () => {
   const { peers, bare } = cluster();
   await settled();
-  await Promise.all([bare.kv.put("a", "v", { timeoutMs: 500 }), bare.kv.get("b", { consistency: "local" })]);
-  const call = (method: string, args: string, rest = "") =>
-    `{"kind":"call","name":"method","args":{"subject":"kv","method":"${method}","args":[0,${args}]},` +
-    `"groups":[0,1],${rest}"load":"working"}`;
-  const put = call(
-    "put",
-    `"a",{"type":"text/plain;charset=utf-8","bytes":[1,1]},{"timeoutMs":500}`,
-    `"timeoutMs":500,`,
-  );
+  const get = (key: string) => bare.kv.get(key, { consistency: "local" });
+  await Promise.all([bare.kv.put("a", "v", { timeoutMs: 500 }), get("b"), get("c")]);
+  const head = (timeout: string) => `"head":{"name":"method","groups":[0,1],${timeout}"load":"working"}`;
+  const args = (method: string, args: string) => `{"subject":"kv","method":"${method}","args":[0,${args}]}`;
+  const put = args("put", `"a",{"type":"text/plain;charset=utf-8","bytes":[1,1]},{}`);
+  const gets = ["b", "c"].map((key) => args("get", `"${key}",{"consistency":"local"}`));
+  const message = (json: string, strings = "") =>
+    `01${Buffer.from(Uint32Array.of(json.length).buffer).toString("hex")} ${json}${strings}`;
+  const shown = (bytes: Uint8Array) =>
+    `${Buffer.from(bytes).toString("hex", 0, 5)} ${Buffer.from(bytes).subarray(5)}`;
   const position = `"000000000003e8000100"`;
-  expect([...peers.sent, ...peers.replies].map((bytes) => Buffer.from(bytes).toString("latin1"))).toEqual([
-    `\x01\x74\x01\0\0{"kind":"calls","calls":[0,${put},${call("get", `"b",{"consistency":"local"}`)}]}v`,
-    `\x01\x98\0\0\0{"value":[0,{"index":1,"value":null},` +
-    `{"index":0,"value":{"ok":true,"version":${position},"created":true}}],"position":${position}}`,
+  expect([...peers.sent, ...peers.replies].map(shown)).toEqual([
+    message(
+      `{"kind":"calls","runs":[0,{${head(`"timeoutMs":500,`)},"args":[0,${put}]},{${
+        head("")
+      },"args":[0,${gets}]}]}`,
+      "v",
+    ),
+    message(
+      `{"value":[0,{"index":1,"value":null},{"index":2,"value":null},` +
+        `{"index":0,"value":{"ok":true,"version":${position},"created":true}}],"position":${position}}`,
+    ),
   ]);
 });
 

@@ -2,11 +2,11 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
-import type { PeerTransport } from "../../services/call/peers/transport.ts";
+import type { CallRun, PeerTransport } from "../../services/call/peers/transport.ts";
 
 type Handler = Parameters<PeerTransport["serve"]>[0];
 
-type Sent = { kind: string; name?: string; timeoutMs?: number };
+type Sent = { kind?: string; name?: string; timeoutMs?: number | undefined };
 
 /**
  * - `down`: refuses new requests, and breaks open ones.
@@ -52,14 +52,15 @@ export class PeerNetwork {
     request: Uint8Array,
     signal: AbortSignal,
   ): AsyncGenerator<Uint8Array> {
-    const sent = new PeerCodec([]).decode(request) as Sent & { calls?: Sent[] };
-    if (sent.calls !== undefined) this.bundles.push(`${from}>${to} ${sent.calls.length}`);
-    for (const { kind, name = kind, timeoutMs } of sent.calls ?? [sent]) {
+    const sent = new PeerCodec([]).decode(request) as Sent & { runs?: CallRun[] };
+    const calls: Sent[] = sent.runs?.flatMap(({ head, args }) => args.map(() => head)) ?? [sent];
+    if (sent.runs !== undefined) this.bundles.push(`${from}>${to} ${calls.length}`);
+    for (const { kind, name = kind, timeoutMs } of calls) {
       if (kind === "ping") continue;
       this.requests.push(`${from}>${to} ${name}`);
       this.lastTimeoutMs = timeoutMs;
     }
-    const { kind, name = kind } = sent.calls?.[0] ?? sent;
+    const { kind, name = kind } = calls[0]!;
     await this.beforeRequest?.(`${from}>${to} ${name}`);
     if (this.#faults.get(to) === "down") {
       throw new CarillonError("unreachable", "Cannot call: the node is down");

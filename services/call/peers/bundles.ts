@@ -7,18 +7,28 @@ import { mark } from "../../../core/mark.ts";
 import type { Packed } from "./codec.ts";
 import { errorFrom, type Exchange, noReply, single, type Turn } from "./exchange.ts";
 import type { Trail } from "./trail.ts";
-import { bundleBytesMax, type BundledReply, type PeerRequest } from "./transport.ts";
+import {
+  bundleBytesMax,
+  type BundledReply,
+  type CallHead,
+  type CallRun,
+  type PeerRequest,
+} from "./transport.ts";
+
+/** About the size of an encoded `CallHead`, without its token. */
+const headBytes = 128;
 
 /** One attempt of a call. */
 export interface Bundled extends Pick<Exchange, "alternatives" | "endsIfSilent" | "trail"> {
-  readonly request: Packed;
+  readonly head: CallHead;
+  readonly args: Packed;
   readonly turn: Turn;
 }
 
 /** Sends a request, and yields the values of its replies. */
 type Send = (
   node: NodeId,
-  request: Packed | PeerRequest<Packed>,
+  request: PeerRequest,
   exchange: Exchange,
 ) => AsyncIterable<unknown>;
 
@@ -33,7 +43,7 @@ export class Bundles {
 
   /** Resolves to the call's result. Rejects with `Broken`, or with the serving node's error. */
   add(node: NodeId, call: Bundled): Promise<unknown> {
-    if ((this.#open.get(node)?.bytes ?? 0) + call.request.bytes > bundleBytesMax) this.flush(node);
+    if ((this.#open.get(node)?.bytes ?? 0) + bytesOf(call) > bundleBytesMax) this.flush(node);
     let bundle = this.#open.get(node);
     if (bundle === undefined) {
       this.#open.set(node, bundle = new Bundle(node, this.#send));
@@ -75,7 +85,7 @@ class Bundle {
     return new Promise((resolve, reject) => {
       const waiting = { call, resolve, reject };
       this.#waiting.add(waiting);
-      this.bytes += call.request.bytes;
+      this.bytes += bytesOf(call);
       call.turn.stop = { abort: () => this.#leave(waiting) };
       if (call.trail !== undefined) call.trail.servedBy = undefined;
     });
@@ -94,14 +104,14 @@ class Bundle {
   }
 
   async #sendAlone({ call, resolve }: Waiting): Promise<void> {
-    const { request, alternatives, endsIfSilent, turn, trail } = call;
+    const { head, args, alternatives, endsIfSilent, turn, trail } = call;
     const exchange = { stop: this.#stop, alternatives, endsIfSilent, isLongLived: false, turn, trail };
-    resolve(await single(this.#send(this.#node, request, exchange)));
+    resolve(await single(this.#send(this.#node, { kind: "call", ...head, args }, exchange)));
   }
 
   async #sendTogether(sent: readonly Waiting[]): Promise<void> {
     const trail: Trail = {};
-    const replies = this.#send(this.#node, { kind: "calls", calls: sent.map(({ call }) => call.request) }, {
+    const replies = this.#send(this.#node, { kind: "calls", runs: runsOf(sent) }, {
       stop: this.#stop,
       alternatives: alternativesOf(sent),
       endsIfSilent: false,
@@ -142,6 +152,27 @@ class Bundle {
     waiting.reject(noReply());
     if (this.#waiting.size === 0) this.#stop.abort();
   }
+}
+
+/** As if the call began a run. */
+function bytesOf({ head, args }: Bundled): number {
+  return headBytes + (head.token?.length ?? 0) + args.bytes;
+}
+
+function runsOf(sent: readonly Waiting[]): CallRun[] {
+  const runs: { readonly head: CallHead; readonly args: Packed[] }[] = [];
+  for (const { call: { head, args } } of sent) {
+    const last = runs.at(-1);
+    if (last !== undefined && isSame(last.head, head)) last.args.push(args);
+    else runs.push({ head, args: [args] });
+  }
+  return runs;
+}
+
+function isSame(a: CallHead, b: CallHead): boolean {
+  return a.name === b.name && a.timeoutMs === b.timeoutMs && a.load === b.load && a.token === b.token &&
+    a.timed === b.timed && a.own === b.own && a.groups?.length === b.groups?.length &&
+    (a.groups?.every((group, at) => group === b.groups![at]) ?? true);
 }
 
 function alternativesOf(sent: readonly Waiting[]): NodeId[] {

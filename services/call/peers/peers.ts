@@ -18,7 +18,7 @@ import { Liveness } from "./liveness.ts";
 import type { PeerCall, PeerStream } from "./operations.ts";
 import { PeerServer } from "./server.ts";
 import type { Trail } from "./trail.ts";
-import type { CallRequest, Load, PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
+import type { CallHead, Load, PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
 
 /** A `write` that may have arrived is not sent again. A `repeatable` write is, because it is idempotent. */
 export type Effect = "read" | "write" | "repeatable";
@@ -176,10 +176,8 @@ export class Peers {
       else timer?.onWrite(group);
     }
     const load = calling.isRenewal || trail?.isExempt ? "exempt" : waitMs ? "waiting" : "working";
-    const fields: CallRequest = {
-      kind: "call",
+    const head: CallHead = {
       name,
-      args,
       groups,
       timeoutMs,
       load: trail && load,
@@ -187,14 +185,23 @@ export class Peers {
       timed: timer && true,
       own: this.#own === this || undefined,
     };
-    const request = this.#mayBundle(calling) ? this.#codec.pack(fields).detach() : this.#codec.encode(fields);
+    const request = this.#mayBundle(calling)
+      ? this.#codec.pack(args).detach()
+      : this.#codec.encode({ kind: "call", ...head, args } satisfies PeerRequest);
     const endsIfSilent = effect !== "write";
     const effects = effect === "read" ? undefined : effectsOf(options);
     effects?.add();
     try {
       const result = await this.#atNearest(groups, calling, (node, alternatives, turn) => {
         if (request instanceof Packed) {
-          return this.#bundles.add(node, { request, alternatives, endsIfSilent, turn, trail }) as Promise<
+          return this.#bundles.add(node, {
+            head,
+            args: request,
+            alternatives,
+            endsIfSilent,
+            turn,
+            trail,
+          }) as Promise<
             Result
           >;
         }

@@ -14,7 +14,7 @@ import { prolongedOutage } from "../outages.ts";
 import { BundleReplies } from "./bundle_replies.ts";
 import type { Packed, PeerCodec } from "./codec.ts";
 import { callNamed, streamNamed } from "./operations.ts";
-import type { CallRequest, PeerError, PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
+import type { CallHead, CallRun, PeerError, PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
 
 const quorumCheckMs = 1_000;
 
@@ -54,7 +54,7 @@ export class PeerServer {
     };
     try {
       const request = this.#codec.decode(bytes) as PeerRequest;
-      if (request.kind === "calls") return yield* this.#serveBundle(request.calls, bytes.byteLength, signal);
+      if (request.kind === "calls") return yield* this.#serveBundle(request.runs, bytes.byteLength, signal);
       if ("load" in request) {
         this.#checkToken(request);
         reportsPosition = true;
@@ -78,19 +78,24 @@ export class PeerServer {
 
   /** Starts the calls in their order, and replies to each as soon as it has ended. */
   async *#serveBundle(
-    calls: readonly CallRequest[],
+    runs: readonly CallRun[],
     bytes: number,
     signal: AbortSignal,
   ): AsyncGenerator<Uint8Array> {
-    const replies = new BundleReplies(calls.length, signal);
-    const bytesEach = Math.ceil(bytes / calls.length);
-    calls.forEach((call, index) => void this.#serveBundled(call, index, bytesEach, replies));
+    const calls = runs.reduce((sum, { args }) => sum + args.length, 0);
+    const replies = new BundleReplies(calls, signal);
+    const bytesEach = Math.ceil(bytes / calls);
+    let index = 0;
+    for (const { head, args } of runs) {
+      for (const each of args) void this.#serveBundled(head, each, index++, bytesEach, replies);
+    }
     for await (const value of replies) yield this.#codec.encode({ value, position: this.#position() });
   }
 
   /** Never rejects. */
   async #serveBundled(
-    call: CallRequest,
+    call: CallHead,
+    args: unknown,
     index: number,
     bytes: number,
     replies: BundleReplies,
@@ -103,7 +108,7 @@ export class PeerServer {
       this.#checkToken(call);
       if (call.load !== undefined) leave = this.#transport?.admit?.(call.load, bytes);
       if (call.timed) timer = new PhaseTimer(this.#context);
-      const value = await this.#respond(call, signal, timer);
+      const value = await this.#run(call, args, signal, timer);
       reply = this.#codec.pack({ index, value, phases: timer?.times() });
     } catch (thrown) {
       if (signal.aborted) return leave?.();
@@ -112,7 +117,7 @@ export class PeerServer {
     replies.add(index, reply, leave);
   }
 
-  #checkToken({ token }: Pick<CallRequest, "token">): void {
+  #checkToken({ token }: Pick<CallHead, "token">): void {
     if (token !== undefined) this.#transport?.checkToken?.(token);
   }
 
@@ -129,11 +134,19 @@ export class PeerServer {
     if (request.kind === "send") {
       return this.#streams.get(request.stream)?.receive?.(request.message as never);
     }
-    const { name, args, groups, timeoutMs } = request;
+    return this.#run(request, request.args, signal, timer);
+  }
+
+  #run(
+    { name, groups, timeoutMs, own }: CallHead,
+    args: unknown,
+    signal: AbortSignal,
+    timer?: PhaseTimer,
+  ): unknown {
     this.#checkServes(groups ?? []);
     const options = withTimer(timeoutMs === undefined ? { signal } : { signal, timeoutMs }, timer);
     return this.#counted(callNamed(name) ?? unknown(name)).run(
-      request.own ? this.#context : this.applications,
+      own ? this.#context : this.applications,
       args as never,
       options,
     );

@@ -40,10 +40,9 @@ export const protocolVersion = 1;
 /** Of a bundle, and of one of its replies. More would delay other requests. A single call or result may exceed it. */
 export const bundleBytesMax: number = 64 << 10;
 
-export interface CallRequest {
-  readonly kind: "call";
+/** What a call has besides its arguments. */
+export interface CallHead {
   readonly name: string;
-  readonly args: unknown;
   /** A node that lags in one of these refuses the call. */
   readonly groups?: readonly GroupId[];
   readonly timeoutMs?: number | undefined;
@@ -57,11 +56,17 @@ export interface CallRequest {
   readonly own?: true | undefined;
 }
 
-export type PeerRequest<Call = CallRequest> =
+/** Consecutive calls of a bundle that differ only in their arguments. */
+export interface CallRun {
+  readonly head: CallHead;
+  readonly args: readonly unknown[];
+}
+
+export type PeerRequest =
   | { readonly kind: "ping" }
-  | CallRequest
+  | { readonly kind: "call"; readonly args: unknown } & CallHead
   /** A bundle, from command level 4. The value of each reply is a list of `BundledReply`. */
-  | { readonly kind: "calls"; readonly calls: readonly Call[] }
+  | { readonly kind: "calls"; readonly runs: readonly CallRun[] }
   | {
     readonly kind: "open";
     readonly name: string;
