@@ -187,7 +187,8 @@ export class LocalNode implements LocalCarillon, Placement {
       crc32: runtime.crc32,
       tell: (event) => this.tell(event),
       isReclaiming: () => this.#history.isReclaiming,
-      awaitsLevel: () => node.standing !== "trusted" && this.#services.commandLevel() < 3,
+      awaitsLevel: () =>
+        (node.standing !== "trusted" || node.releases.wasRaised) && this.#services.commandLevel() < 3,
       collectGarbage: staggered(resolved.self, () => runtime.collectGarbage()),
       limits: { ...budget.checkpoints, ...options.checkpoints },
       log: (message) => options.onNotice?.(message),

@@ -52,6 +52,11 @@ export class ReleaseGate {
     return this.#clusterLevel;
   }
 
+  /** Whether the data directory shows that every node has had a level above that of the oldest peer. */
+  get wasRaised(): boolean {
+    return this.#markedLevel > oldestPeerLevel;
+  }
+
   /** Call when every node of the cluster is known to have this level. */
   raise(level: number): void {
     this.#clusterLevel = Math.max(this.#clusterLevel, level);

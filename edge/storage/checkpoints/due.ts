@@ -18,7 +18,7 @@ export interface Circumstances {
   readonly keepsUp: boolean;
   /** Almost nothing has been written to the journal for a while. */
   readonly isQuiet: boolean;
-  /** The node began empty, and has yet to learn the command level at which checkpoints include history. */
+  /** The node began empty or has restarted, and has yet to learn the command level at which checkpoints include history. */
   readonly awaitsLevel: boolean;
 }
 

@@ -146,23 +146,28 @@ test("the groups of a new cluster vote on its very first transaction", async () 
   expect(unvoted.mock.calls.filter(([, operations]) => operations.length > 1)).toHaveLength(0);
 });
 
-test("a wiped node that learns the command level late keeps its history across a restart", async () => {
-  await using cluster = await Cluster.start(oneGroup("aaa", { acceptors }), {
-    durability: "sync",
-    options: (name) => name === "n3" ? { checkpoints: { everyMs: 200, lookMs: 100 } } : {},
+for (const how of ["wiped", "restarted"]) {
+  test(`a ${how} node that learns the command level late keeps its history across a restart`, async () => {
+    // A checkpoint with history would prove the level.
+    let hasRestarted = false;
+    await using cluster = await Cluster.start(oneGroup("aaa", { acceptors }), {
+      durability: "sync",
+      options: (name) => name === "n3" && hasRestarted ? { checkpoints: { everyMs: 200, lookMs: 100 } } : {},
+    });
+    await cluster.node(1).kv.put("key", "first");
+    const { position } = await cluster.node(1).kv.read("key");
+    await cluster.node(1).kv.put("key", "second");
+    await cluster.sleep(1_000);
+    {
+      using _ = spyOn(Upgraded.prototype, "start").mockReturnValue();
+      hasRestarted = true;
+      await cluster.restart([3], how === "wiped" ? wipe : undefined);
+      await cluster.sleep(3_000);
+      expect((await cluster.node(3).kv.get("key", { consistency: "local" }))?.text()).toBe("second");
+      expect(cluster.at(3).commandLevel()).toBe(2);
+    }
+    await cluster.restart([3]);
+    await cluster.ready(3);
+    expect((await cluster.node(3).kv.get("key", { at: position }))?.text()).toBe("first");
   });
-  await cluster.node(1).kv.put("key", "first");
-  const { position } = await cluster.node(1).kv.read("key");
-  await cluster.node(1).kv.put("key", "second");
-  await cluster.sleep(1_000);
-  {
-    using _ = spyOn(Upgraded.prototype, "start").mockReturnValue();
-    await cluster.restart([3], wipe);
-    await cluster.sleep(3_000);
-    expect((await cluster.node(3).kv.get("key", { consistency: "local" }))?.text()).toBe("second");
-    expect(cluster.at(3).commandLevel()).toBe(2);
-  }
-  await cluster.restart([3]);
-  await cluster.ready(3);
-  expect((await cluster.node(3).kv.get("key", { at: position }))?.text()).toBe("first");
-});
+}
