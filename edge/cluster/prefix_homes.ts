@@ -8,6 +8,7 @@ import { mark } from "../../core/mark.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { Home, Located, Placed } from "../../services/api.ts";
 import { leavesRegion } from "../../services/call/residency.ts";
+import { areShards } from "../../services/call/residency.ts";
 import { selectionsOverlap } from "../../services/log/selection.ts";
 import { etcdKeys } from "../../services/machines/kv/etcd_layout.ts";
 import { type ClusterDocument, isActive, movesOf } from "./document.ts";
@@ -128,15 +129,10 @@ function destinationsOf(document: ClusterDocument, prefix: string): GroupId[] {
   const jobs = (document.moveJobs ?? []).filter(({ next, to, source }) =>
     next !== undefined && overlap({ from: next, to }, range) && (source === undefined || hasKeys(source))
   );
+  // A move between the shards of a region changes nothing for the holder of a prefix.
   return [...movesOf(document).filter((move) => isActive(move) && overlap(move, range)), ...jobs]
     .filter(({ source, target }) => source === undefined || !areShards(document, source, target))
     .map(({ target }) => target);
-}
-
-/** A move between the shards of a region changes nothing for the holder of a prefix. */
-function areShards(document: ClusterDocument, source: GroupId, target: GroupId): boolean {
-  const policy = policyOf(document, source);
-  return policy !== undefined && policy === policyOf(document, target);
 }
 
 /** Whether all that has been located is where `place` should have put it. */

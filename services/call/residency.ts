@@ -17,13 +17,17 @@ interface Regional extends Topology {
 export function leavesRegion(topology: Regional, source: GroupId, target: GroupId): boolean {
   const [from, to] = [source, target].map((id) => topology.groups.find((group) => group.id === id));
   if (from === undefined || to === undefined) return true;
-  const isWithinPolicy = topology.regions?.some(({ group, moreGroups }) =>
-    moreGroups !== undefined && [source, target].every((id) => id === group || moreGroups.includes(id))
-  );
-  if (isWithinPolicy) return false;
+  if (areShards(topology, source, target)) return false;
   const regionsOf = (nodes: readonly NodeId[]): string[] =>
     nodes.map((id) => topology.nodes.find((node) => node.id === id)?.region ?? noRegion);
   const kept = regionsOf([...to.acceptors, ...to.learners]);
   return kept.includes(noRegion) ||
     regionsOf([...from.acceptors, ...from.learners]).some((region) => !kept.includes(region));
+}
+
+/** Whether both are among the several shards of one region. */
+export function areShards({ regions = [] }: Regional, one: GroupId, other: GroupId): boolean {
+  return regions.some(({ group, moreGroups }) =>
+    moreGroups !== undefined && [one, other].every((id) => id === group || moreGroups.includes(id))
+  );
 }

@@ -6,6 +6,7 @@ import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
 import { followingRedirects } from "../call/peers/redirects.ts";
+import { areShards } from "../call/residency.ts";
 import { find, findToRead, type Found, knownLog, orderAnywhere, withoutConsistency } from "../log/find.ts";
 import type { Logs } from "../log/logs.ts";
 import { binaryBytes } from "../memory/bytes.ts";
@@ -108,7 +109,9 @@ async function fail(
       if (settled.results[0] === "no-dead-letter-log") await exists(context, target, options);
       else if (settled.results.length > 0) return settled;
     } else if (await exists(context, target, options)) {
-      if (queue.moved ?? target.moved) return await failApart(ref, from, job, disposition, failures, options);
+      if ((queue.moved ?? target.moved) || areShards(context.orderer.topology, queue.home, target.home)) {
+        return await failApart(ref, from, job, disposition, failures, options);
+      }
       const group = groupName(context.orderer.topology, queue.home);
       throw new CarillonError(
         "exists-differently",
@@ -175,8 +178,8 @@ async function exists(context: Context, log: Homed, options: CallOptions | undef
 }
 
 /**
- * A move has separated the queue from its dead-letter log. The record is appended first, so a failure in between can
- * repeat the job, but not lose it.
+ * A move, or a boundary between shards, has separated the queue from its dead-letter log. The record is appended first,
+ * so a failure in between can repeat the job, but not lose it.
  */
 async function failApart(
   ref: ConsumerRef,

@@ -8,6 +8,7 @@ import { carrying, Effects } from "../../call/effects.ts";
 import { parseGroup } from "../../call/parse.ts";
 import { checkConsumers, createConsumers } from "../../log/consumers.ts";
 import { ready } from "../../call/ready.ts";
+import { areShards } from "../../call/residency.ts";
 import { closedSuccessor } from "../../call/restoring.ts";
 import type { BadRequest } from "../../machines/machine.ts";
 import { beginAt } from "../../log/begin.ts";
@@ -45,6 +46,7 @@ export async function createLog(
   if (isLost(context, lost, what)) {
     options = { ...options, group: closedSuccessor(context.orderer.topology, lost!.home)!.name };
   }
+  options = inOwnShard(context, name, options);
   const home = options?.group === undefined
     ? defaultGroup(context, name)
     : ordinaryGroup(context, options.group);
@@ -103,6 +105,19 @@ export async function createLog(
   // A log that has already reached `first` needs no command.
   if (log.machine.extent(log.name).next < first) await beginAt(context, log, first, rest);
   return { ...await infoAfterChange(context, log, rest), created: isNew };
+}
+
+/** The balancer and a restore choose among the shards of a region, so a log in any of them satisfies `group`. */
+function inOwnShard<Options extends LogSettings | undefined>(
+  context: Context,
+  name: string,
+  options: Options,
+): Options {
+  const { topology } = context.orderer;
+  const home = knownLog(context, name)?.home;
+  if (options?.group === undefined || home === undefined) return options;
+  const fits = areShards(topology, ordinaryGroup(context, options.group), home);
+  return fits ? { ...options, group: groupName(topology, home) } : options;
 }
 
 /**
