@@ -50,8 +50,8 @@ class Period {
 }
 
 export class KeySamples {
-  /** Only the balancer needs them, so other clusters do not count them. */
-  countsAppends = false;
+  /** Only the balancer needs appends and the calls of an embedding program, so other regions do not count them. */
+  isSharded = false;
   readonly #now: () => Millis;
   readonly #random = new Prng(1);
   /** Newest first. Reads have their own, so that they do not crowd out the writes. */
@@ -71,7 +71,7 @@ export class KeySamples {
     timer?: PhaseTimer,
     log = "",
   ): void {
-    const isAppend = this.countsAppends && operation.right === "append";
+    const isAppend = this.isSharded && operation.right === "append";
     if (log !== "" && !isAppend) return;
     const periods = isAppend ? this.#appends : operation.effect === "read" ? this.#reads : this.#writes;
     const nowMs = timer?.startedMs ?? this.#now();

@@ -23,6 +23,13 @@ export interface Calls extends Omit<api.Session, "transact" | "sessionToken"> {
   readonly callers?: Callers & Pausing;
   /** That of an embedded node. */
   readonly clientOrder?: Pick<ClientOrder, "followSession">;
+  readonly samples?: Samples;
+}
+
+/** How an embedded node's balancer learns of the calls (edge/access/key_samples.ts). */
+interface Samples {
+  readonly isSharded: boolean;
+  note(operation: Operation, args: unknown[], result: Promise<unknown>, timer: undefined, log: string): void;
 }
 
 /** How the client keeps the parts of a call with their caller (docs/design/calls.md). */
@@ -110,6 +117,7 @@ interface Positioned {
 
 class State {
   readonly kind: Kind;
+  readonly samples: Samples | undefined;
   token: string;
   /** The token with which the session began. The node or the client has seen every later position itself. */
   readonly #given: string;
@@ -117,6 +125,7 @@ class State {
 
   constructor(kind: Kind, token: string, calls: Calls) {
     this.kind = kind;
+    this.samples = calls.samples;
     this.token = this.#given = token;
     this.#calls = calls;
   }
@@ -171,25 +180,30 @@ function isOutside(options: api.KvReadOptions | undefined): boolean {
 class Tracker implements Invoker {
   readonly #target: object;
   readonly #state: State;
+  readonly #log: string;
 
-  constructor(target: object, state: State) {
+  /** `log`: the log that the target belongs to. */
+  constructor(target: object, state: State, log: string = "") {
     this.#target = target;
     this.#state = state;
+    this.#log = log;
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     const { effect, isStream, parameters } = operation;
     if (isStream || effect === "ongoing") return callOn(this.#target, operation, args);
     const options = optionsIn<api.KvReadOptions>(operation, args);
-    if (effect !== "read") {
-      return this.#state.write(
-        () => callOn<Promise<unknown>>(this.#target, operation, args),
-        options,
-      ) as Result;
-    }
-    if (isOutside(options)) return callOn(this.#target, operation, args);
+    if (effect !== "read") return this.#state.write(() => this.#call(operation, args), options) as Result;
+    if (isOutside(options)) return this.#call(operation, args) as Result;
     if (this.#state.covers(options)) args[parameters.length] = this.#state.optionsFor(options);
-    return callOn<Promise<unknown>>(this.#target, operation, args).then(this.#state.observe) as Result;
+    return this.#call(operation, args).then(this.#state.observe) as Result;
+  }
+
+  #call(operation: Operation, args: unknown[]): Promise<unknown> {
+    const result = callOn<Promise<unknown>>(this.#target, operation, args);
+    const { samples } = this.#state;
+    if (samples?.isSharded) samples.note(operation, args, result, undefined, this.#log);
+    return result;
   }
 }
 
@@ -227,13 +241,13 @@ class TrackedLog extends InvokedLog {
   readonly #state: State;
 
   constructor(log: api.Log, state: State) {
-    super(log.name, new Tracker(log, state));
+    super(log.name, new Tracker(log, state, log.name));
     this.#log = log;
     this.#state = state;
   }
 
   consumer(name: string): api.Consumer {
     const consumer = this.#log.consumer(name);
-    return new InvokedConsumer(consumer.name, new Tracker(consumer, this.#state));
+    return new InvokedConsumer(consumer.name, new Tracker(consumer, this.#state, this.name));
   }
 }

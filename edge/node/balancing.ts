@@ -47,11 +47,11 @@ export class Balancing {
   /** Call this when the configuration has changed. */
   wake(): void {
     const { configStore: { document }, self, samples } = this.#options;
-    samples.countsAppends =
+    samples.isSharded =
       document?.regions?.some(({ name, shards }) =>
         shards !== undefined && document.nodes.some(({ id, region }) => id === self && region === name)
       ) ?? false;
-    if (samples.countsAppends) this.#balancer.wake();
+    if (samples.isSharded) this.#balancer.wake();
   }
 
   contents(): Promise<Contents> {

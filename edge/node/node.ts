@@ -136,7 +136,7 @@ export class LocalNode implements LocalCarillon, Placement {
       { admission: this.#admission, tokens },
     );
     const kv = auditedKv(this.#services.kv, () => this.#security.audit, { name: rootName });
-    this.#session = new TrackedSession({ ...this.#services, kv }, runtime, "node");
+    this.#session = new TrackedSession({ ...this.#services, kv, samples: this.#samples }, runtime, "node");
     this.#security = new NodeSecurity({
       runtime,
       options,

@@ -69,7 +69,13 @@ class Region {
   }
 
   fill(latest = idle, cpu = 1, refills = false): Plan {
-    return this.apply(planFill(this.rules, this.shards, { latest, cpu, refills }));
+    return this.apply(
+      planFill(this.rules, this.shards, {
+        latest,
+        cpu,
+        refills: refills ? this.groups.map(({ id }) => id) : [],
+      }),
+    );
   }
 
   relieve(windows: readonly Load[]): Plan {
@@ -119,7 +125,7 @@ describe("a fill", () => {
     const latest = loadOf(pointsOf(each((at) => at < 150 ? 5_800 : 4_200)));
     const shareWith = (samples: number) => {
       const region = new Region(pointsOf(even(0.05))).grow(2);
-      region.apply(planFill({}, region.shards, { latest, samples, cpu: 1, refills: false }));
+      region.apply(planFill({}, region.shards, { latest, samples, cpu: 1, refills: [] }));
       return Math.min(...rounded(region.byShard(pointsOf(even(1)))));
     };
     expect([shareWith(200), shareWith(20_000)]).toEqual([50, 43]);
@@ -188,7 +194,7 @@ describe("a fill", () => {
     const into = (share: number) => {
       const [full, empty] = region.shards as [Shard, Shard];
       const shards = [full, { ...empty, index: { share, bytesMax: 0.1, keyBytes: 0 } }];
-      return planFill({}, shards, { latest: idle, cpu: 0, refills: false });
+      return planFill({}, shards, { latest: idle, cpu: 0, refills: [] });
     };
     expect(into(0.8)).toEqual({ kind: "stuck", shard: 1, why: "full" });
     region.apply(into(0.01));
@@ -313,8 +319,9 @@ describe("logs follow their keys", () => {
     cut: string,
   ) => [{ id: 1, keys: [{ from: "", to: cut }] }, { id: 2, keys: [{ from: cut, to: null }] }];
   const moved = (names: readonly string[], cut: string, rules: Rules = {}) => {
-    const moves = planLogMoves(rules, shards(cut), new Map(names.map((name) => [name, 1])));
-    return [moves.length, names.filter((name) => moves.some(({ selection }) => selects(selection, name)))];
+    const moves = [...planLogMoves(rules, shards(cut), new Map(names.map((name) => [name, 1])))]
+      .flatMap(({ selections }) => selections);
+    return [moves.length, names.filter((name) => moves.some((selection) => selects(selection, name)))];
   };
 
   test("with few prefixes", () => {

@@ -73,7 +73,9 @@ test("a worker, a lock and a watch continue through a fill", async () => {
   expect([worked, watched]).toEqual([sent, sent]);
   expect(await client.log(`${queue.name}-failed`).info())
     .toMatchObject({ group: "fra.2", next: sent.length >> 1 });
-  await expect(client.kv.lock(`${tenant(18)}leader`, { waitMs: 0 })).rejects.toMatchObject({ code: "timeout" });
+  await expect(client.kv.lock(`${tenant(18)}leader`, { waitMs: 0 })).rejects.toMatchObject({
+    code: "timeout",
+  });
   await lock.release();
   stop.abort();
   await readers;
@@ -81,7 +83,10 @@ test("a worker, a lock and a watch continue through a fill", async () => {
 
 test("binary keys are cut at a boundary that is text", async () => {
   await using region = await Balanced.start({ fra: 6 }, fast);
-  const keys = Array.from({ length: 64 }, (_, at) => Uint8Array.of(...Buffer.from("fra/\x02u\0"), at >> 3, 0xff, at));
+  const keys = Array.from(
+    { length: 64 },
+    (_, at) => Uint8Array.of(...Buffer.from("fra/\x02u\0"), at >> 3, 0xff, at),
+  );
   await Promise.all(keys.map((key) => region.node.kv.put(key, "")));
   await region.set({ shards: 2 });
   await region.filled(2);

@@ -1,7 +1,8 @@
 /** The balancer in whole nodes on virtual time. balance_planner.test.ts has its rules. */
 import { expect, test } from "bun:test";
 import type { Grant } from "../../../edge/admin/api.ts";
-import { reaching } from "../../harness/marks.ts";
+import type { Carillon } from "../../../services/api.ts";
+import { onMark, reaching } from "../../harness/marks.ts";
 import { Balanced, tenant } from "./balanced.ts";
 
 const fast = { balance: { pollMs: 250, quickPollMs: 250, windowMs: 500, retryMs: 4_000 } };
@@ -13,14 +14,15 @@ function expectEven(shares: Record<string, number>, shards: number, within: numb
     .toEqual(Array(shards).fill("even"));
 }
 
-/** Calls each key in turn through HTTP, and charges `cores` in all. */
+/** Calls each key in turn, by default through HTTP, and charges `cores` in all. */
 async function load(
   region: Balanced,
   keyAt: (at: number) => string,
   cores: number,
   forMs: number,
+  caller?: Pick<Carillon, "kv">,
 ): Promise<void> {
-  const client = await region.cluster.client("fra-2");
+  const client = caller ?? await region.cluster.client("fra-2");
   for (let round = 0; round < forMs / 250; round++) {
     const keys = Array.from({ length: 20 }, (_, at) => keyAt(20 * round + at));
     for (const key of keys) region.charge(key, cores / 4 / keys.length);
@@ -146,6 +148,64 @@ test("a shard that was filled when the region was small is filled again", async 
   expectEven(region.shares(keys), 2, 0.1);
 });
 
+test("keys that ascend and expire are not passed on for ever", async () => {
+  await using region = await Balanced.start({ fra: 6 }, { balance: { ...fast.balance, refillKeysMin: 50 } });
+  const { kv } = region.node;
+  const write = (round: number) =>
+    Promise.all(Array.from({ length: 100 }, (_, at) => kv.put(`fra/${round}/${100 + at}`, "")));
+  await write(0);
+  await region.set({ shards: 2 });
+  await region.filled(2);
+  for (const round of [1, 2]) {
+    await Promise.all([kv.deleteRange({ prefix: `fra/${round - 1}/` }), write(round)]);
+    await region.cluster.sleep(2_000);
+  }
+  expect(region.moves).toBe(1);
+});
+
+test("a pause in the load does not undo a relief", async () => {
+  await using region = await Balanced.start({ fra: 6 }, { balance: { ...fast.balance, refillKeysMin: 50 } });
+  const keys = await region.write(100, 2);
+  await region.set({ shards: 2 });
+  await region.filled(2);
+  await load(region, (at) => `${tenant(at % 10)}0`, 0.8, 6_000);
+  const relieved = [region.moves, region.shares(keys)];
+  expect(Math.min(...Object.values(region.shares(keys)))).toBeLessThan(20);
+  await region.cluster.sleep(3_000);
+  expect([region.moves, region.shares(keys)]).toEqual(relieved);
+});
+
+test("the calls of a program that embeds a node count too", async () => {
+  await using region = await Balanced.start({ fra: 6 }, fast);
+  await region.write(100, 2);
+  await region.set({ shards: 2 });
+  await region.filled(2);
+  const hot = (at: number) => `${tenant(at % 20)}0`;
+  await load(region, hot, 0.8, 6_000, region.cluster.node("fra-2"));
+  expectEven(region.shares(Array.from({ length: 20 }, (_, at) => hot(at))), 2, 0.2);
+});
+
+test(
+  "logs that need several batches follow with one listing of the catalog",
+  reaching(["balance: lists the logs to move"], async () => {
+    await using region = await Balanced.start({ fra: 6 }, { balance: { quickPollMs: 250 } });
+    const { node } = region;
+    await region.write(2, 100);
+    // No prefix covers two of them.
+    await Promise.all(Array.from({ length: 34 }, (_, at) => node.log(`g${at}/log`).create()));
+    const marks: string[] = [];
+    const stop = onMark((name) =>
+      /^balance: (fills|lists|logs)/.test(name) && marks.push(name.split(" ")[1]!)
+    );
+    await region.set({ shards: 2 });
+    await region.until(
+      "the logs have followed",
+      async () => (await node.logs()).every(({ group }) => group === "fra.2"),
+    ).finally(stop);
+    expect(marks).toEqual(["lists", "fills", "lists", "logs", "logs"]);
+  }),
+);
+
 test(
   "a busy shard is relieved after six windows, and then moves end",
   reaching(["balance: relieves a busy shard"], async () => {
@@ -241,6 +301,23 @@ test(
     await region.filled(2);
   }),
 );
+
+test("a tenant that arrives during a fill does not make it look cancelled", async () => {
+  await using region = await Balanced.start({ fra: 6, iad: 1 }, fast);
+  const { node, cluster } = region;
+  await region.write(20, 2);
+  await node.place(tenant(15), "iad");
+  const releases = cluster.names.map((name) => holdMoves(region, name));
+  const before = region.moves;
+  await region.set({ shards: 2 });
+  await region.until("the fill has begun", () => region.moves > before);
+  const [placed, filling] = [node.place(tenant(15), "fra"), region.moves];
+  await region.until("the tenant is moving", () => region.moves > filling);
+  for (const release of releases) release();
+  await Promise.all([placed, region.filled(2)]);
+  await cluster.sleep(500);
+  expect([region.ownerOf(tenant(15)), (await region.report()).state]).toEqual(["fra", "balanced"]);
+});
 
 function holdMoves({ cluster }: Balanced, name: string): () => void {
   const { promise, resolve } = Promise.withResolvers<void>();

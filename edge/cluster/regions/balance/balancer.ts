@@ -3,7 +3,7 @@
  * commits the plans. All its state is in memory, and only delays moves when it is lost.
  */
 import { CarillonError } from "../../../../core/errors.ts";
-import type { Millis, NodeId } from "../../../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../../../core/ids.ts";
 import { differenceOf, overlapsAny } from "../../../../core/key_ranges.ts";
 import { mark } from "../../../../core/mark.ts";
 import { groupName, type GroupSpec } from "../../../../core/topology.ts";
@@ -15,13 +15,14 @@ import type { ConfigStore } from "../../config_store.ts";
 import type { ClusterDocument } from "../../document.ts";
 import { canMoveLogs, startLogMoves } from "../../log_moves.ts";
 import { startJob } from "../../move_jobs.ts";
+import { allWithin } from "../../ranges.ts";
 import { isInvited } from "../../refusals.ts";
 import { automatically } from "../automatic.ts";
 import type { RegionPolicy } from "../policy.ts";
 import { groupsOfShards } from "../roles.ts";
 import type { Contents } from "../spread.ts";
 import { pressuresOf, restingVerdict, retryVerdict, stuckVerdict } from "./explain.ts";
-import { type LogHomes, planLogMoves } from "./logs.ts";
+import { type LogBatch, type LogHomes, planLogMoves } from "./logs.ts";
 import { obstacleTo, type Verdict } from "./obstacles.ts";
 import { busyAbove, isStarved, type Plan, planFill, type PlannedMove, planRelief } from "./planner.ts";
 import type { BalanceReport } from "./report.ts";
@@ -54,7 +55,6 @@ const defaultTuning: BalanceTuning = {
 const growthMax = 1.1;
 /** An empty shard that cannot be filled is examined at every such multiple of `quickPollMs`. */
 const idlePolls = 5;
-const logMovesAtOnce = 32;
 /** How long a report measures the CPU time if there is no recent survey. */
 const measureMs: Millis = 200;
 
@@ -86,15 +86,19 @@ class Memory {
     | { readonly atMs: Millis; readonly survey: Survey; readonly cpu: ReadonlyMap<NodeId, number> }
     | null = null;
   hasNewWindow = false;
-  /** The moves of the last plan, until their result is known. */
-  started: readonly PlannedMove[] = [];
+  /** The last plan, until its result is known, with the shards and the number of keys and logs that it was for. */
+  started:
+    | (Pick<Region, "groups"> & { readonly moves: readonly PlannedMove[]; readonly count: number })
+    | null = null;
   failures = 0;
   retryAtMs: Millis = 0;
   /** The keys and logs of the region at the last count, and at the last attempt to fill a shard. */
   counted = 0;
   tried = 0;
-  /** Log moves are planned while they are fewer than this. So those that fail wait for the next window. */
-  logMovesBelow = Infinity;
+  /** Their number when keys last moved from or to each shard. */
+  readonly movedAt = new Map<GroupId, number>();
+  /** The log moves that have yet to start. `due`: they have to be planned. */
+  logs: { readonly planned: Region; readonly batches: Iterator<LogBatch, void> } | "due" | null = "due";
   /** Why the last plan had no move, and the document that it was for. */
   stuck: { readonly verdict: Verdict; readonly version: number; readonly hadEmpty: boolean } | null = null;
 }
@@ -153,7 +157,7 @@ export class Balancer {
     const region = this.#region(this.#options.configStore.newest);
     if (region === null || !this.#coordinates(region)) return new Map();
     const survey = await this.#survey(region, { withKeys: true });
-    this.#memory.logMovesBelow = Infinity;
+    this.#memory.logs = "due";
     const shards = shardsIn(survey, region.policy, region.groups, new Map());
     return new Map(
       shards.filter(({ id }) => replicaOf(survey, id)).map(({ id, contents }) => [id, contents]),
@@ -202,11 +206,11 @@ export class Balancer {
     if (isDue) await this.#poll(region);
     const untilPollMs = Math.max(1, memory.polled!.atMs + pollMs - mono());
     if (this.#obstacle(region) !== null) {
-      return hasEmpty || memory.started.length > 0 ? quickPollMs : untilPollMs;
+      return hasEmpty || memory.started !== null ? quickPollMs : untilPollMs;
     }
     this.#review(region);
     if (mono() < memory.retryAtMs) return Math.min(untilPollMs, memory.retryAtMs - mono());
-    if (memory.logMovesBelow > 0 && await this.#moveLogs(region)) return quickPollMs;
+    if (await this.#moveLogs(region)) return quickPollMs;
     if (hasEmpty) return Math.min(untilPollMs, await this.#fillEmpty(region));
     if (isDue) await this.#balance(region);
     return untilPollMs;
@@ -220,24 +224,29 @@ export class Balancer {
     if (memory.windows.add(survey, atMs) < this.#tuning.windowMs) return;
     memory.windows.close(survey, atMs, region.policy, region.groups, await this.#logHomes(region));
     memory.hasNewWindow = true;
-    memory.logMovesBelow = Infinity;
+    memory.logs ??= "due";
   }
 
   /** Finds out how the last plan has ended. Call this only when no keys are moving. */
   #review({ groups }: Region): void {
     const memory = this.#memory;
-    if (memory.started.length === 0) return;
-    const hasFailed = memory.started.some((move) =>
-      groups.some(({ id, keys }) => id === move.source && overlapsAny(keys, move))
-    );
+    if (memory.started === null) return;
+    const { moves, groups: before, count } = memory.started;
+    // A tenant that has been placed meanwhile may lie within a move's range.
+    const hasFailed = moves.some((move) => {
+      const [had = [], has = []] = [before, groups].map((all) =>
+        all.find(({ id }) => id === move.source)?.keys
+      );
+      return allWithin(has, move).some((part) => overlapsAny(had, part));
+    });
     MARK: mark?.("balance: pauses after a cancelled move", hasFailed);
     if (hasFailed) {
       memory.retryAtMs = this.#options.mono() + this.#tuning.retryMs * 2 ** Math.min(memory.failures, 4);
-    }
+    } else for (const { source, target } of moves) memory.movedAt.set(source, count).set(target, count);
     memory.failures = hasFailed ? memory.failures + 1 : 0;
-    memory.started = [];
+    memory.started = null;
     memory.tried = 0;
-    memory.logMovesBelow = Infinity;
+    memory.logs = "due";
     memory.windows.dropOpen();
   }
 
@@ -266,7 +275,10 @@ export class Balancer {
     memory.hasNewWindow = false;
     const counts = countsIn(region, polled!.survey);
     const count = total(counts);
-    const mayRefill = count >= this.#tuning.refillKeysMin && counts.some((one) => isStarved(one, counts));
+    const refills = this.#refills(region, count);
+    const mayRefill = region.groups.some(({ id }, at) =>
+      refills.includes(id) && isStarved(counts[at]!, counts)
+    );
     if (mayRefill && (hasNewWindow || count >= 2 * memory.tried) && await this.#fill(region, count)) return;
     if (!hasNewWindow) return;
     const survey = await this.#survey(region, { withKeys: true });
@@ -290,11 +302,20 @@ export class Balancer {
       latest: loadIn(callsIn(survey), policy, groups, homes),
       samples: samplesIn(survey),
       cpu: total(groups.map((group) => cpuOf(group, memory.polled!.cpu))),
-      refills: count >= this.#tuning.refillKeysMin,
+      refills: this.#refills(region, count),
     });
     MARK: mark?.("balance: fills a shard", plan.kind === "move");
     if (plan.kind !== "none") await this.#carryOut(region, plan, count);
     return plan.kind === "move";
+  }
+
+  /**
+   * The shards that may be filled again. Only growth justifies that. Otherwise a fill would undo a relief whenever the
+   * load pauses, and chase keys that ascend and expire for ever.
+   */
+  #refills({ groups }: Region, count: number): GroupId[] {
+    return groups.map(({ id }) => id)
+      .filter((id) => count >= Math.max(this.#tuning.refillKeysMin, 2 * (this.#memory.movedAt.get(id) ?? 0)));
   }
 
   async #carryOut(region: Region, plan: Plan, count: number): Promise<void> {
@@ -305,32 +326,33 @@ export class Balancer {
       : null;
     if (plan.kind !== "move") return;
     // The change may be applied even if it throws.
-    memory.logMovesBelow = Infinity;
+    memory.logs = "due";
     const changes = plan.moves.map(({ target, ...move }) =>
       startJob({ ...move, target: groupName(region.document, target) })
     );
-    if (await this.#commit(region, changes)) memory.started = plan.moves;
+    if (await this.#commit(region, changes)) memory.started = { moves: plan.moves, groups, count };
   }
 
-  /** Returns whether it has started moves. */
+  /** Starts the next batch. Returns false if there is none. Logs that fail to move wait for the next window. */
   async #moveLogs(region: Region): Promise<boolean> {
     const { document, policy, groups } = region;
     const memory = this.#memory;
-    const moves = planLogMoves(policy, groups, await this.#logHomes(region))
-      .filter(({ source, target }) => canMoveLogs(document, source, target));
-    if (moves.length === 0 || moves.length >= memory.logMovesBelow) {
-      memory.logMovesBelow = 0;
-      return false;
+    let pass = memory.logs;
+    if (pass === null) return false;
+    if (pass === "due" || !isSameLayout(pass.planned, region)) {
+      MARK: mark?.("balance: lists the logs to move");
+      const movable = groups.filter(({ id }) => canMoveLogs(document, id, id));
+      const homes = await this.#logHomes({ ...region, groups: movable });
+      pass = { planned: region, batches: planLogMoves(policy, movable, homes) };
     }
+    const { done, value: batch } = pass.batches.next();
+    memory.logs = done ? null : "due";
+    if (done) return false;
     MARK: mark?.("balance: logs follow their keys");
-    // Moves between other pairs could compete for a dead-letter log.
-    const some = moves.filter(({ source, target }) =>
-      source === moves[0]!.source && target === moves[0]!.target
+    const changes = batch.selections.map((selection) =>
+      startLogMoves(selection, [batch.source], groupName(document, batch.target))
     );
-    const changes = some.slice(0, logMovesAtOnce).map(({ selection, source, target }) =>
-      startLogMoves(selection, [source], groupName(document, target))
-    );
-    if (await this.#commit(region, changes)) memory.logMovesBelow = moves.length;
+    if (await this.#commit(region, changes)) memory.logs = pass;
     return true;
   }
 

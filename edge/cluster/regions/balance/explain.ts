@@ -8,7 +8,7 @@ import { cpuOf, spaceOf, type Survey } from "./survey.ts";
 
 const hindrances: Readonly<Record<Hindrance, string>> = {
   indivisible:
-    "most of its load is one key, one log, or keys that stay together, such as a tenant; find them with: carillon keys top",
+    "most of its load is one key, one log, keys that stay together, such as a tenant, or calls from other regions; find it with: carillon keys top",
   shifting:
     "its load keeps shifting to other keys, as with ascending keys or bursts, so a move would not last",
   full: `no other shard has room below ${

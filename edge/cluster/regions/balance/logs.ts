@@ -12,14 +12,16 @@ import { prefixRange } from "../../prefixes.ts";
 import type { Rules } from "./pieces.ts";
 
 const failuresSuffix = defaultFailures("");
+const selectionsAtOnce = 32;
 
 type Owner = Pick<GroupSpec, "id" | "keys">;
 
 /** The group of each log of the region's shards, by name. */
 export type LogHomes = ReadonlyMap<string, GroupId>;
 
-export interface PlannedLogMove {
-  readonly selection: LogSelection;
+/** Moves that can run together. Those between other pairs could compete for a dead-letter log. */
+export interface LogBatch {
+  readonly selections: readonly LogSelection[];
   readonly source: GroupId;
   readonly target: GroupId;
 }
@@ -37,8 +39,11 @@ export function shardByName(
   return follows ? ownerOf(shards, key)?.id : undefined;
 }
 
-/** Moves that take every stray log to its shard, and no other log. Few prefixes cover many logs. */
-export function planLogMoves(rules: Rules, shards: readonly Owner[], homes: LogHomes): PlannedLogMove[] {
+/**
+ * Moves that take every stray log to its shard, and no other log. Few prefixes cover many logs, but tenants that have a
+ * range each need one each. So a batch is computed only when it is needed.
+ */
+export function* planLogMoves(rules: Rules, shards: readonly Owner[], homes: LogHomes): Generator<LogBatch> {
   // Most logs are where they belong, which takes one search to see.
   const sources = new Set<GroupId>();
   for (const [name, home] of homes) {
@@ -47,37 +52,41 @@ export function planLogMoves(rules: Rules, shards: readonly Owner[], homes: LogH
       rangeAt(shards.find(({ id }) => id === home)!.keys, name);
     if (!isHome && (shardByName(rules, shards, homes, name) ?? home) !== home) sources.add(home);
   }
-  return [...sources].flatMap((source) => {
+  for (const source of sources) {
     const names = [...homes.keys()].filter((name) => homes.get(name) === source).sort();
-    const owners = new Map(names.map((name) => [name, shardByName(rules, shards, homes, name)]));
-    const moves: PlannedLogMove[] = [];
-    for (let first = 0, end = 1; first < names.length; first = end++) {
-      const target = owners.get(names[first]!);
-      while (end < names.length && owners.get(names[end]!) === target) end++;
-      if (target === undefined || target === source) continue;
-      const { keys } = shards.find(({ id }) => id === target)!;
-      const isSafe = (prefix: string): boolean =>
-        !names[first - 1]?.startsWith(prefix) && !names[end]?.startsWith(prefix) &&
-        covers(keys, prefixRange(prefix));
-      for (const selection of selectionsOf(names.slice(first, end), isSafe)) {
-        moves.push({ selection, source, target });
+    const owners = names.map((name) => shardByName(rules, shards, homes, name));
+    for (const target of shards.filter(({ id }) => id !== source)) {
+      let selections: LogSelection[] = [];
+      for (const selection of selectionsOf(names, (at) => owners[at] === target.id, target)) {
+        if (selections.push(selection) < selectionsAtOnce) continue;
+        yield { selections, source, target: target.id };
+        selections = [];
       }
+      if (selections.length > 0) yield { selections, source, target: target.id };
     }
-    return moves;
-  });
+  }
 }
 
-/** `names` are sorted. A selection includes the dead-letter logs of its queues. */
-function selectionsOf(names: readonly string[], isSafe: (prefix: string) => boolean): LogSelection[] {
-  const selections: LogSelection[] = [];
-  const included = new Set(names.map(defaultFailures));
-  let prefix: string | undefined;
-  for (const name of names) {
-    if (prefix !== undefined && name.startsWith(prefix)) continue;
-    if (included.has(name) && defaultFailures(name) !== name) continue;
+/** `names`: all logs of the source, sorted. A selection includes the dead-letter logs of its queues. */
+function* selectionsOf(
+  names: readonly string[],
+  moves: (at: number) => boolean,
+  { keys }: Owner,
+): Generator<LogSelection> {
+  for (let first = 0, end = 1; first < names.length; first = end++) {
+    if (!moves(first)) continue;
+    while (moves(end)) end++;
     // A log without a slash may be created meanwhile, and must stay.
-    prefix = Array.from(name, (_, at) => name.slice(0, at + 1)).filter(isPlacedLikeKey).find(isSafe);
-    selections.push(prefix === undefined ? { name } : { prefix });
+    const isSafe = (prefix: string): boolean =>
+      isPlacedLikeKey(prefix) && !names[first - 1]?.startsWith(prefix) && !names[end]?.startsWith(prefix) &&
+      covers(keys, prefixRange(prefix));
+    const included = new Set<string>();
+    let prefix: string | undefined;
+    for (const name of names.slice(first, end)) {
+      if (prefix !== undefined && name.startsWith(prefix) || included.has(name)) continue;
+      included.add(defaultFailures(name));
+      prefix = Array.from(name, (_, at) => name.slice(0, at + 1)).find(isSafe);
+      yield prefix === undefined ? { name } : { prefix };
+    }
   }
-  return selections;
 }

@@ -64,8 +64,8 @@ export interface FillOptions {
   readonly samples?: number;
   /** The sum of the shards' shares of a core. */
   readonly cpu: number;
-  /** Whether starved shards are filled too, besides those that own no range. */
-  readonly refills: boolean;
+  /** The shards that are filled if they are starved, besides those that own no range. */
+  readonly refills: readonly GroupId[];
 }
 
 /** Rule 1: gives one empty shard an even share, from those that have the most. */
@@ -79,7 +79,7 @@ export function planFill(rules: Rules, shards: readonly Shard[], options: FillOp
   const all = shards.map((shard, at) => ({ shard, weight: weigh(contents[at]!, calls[at]!) }));
   const targets = all.filter(({ shard, weight }, at) =>
     shard.keys.length === 0 ||
-    refills && weight < starvedBelow / shards.length && isStarved(contents[at]!, contents)
+    refills.includes(shard.id) && weight < starvedBelow / shards.length && isStarved(contents[at]!, contents)
   ).sort((a, b) => Math.sign(a.shard.keys.length) - Math.sign(b.shard.keys.length));
   if (targets.length === 0) return { kind: "none" };
   const sources = all.filter((one) => !targets.includes(one))
