@@ -70,6 +70,10 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Values in its results": () => [constant("edge/", "batchValueBytesMax")],
   "Keys per": () => [constant("services/", "getManyKeysMax")],
   "Calls in flight": () => [constant("edge/client", "inFlightMax"), constant("edge/client", "inFlightMin")],
+  "Hints per response": () => [constant("edge/formats/hints", "hintsBytesMax")],
+  "Hints that a client keeps": () =>
+    ["rangesBytesMax", "logsMax"].map((name) => constant("edge/client/routes", name)),
+  "URLs that a client discovers": () => [constant("edge/client/nodes", "discoveredMax")],
   "Entries per import": () => [services.pageItemsMax],
   "Items per page": () => [services.pageItemsMax, services.pageItems],
   "Items per CBOR page": () => [constant("edge/", "cborPageItems")],
@@ -148,6 +152,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Idle connection": () => [constant("edge/runtime/serve.ts", "idleMs")],
   "Idle stream": () => [field("edge/", "defaultHttpLimits", "heartbeatMs")],
   "Client not reading": () => [field("edge/", "defaultHttpLimits", "stallMs")],
+  "Wait of a write": () => [constant("services/limits", "orderWaitMsMax")],
   "Quorum unreachable": () => [constant("services/", "outageMs")],
   "Multi-group command undecided": () => [constant("services/", "blockedMs")],
 
@@ -161,6 +166,12 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   ],
   "The configuration without its key ranges": () => [],
   "Acceptors": () => [constant("edge/", "metaAcceptorsMax")],
+  "Shards of a region": () =>
+    ["shardsMax", "sparesMax", "togetherMax", "patternLengthMax"].map((name) =>
+      constant("edge/cluster/regions/sharding", name)
+    ),
+  "Size of a region": () =>
+    ["perRegionMax", "perMachineMax"].map((name) => constant("edge/cli/deploy", name)),
   "Unfinished key moves": () => [constant("edge/", "openMovesMax"), constant("edge/", "movesPerJob")],
   "Unfinished jobs, such as calls of `place`":
     () => [constant("edge/", "moveJobsMax"), constant("edge/cluster/", "queuedMax")],
@@ -234,6 +245,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
     ["streamWindowBytes", "windowBytesMax", "growthBytesMax"].map((name) =>
       constant("edge/network/forwarding", name)
     ),
+  "Bundle of forwarded calls": () => [constant("services/call/peers", "bundleBytesMax")],
   "Unsent forwarded responses": () => [constant("edge/network/forwarding", "heldBytesMax")],
   "Replies above 1 MiB that are arriving from other nodes":
     () => [constant("edge/network/forwarding", "heldBytesMax")],
