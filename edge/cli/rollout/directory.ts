@@ -221,9 +221,10 @@ export class Directory implements Records {
     const neighbours = this.nodes.filter((other) =>
       other !== node && machineOf(other) === machineOf({ link })
     );
+    // The name of a host cannot have the colons of an IPv6 address.
     const domain = node.host === undefined ? {} : {
       host: neighbours.find((other) => other.host && hostOf(other) === host)?.host ??
-        (isWithOthers ? node.host : host),
+        (isWithOthers ? node.host : host.replaceAll(":", "-")),
     };
     const moved = domain.host === undefined ? addressed : withHost(addressed, link, domain.host);
     if (this.plan.shipsCertificates) await this.checkAuthority();

@@ -69,12 +69,13 @@ test("a node that moves alone takes the host of its new machine, and all nodes o
   for (const name of ["fra-1-a", "fra-1-b"]) await move(name, "new", true);
   await move("fra-2-a", "other", false);
   await move("fra-3-b", "other", false);
+  await move("fra-3-a", "fd00::5", false);
   const directory = await Directory.of(call);
   expect(directory.nodes.map(({ host, link }) => `${host} ${link}`)).toEqual(
     [
       "fra-1 new:4101",
       "other other:4101",
-      "fra-3 fra-3:4101",
+      "fd00--5 [fd00::5]:4101",
       "fra-1 new:4111",
       "fra-2 fra-2:4111",
       "other other:4111",
