@@ -323,6 +323,7 @@ export function loadOwn(sources: ConfigSources): OwnSettings {
     node: nodes.find((node) => node.name === name) ?? {
       name,
       ...(region === "local" ? {} : { region }),
+      ...domainsOf({ zone: values.get("node.zone"), host: values.get("node.host") }, undefined),
       link: values.isGiven("listen.link")
         ? formatAddress(asSeen(values.get("listen.link")!, name))
         : `${name}:4101`,

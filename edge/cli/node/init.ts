@@ -6,6 +6,7 @@
  */
 import type { ClusterNode } from "../../cluster/document.ts";
 import { readSaved } from "../../cluster/config_file.ts";
+import { domainsOf } from "../../cluster/regions/domains.ts";
 import { loadOwn, type OwnSettings } from "../../config.ts";
 import { keyLine, lines } from "../../config/toml_text.ts";
 import { addKey, dropKeys, makeKeyFile } from "../../network/link/keys/key_file.ts";
@@ -124,9 +125,10 @@ async function knownOf({ runtime }: Call, { data }: OwnSettings): Promise<Cluste
 }
 
 /** A node that has always run standalone has no stored addresses, so those from its settings are used. */
-function entryOf({ name, region, link, http }: ClusterNode, given: OwnSettings["node"]): OwnSettings["node"] {
+function entryOf(known: ClusterNode, given: OwnSettings["node"]): OwnSettings["node"] {
+  const { name, region, link, http } = known;
   if (link === "") return { ...given, name };
-  return { name, ...(region === "local" ? {} : { region }), link, ...(http === "" ? {} : { http }) };
+  return { name, ...(region === "local" ? {} : { region }), ...domainsOf(known, undefined), link, ...(http === "" ? {} : { http }) };
 }
 
 async function dropped(
@@ -143,6 +145,6 @@ async function dropped(
 }
 
 /** The node's entry for the configuration file. */
-function linesOf({ node: { name, region, link, http } }: OwnSettings, keys: readonly string[]): string[] {
-  return ["[[nodes]]", ...lines({ name, region, link, http, ...keyLine(keys) })];
+function linesOf({ node: { name, region, zone, host, link, http } }: OwnSettings, keys: readonly string[]): string[] {
+  return ["[[nodes]]", ...lines({ name, region, zone, host, link, http, ...keyLine(keys) })];
 }

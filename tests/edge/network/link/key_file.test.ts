@@ -149,6 +149,11 @@ describe("the file", () => {
 describe("carillon init", () => {
   const init = (...args: string[]) => runProgram(["init", ...args], { cwd: directory });
 
+  test("prints the zone and the host that it is given", async () => {
+    const flags = "--node.name a --node.data placed --node.zone z1 --node.host m1".split(" ");
+    expect((await init(...flags)).stdout).toContain('name = "a"\nzone = "z1"\nhost = "m1"\n');
+  });
+
   test("prints configuration lines to stdout and the rest to stderr; rotation takes three commands", async () => {
     const config = join(directory, "rotation.toml");
     const flags = ["--node.name", "a", "--node.data", "rotation", "--config", config];
