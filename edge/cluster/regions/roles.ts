@@ -155,7 +155,18 @@ export function rolesOfNewShard(
   // An outage elsewhere must not make the shard weaker than the others, or send its data to another region.
   const roles = plan(down);
   const isUsual = votes(roles) === votes(plan(down.filter((id) => regionOf(id) === policy.name)));
-  return isUsual ? { roles, document: freed } : null;
+  return isUsual ? { roles: coordinatedApart(freed, policy, roles), document: freed } : null;
+}
+
+/** A coordinator does the most work, so the one of a new shard is on the host that has the fewest. */
+function coordinatedApart(document: ClusterDocument, policy: RegionPolicy, roles: Roles): Roles {
+  const hostOf = new Map(
+    located(document.nodes).filter(({ region }) => region === policy.name).map(({ id, host }) => [id, host]),
+  );
+  const taken = groupsOfShards(document, policy).map(({ acceptors }) => hostOf.get(acceptors[0]!));
+  const rank = (id: NodeId): number =>
+    hostOf.has(id) ? taken.filter((host) => host === hostOf.get(id)).length : taken.length + 1;
+  return { ...roles, acceptors: roles.acceptors.toSorted((a, b) => rank(a) - rank(b)) };
 }
 
 /** Exchanges replicas for spares while that spreads the spares better, and the shards no worse. */

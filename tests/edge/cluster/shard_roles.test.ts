@@ -483,3 +483,9 @@ describe("the configuration group", () => {
     expect(repairedVoters(spread, [7], spread.meta.acceptors)).toBeNull();
   });
 });
+
+test("new shards are coordinated on the hosts that have the fewest coordinators", () => {
+  const document = sharded("a1 b1 c1 a2 b2 c2 a3 b3 c3 a4 b4 c4");
+  expect(namesOf(document, shards(document).map(({ acceptors }) => acceptors[0]!)))
+    .toEqual(["a1", "b2", "c3", "a4"]);
+});
