@@ -64,12 +64,14 @@ export interface Finding {
 /** The merge waits for the slowest clock. Smaller differences do not matter. */
 const clocksApartMs = 50;
 const slowSyncMs = 50;
+const brokenLinksShown = 3;
 const lossRatioMax = 0.02;
 /** Every IPv6 path must carry datagrams of this size, so a smaller MTU means that the path drops them. */
 const smallMtuBytes = 1_252;
 
 export function findingsOf(reports: readonly Report[]): Finding[] {
   const answering = reports.filter(({ trouble }) => trouble === null);
+  const silent = reports.filter(({ url, trouble }) => url !== "" && trouble !== null).map(({ name }) => name);
   return [
     ...ofReleases(answering),
     ...ofNodes(reports, answering),
@@ -78,9 +80,9 @@ export function findingsOf(reports: readonly Report[]): Finding[] {
     ...ofStates(answering),
     ...ofClocks(answering),
     ...ofDisks(answering),
-    ...ofLinks(answering),
+    ...ofLinks(answering, silent),
     ...ofJoins(answering),
-    ...ofHandshakes(answering),
+    ...ofHandshakes(answering, silent),
   ];
 }
 
@@ -211,12 +213,26 @@ function ofDisks(reports: readonly Report[]): Finding[] {
     : [];
 }
 
-function ofLinks(reports: readonly Report[]): Finding[] {
+function ofLinks(reports: readonly Report[], silent: readonly string[]): Finding[] {
   const all = reports.flatMap(({ name, links }) =>
     (links?.links ?? []).map((link) => ({ from: name, link }))
   );
   if (all.length === 0) return [];
-  const findings = all.flatMap(({ from, link }) => ofLink(from, link));
+  // In a large cluster, the links to a stopped node would bury every other finding.
+  const stopped = silent.filter((name) => {
+    const links = all.filter(({ link }) => link.peer === name);
+    return links.length > brokenLinksShown && links.every(({ link }) => !link.connected);
+  });
+  const findings = [
+    ...stopped.map((name) =>
+      wrong(
+        `links to ${name}`,
+        "no node is connected to it",
+        `if ${name} is running, check that it lists their keys, and that they can reach its link port over TCP and UDP`,
+      )
+    ),
+    ...all.flatMap(({ from, link }) => stopped.includes(link.peer) ? [] : ofLink(from, link)),
+  ];
   const connected = all.filter(({ link }) => link.connected);
   const over = (driver: string): number => connected.filter(({ link }) => link.driver === driver).length;
   const trips = connected.flatMap(({ link }) => link.rttMs ?? []);
@@ -241,7 +257,7 @@ function ofLink(from: string, link: LinkStatus): Finding[] {
       wrong(
         `link ${direction}`,
         `no connection to ${address || link.peer}, ${silence}${why}`,
-        `if ${link.peer} is running, check that it lists the key of ${from}, and that ${from} can reach its port ${port} over TCP and UDP`,
+        `if ${link.peer} is running, check that it lists the key of ${from}, and that ${from} can reach its ${port === "" ? "link port" : `port ${port}`} over TCP and UDP`,
       ),
     );
     // Do not blame the path for packets that a stopped node leaves unanswered.
@@ -315,10 +331,13 @@ function ofJoins(reports: readonly Report[]): Finding[] {
   });
 }
 
-function ofHandshakes(reports: readonly Report[]): Finding[] {
+function ofHandshakes(reports: readonly Report[], silent: readonly string[]): Finding[] {
   return reports.flatMap(({ name, links, refusalsHaveStopped }) => {
     const refused = links?.counts?.handshakesRefused ?? 0;
-    if (refused === 0 || refusalsHaveStopped && links!.links.every(({ connected }) => connected)) return [];
+    // Joins cause a few refusals, which do not explain why a node has stopped later.
+    const isExplained = ({ connected, peer, heardMsAgo = null }: LinkStatus): boolean =>
+      connected || silent.includes(peer) && heardMsAgo !== null;
+    if (refused === 0 || refusalsHaveStopped && links!.links.every(isExplained)) return [];
     const text = `${name} has refused ${refused} ${
       refused === 1 ? "connection" : "connections"
     } since its start: the key was not listed, or the handshake was invalid`;

@@ -129,6 +129,20 @@ test("a node admitted by a join token: the finding has its key line", () => {
     ]);
 });
 
+test("a stopped node of a large cluster yields two findings, whatever was refused long ago", () => {
+  const lost = { ...good, connected: false, heardMsAgo: 9_000 };
+  const counts = { handshakes: 20, handshakesRefused: 11, datagramsIgnored: 0 };
+  const others = ["a", "b", "c", "d"].map((name) =>
+    report(name, {}, { links: { links: [lost], counts }, refusalsHaveStopped: true })
+  );
+  const subjects = (peer: Report) =>
+    findingsOf([...others, peer]).filter(({ level }) => level !== "fine").map(({ what }) => what);
+  expect(subjects(report("sin-1", {}, { trouble: "no server is listening" })))
+    .toEqual(["node sin-1", "links to sin-1"]);
+  expect(subjects(report("sin-1", { peer: "a" }))).toEqual(expect.arrayContaining(["link d→sin-1", "keys"]));
+  expect(trouble(report("a", { connected: false, address: "" }))[0]).toContain("reach its link port over");
+});
+
 test("blocked UDP, and no connection at all", () => {
   const udp = {
     state: "failing",
