@@ -21,6 +21,7 @@ import {
   type Outcome,
 } from "./cluster_outcomes.ts";
 import { logMovesTo, logsMoved, pendingAmong } from "./log_moves.ts";
+import { pinOption } from "./shards.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 
@@ -69,7 +70,8 @@ export function moveKeys(call: Call): Promise<number> {
     prefix === undefined ? [] : logMovesTo(config, group, { prefix });
   return changeKeys(
     call,
-    async (admin, options) => {
+    async (admin, given) => {
+      const options = { ...given, ...await pinOption(call, admin, group) };
       const planned = await admin.moveKeys(group, askedRange(call), { ...options, dryRun: true });
       if (endsHistory(planned, range)) await warnOfHistory(call);
       return options.dryRun ? planned : await admin.moveKeys(group, askedRange(call), options);

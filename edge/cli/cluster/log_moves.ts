@@ -9,6 +9,7 @@ import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { change } from "./cluster.ts";
 import { erasureNote, type Outcome } from "./cluster_outcomes.ts";
+import { pinOption } from "./shards.ts";
 
 export function moveLogs(call: Call): Promise<number> {
   const [group] = call.operands as [string];
@@ -19,7 +20,8 @@ export function moveLogs(call: Call): Promise<number> {
   const own = (config: ClusterConfig): readonly LogMoveStatus[] => logMovesTo(config, group, logs);
   return change(
     call,
-    (admin, options) => admin.moveLogs(group, logs, options),
+    async (admin, options) =>
+      admin.moveLogs(group, logs, { ...options, ...await pinOption(call, admin, group) }),
     (_, asked) =>
       own(asked).length === 0
         ? { done: `No logs have to move to group ${group}` }

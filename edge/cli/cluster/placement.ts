@@ -1,6 +1,6 @@
 /** carillon place and locate. */
 import type { Home, Placed, Placement } from "../../../services/api.ts";
-import { quote } from "../../cluster/refusals.ts";
+import { quote, quoted } from "../../cluster/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
@@ -27,6 +27,13 @@ export function place(call: Call): Promise<number> {
     if (output.format !== "text") await output.json(placed);
     else if (placed.from.length === 0) await output.line(`${quote(prefix)} is in ${homeText(placed)}`);
     else await output.line(isDry ? `Would move ${route}; nothing was changed` : `Moved ${route}`);
+    if (placed.region !== region && placed.group !== region) {
+      await output.note(
+        `${region} is a shard, and place chooses only the region. To choose the shard: carillon keys move ${
+          quoted(region)
+        } --prefix ${quoted(prefix)}`,
+      );
+    }
     return exits.fine;
   });
 }

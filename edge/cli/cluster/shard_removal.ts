@@ -1,9 +1,10 @@
-/** Tells an operator that a region is about to lose a shard, or what keeps it from that. */
+/** Tells an operator that a region is about to lose a shard, or what keeps it from losing or gaining one. */
 import type { ClusterConfig } from "../../admin/api.ts";
 import { quoted } from "../../cluster/refusals.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
 import { shardsWanted } from "../../cluster/regions/policy.ts";
 import type { Call } from "../command.ts";
+import { missingShards } from "../doctor/shards.ts";
 
 /** With `before`, only what has changed since. */
 export async function warnOfShardRemoval(
@@ -17,10 +18,13 @@ export async function warnOfShardRemoval(
   }
 }
 
-function warnings({ regions = [], nodes }: ClusterConfig): string[] {
+function warnings(config: ClusterConfig): string[] {
+  const { regions = [], nodes } = config;
   return regions.flatMap((region) => {
     const { name, policy } = region;
     if (policy?.shards === undefined || policy.state === "leaving") return [];
+    const missing = missingShards(config, region);
+    if (missing !== null) return `Region ${name} ${missing.text}\n  → ${missing.remedy}`;
     const { shards } = policy;
     const { length: has } = shardNames(region);
     const home = nodes.filter((node) => node.region === name && node.state !== "leaving");

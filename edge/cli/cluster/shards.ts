@@ -25,6 +25,17 @@ export async function balanceOf(
   });
 }
 
+/** For `--no-pin`. A move to a region pins nothing anyway, and with the option it would go to the first shard. */
+export async function pinOption(
+  call: Call,
+  admin: Pick<Admin, "config">,
+  target: string,
+): Promise<{ readonly pin?: false }> {
+  if (!call.on("no-pin")) return {};
+  const sharded = shardedIn(await admin.config(timeoutOf(call)));
+  return sharded.length === 0 || sharded.some(({ name }) => name === target) ? {} : { pin: false };
+}
+
 /** Scripts treat each row of the output as a region, so a pipe gets only the sentences, on standard error. */
 export async function showShards(
   { output }: Call,

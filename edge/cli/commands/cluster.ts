@@ -46,6 +46,7 @@ const notes = [
   "The command reports what it is waiting for. It is safe to interrupt and repeat: the cluster continues the change.",
 ];
 
+const noPin: Flag = { name: "no-pin", help: "let the balancer move them out of the named shard again" };
 const oneLog = { name: "LOG", help: "one log, with its dead-letter log LOG-failed", optional: true };
 const logFlags = [
   { name: "prefix", value: "TEXT", help: "the logs that begin with this, instead of LOG" },
@@ -366,6 +367,7 @@ export const clusterCommands: readonly Command[] = [
         value: "PATH",
         help: 'the Deno KV keys of a database and prefix: app/eu is ["eu", …] in app',
       },
+      noPin,
       dryRun,
     ],
     client: true,
@@ -400,7 +402,7 @@ export const clusterCommands: readonly Command[] = [
     words: ["log", "move"],
     summary: "move logs and their queues to another group, without downtime",
     operands: [{ name: "GROUP", help: "the target group or region" }, oneLog],
-    flags: logFlags,
+    flags: [noPin, ...logFlags],
     client: true,
     examples: ["log move asia jobs", "log move asia --prefix asia/ --dry-run", "log move main --source asia"],
     notes,

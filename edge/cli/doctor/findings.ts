@@ -257,7 +257,9 @@ function ofLink(from: string, link: LinkStatus): Finding[] {
       wrong(
         `link ${direction}`,
         `no connection to ${address || link.peer}, ${silence}${why}`,
-        `if ${link.peer} is running, check that it lists the key of ${from}, and that ${from} can reach its ${port === "" ? "link port" : `port ${port}`} over TCP and UDP`,
+        `if ${link.peer} is running, check that it lists the key of ${from}, and that ${from} can reach its ${
+          port === "" ? "link port" : `port ${port}`
+        } over TCP and UDP`,
       ),
     );
     // Do not blame the path for packets that a stopped node leaves unanswered.

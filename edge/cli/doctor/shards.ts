@@ -4,8 +4,8 @@ import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { BalanceReport, ClusterConfig, GroupConfig, RegionConfig } from "../../admin/api.ts";
 import { quoted } from "../../cluster/refusals.ts";
 import { homeReplicas, regionOfGroup, shardNames, shardsText } from "../../cluster/regions/owner.ts";
-import { nodesPerShard, replaceAfterMsOf } from "../../cluster/regions/policy.ts";
-import { span } from "../../util/units.ts";
+import { nodesPerShard, replaceAfterMsOf, shardsWanted } from "../../cluster/regions/policy.ts";
+import { count, span } from "../../util/units.ts";
 import { type Finding, fine, warning } from "./findings.ts";
 
 type Status = Pick<ClusterStatus, "nodes" | "commandLevel">;
@@ -23,15 +23,43 @@ export function shardFindings(
       if (region.policy?.shards === undefined) {
         return [...ofUnsharded(cluster, region, status), ...ofSilent(cluster, region, status)];
       }
+      const missing = missingShards(cluster, region);
       const findings = [
         ...ofSilent(cluster, region, status),
         ...ofLent(cluster, region),
+        ...missing === null ? [] : [warning(`region ${region.name}`, missing.text, missing.remedy)],
         ...ofBalancer(region, reports.find((report) => report.region === region.name)),
       ];
       return findings.length > 0 ? findings : [fine("shards", `${region.name} has ${shardsText(region)}`)];
     }),
     ...cluster.groups.concat(cluster.configurationGroup ?? []).flatMap((group) => ofHosts(cluster, group)),
   ];
+}
+
+/** Why the region cannot get all the shards that it wants, even with all its nodes up; null if it can. */
+export function missingShards(
+  cluster: ClusterConfig,
+  region: RegionConfig,
+): { readonly text: string; readonly remedy: string } | null {
+  const nodes = cluster.nodes.filter((node) => node.region === region.name && node.state !== "leaving");
+  const wanted = shardsWanted(region.policy ?? {}, nodes.length);
+  if (wanted <= shardNames(region).length) return null;
+  const hosts = [...groupedBy(nodes, ({ name, host = name }) => host).values()];
+  // A host can give each shard one node. That of an invited node is unknown, so it counts as one of its own.
+  const usable = hosts.reduce((sum, { length }) => sum + Math.min(length, wanted), 0);
+  if (usable >= wanted * nodesPerShard) return null;
+  const invite = `carillon nodes invite NODE --region ${quoted(region.name)}`;
+  const wish = `cannot have ${wanted} shards: each needs ${nodesPerShard} nodes of its own`;
+  if (usable === nodes.length) {
+    return { text: `${wish}, and it has ${nodes.length}`, remedy: `add nodes: ${invite}` };
+  }
+  const fullest = hosts.reduce((a, b) => b.length > a.length ? b : a);
+  return {
+    text: `${wish} on different hosts, and ${fullest.length} of its ${count(nodes.length, "node")} are on ${
+      fullest[0]!.host ?? fullest[0]!.name
+    }`,
+    remedy: `correct node.host and restart them, or add nodes on other hosts: ${invite} --host HOST`,
+  };
 }
 
 /** Only where one group is on all nodes, and on no others. Whoever has split a region by hand knows that. */
@@ -106,13 +134,15 @@ function ofBalancer({ name }: RegionConfig, report: BalanceReport | undefined): 
 }
 
 /** A node without a `host` is alone on one. */
-function ofHosts(cluster: ClusterConfig, { name, acceptors, learners }: GroupConfig): Finding[] {
+function ofHosts(cluster: ClusterConfig, { name, acceptors, learners, q1, q2 }: GroupConfig): Finding[] {
   const region = regionOfGroup(cluster, name);
   // In a group on all nodes, only the votes can be kept apart.
   const holders = region?.policy?.shards === undefined ? acceptors : [...acceptors, ...learners];
   const nodes = cluster.nodes.filter((node) => holders.includes(node.name));
   const byHost = groupedBy(nodes, (node) => `${node.region} ${node.host ?? node.name}`);
-  return [...byHost.values()].filter(({ length }) => length > 1).map((sharing) =>
+  // The configuration group has five acceptors even on three hosts, and then survives the loss of any.
+  const tolerated = name === cluster.configurationGroup?.name ? acceptors.length - Math.max(q1, q2) : 0;
+  return [...byHost.values()].filter(({ length }) => length > Math.max(1, tolerated)).map((sharing) =>
     warning(
       `group ${name}`,
       `has ${sharing.map((node) => node.name).join(" and ")} on one host, ${

@@ -128,7 +128,13 @@ async function knownOf({ runtime }: Call, { data }: OwnSettings): Promise<Cluste
 function entryOf(known: ClusterNode, given: OwnSettings["node"]): OwnSettings["node"] {
   const { name, region, link, http } = known;
   if (link === "") return { ...given, name };
-  return { name, ...(region === "local" ? {} : { region }), ...domainsOf(known, undefined), link, ...(http === "" ? {} : { http }) };
+  return {
+    name,
+    ...(region === "local" ? {} : { region }),
+    ...domainsOf(known, undefined),
+    link,
+    ...(http === "" ? {} : { http }),
+  };
 }
 
 async function dropped(
@@ -145,6 +151,9 @@ async function dropped(
 }
 
 /** The node's entry for the configuration file. */
-function linesOf({ node: { name, region, zone, host, link, http } }: OwnSettings, keys: readonly string[]): string[] {
+function linesOf(
+  { node: { name, region, zone, host, link, http } }: OwnSettings,
+  keys: readonly string[],
+): string[] {
   return ["[[nodes]]", ...lines({ name, region, zone, host, link, http, ...keyLine(keys) })];
 }

@@ -2,6 +2,7 @@
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { covers, normalized as merged, overlapsAny } from "../../../core/key_ranges.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
+import { didYouMean } from "../../util/suggest.ts";
 import type { Change } from "../changes.ts";
 import { type ClusterDocument, isMoving, withGroupReplaced } from "../document.ts";
 import { addGroup } from "../keys.ts";
@@ -347,9 +348,16 @@ function flagsOf(policy: Omit<RegionPolicy, "group">, before: Omit<RegionPolicy,
 }
 
 /** Throws for a region that has no policy, or is being removed. */
-function policyNamed({ regions }: ClusterDocument, name: string): RegionPolicy {
+function policyNamed({ regions, nodes }: ClusterDocument, name: string): RegionPolicy {
   const policy = regions?.find((one) => one.name === name);
   if (policy === undefined || isGlobal(policy)) {
+    const places = [...new Set(nodes.map(({ region }) => region))];
+    if (!places.includes(name)) {
+      refuse(
+        `region ${quote(name)} has not been added, and has no nodes${didYouMean(name, places)}`,
+        "regions ls",
+      );
+    }
     refuse(`region ${quote(name)} has not been added`, `regions add ${quoted(name)}`);
   }
   if (policy.successor !== undefined) refuse(`region ${quote(name)} is being removed`, "regions ls");

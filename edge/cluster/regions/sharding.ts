@@ -28,7 +28,7 @@ export const expected = {
   shards: `"auto", "off" or a whole number from 1 to ${shardsMax}`,
   spares: `a whole number from 0 to ${sparesMax}`,
   together:
-    `a list of at most ${togetherMax} prefixes without commas, in which * stands for a whole segment, as in "fra/tenant/*/"`,
+    `a list of at most ${togetherMax} prefixes without commas, in which * stands for a whole segment, as in ["fra/tenant/*/"]`,
   replaceAfter: '"never", "default" or a duration of at least 1s with its unit, such as "10m"',
   balance: "true or false",
 } as const;

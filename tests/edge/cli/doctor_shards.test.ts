@@ -84,3 +84,32 @@ test("a lent role, a shared host and a stuck balancer are reported", () => {
     "warning: group fra.2 has fra-4 and fra-5 on one host, big, so they would fail together",
   ]);
 });
+
+/** `hosts`: a letter for each node. */
+function onHosts(config: ClusterConfig, hosts: string): ClusterConfig {
+  return { ...config, nodes: config.nodes.map((node, index) => ({ ...node, host: hosts[index]! })) };
+}
+
+test("the configuration group may share hosts as long as it survives the loss of each", () => {
+  const config = sharded({ fra: 6 });
+  const acceptors = ["fra-1", "fra-2", "fra-3", "fra-4", "fra-5"];
+  const configurationGroup = { ...config.configurationGroup!, acceptors, q1: 3, q2: 3 };
+  const about = (hosts: string) =>
+    examine(onHosts({ ...config, configurationGroup }, hosts)).filter((line) => line.includes("+cluster"));
+  expect([about("abcabc"), about("abaabc")]).toEqual([[], [expect.stringContaining("on one host, a,")]]);
+});
+
+test("a shard that lacks nodes or hosts is explained", () => {
+  const two = sharded({ fra: 9 }, { shards: 2 });
+  const wanting = (shards: "auto" | number, hosts: string) => {
+    const regions = two.regions!.map((one) => ({ ...one, policy: { ...one.policy!, shards } }));
+    return examine(onHosts({ ...two, regions }, hosts)).filter((line) => line.includes("cannot have"));
+  };
+  // The third could be made by an exchange of replicas.
+  expect([wanting(2, "abcabcaaa"), wanting("auto", "abcabcabc"), wanting("auto", "abcabcddd")])
+    .toEqual([[], [], []]);
+  expect([...wanting("auto", "abcabcaaa"), ...wanting(5, "abcabcabc")]).toEqual([
+    expect.stringMatching(/cannot have 3 shards: .* 5 of its 9 nodes are on a → /),
+    expect.stringMatching(/cannot have 5 shards: .* it has 9 → /),
+  ]);
+});

@@ -6,6 +6,7 @@ import type { Call } from "../../../edge/cli/command.ts";
 import { loadAsNode } from "../../../edge/cli/deploy/cluster.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import type { RegionalTopology } from "../../../edge/cluster/regions/policy.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { settled } from "../../harness/regional_cluster.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -52,6 +53,21 @@ test("a region gets shards by flags, which listings and the exported file then s
     },
   ]]);
   await run("keys move fra.1 --prefix a/1/");
+
+  const pins = () =>
+    (cluster.node("fra-1").components.topology as RegionalTopology).regions![0]!.pinned?.map(({ from }) =>
+      from
+    );
+  expect(pins()).toEqual(["a/1/"]);
+  await run("keys move fra.2 --prefix a/1/ --no-pin");
+  await run("log move fra.2 --prefix a/2/ --no-pin");
+  await run("keys move fra --prefix a/ --no-pin");
+  expect([pins() ?? [], (await run("keys ls --group fra.2")).stdout]).toEqual([[], "a/1/\ta/10\tfra.2\n"]);
+  expect((await run("place a/3/ fra.2")).stderr).toEndWith("carillon keys move fra.2 --prefix a/3/\n");
+  expect((await run("place a/1/ fra.2")).stderr + (await run("place a/1/ fra")).stderr).toBe("");
+  expect((await run("regions set fra --shards 5 --dry-run")).stderr).toContain("cannot have 5 shards");
+  expect((await cluster.carillon("fra-1", ["regions", "set", "Fra", "--balance", "on"])).stderr)
+    .toContain('did you mean "fra"?');
 
   const { stdout } = await run(
     "regions set fra --shards 1 --spares 0 --together none --replace-after default --balance on",
