@@ -25,7 +25,7 @@ export interface Plan extends Host {
   readonly share: number;
   /**
    * A caller makes this many calls at once, and waits for all. With 1, the calls that follow one response divide among
-   * the shards again and again, so batches get smaller as the region grows.
+   * the shards again and again, so batches can get smaller as the region grows.
    */
   readonly burst: number;
   readonly rounds: number;
