@@ -1,7 +1,8 @@
 /** Tenants with a home region each, on real nodes in three regions. All costs are the CPU time of all nodes. */
 import { rmSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { CarillonError, type CarillonWithAdmin, open, type Placement } from "../../mod.ts";
+import { rangesMaxHeader } from "../../edge/cluster/range_lists.ts";
+import { CarillonError, type CarillonWithAdmin, type ClusterConfig, open, type Placement } from "../../mod.ts";
 import type { RealNode } from "../../tests/harness/real_cluster.ts";
 import { Regions } from "../../tests/harness/regions.ts";
 import { until } from "../../tests/harness/until.ts";
@@ -184,7 +185,7 @@ export class Tenants implements AsyncDisposable {
       const put = putting() / keys;
       const moving = this.#meter();
       await client.place(prefix, "iad", patient);
-      await movesEnded(client);
+      await this.#movesEnded();
       return { put, move: moving() / keys };
     };
     await measure("fra/warm/", Math.ceil(count / 4));
@@ -215,12 +216,22 @@ export class Tenants implements AsyncDisposable {
       if ((first + n + 1) % 5_000 === 0) progress(`${first + n + 1} tenants`);
     }, placers);
     this.size = Math.max(first, size);
-    await movesEnded(this.#clients[0]!);
+    await this.#movesEnded();
     // From the first completion, so that the latency of one does not count.
     return {
       moved: endedAt.length,
       perSecond: 1_000 * (endedAt.length - 1) / (endedAt.at(-1)! - endedAt[0]!),
     };
+  }
+
+  /** Includes their cleanup. Listing all ranges at each poll would cost more than the moves. */
+  async #movesEnded(): Promise<void> {
+    await until("the moves have ended", async () => {
+      await Bun.sleep(100);
+      const response = await fetch(`${this.#nodes[0]!.url}/v1/config`, { headers: { [rangesMaxHeader]: "1" } });
+      const { moves = [], logMoves = [], moveJobs = [] } = await response.json() as ClusterConfig;
+      return response.ok && moves.length + logMoves.length + moveJobs.length === 0;
+    }, patient.timeoutMs);
   }
 
   /** Of the puts of a tenant in the group that all others leave, in milliseconds. */
@@ -259,13 +270,4 @@ async function placeAgain(client: Client, prefix: string, home: string): ReturnT
       if (!(error instanceof CarillonError && error.retryable) || tries === triesMax) throw error;
     }
   }
-}
-
-/** Includes their cleanup. */
-export async function movesEnded({ admin }: CarillonWithAdmin): Promise<void> {
-  await until("the moves have ended", async () => {
-    await Bun.sleep(100);
-    const { moves = [], logMoves = [], moveJobs = [] } = await admin.config();
-    return moves.length + logMoves.length + moveJobs.length === 0;
-  }, patient.timeoutMs);
 }
