@@ -2,7 +2,13 @@
 import { rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { rangesMaxHeader } from "../../edge/cluster/range_lists.ts";
-import { CarillonError, type CarillonWithAdmin, type ClusterConfig, open, type Placement } from "../../mod.ts";
+import {
+  CarillonError,
+  type CarillonWithAdmin,
+  type ClusterConfig,
+  open,
+  type Placement,
+} from "../../mod.ts";
 import type { RealNode } from "../../tests/harness/real_cluster.ts";
 import { Regions } from "../../tests/harness/regions.ts";
 import { until } from "../../tests/harness/until.ts";
@@ -228,7 +234,9 @@ export class Tenants implements AsyncDisposable {
   async #movesEnded(): Promise<void> {
     await until("the moves have ended", async () => {
       await Bun.sleep(100);
-      const response = await fetch(`${this.#nodes[0]!.url}/v1/config`, { headers: { [rangesMaxHeader]: "1" } });
+      const response = await fetch(`${this.#nodes[0]!.url}/v1/config`, {
+        headers: { [rangesMaxHeader]: "1" },
+      });
       const { moves = [], logMoves = [], moveJobs = [] } = await response.json() as ClusterConfig;
       return response.ok && moves.length + logMoves.length + moveJobs.length === 0;
     }, patient.timeoutMs);

@@ -24,7 +24,10 @@ const table: readonly (readonly [RegExp, string])[] = [
   [/^\w+ \/v1\/logs\/\{log\}/, "logs manage"],
   [/^POST \/v1\/multicast$/, "groups send"],
   [/^GET \/v1\/deliveries$/, "groups listen"],
-  [/^GET \/(metrics|v1\/(cluster|nodes|groups|links|events|config|recovery|check|balance))$/, "cluster observe"],
+  [
+    /^GET \/(metrics|v1\/(cluster|nodes|groups|links|events|config|recovery|check|balance))$/,
+    "cluster observe",
+  ],
   [/./, "cluster admin"],
 ];
 const rights = [...new Set(table.map(([, right]) => right))].slice(1);
