@@ -1,7 +1,7 @@
 /** Replaces the members of a group that have been silent for too long (docs/design/placement.md#repair). */
 import type { NodeId } from "../../../core/ids.ts";
 import { type GroupSpec, newcomersOf } from "../../../core/topology.ts";
-import { everyGroup, type NodeView } from "../../../core/view.ts";
+import { everyGroup, type GroupSummary, type NodeView } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document.ts";
 import { silentIn } from "../placement.ts";
 import { hasBegun } from "../voters.ts";
@@ -26,8 +26,11 @@ export function awaitsTurn(
 /** Like `isRepairing`, but for the changes that have the nodes they need. One that has stalled must hold up no other. */
 export function isAdvancing(document: ClusterDocument, policy: RegionPolicy, view: NodeView): boolean {
   const down = silentIn(view);
+  // New acceptors have no coordinator for a moment.
+  const isAlive = ({ coordinator, isUnsettled, missing }: GroupSummary): boolean =>
+    coordinator !== 0 || isUnsettled === true && missing.length === 0;
   const advances = (other: GroupSpec): boolean =>
-    everyGroup(view).some((seen) => seen.group === other.id && seen.coordinator !== 0) &&
+    everyGroup(view).some((seen) => seen.group === other.id && isAlive(seen)) &&
     ![...hasBegun(other, view) ? [] : other.acceptors, ...newcomersOf(other)].some((id) => down.includes(id));
   return groupsOfShards(document, policy).some((other) => isChanging(other, view) && advances(other));
 }

@@ -11,7 +11,7 @@ import { nodeCalled } from "./regional.ts";
 const replaceAfterMs = 8_000;
 
 /** Region `fra` with this many shards, each with a key. A node's first letter is its host, and `a1` never fails. */
-async function startShards(names: string, shards: number, survive: Survive = "node") {
+async function startShards(names: string, shards: number, survive: Survive = "node", delayMs = 1) {
   const nodes = names.split(" ").map(nodeCalled);
   const events: NodeEvent[] = [];
   /** By node. The others have plenty. */
@@ -23,7 +23,7 @@ async function startShards(names: string, shards: number, survive: Survive = "no
   const cluster = await Cluster.start(topology, {
     durability: "sync",
     hasPageCache: true,
-    delayMs: () => 1,
+    delayMs: () => delayMs,
     options(name) {
       opening = name;
       return {
@@ -117,7 +117,8 @@ test(
 test(
   "the shards of a lost host are repaired one at a time, and move back when it returns",
   reaching(["repair: a shard waits for its turn"], async () => {
-    await using cluster = await startShards("a1 a2 b1 b2 c1 c2", 2);
+    // On a slow network, the first repair lasts until the other coordinator's next sample.
+    await using cluster = await startShards("a1 a2 b1 b2 c1 c2", 2, "node", 50);
     const apart = /^a\d b\d c\d, a\d b\d c\d$/;
     await cluster.reaches(apart);
     cluster.kill("c1", "c2");
