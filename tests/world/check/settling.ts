@@ -72,19 +72,19 @@ function flawOf(world: World): string | null {
   const fitting = Math.max(1, Math.floor(home.length / 3));
   if (groups.length > (shards === "auto" ? fitting : shards)) return flaw("it has too many shards");
   if (home.some(({ isDrained }) => isDrained)) return null;
-  // With at most two nodes on a host, any six make two shards on distinct hosts.
-  const perHost = (host: string | undefined): number =>
-    home.filter((node) => host && node.host === host).length;
-  const placeable = home.length - home.filter(({ host }) => perHost(host) > 2).length / 3;
-  const wanted = Math.min(shards === "auto" ? (home.length - spares) / 3 : shards, placeable / 3);
-  if (groups.length < Math.floor(wanted)) return flaw("it lacks a shard");
+  const hosts = [...Map.groupBy(home, ({ host, name }) => host ?? name).values()];
+  // A shard takes one node of a host.
+  const fit = (count: number): boolean =>
+    hosts.reduce((sum, { length }) => sum + Math.min(length, count), 0) >= 3 * count;
+  const wanted = shards === "auto" ? Math.floor((home.length - spares) / 3) : shards;
+  if (groups.length < wanted && fit(groups.length + 1)) return flaw("it lacks a shard");
   // What an operator has moved stays where it is.
   const canFill = balance !== false && !has(world.plan, "key-moves");
   if (canFill && groups.some(({ keys }) => keys.length === 0)) return flaw("a shard has no keys");
   if (replicas.some(({ length }) => length !== Math.min(3, home.length))) {
     return flaw("a shard lacks three replicas");
   }
-  if (placeable < 3 * groups.length) return null;
+  if (!fit(groups.length)) return null;
   if (new Set(replicas.flat()).size < replicas.flat().length) return flaw("a node has two shards");
   return groups.every((group) => survivesHost(document, group)) ? null : flaw("a shard depends on one host");
 }
