@@ -264,6 +264,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     feeds,
     sources: new Sources(),
     remaps: new Set(),
+    adopters: new Set(),
     onLogPlaced: new Set(),
     running: new Set(),
   };

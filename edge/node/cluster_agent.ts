@@ -198,6 +198,10 @@ export class ClusterAgent {
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
     services.context.onLogPlaced.add((name, home) => void this.#placer?.checkNewLog(name, home));
+    // A document that cannot be saved, as on a full disk, is in effect all the same.
+    services.context.adopters.add(async () =>
+      await this.#configStore?.catchUp(resolved.self, "local").catch(() => {})
+    );
     this.#configStore?.start();
     this.#diskRegistry?.start();
     this.#reconciler?.wake();

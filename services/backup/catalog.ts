@@ -32,7 +32,7 @@ export function activeCatalogIn(context: Context, replica: Replica): readonly Li
   return isActive ? listedIn(context, catalog.machine) : null;
 }
 
-/** Whether this node's catalog has every log created so far. */
+/** Whether this node's catalog has every log created so far. If so, its topology has every group too. */
 export async function confirmCatalog(context: Context, given: BackupOptions): Promise<boolean> {
   const { replicas } = context;
   if (replicas.firstGroup === undefined) return true;
@@ -47,6 +47,8 @@ export async function confirmCatalog(context: Context, given: BackupOptions): Pr
     (mine) => ready(context, own.replica, mine, what),
   );
   if (absence === null) {
+    // The topology follows that replica late, for example after a restart. Keys may have moved to a group that it lacks.
+    for (const adopt of context.adopters) await adopt();
     return hasArrived(context) || replicas.catalogs.get(replicas.firstGroup)?.machine.hasMoved === true;
   }
   if (partial) return false;

@@ -54,17 +54,19 @@ export function lackOf(
 
 /**
  * Returns the key ranges that the views may lack. `copies`: the moving ranges omitted from each view. `topology` must be
- * from before the position: a view shows which keys have left its group, but not which will arrive.
+ * from before the position: a view shows which keys have left its group, but not which will arrive. `mayLackGroups`: it
+ * has not been confirmed, so keys may have left for a group that this node does not know.
  */
 export function missingKeys(
   topology: Topology,
   copies: ReadonlyMap<GroupView, readonly KeyRange[]>,
+  mayLackGroups: boolean,
 ): readonly MissingKeys[] {
   const views = [...copies.keys()];
   const isWhole = topology.groups.every(({ name, spans }) =>
     spans.length > 0 || views.some(({ group }) => group === name)
   );
-  if (isWhole) return [];
+  if (isWhole && !mayLackGroups) return [];
   const omitted = new Map(views.map((view) => [view, sortedRanges(copies.get(view)!)]));
   return partitionsOf(topology).within("", null, false).flatMap((partition) => {
     const group = topology.groups.find(({ id }) => id === partition.group)!.name;

@@ -69,7 +69,7 @@ export class Taken implements Backup {
       };
     }
     if (lack === null) return;
-    const keys = missingKeys(topology, copies);
+    const keys = missingKeys(topology, copies, lack.unlistedLogs === true);
     this.missing = { ...lack, keys, logs: absent.map(({ name, group }) => ({ name, group })) };
   }
 

@@ -114,7 +114,11 @@ async function checkMovesEnd(world: World): Promise<void> {
     demand(queue.now < deadline, "shards", () => `keys still move after ${steadyMsMax} ms of steady load`);
   }
   await Promise.all(calls);
-  await operator.until("the balancer's report", () => operator.at(client.node).admin.balance());
+  const reports = await operator.until(
+    "the balancer's report",
+    () => operator.at(client.node).admin.balance(),
+  );
+  world.say(() => `the balancer reports ${JSON.stringify(reports)}`);
 }
 
 /** Invariant 5. The messages of the configuration group are dropped, and all others arrive. */
