@@ -70,6 +70,8 @@ export interface AccessOptions extends NodeFigures {
   readonly draining?: () => boolean;
   /** The members of the cluster. Default: only this node. */
   readonly nodes?: readonly Peer[];
+  /** The same at nodes that know the same members. */
+  readonly fingerprint?: () => string;
   /** See `PeerRequests.send`. Default: this node has no links. */
   readonly sendToNode?: SendToNode;
   readonly balance?: AdminSources["balance"];
@@ -226,9 +228,12 @@ export class Access {
     return this.#node.nodes ?? [];
   }
 
-  /** Undefined if this node is alone: a client must not spread over nodes that have separate data. */
-  get region(): string | undefined {
-    return this.nodes.length > 1 ? this.nodes.find(({ name }) => name === this.nodeName)?.region : undefined;
+  /** A client spreads only over nodes for which both are the same. Undefined if this node is alone. */
+  get location(): { readonly cluster: string; readonly region: string } | undefined {
+    if (this.nodes.length < 2) return undefined;
+    const cluster = this.#node.fingerprint?.();
+    const region = this.nodes.find(({ name }) => name === this.nodeName)?.region;
+    return cluster === undefined || region === undefined ? undefined : { cluster, region };
   }
 
   /** For the writes of authenticated callers. */

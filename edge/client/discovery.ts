@@ -26,6 +26,8 @@ export class Discovery {
   /** Probes in the background. */
   add({ nodes: names, urls }: Hint): void {
     const nodes = this.#nodes;
+    // The first probe tells which cluster to expect.
+    if (nodes.current.region === null) return;
     const now = nodes.platform.clock.mono();
     if (now >= this.#triedUntil) {
       this.#tried.clear();
@@ -37,7 +39,8 @@ export class Discovery {
       if (nodes.all.some((node) => node.url === url)) return;
       this.#tried.add(url);
       void this.#nearest.measure(url).then((found) => {
-        if (found.isReady && found.name === name) nodes.addDiscovered(url, found);
+        const isExpected = found.name === name && found.region === nodes.current.region;
+        if (found.isReady && isExpected) nodes.addDiscovered(url, found);
       });
     });
   }

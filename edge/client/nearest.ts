@@ -93,7 +93,8 @@ export class Nearest {
         if (answer.header("carillon-position") === null) return foreign;
         roundTripMs = Math.min(roundTripMs, this.#clock.mono() - sentAt);
         isReady = answer.status === 200;
-        region = answer.header("carillon-region");
+        const cluster = answer.header("carillon-cluster");
+        region = cluster && `${cluster} ${answer.header("carillon-region")}`;
         names.add(answer.header("carillon-served-by"));
       }
       return { roundTripMs, isReady, region, name: names.size === 1 ? [...names][0]! : null };

@@ -8,6 +8,7 @@ import type { LogSelection } from "../../services/log/selection.ts";
 import { announceRestore } from "../../services/losses/announce.ts";
 import { plainName } from "../../services/machines/log/command.ts";
 import { logHomes } from "../../services/move/logs/selected_logs.ts";
+import { Hash } from "../../services/memory/hash.ts";
 import type { Services } from "../../services/services.ts";
 import { ClusterCheck } from "../cluster/check/check.ts";
 import { ConfigFile } from "../cluster/config_file.ts";
@@ -224,6 +225,14 @@ export class ClusterAgent {
   /** Whether an operator has drained the node. */
   get isDrained(): boolean {
     return this.control.isDrained;
+  }
+
+  /** A hash of the members and their keys. Names would not tell a cluster from its standby, or from a restored copy. */
+  get fingerprint(): string {
+    const document = this.#configStore?.document;
+    const keys = document?.version ? publicKeysOf(document) : this.#keys;
+    return this.#options.resolved.topology.nodes
+      .reduce((hash, { name, link }) => hash.text(`${name} ${link} ${keys[name]}`), new Hash()).digest();
   }
 
   /** Applies changed keys from the local configuration. Keys in the cluster's stored configuration take precedence. */

@@ -537,6 +537,7 @@ export class LocalNode implements LocalCarillon, Placement {
       get nodes() {
         return topology.nodes;
       },
+      fingerprint: () => this.#agent.fingerprint,
       limits: this.#resolved.serviceLimits,
       admission: this.#admission,
       samples: this.#samples,

@@ -1,12 +1,15 @@
 /** A client sends each call to a replica of its data. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
+import { parseTopology } from "../../../core/topology.ts";
 import { connect } from "../../../edge/client.ts";
 import { acceptedUrl } from "../../../edge/client/discovery.ts";
 import { Nodes } from "../../../edge/client/nodes.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
 import { startMove } from "../../../edge/cluster/keys.ts";
 import type { Send } from "../../../edge/requests/send.ts";
 import { open } from "../../../mod.ts";
+import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { elapse, until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -209,6 +212,28 @@ test("a client does not spread over standalone nodes, whose data is separate", a
     }
   }));
   expect([(await first.kv.count()).count, (await second.kv.count()).count]).toEqual([30, 0]);
+});
+
+test("a client does not spread to another cluster whose nodes and region have the same names", async () => {
+  const topology = withMeta(parseTopology({ nodes: low.map((name) => ({ name, region: "fra" })) }));
+  await using own = await Cluster.start(topology);
+  await using other = await Cluster.start(topology);
+  const urls = [own, other].flatMap((cluster, at) => low.map((name) => `http://${name}.c${at}`));
+  const used = new Set();
+  await Promise.all(times(12, async (at) => {
+    await using client = connect(urls, {}, async (url, outgoing) => {
+      const { hostname, pathname, search } = new URL(url);
+      const [name, cluster] = hostname.split(".");
+      if (pathname.startsWith("/v1/")) used.add(hostname);
+      const request = new Request(`http://localhost${pathname}${search}`, outgoing as RequestInit);
+      return await (cluster === "c0" ? own : other).node(name!).fetch(request);
+    });
+    for (let round = 0; round < 3; round++) {
+      await client.kv.put(`${at}/${round}`, "");
+      await elapse(100, "the client measures its nodes");
+    }
+  }));
+  expect([...used].sort()).toEqual(low.map((name) => `${name}.c0`));
 });
 
 test("the URLs of a large region do not divide a timeout into ever smaller shares", () => {

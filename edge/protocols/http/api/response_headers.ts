@@ -52,6 +52,9 @@ export const responseHeaders = {
   "Carillon-Batch-Calls": text(
     "The calls that this node accepts in a batch, separated by commas, and `session` if reads have the fields `session` and `maxStaleness`.",
   ),
+  "Carillon-Cluster": text(
+    "A hash of the cluster's members, unless there is only one. It changes with them.",
+  ),
   "Carillon-Region": text("The region of the node, unless it is the only node of its cluster."),
   "Idempotent-Replayed": text("`true` if the write was already applied under the same `Idempotency-Key`."),
   "Preference-Applied": text("`return=representation` if `Prefer` asked for the current entry."),

@@ -35,7 +35,7 @@ export const healthRoutes: Routes = {
     answers: {
       200: {
         description: "The node is ready for requests.",
-        headers: ["Carillon-Region"],
+        headers: ["Carillon-Cluster", "Carillon-Region"],
         body: { json: "Ready" },
       },
     },
@@ -112,9 +112,10 @@ async function readiness(
     given.verbose ? readiness.details() : null,
     access.isDraining() ? "draining" : "joining",
   );
-  const { region } = access;
-  if (reply.status === 200 && region !== undefined) {
-    reply.headers!["carillon-region"] = encodeURIComponent(region);
+  const { location } = access;
+  if (reply.status === 200 && location !== undefined) {
+    reply.headers!["carillon-cluster"] = location.cluster;
+    reply.headers!["carillon-region"] = encodeURIComponent(location.region);
   }
   return reply;
 }
