@@ -13,11 +13,12 @@ import { shardedRegion, windowMs } from "../features/shards.ts";
 import { owedChanges } from "../orders.ts";
 import { tenants } from "../work/routed.ts";
 import type { World } from "../world.ts";
+import { ownerOf } from "./residency.ts";
 import { shardsIn, survivesHost } from "./shards.ts";
 
 const shapeMs: Millis = 30_000;
 /** The balancer judges by six windows. */
-const quietMs: Millis = 8 * windowMs;
+const quietMs: Millis = 10 * windowMs;
 const steadyMsMax: Millis = 20_000;
 /** Longer than a lease and an election. */
 const outageMs: Millis = 2_500;
@@ -89,12 +90,13 @@ function flawOf(world: World): string | null {
   return groups.every((group) => survivesHost(document, group)) ? null : flaw("a shard depends on one host");
 }
 
-/** Invariant 6. The load lies mostly on three tenants, wherever they are. */
+/** Invariant 6. At first, all the load is on one shard. */
 async function checkMovesEnd(world: World): Promise<void> {
   const { loop, loop: { queue }, coverage, operator } = world;
-  const keys = [...tenants.slice(0, 3), ...tenants.slice(0, 3), ...tenants].map((tenant) =>
-    `${tenant}steady`
-  );
+  const all = tenants.map((tenant) => `${tenant}steady`);
+  const [most] = [...Map.groupBy(all, (key) => ownerOf(world.topology, key)).values()]
+    .sort((a, b) => b.length - a.length);
+  const keys = [...most!, ...most!, ...most!].slice(0, 16);
   const movesSoFar = (): number => (world.topology as ClusterDocument).moves ?? 0;
   const deadline = queue.now + steadyMsMax;
   const client = new Client(

@@ -46,7 +46,7 @@ export const layouts: readonly Layout[] = [
   },
   {
     name: "hosts",
-    weight: 3,
+    weight: 2,
     offers: [...usual, ...sharded],
     draw(prng, needed) {
       const nodes = Array.from({ length: homeSize(prng, needed) }, (_, index) => nodeOf(index + 1, "g1"));

@@ -164,7 +164,7 @@ function longSilence(plan: Plan, prng: Prng, at: number): Fault[] {
   const half = host !== undefined && prng.chance(0.25)
     ? homeOf(plan).filter((node) => domains[node]!.host === host)
     : [target];
-  const lastsMs = prng.range(2_500, prng.pick([5_000, 8_000]));
+  const lastsMs = prng.range(3_000, prng.pick([6_000, 9_000]));
   const how = prng.pick(["crash", "crash", "cut", "cut", "pause"] as const);
   if (how === "cut") {
     const shape = half.length > 1 ? { half } : prng.pick(["deaf", "mute", "isolated", "isolated"] as const);

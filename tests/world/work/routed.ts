@@ -17,6 +17,9 @@ const keys = [
   "z-routed",
 ];
 
+/** A new shard has usually been filled by then, so that the balancer has to correct that. */
+const hotFromMs = 2_500;
+
 export class Routed implements Users {
   readonly counts = { orderedWrites: 0 };
   readonly #kit: Kit;
@@ -45,7 +48,7 @@ export class Routed implements Users {
     for (let seen = ""; !client.closing; await client.pause(Math.max(60, Math.min(2 * thinkMs, 150)))) {
       // Without a pause, so that a small skew is enough to reverse them.
       for (let left = prng.between(1, 4); left > 0; left--) {
-        const key = prng.pick(prng.chance(0.5) ? hot : keys);
+        const key = prng.pick(world.elapsedMs > hotFromMs && prng.chance(0.95) ? hot : keys);
         const isWrite = prng.chance(0.7);
         const position = await (isWrite ? this.#put(client, key, api) : this.#get(client, key, api));
         if (position === null) break;
