@@ -218,7 +218,7 @@ test("a client does not spread to another cluster whose nodes and region have th
   const topology = withMeta(parseTopology({ nodes: low.map((name) => ({ name, region: "fra" })) }));
   await using own = await Cluster.start(topology);
   await using other = await Cluster.start(topology);
-  const urls = [own, other].flatMap((cluster, at) => low.map((name) => `http://${name}.c${at}`));
+  const urls = [0, 1].flatMap((at) => low.map((name) => `http://${name}.c${at}`));
   const used = new Set();
   await Promise.all(times(12, async (at) => {
     await using client = connect(urls, {}, async (url, outgoing) => {

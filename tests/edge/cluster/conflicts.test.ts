@@ -87,7 +87,7 @@ test("of two invitations under one name at the same time, one succeeds, and it i
 
 test("a drain is pending until the node has handed over its groups", async () => {
   await using node = await open({ http: false });
-  const main = { group: topology.groups[0]!.id, epoch: 0, coordinator: 2 };
+  const main = { group: topology.groups[0]!.id, epoch: 0, coordinator: 2, missing: [] };
   const control = controlOn(node.kv, [main]);
   expect((await control.change(drainNode("b", true), false)).pending).toEqual([
     "b is handing over group main",
