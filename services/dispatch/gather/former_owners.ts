@@ -34,12 +34,16 @@ const rangesPerRequest = 1_000;
 
 const what = (): string => "watch these keys";
 
-/** Returns null if none of today's `parts` has arrived after the position. Throws `compacted`, or a redirect. */
+/**
+ * Returns null if none of today's `parts` has arrived after the position. Throws `compacted`, or a redirect. `renewals`: the
+ * watch starts again at every move, because only that makes the target report the deadlines of the keys that arrive.
+ */
 export async function formerOwners(
   context: Context,
   parts: readonly GroupShare[],
   after: Position,
   options: CallOptions,
+  renewals: boolean,
 ): Promise<FormerOwners | null> {
   // Any owner may give its keys away next, so the result holds only up to a position that all have passed as owners.
   const now = await positionOf(context, parts, options, what);
@@ -68,7 +72,7 @@ export async function formerOwners(
   }
   if (moves.length === 0) return null;
   // The former owners are read for all keys of the watch, so moves between them need no new start.
-  const until = moves.filter(({ target }) => !groups.has(target))
+  const until = moves.filter(({ target }) => renewals || !groups.has(target))
     .reduce((first, { at }) => comparePositions(at, first) < 0 ? at : first, now);
   return { groups: [...groups].sort((a, b) => a - b), until: latest(after, until) };
 }

@@ -225,7 +225,7 @@ class Watcher {
     for (const { group } of this.#parts) refuseGivenUp(context, group);
     const find = (): Promise<FormerOwners | null> => {
       this.#parts = this.#currentParts();
-      return formerOwners(context, this.#parts, position, { signal });
+      return formerOwners(context, this.#parts, position, { signal }, this.#renewals);
     };
     const former = await persistently(
       context,
