@@ -21,6 +21,8 @@ import { Leftovers } from "./leftovers.ts";
 import type { CheckpointLimits } from "./limits.ts";
 import type { TrackedReplica } from "./tracked.ts";
 
+const pollsPerPurge = 16;
+
 export interface ErasureOptions extends LedgerOptions {
   readonly data: DataStore;
   readonly clock: Clock;
@@ -282,8 +284,12 @@ export class Erasure {
       if (!node.isDiskFull()) node.rebase();
       return false;
     });
-    node.submit({ kind: "purge" });
-    await this.#until(() => node.journalStats().oldestSegment > last);
+    // A purge covers only decided entries. Right after a restart, the old segments may have later ones.
+    let polls = 0;
+    await this.#until(() => {
+      if (polls++ % pollsPerPurge === 0) node.submit({ kind: "purge" });
+      return node.journalStats().oldestSegment > last;
+    });
   }
 
   #sleep(ms: Millis): Promise<void> {
