@@ -54,7 +54,7 @@ async function shape(world: World): Promise<void> {
 
 function flawOf(world: World): string | null {
   const document = world.topology as ClusterDocument;
-  const { shards, spares = 0, emptying, balance } = document.regions!.find(({ name }) =>
+  const { shards, spares = 0, emptying, balance, pinned } = document.regions!.find(({ name }) =>
     name === shardedRegion
   )!;
   const home = document.nodes.filter(({ region }) => region === shardedRegion);
@@ -80,7 +80,7 @@ function flawOf(world: World): string | null {
   const wanted = shards === "auto" ? Math.floor((home.length - spares) / 3) : shards;
   if (groups.length < wanted && fit(groups.length + 1)) return flaw("it lacks a shard");
   // What an operator has moved stays where it is.
-  const canFill = balance !== false && !has(world.plan, "key-moves");
+  const canFill = balance !== false && pinned === undefined && !has(world.plan, "key-moves");
   if (canFill && groups.some(({ keys }) => keys.length === 0)) return flaw("a shard has no keys");
   if (replicas.some(({ length }) => length !== Math.min(3, home.length))) {
     return flaw("a shard lacks three replicas");

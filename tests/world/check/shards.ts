@@ -39,6 +39,13 @@ export class ShardChanges {
     };
   }
 
+  /** Whether both groups have been shards of the region at the same time. */
+  wereShards(...names: readonly string[]): boolean {
+    return [...this.#snapshots.values()].some((snapshot) =>
+      names.every((name) => shardsIn(snapshot).some((group) => group.name === name))
+    );
+  }
+
   check(): void {
     const all = [...this.#snapshots.values()].sort((a, b) => a.version - b.version);
     for (const [at, after] of all.entries()) {

@@ -206,7 +206,10 @@ export class CatalogUsers implements Users {
   }
 
   #mayBeIn(name: string, group: string, createdIn: string): boolean {
-    return group === createdIn || this.#kit.world.residency.mayHaveMoved(name, group);
+    const { residency, shardChanges } = this.#kit.world;
+    // A log in any shard of a region satisfies a request for another.
+    return group === createdIn || residency.mayHaveMoved(name, group) ||
+      shardChanges.wereShards(group, createdIn);
   }
 
   #ask<T>(
