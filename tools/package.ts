@@ -104,7 +104,7 @@ async function bundle(
 const separator = /[,;:?=&|(){}[\]]/;
 
 /**
- * Spaces are a large share of a bundle. This indents with tabs, and drops the spaces around punctuation. Within a token, such as
+ * Spaces are a large share of a bundle. This drops the indentation, and the spaces around punctuation. Within a token, such as
  * a template literal, they are content.
  */
 function compact(code: string): string {
@@ -112,7 +112,7 @@ function compact(code: string): string {
   for (const { start, end } of parse(code, { sourceType: "module", tokens: true }).tokens!) {
     const gap = code.slice(at, start);
     const isNeedless = gap === " " && separator.test(code.charAt(at - 1) + code.charAt(start));
-    result += (isNeedless ? "" : gap.replaceAll("  ", "\t")) + code.slice(start, at = end);
+    result += (isNeedless ? "" : gap.replace(/\n +/g, "\n")) + code.slice(start, at = end);
   }
   return result;
 }
