@@ -104,6 +104,14 @@ test("a log stays in the shard to which an operator has moved it, until it is mo
   await region.until("it is back at its keys", async () => await homeOf(region, name) === "fra");
 });
 
+test("moving all logs to a shard pins no keys", async () => {
+  await using region = await start();
+  await region.node.log("plain").create();
+  await region.node.admin.moveLogs("fra.2", { prefix: "" });
+  await region.until("the log has moved", async () => await homeOf(region, "plain") === "fra.2");
+  expect(pinsOf(region)).toBeUndefined();
+});
+
 test("a spare creates a log without a slash in its own region", async () => {
   await using region = await Balanced.start({ ams: 1, fra: 4 });
   await region.set({ shards: "auto" });
