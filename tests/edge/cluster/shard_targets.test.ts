@@ -104,11 +104,11 @@ test("a log stays in the shard to which an operator has moved it, until it is mo
   await region.until("it is back at its keys", async () => await homeOf(region, name) === "fra");
 });
 
-test("moving all logs to a shard pins no keys", async () => {
+test("moving logs without a slash to a shard pins no keys", async () => {
   await using region = await start();
-  await region.node.log("plain").create();
-  await region.node.admin.moveLogs("fra.2", { prefix: "" });
-  await region.until("the log has moved", async () => await homeOf(region, "plain") === "fra.2");
+  await region.node.log("frames").create();
+  await region.node.admin.moveLogs("fra.2", { prefix: "fra" });
+  await region.until("the log has moved", async () => await homeOf(region, "frames") === "fra.2");
   expect(pinsOf(region)).toBeUndefined();
 });
 

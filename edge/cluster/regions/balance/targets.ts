@@ -56,7 +56,7 @@ export function logsByOperator(
     const sources = homes.filter((home) => region === undefined || !shardsOf(region).includes(home));
     const next = startLogMoves(selection, sources, target.name)(document);
     const policy = policyOf(document, target.id);
-    // A prefix without a slash, such as the empty one, would pin keys that have nothing to do with these logs.
+    // A prefix without a slash, such as `fra`, would pin keys that have nothing to do with these logs.
     if (!pins || policy === undefined || !isPlacedLikeKey(range.from)) return next;
     // Keys with these names stay where they are, and so do their pins in other regions.
     return withPin(next, range, region ? undefined : target.id, policy.name);
