@@ -64,7 +64,6 @@ export interface Finding {
 /** The merge waits for the slowest clock. Smaller differences do not matter. */
 const clocksApartMs = 50;
 const slowSyncMs = 50;
-const brokenLinksShown = 3;
 const lossRatioMax = 0.02;
 /** Every IPv6 path must carry datagrams of this size, so a smaller MTU means that the path drops them. */
 const smallMtuBytes = 1_252;
@@ -80,7 +79,7 @@ export function findingsOf(reports: readonly Report[]): Finding[] {
     ...ofStates(answering),
     ...ofClocks(answering),
     ...ofDisks(answering),
-    ...ofLinks(answering, silent),
+    ...ofLinks(answering),
     ...ofJoins(answering),
     ...ofHandshakes(answering, silent),
   ];
@@ -213,26 +212,12 @@ function ofDisks(reports: readonly Report[]): Finding[] {
     : [];
 }
 
-function ofLinks(reports: readonly Report[], silent: readonly string[]): Finding[] {
+function ofLinks(reports: readonly Report[]): Finding[] {
   const all = reports.flatMap(({ name, links }) =>
     (links?.links ?? []).map((link) => ({ from: name, link }))
   );
   if (all.length === 0) return [];
-  // In a large cluster, the links to a stopped node would bury every other finding.
-  const stopped = silent.filter((name) => {
-    const links = all.filter(({ link }) => link.peer === name);
-    return links.length > brokenLinksShown && links.every(({ link }) => !link.connected);
-  });
-  const findings = [
-    ...stopped.map((name) =>
-      wrong(
-        `links to ${name}`,
-        "no node is connected to it",
-        `if ${name} is running, check that it lists their keys, and that they can reach its link port over TCP and UDP`,
-      )
-    ),
-    ...all.flatMap(({ from, link }) => stopped.includes(link.peer) ? [] : ofLink(from, link)),
-  ];
+  const findings = all.flatMap(({ from, link }) => ofLink(from, link));
   const connected = all.filter(({ link }) => link.connected);
   const over = (driver: string): number => connected.filter(({ link }) => link.driver === driver).length;
   const trips = connected.flatMap(({ link }) => link.rttMs ?? []);

@@ -40,10 +40,12 @@ export function causesFirst(findings: readonly Finding[]): Finding[] {
   return [...first, ...findings.filter((finding) => !first.includes(finding))];
 }
 
-/** For a terminal, where a finding for each broken link would scroll the cause of an outage out of sight. */
+/** For a terminal, where a finding for each broken link would scroll an outage or a stopped node out of sight. */
 export function withLinksFolded(findings: readonly Finding[]): readonly Finding[] {
   const links = findings.filter(({ what }) => what.startsWith("link "));
-  if (links.length < 2 || findings.every(({ what }) => what !== "outage")) return findings;
+  const has = (cause: string): boolean =>
+    findings.some(({ level, what }) => level === "wrong" && what.split(" ")[0] === cause);
+  if (links.length <= (has("outage") ? 1 : has("node") ? 3 : Infinity)) return findings;
   const summary = wrong("links", `${links.length} have no connection`, "--json lists them");
   return findings.flatMap((one) => one === links[0] ? summary : links.includes(one) ? [] : one);
 }

@@ -4,6 +4,7 @@ import type { ClusterConfig } from "../../../edge/cluster/control.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import { configurationFindings } from "../../../edge/cli/doctor/configuration.ts";
 import { type Finding, findingsOf, type Report } from "../../../edge/cli/doctor/findings.ts";
+import { withLinksFolded } from "../../../edge/cli/doctor/outages.ts";
 import { isDiskFullIn, syncsIn } from "../../../edge/cli/doctor/samples.ts";
 import type { LinkStatus } from "../../../edge/admin/api.ts";
 import { Mtu } from "../../../edge/network/link/udp/mtu.ts";
@@ -129,16 +130,16 @@ test("a node admitted by a join token: the finding has its key line", () => {
     ]);
 });
 
-test("a stopped node of a large cluster yields two findings, whatever was refused long ago", () => {
+test("a stopped node of a large cluster yields two findings on a terminal, whatever was refused long ago", () => {
   const lost = { ...good, connected: false, heardMsAgo: 9_000 };
   const counts = { handshakes: 20, handshakesRefused: 11, datagramsIgnored: 0 };
   const others = ["a", "b", "c", "d"].map((name) =>
     report(name, {}, { links: { links: [lost], counts }, refusalsHaveStopped: true })
   );
   const subjects = (peer: Report) =>
-    findingsOf([...others, peer]).filter(({ level }) => level !== "fine").map(({ what }) => what);
+    withLinksFolded(findingsOf([...others, peer])).filter(({ level }) => level !== "fine").map(({ what }) => what);
   expect(subjects(report("sin-1", {}, { trouble: "no server is listening" })))
-    .toEqual(["node sin-1", "links to sin-1"]);
+    .toEqual(["node sin-1", "links"]);
   expect(subjects(report("sin-1", { peer: "a" }))).toEqual(expect.arrayContaining(["link d→sin-1", "keys"]));
   expect(trouble(report("a", { connected: false, address: "" }))[0]).toContain("reach its link port over");
 });
