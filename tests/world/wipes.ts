@@ -337,13 +337,29 @@ export class Wipes {
   /** Runs the command that `carillon recover` prints, once all machines that still exist are connected. */
   async #recover(): Promise<void> {
     const { loop, operator, faults: { dataLoss }, samples } = this.#world;
-    const { nodes, fate, interruptMs } = this.#plan;
+    const { nodes, interruptMs } = this.#plan;
     const { silent, losses, emptied } = await operator.at(this.#survivor).admin.recoveryStatus();
     const gone = nodes.filter((node) => this.isGone(node)).map((node) => `n${node}`);
     if (silent.toSorted().join() !== gone.sort().join() || silent.length === 0 && !emptied?.nodes.length) {
       return;
     }
     const advice = await operator.advice(this.#survivor);
+    const flags = this.#follow(advice);
+    checkNoFailedMoves(this.#world);
+    const interruption = interruptMs === undefined || dataLoss.mayLoseWrites
+      ? null
+      : loop.sleep(interruptMs).then(() => this.#restart(this.#survivor));
+    dataLoss.mayLoseWrites = true;
+    samples.forgetStates();
+    await this.#insist(flags);
+    this.counts.forcedAfterWipe += losses.length;
+    if (this.#isGivingUp) this.counts.givenUpAfterWipe++;
+    await interruption;
+  }
+
+  /** Checks the command in the advice, and returns its flags. */
+  #follow(advice: string): Flags {
+    const { nodes, fate } = this.#plan;
     const [, lose = "", giveUp] = /carillon recover --lose (\S+)(?: --give-up (\S+))?/.exec(advice) ?? [];
     demand(
       lose.split(",").every((name) => nodes.includes(Number(name.slice(1)))),
@@ -356,20 +372,11 @@ export class Wipes {
       "recovery",
       () => `${giveUp} has a copy, but is to be given up`,
     );
-    checkNoFailedMoves(this.#world);
-    const interruption = interruptMs === undefined || dataLoss.mayLoseWrites
-      ? null
-      : loop.sleep(interruptMs).then(() => this.#restart(this.#survivor));
-    dataLoss.mayLoseWrites = true;
-    samples.forgetStates();
     this.#isGivingUp ||= giveUp !== undefined;
-    await this.#insist({
+    return {
       lose,
       ...giveUp !== undefined && { "give-up": giveUp, ...this.#closes && { restoring: "saved" } },
-    });
-    this.counts.forcedAfterWipe += losses.length;
-    if (giveUp !== undefined) this.counts.givenUpAfterWipe++;
-    await interruption;
+    };
   }
 
   /** Repeats a recovery that fails, or runs the command that its error names, until nothing is left to do. */
@@ -386,6 +393,10 @@ export class Wipes {
           coverage.add("recoveries: commands that fail");
           if (error.message.includes("recover --repair")) flags = { repair: true };
           else if (error.message.includes("nothing is lost")) return;
+          // Right after the restart of its nodes, the loss of a group may not have been reported yet.
+          else if (!flags["give-up"] && /--lose \S+ --give-up/.test(error.message)) {
+            flags = this.#follow(error.message);
+          }
           throw error;
         }),
       [...earlyRecovery, /recover --repair/, ...interrupted],
