@@ -8,7 +8,7 @@ import { checkNotCancelled, MoveMismatch, overtaken, pause } from "../../call/mo
 import { peerCall } from "../../call/peers/operations.ts";
 import { ready } from "../../call/ready.ts";
 import { plainName } from "../../machines/log/command.ts";
-import type { MovingLog } from "../../machines/log/move_command.ts";
+import type { MovingLog, Step } from "../../machines/log/move_command.ts";
 import type { Extent } from "../../machines/log/outcome.ts";
 import { Hash } from "../../memory/hash.ts";
 
@@ -31,7 +31,12 @@ interface Rest extends Extent {
   readonly queue: string;
 }
 
-interface Question {
+interface Attempt extends Pick<Step, "number" | "epoch"> {
+  readonly source: GroupId;
+  readonly target: GroupId;
+}
+
+interface Question extends Pick<Attempt, "number" | "epoch"> {
   readonly group: GroupId;
   readonly names: readonly string[];
   readonly pages: readonly Page[];
@@ -41,7 +46,7 @@ interface Question {
 /** Returns a hash for each page, which is null if the page is not all there. Returns null once the group has no copies. */
 const digestCall = peerCall(
   "move-log-digest",
-  async (context, { group, names, pages, wantsRest }: Question, options) => {
+  async (context, { group, number, epoch, names, pages, wantsRest }: Question, options) => {
     await ready(context, context.replicas.log(group).replica, options, what);
     const hasher = new Hasher(context, group);
     const hashes: (string | null)[] = [];
@@ -50,6 +55,9 @@ const digestCall = peerCall(
       hashes.push(hashed?.next === page.next ? hashed.hash : null);
     }
     const rest = wantsRest ? await hasher.rest(names) : [];
+    const batch = context.replicas.logMoves.get(group)!.machine.state.batches.get(number);
+    // A later driver has dropped the copies to begin again.
+    if (batch?.stage === "incoming" && batch.epoch > epoch) throw overtaken(what());
     const { machine } = context.replicas.log(group);
     return names.every((name) => machine.isElsewhere(name)) ? { hashes, rest } : null;
   },
@@ -59,7 +67,7 @@ export class LogVerifier {
   /** The first difference that was found. */
   mismatch: MoveMismatch | null = null;
   readonly #context: Context;
-  readonly #groups: { readonly source: GroupId; readonly target: GroupId };
+  readonly #attempt: Attempt;
   readonly #names: readonly string[];
   readonly #signal: AbortSignal;
   /** For each log, the offset up to which its records have been compared. */
@@ -67,12 +75,12 @@ export class LogVerifier {
 
   constructor(
     context: Context,
-    groups: { readonly source: GroupId; readonly target: GroupId },
+    attempt: Attempt,
     names: readonly string[],
     signal: AbortSignal,
   ) {
     this.#context = context;
-    this.#groups = groups;
+    this.#attempt = attempt;
     this.#names = names;
     this.#signal = signal;
   }
@@ -82,7 +90,7 @@ export class LogVerifier {
    * that it took.
    */
   async compare(copied: readonly Extent[] | "all"): Promise<number> {
-    const [context, names, { source, target }] = [this.#context, this.#names, this.#groups];
+    const [context, names, { source, target, number, epoch }] = [this.#context, this.#names, this.#attempt];
     const isFinal = copied === "all";
     for (let calls = 1;; calls++) {
       checkNotCancelled(this.#signal, what());
@@ -90,7 +98,7 @@ export class LogVerifier {
       const pages = await this.#nextPages(hasher, copied);
       const isLast = hasher.bytes < callBytes;
       if (pages.length === 0 && !isFinal) return calls - 1;
-      const question = { group: target, names, pages, wantsRest: isFinal && isLast };
+      const question = { group: target, number, epoch, names, pages, wantsRest: isFinal && isLast };
       const [copy, rest] = await Promise.all([
         context.peers.call(digestCall, [target], question, { what }),
         question.wantsRest ? hasher.rest(names) : [],
@@ -109,7 +117,7 @@ export class LogVerifier {
   }
 
   async #nextPages(hasher: Hasher, copied: readonly Extent[] | "all"): Promise<readonly HashedPage[]> {
-    const { machine } = this.#context.replicas.log(this.#groups.source);
+    const { machine } = this.#context.replicas.log(this.#attempt.source);
     const pages: HashedPage[] = [];
     for (const [at, name] of this.#names.entries()) {
       while (hasher.bytes < callBytes) {

@@ -137,7 +137,9 @@ test("a stopped node of a large cluster yields two findings on a terminal, whate
     report(name, {}, { links: { links: [lost], counts }, refusalsHaveStopped: true })
   );
   const subjects = (peer: Report) =>
-    withLinksFolded(findingsOf([...others, peer])).filter(({ level }) => level !== "fine").map(({ what }) => what);
+    withLinksFolded(findingsOf([...others, peer])).filter(({ level }) => level !== "fine").map(({ what }) =>
+      what
+    );
   expect(subjects(report("sin-1", {}, { trouble: "no server is listening" })))
     .toEqual(["node sin-1", "links"]);
   expect(subjects(report("sin-1", { peer: "a" }))).toEqual(expect.arrayContaining(["link d→sin-1", "keys"]));

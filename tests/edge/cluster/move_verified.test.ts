@@ -190,3 +190,28 @@ test(
     ]);
   }),
 );
+
+test("a copy that a later driver has reset is no mismatch", async () => {
+  await using moving = new Moving();
+  const { log } = moving.a;
+  await log("moved").create({ group: "asia" });
+  await log("moved").append("kept");
+  const task = moving.task(asia, us);
+  const { signal } = new AbortController();
+  const hasOpened = Promise.withResolvers();
+  let copies = 0;
+  {
+    // The second time is just before the hand-over. The third is that of the later driver, which gets no further.
+    using _ = spyOn(IdempotencyCopier.prototype, "copy").mockImplementation(async () => {
+      if (++copies === 3) await new Promise(() => hasOpened.resolve(null));
+      if (copies !== 2) return;
+      void moving.b.logMover.move({ ...task, epoch: task.epoch + 1 }, signal);
+      await hasOpened.promise;
+    });
+    const error = await moving.within(moving.b.logMover.move(task, signal).catch((error) => error));
+    expect(error.message).toContain("another move or node is working on them");
+  }
+  await moving.finish({ ...task, epoch: task.epoch + 2 });
+  expect([(await moving.within(log("moved").info())).group, await textsOf(moving.a, "moved")])
+    .toEqual(["us", ["kept"]]);
+});
