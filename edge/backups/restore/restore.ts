@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Carillon } from "../../../services/api.ts";
 import type { Missing } from "../../../services/backup/missing.ts";
-import type { BackupSection, SavedEntry, SavedLog } from "../file/content.ts";
+import type { BackupSection, SavedEntry, SavedLog, SavedRecord } from "../file/content.ts";
 import { refusePartial } from "../file/missing.ts";
 import { EtcdOrder } from "./etcd_order.ts";
 import { LogRestore } from "./restore_log.ts";
@@ -12,6 +12,19 @@ import { noRecords } from "./write_log.ts";
 
 /** Number of key blocks written concurrently. */
 const concurrentBlocks = 4;
+/** A log takes several round trips, also to other regions, and there may be one for each of many tenants. */
+const concurrentLogs = 32;
+/** Of the records that have been read, but not written. */
+const queuedBytesMax = 8 << 20;
+/** What a record takes in addition to its payload. */
+const recordBytes = 100;
+
+/** The parts of one log, which are written in their order. */
+interface Lane {
+  /** Null once it has been refused. */
+  log: LogRestore | null;
+  last: Promise<void>;
+}
 
 /** The keys and logs to restore. */
 export interface Selection {
@@ -60,7 +73,13 @@ export class Restore {
   /** Maps each saved group to a target group. Its logs stay together, as a queue and its dead-letter log must. */
   readonly #groups: Map<string, string>;
   readonly #etcd = new EtcdOrder();
-  #log: LogRestore | null = null;
+  /** That of the log which is being read; null if it is not selected. */
+  #lane: Lane | null = null;
+  /** The steps of all lanes that have not succeeded. A failed one stays, and throws where they are awaited. */
+  readonly #steps = new Set<Promise<void>>();
+  #openLogs = 0;
+  #queuedBytes = 0;
+  #hasFailed = false;
   #confirmedKeys = 0;
 
   constructor(target: Pick<Carillon, "log">, options: RestoreOptions) {
@@ -89,21 +108,24 @@ export class Restore {
           if (writing.size >= concurrentBlocks) await Promise.race(writing);
           await this.#writeEtcd(false);
         } else if (kind === "log") {
-          await this.#finishLog();
+          this.#finishLog();
+          await this.#until(() => this.#openLogs < concurrentLogs);
           await this.#openLog(content);
-        } else if (kind === "records") await this.#withLog((log) => log.write(content));
-        else if (kind === "consumer") await this.#withLog((log) => log.place(content));
+        } else if (kind === "records") this.#writeRecords(content);
+        else if (kind === "consumer") this.#withLog((log) => log.place(content));
         else {
           // The sender of a joined file omits what is not selected.
           if (this.#options.only !== undefined) keys = content.keys;
-          await this.#finishLog();
+          this.#finishLog();
+          await this.#until(() => this.#steps.size === 0);
         }
+        await this.#until(() => this.#queuedBytes <= queuedBytesMax);
         await this.#options.onProgress?.();
       }
-      await Promise.all(writing);
+      await Promise.all([...writing, ...this.#steps]);
       await this.#writeEtcd(true);
     } finally {
-      await Promise.allSettled(writing);
+      await Promise.allSettled([...writing, ...this.#steps]);
     }
     if (this.#confirmedKeys === keys) return;
     throw new CarillonError(
@@ -139,41 +161,64 @@ export class Restore {
   async #openLog(saved: SavedLog): Promise<void> {
     const { keep, timeoutMs, only, shardOf } = this.#options;
     if (only?.hasLog(saved) === false) return;
-    this.#log = new LogRestore(this.#target.log(saved.name), saved, {
+    const log = new LogRestore(this.#target.log(saved.name), saved, {
       keep,
       counts: this.counts,
       call: timeoutMs === undefined ? {} : { timeoutMs },
       withRetries: this.#options.withRetries ?? withRetries,
     });
-    await this.#withLog(async (log) => {
-      const home = this.#groups.get(saved.group);
+    const lane = this.#lane = { log, last: Promise.resolve() };
+    const home = this.#groups.get(saved.group);
+    this.#openLogs++;
+    this.#withLog(async () => {
       const { group } = await log.open(home && (shardOf?.(saved.name, home) ?? home));
-      if (!this.#groups.has(saved.group)) this.#groups.set(saved.group, group);
+      if (home === undefined) this.#groups.set(saved.group, group);
       this.counts.logs++;
     });
+    // The other logs of its group follow it.
+    if (home === undefined) await lane.last;
   }
 
-  async #finishLog(): Promise<void> {
-    await this.#withLog(async (log) => {
+  #writeRecords(records: readonly SavedRecord[]): void {
+    if (this.#lane === null) return;
+    const size = records.reduce((sum, { bytes }) => sum + bytes.byteLength + recordBytes, 0);
+    this.#queuedBytes += size;
+    this.#withLog((log) => log.write(records), () => this.#queuedBytes -= size);
+  }
+
+  #finishLog(): void {
+    this.#withLog(async (log) => {
       await log.finish();
       if (log.problems.length > 0) this.problems.set(log.name, log.problems.join("; "));
-    });
-    this.#log = null;
+    }, () => this.#openLogs--);
+    this.#lane = null;
   }
 
-  /** Does nothing once the log has been refused: a log that cannot be restored must not stop the others. */
-  async #withLog(work: (log: LogRestore) => Promise<void>): Promise<void> {
-    const log = this.#log;
-    if (log === null) return;
-    try {
-      await work(log);
-    } catch (error) {
-      const isAboutLog = error instanceof CarillonError &&
-        ["exists-differently", "unexpected-offset", "bad-request"].includes(error.code);
-      if (!isAboutLog) throw error;
-      this.problems.set(log.name, error.message);
-      this.#log = null;
-      await log.release();
-    }
+  /** Queues a step of the current log. It is skipped once that has been refused, which must not stop the others. */
+  #withLog(work: (log: LogRestore) => Promise<void>, onEnd?: () => void): void {
+    const lane = this.#lane;
+    if (lane === null) return;
+    const step = lane.last = lane.last.then(async () => {
+      const { log } = lane;
+      try {
+        if (log !== null && !this.#hasFailed) await work(log);
+      } catch (error) {
+        const isAboutLog = error instanceof CarillonError &&
+          ["exists-differently", "unexpected-offset", "bad-request"].includes(error.code);
+        if (!isAboutLog) throw error;
+        this.problems.set(log!.name, error.message);
+        lane.log = null;
+        await log!.release();
+      }
+      onEnd?.();
+      this.#steps.delete(step);
+    });
+    this.#steps.add(step);
+    step.catch(() => this.#hasFailed = true);
+  }
+
+  /** Throws the error of a step that has failed. */
+  async #until(isDone: () => boolean): Promise<void> {
+    while (this.#hasFailed || !isDone()) await Promise.race(this.#steps);
   }
 }
