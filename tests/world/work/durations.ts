@@ -42,7 +42,7 @@ export class Durations implements Users {
     const dueAt = client.now + shortMs;
     const offMs = expiresAtMs - unixMillis(wallStart) - dueAt;
     demand(
-      Math.abs(offMs) < lateMsMax,
+      [0, ...this.#unknownErrors()].some((errorMs) => Math.abs(offMs - errorMs) < lateMsMax),
       "durations",
       () => `n${client.node} reports an expiry that is off by ${offMs} ms`,
     );
@@ -61,6 +61,18 @@ export class Durations implements Users {
   }
 
   check(): void {}
+
+  /**
+   * How wrong the wall clocks are whose nodes still have to use them. With a node permanently gone, too few clocks may
+   * agree to confirm the date (docs/operating/clocks.md).
+   */
+  #unknownErrors(): Millis[] {
+    const { plan, machines, loop: { queue: { now } } } = this.#kit.world;
+    if (plan.permanentFault === "none") return [];
+    return [...machines.values()]
+      .filter(({ incarnation }) => incarnation?.services?.context.times().trust === "assumed")
+      .map(({ clock }) => (clock.now(now).wall - wallStart) / 1_000 - now);
+  }
 
   async #repeat(name: string, act: (client: Client) => Promise<unknown>): Promise<void> {
     const client = this.#kit.client(name);
