@@ -135,7 +135,9 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
     const position = replica.parking.executedUpTo(replica.applied, logClaim(log.name));
     await passedByAll(context, position, "none", () => `read log "${this.name}"`, options);
     return {
-      records: records.map((record) => new OneRecord(dated(record, context.times()), context.cbor)),
+      records: records.map((record) =>
+        new OneRecord(options?.rawTimes ? record : dated(record, context.times()), context.cbor)
+      ),
       next: at + records.length,
       tail: machine.extent(log.name).next,
       generation: generationOf(log.name),

@@ -112,6 +112,7 @@ const inQuery: Readonly<Record<string, Place>> = {
   ...sameName(flag, "reverse", "clamp", "paged", "everything"),
   dryRun: ["dry-run", flag],
   keysOnly: ["keys-only", flag],
+  rawTimes: ["raw-times", flag],
   maxTries: ["max-tries", nonEmpty],
   waitMs: ["wait", duration],
   leaseMs: ["lease", duration],

@@ -107,6 +107,8 @@ export class CommandReader {
           after,
           waitMs,
           limit: 5_000,
+          // The time names an exchange, and `apply` gets it, so every replica must read the same.
+          rawTimes: true,
           consistency: "session",
         } as const;
         const page = await commands.read(poll);

@@ -108,6 +108,11 @@ export interface LogReadOptions extends ReadOptions, GenerationOptions {
   readonly bytes?: number;
   /** Starts at the nearest existing offset instead of throwing `past-tail` or `trimmed`. */
   readonly clamp?: boolean;
+  /**
+   * Makes `appendedAtMs` the same at every read. Otherwise it is corrected while it lies in the future, as after clocks were set
+   * back.
+   */
+  readonly rawTimes?: boolean;
   /** Long polling: how long to wait if there is no record at `from` yet. */
   readonly waitMs?: number;
 }

@@ -46,7 +46,16 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
   read: {
     ...reads,
     parameters: [],
-    options: { ...read, from: true, limit: true, bytes: true, generation: true, clamp: true, waitMs: true },
+    options: {
+      ...read,
+      from: true,
+      limit: true,
+      bytes: true,
+      generation: true,
+      clamp: true,
+      rawTimes: true,
+      waitMs: true,
+    },
   },
   tail: { ...reads, isStream: true, parameters: [], options: { from: true, generation: true, signal: true } },
   trim: { ...manages, deletes: true, parameters: ["other"], options: { ...idempotent, generation: true } },

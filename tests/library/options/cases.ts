@@ -1,8 +1,9 @@
 /** For each option, a check that fails if the option is ignored. */
-import { expect } from "bun:test";
+import { expect, spyOn } from "bun:test";
 import { open } from "../../../mod.ts";
 import type { Entry, Job, Stall } from "../../../services/api.ts";
 import { lockPrefix } from "../../../services/kv/lock.ts";
+import * as records from "../../../services/log/record.ts";
 import { until } from "../../harness/until.ts";
 import type { Result, Scene } from "./scene.ts";
 
@@ -198,6 +199,15 @@ const own: Record<string, Case> = {
   },
   "log.read bytes": yields({ bytes: 2 }, ["1", "2"]),
   "log.read clamp": yields({ from: 9, clamp: true }, []),
+  async "log.read rawTimes"(s) {
+    // Setting the clocks back would disturb the cases that run meanwhile.
+    using _ = spyOn(records, "dated").mockImplementation((record) => ({
+      ...record,
+      appendedAtMs: record.appendedAtMs! - 3_600_000,
+    }));
+    const timeOf = async (options: object) => (await s.call(options)).records[0].appendedAtMs;
+    expect(await timeOf({ rawTimes: true }) - await timeOf({})).toBe(3_600_000);
+  },
   "log.read waitMs": (s) => waits(s, { from: 3 }),
   async "log.consume signal"(s) {
     await s.consumer.seek(3);

@@ -309,3 +309,25 @@ test("an exchange that is not awaited is reported once, and an awaited one never
   await process.machine.call("b/m", { say: 3 });
   expect([hasty.reported, patient.reported]).toEqual([[expect.stringContaining("await `exchange`")], []]);
 });
+
+test.each(["embedded", "client"])(
+  "%s: replicas get the same time after clocks were set back",
+  async (front) => {
+    await using cluster = await startNode();
+    using process = new Process(front === "client" ? await cluster.client("n1") : cluster.node("n1"));
+    const timesAtNewReplica = async (): Promise<unknown[]> => {
+      const times: unknown[] = [];
+      await process.serve("a/m", { ...listing(), apply: (_, { timeMs }) => times.push(timeMs) });
+      await until("it has applied the command", () => times.length > 0);
+      return times;
+    };
+    await process.serve("a/m", listing());
+    await process.machine.call("a/m", "first");
+    const appendedAt = async () =>
+      (await cluster.node("n1").log("a/m/commands").read()).records[0]!.appendedAtMs!;
+    const [before, at] = [await timesAtNewReplica(), await appendedAt()];
+    cluster.machine("n1").clock.step(-3_600_000);
+    await cluster.sleep(40_000);
+    expect([await timesAtNewReplica(), at - await appendedAt() > 3_500_000]).toEqual([before, true]);
+  },
+);

@@ -218,6 +218,10 @@ export const logRoutes: Routes = {
       limit: parameter.pageLimit("Records"),
       bytes: parameter.number("Bytes of payload in a page.", 1_000, 1, "pageBytesMax"),
       clamp: parameter.flag("If the offset is out of range, start at the nearest one."),
+      "raw-times": parameter.filling(
+        "rawTimes",
+        parameter.flag("In a page, do not correct an `appendedAtMs` that lies in the future."),
+      ),
       generation: parameter.number(expected, 0, 0),
       wait: parameter.wait,
       follow: parameter.flag("Keep the stream open and send new records."),

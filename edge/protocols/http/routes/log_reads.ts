@@ -45,6 +45,9 @@ export async function readLog(call: RouteCall<LogReadOptions & { readonly follow
     // The wait is added to the timeout.
     options.timeoutMs = options.waitMs + (options.timeoutMs ?? limits.timeoutMs);
   }
+  if (streams && options.rawTimes) {
+    throw badRequest('Cannot use "raw-times" with a stream: read pages instead', { parameter: "raw-times" });
+  }
   if (streams) return streamLog(call, options, isEndless, seen);
   const { records, next, tail, generation, position } = await call.log.read(pageOptions(call, options));
   const dataOf = (record: LogRecord): Record<string, unknown> => recordData(format, record);

@@ -87,6 +87,7 @@ const names = [
   "from",
   "bytes",
   "clamp",
+  "raw-times",
   "follow",
   "wait",
   "before",
