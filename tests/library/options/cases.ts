@@ -201,10 +201,9 @@ const own: Record<string, Case> = {
   "log.read clamp": yields({ from: 9, clamp: true }, []),
   async "log.read rawTimes"(s) {
     // Setting the clocks back would disturb the cases that run meanwhile.
-    using _ = spyOn(records, "dated").mockImplementation((record) => ({
-      ...record,
-      appendedAtMs: record.appendedAtMs! - 3_600_000,
-    }));
+    const { dated } = records;
+    using _ = spyOn(records, "dated")
+      .mockImplementation((record, times) => dated(record, { ...times, shift: 3.6e9, steady: 0 }));
     const timeOf = async (options: object) => (await s.call(options)).records[0].appendedAtMs;
     expect(await timeOf({ rawTimes: true }) - await timeOf({})).toBe(3_600_000);
   },
