@@ -147,15 +147,27 @@ async function measureSizes(): Promise<void> {
   } else printLine(`Memory is judged only if the sizes differ by ${count(tenantsForMemory)} tenants.\n`);
 }
 
-/** A backup has no record of moves, so the homes can come from a file. */
+/**
+ * A backup has no record of moves, so the homes can come from a file. The smaller ones are restored again and again while the
+ * largest is, so that a change in the machine's speed affects all.
+ */
 async function measureRestores(): Promise<void> {
-  const costs: number[] = [];
+  await using stack = new AsyncDisposableStack();
+  const sources: Tenants[] = [];
   for (const size of options.sizes) {
-    await using tenants = await Tenants.start({ command, parent, nodesEach: options.nodes }, size);
-    await tenants.growTo(size);
-    costs.push(await tenants.restoringCost() / size);
-    progress(`restored ${size} tenants, each in ${decimal(1e3 * costs.at(-1)!)} ms of CPU time`);
+    sources.push(stack.use(await Tenants.start({ command, parent, nodesEach: options.nodes }, size)));
+    await sources.at(-1)!.growTo(size);
   }
+  let isOver = false;
+  const costs = await Promise.all(sources.map(async (tenants) => {
+    const own: number[] = [];
+    do {
+      own.push(await tenants.restoringCost() / tenants.size);
+      progress(`restored ${tenants.size} tenants, each in ${decimal(1e3 * own.at(-1)!)} ms of CPU time`);
+      isOver ||= tenants === sources.at(-1);
+    } while (!isOver);
+    return median(own);
+  }));
   printTable(["tenants", ...options.sizes.map((size) => count(size))], [
     ["restore of a tenant, CPU ms", ...costs.map((cost) => decimal(1e3 * cost))],
   ]);
