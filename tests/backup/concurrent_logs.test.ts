@@ -27,12 +27,13 @@ function restoreInto(node: Carillon, before: (name: string) => Promise<unknown>)
   const log: Carillon["log"] = (name) => {
     const real = node.log(name);
     return new Proxy(real, {
-      get: (_, method: "create") =>
-        method === "create"
-          ? async (settings: object) => (await before(name), real.create(settings))
-          : typeof real[method] === "function"
-          ? real[method].bind(real)
-          : real[method],
+      get(_, method) {
+        if (method === "create") {
+          return async (settings: object) => (await before(name), real.create(settings));
+        }
+        const value = Reflect.get(real, method);
+        return typeof value === "function" ? value.bind(real) : value;
+      },
     });
   };
   const writeEntries = () => Promise.reject(new Error("the backup has no keys"));
