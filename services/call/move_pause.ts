@@ -136,7 +136,7 @@ export class PauseRequest {
     const asked = { reader: this.#reader, ranges };
     const call = (): Promise<unknown> =>
       this.#context.peers.call(pauseCall, [group], asked, { what, node, options: { timeoutMs: repeatMs } });
-    // A pause also ends by itself, and a node that is down drives no move.
+    // A failure is harmless: a pause expires, and a node that is down drives no move.
     const told = Promise.resolve(this.#asked!.get(node)?.told).then(call).catch(() => {});
     this.#asked!.set(node, { group, told });
   }

@@ -62,7 +62,7 @@ export function missingShards(
   };
 }
 
-/** Only where one group is on all nodes, and on no others. Whoever has split a region by hand knows that. */
+/** Suggests shards for a region whose only group is on all its nodes. One that was split by hand gets no advice. */
 function ofUnsharded(cluster: ClusterConfig, region: RegionConfig, { commandLevel = 0 }: Status): Finding[] {
   const { name, policy, groups: [group, ...others] } = region;
   const members = cluster.nodes.filter((node) => node.region === name && node.state === "member");
