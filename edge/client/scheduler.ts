@@ -218,7 +218,9 @@ export class Scheduler {
       if (call.inContext !== null) this.#sendAlone(call);
       else if (byNode.get(node)?.push(call) === undefined) byNode.set(node, [call]);
     }
-    for (const [node, calls] of byNode) if (!this.#holds(node, calls, now)) this.#send(node, calls);
+    for (const [node, calls] of byNode) {
+      if (!this.#holds(node, calls, now)) this.#send(node, calls, byNode.size);
+    }
   };
 
   /** Chooses the node of the first attempt. Null if the call has to wait for earlier writes at another node. */
@@ -272,12 +274,12 @@ export class Scheduler {
     for (const resolve of this.#behindHeld.splice(0)) resolve();
   }
 
-  /** Only consecutive calls share a batch, so that none overtakes another. */
-  #send(node: Node, calls: readonly Pending[]): void {
+  /** Only consecutive calls share a batch, so that none overtakes another. `nodes`: how many get calls in this tick. */
+  #send(node: Node, calls: readonly Pending[], nodes = 1): void {
     for (let from = 0, to = 1; from < calls.length; from = to++) {
       while (node.hasBatches === true && this.#joins(calls[to - 1]!, calls[to], node.verbs)) to++;
       if (to - from === 1) this.#sendAlone(calls[from]!);
-      else for (const some of this.#split(calls.slice(from, to))) void this.#sendBatch(node, some);
+      else for (const some of this.#split(calls.slice(from, to), nodes)) void this.#sendBatch(node, some);
     }
   }
 
@@ -293,9 +295,9 @@ export class Scheduler {
       (verbs === null || isListed(operation, verbs)) && timeoutMs <= defaultServiceLimits.timeoutMsMax;
   }
 
-  /** Into batches of similar size. */
-  *#split(calls: readonly Pending[]): Generator<Pending[]> {
-    const size = Math.ceil(calls.length / Math.ceil(calls.length / callsPerBatch));
+  /** Into batches of similar size. Several nodes already work at the same time, and each batch costs them a round of consensus. */
+  *#split(calls: readonly Pending[], nodes: number): Generator<Pending[]> {
+    const size = Math.ceil(calls.length / Math.ceil(calls.length / (callsPerBatch * Math.min(nodes, 4))));
     for (let from = 0, to = 0; from < calls.length; from = to) {
       const end = Math.min(from + size, calls.length);
       for (
