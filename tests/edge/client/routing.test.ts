@@ -44,10 +44,10 @@ test("calls on keys, logs and queues go to one replica of their shard, alone and
     });
     expect(used).toEqual(oneOf(nodes));
   }
-  // Interleaved calls still fill their batches, and none is forwarded.
+  // Interleaved calls fill a batch of twice the size for each of two nodes, and none is forwarded.
   const peerCalls = () => cluster.names.map((node) => [...cluster.at(node).stats().peerCalls]);
   const [before, from] = [peerCalls(), sent.length];
-  await Promise.all(times(128, (at) => client.kv.put(`${at % 2 ? "c" : "x"}/${at}`, "1")));
+  await Promise.all(times(256, (at) => client.kv.put(`${at % 2 ? "c" : "x"}/${at}`, "1")));
   expect(sent.slice(from).map(({ path }) => path)).toEqual(["/v1/batch", "/v1/batch"]);
   expect(peerCalls()).toEqual(before);
   expect((await client.txn().put("a", "1").put("z", "1").commit()).ok).toBe(true);
