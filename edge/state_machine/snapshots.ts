@@ -39,7 +39,8 @@ export async function readLatest(context: Context): Promise<Latest> {
   const { snapshots } = context.logs;
   const { records: [record], next } = await persistently(
     context,
-    (options) => snapshots.read({ ...options, from: "tail-1" }),
+    // Its time is compared with that of a command, which is raw.
+    (options) => snapshots.read({ ...options, from: "tail-1", rawTimes: true }),
   );
   if (record === undefined) return { complete: null, next, unfinished: null };
   const [{ writer, complete }] = parse(context, record);

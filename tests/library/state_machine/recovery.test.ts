@@ -211,6 +211,32 @@ test(
   }),
 );
 
+test("after clocks were set back, a snapshot that is being written is not taken for abandoned", async () => {
+  await using cluster = await startNode();
+  using process = new Process(cluster.node("n1"));
+  const [hasBegun, mayEnd] = [Promise.withResolvers(), Promise.withResolvers()];
+  const slow = await process.serve("a/m", {
+    ...listing(),
+    async *snapshot() {
+      hasBegun.resolve(null);
+      await mayEnd.promise;
+      yield "done";
+    },
+  });
+  let snapshots = 0;
+  const other = await process.serve("a/m", { ...listing(), snapshot: () => [++snapshots] });
+  cluster.machine("n1").clock.step(-3_600_000);
+  await cluster.sleep(40_000);
+  await process.callAll("a/m", 2);
+  const first = slow.replica.snapshot();
+  await hasBegun.promise;
+  const second = other.replica.snapshot();
+  await cluster.sleep(3_000);
+  mayEnd.resolve(null);
+  await Promise.all([first, second]);
+  expect(snapshots).toBe(0);
+});
+
 test("replicas that are killed at every step still apply each command once, and agree", async () => {
   await using cluster = await startNode();
   const node = cluster.node("n1");
