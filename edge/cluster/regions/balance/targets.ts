@@ -4,6 +4,7 @@ import { overlapsAny, ownerOf, rangeAt, withoutRange, withRange } from "../../..
 import { groupName, type GroupSpec, type KeyRange } from "../../../../core/topology.ts";
 import { isPlacedLikeKey } from "../../../../services/log/placement.ts";
 import type { LogSelection } from "../../../../services/log/selection.ts";
+import { Hash } from "../../../../services/memory/hash.ts";
 import type { Change } from "../../changes.ts";
 import { type ClusterDocument, isActive, movesOf } from "../../document.ts";
 import { cancelMoves, splitKeys } from "../../keys.ts";
@@ -127,14 +128,7 @@ function shardFor(
     // Filling a hole removes two boundaries.
     (after?.keys.some(({ to }) => to === range.from)
       ? after
-      : choices[hashOf(unit ?? range.from) % choices.length]!);
-}
-
-/** FNV-1a. Its low bits are poorly mixed. */
-function hashOf(text: string): number {
-  let hash = 0x811c9dc5;
-  for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);
-  return hash >>> 8;
+      : choices[new Hash().text(unit ?? range.from).integer() % choices.length]!);
 }
 
 function shardedRegion({ regions }: ClusterDocument, name: string): RegionPolicy | undefined {
