@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { ownerOf } from "../../core/key_ranges.ts";
 import type { Change } from "../../edge/cluster/changes.ts";
-import { movesOf, readDocument } from "../../edge/cluster/document.ts";
+import { type ClusterDocument, movesOf, readDocument } from "../../edge/cluster/document.ts";
 import { assertChange } from "../../edge/cluster/invariants.ts";
 import { advanceMove, endMove, switchKeys } from "../../edge/cluster/keys.ts";
 import { endBatch } from "../../edge/cluster/log_moves.ts";
@@ -21,15 +21,9 @@ import { Holder } from "../services/machines/store/kit.ts";
 
 const fixture = (name: string) => Bun.file(new URL(`../data/${name}`, import.meta.url));
 
-test("stored jobs continue: one halfway, one that waits for it, and one that empties a group", async () => {
-  let document = readDocument(await fixture("move_jobs_1.json").json())!;
-  expect(jobStatuses(document)).toMatchObject([
-    { from: "t/", target: "sin", ranges: 21, moved: 1 },
-    { from: "t/3/", target: "fra", moved: 0 },
-    { from: "u", source: "fra", target: "iad", moved: 0 },
-  ]);
+function withJobsFinished(document: ClusterDocument): ClusterDocument {
   const nextSteps = (): Change[] => {
-    const [[move], [batch], [job]] = [movesOf(document), document.logMoves!, jobsAtLogs(document)];
+    const [[move], [batch], [job]] = [movesOf(document), document.logMoves ?? [], jobsAtLogs(document)];
     if (move !== undefined) return [advanceMove(move, "committed"), switchKeys(move), endMove(move)];
     return batch !== undefined ? [endBatch(batch, false)] : job !== undefined ? [settleLogs(job, [])] : [];
   };
@@ -37,8 +31,25 @@ test("stored jobs continue: one halfway, one that waits for it, and one that emp
     for (const step of steps) assertChange(document, document = advanceJobs(step(document)));
   }
   expect(document.moveJobs).toEqual([]);
+  return document;
+}
+
+test("stored jobs continue: one halfway, one that waits for it, and one that empties a group", async () => {
+  const stored = readDocument(await fixture("move_jobs_1.json").json())!;
+  expect(jobStatuses(stored)).toMatchObject([
+    { from: "t/", target: "sin", ranges: 21, moved: 1 },
+    { from: "t/3/", target: "fra", moved: 0 },
+    { from: "u", source: "fra", target: "iad", moved: 0 },
+  ]);
+  const document = withJobsFinished(stored);
   const owners = ["t/", "t/3/a", "t/9/a", "t/z", "v"].map((key) => ownerOf(document.groups, key)!.name);
   expect(owners).toEqual(["sin", "fra", "sin", "sin", "iad"]);
+});
+
+test("a stored job for a region leaves the keys that any of its shards has", async () => {
+  const { groups } = withJobsFinished(readDocument(await fixture("shard_job_1.json").json())!);
+  const owners = ["fra/t0001/x/a", "fra/t0002/a", "iad/a"].map((key) => ownerOf(groups, key)!.name);
+  expect(owners).toEqual(["fra", "fra.2", "fra"]);
 });
 
 test("a stored issuer fills its grants with claims", async () => {
