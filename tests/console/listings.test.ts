@@ -23,17 +23,34 @@ test("global data has a row, but does not count as a region; times are marked as
 });
 
 test("a region with shards has a table of them and its spares", () => {
-  const status = { groups: [], nodes: [] } as unknown as ClusterStatus;
+  const status = { groups: [], nodes: [{ name: "fra-7", connected: true }] } as unknown as ClusterStatus;
   const shards = [{ group: "fra.2", pressure: 0.5, cpu: 0.5, index: 0.1, disk: 0.02 }];
-  const [, { rows, count }] = listingsOf(sharded({ fra: 7 }), status, { owners: [], filter: "" }, [
+  const [, { rows, count, note }, members] = listingsOf(sharded({ fra: 8 }), status, {
+    owners: [],
+    filter: "",
+  }, [
     { region: "fra", state: "balanced", description: "", shards },
-  ]) as [Listing, Listing];
+  ]) as [Listing, Listing, Listing];
   expect([count, rows.map(({ words }) => words.join(" "))]).toEqual([2, [
     "fra fra fra-1 fra-2 fra-3",
     "fra.2 fra fra-4 fra-5 fra-6",
     "spares fra fra-7",
+    "none (unreachable) fra fra-8",
   ]]);
   expect(rows[1]!.cells.slice(3)).toEqual(["50 %", "10 %", "2 %"]);
+  expect(members.rows.slice(6).map(({ cells }) => cells[2])).toEqual([
+    "member, spare",
+    "member, unreachable",
+  ]);
+  expect(note).toEndWith("the balancer of fra: carillon regions set REGION --balance off");
+});
+
+test("the table of shards does not offer --balance off while one is being emptied", () => {
+  const config = sharded({ fra: 6 });
+  const regions = config.regions!.map((one) => ({ ...one, policy: { ...one.policy!, emptying: "fra.2" } }));
+  const status = { groups: [], nodes: [] } as unknown as ClusterStatus;
+  expect(listingsOf({ ...config, regions }, status, { owners: [], filter: "" })[1]!.note)
+    .toBe("Each share is that of the shard's busiest node.");
 });
 
 test("of many key ranges, the table has the first that match its filter", () => {

@@ -19,7 +19,7 @@ import {
   type Outcome,
 } from "./cluster_outcomes.ts";
 import { warnOfShardRemoval } from "./shard_removal.ts";
-import { placementColumns } from "./shards.ts";
+import { placementColumns, reachability } from "./shards.ts";
 
 /** The poll interval and the timeout while waiting for a change to complete. */
 export const askMs = 300;
@@ -31,7 +31,7 @@ export function nodes(call: Call): Promise<number> {
     if (call.output.format !== "text") await call.output.json(config);
     else {
       // Scripts count columns, so only a terminal gets those that a cluster may not have.
-      const more = call.output.human ? placementColumns(config) : [];
+      const more = call.output.human ? placementColumns(config, await reachability(call, config)) : [];
       await call.output.table(
         ["NODE", "REGION", "STATE", ...more.map(([heading]) => heading), "LINK", "HTTP"],
         config.nodes.map((node) => {

@@ -20,7 +20,9 @@ import { policyIn, shardingIn } from "../policy.ts";
 import { askMs, change, pendingWithMoves, stuckEmptying, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
 import { warnOfShardRemoval } from "./shard_removal.ts";
-import { balanceOf, showShards } from "./shards.ts";
+import { balanceOf, reachability, showShards } from "./shards.ts";
+
+type AskingJudge = (...configs: Parameters<Judge>) => Promise<ReturnType<Judge>>;
 
 /** How long `regions add` waits for the invited nodes of its region. */
 const joinMs = 60_000;
@@ -34,7 +36,8 @@ export function regions(call: Call): Promise<number> {
     if (call.output.format !== "text") await call.output.json(config.regions);
     else {
       await showRegions(call, config);
-      await showShards(call, config, await balanceOf(call, carillon.admin, config));
+      const reports = await balanceOf(call, carillon.admin, config);
+      await showShards(call, config, reports, await reachability(call, config));
       await warnOfPolicies(call, config);
       await warnOfShardRemoval(call, config);
       for (const sentence of config.pending) await call.output.note(`… ${sentence}`);
@@ -53,14 +56,14 @@ export async function addRegion(call: Call): Promise<number> {
   };
   const prefix = region.prefix ?? defaultPrefix(name);
   if (!call.on("dry-run")) await withNode(call, (carillon) => untilJoined(call, carillon, name));
-  const judge: Judge = (now, asked) => {
+  const judge: AskingJudge = async (now, asked) => {
     const owns = ({ keys }: RegionConfig): boolean =>
       keys.some((range) => contains(range, prefixRange(prefix)));
     const wasMoving = asked.moves?.some(({ from, state }) => from === prefix && state === "moving");
     const added = regionIn(now, name);
     return wasMoving && added !== undefined && !owns(added)
       ? overwritten("these keys", "keys")
-      : policyKept(name, "Added")(now, asked);
+      : await policyKept(call, name, "Added")(now, asked);
   };
   return await change(
     call,
@@ -82,7 +85,7 @@ export function setRegion(call: Call): Promise<number> {
   return change(
     call,
     (admin, options) => admin.setRegion(name, update, options),
-    policyKept(name, "Updated"),
+    policyKept(call, name, "Updated"),
     showRegions,
   );
 }
@@ -148,8 +151,8 @@ function withMoves(name: string): (now: ClusterConfig, asked: ClusterConfig) => 
   };
 }
 
-function policyKept(name: string, verb: string): Judge {
-  return (now, asked) => {
+function policyKept(call: Call, name: string, verb: string): AskingJudge {
+  return async (now, asked) => {
     const region = regionIn(now, name);
     if (!region?.policy || settingsOf(region) !== settingsOf(regionIn(asked, name))) {
       return overwritten(`region ${name}`, "regions");
@@ -159,12 +162,13 @@ function policyKept(name: string, verb: string): Judge {
     );
     if (stuck !== undefined) return { failed: `The policy is changed, but ${stuck}` };
     const { storedIn, localIn } = region;
+    const isReachable = await reachability(call, now);
     return {
       done: `${verb} region ${name}: it owns ${ownedText(now, region, name) ?? "no keys"}, survives ${
         survivesText(region)
       }, and is stored in ${storedIn.join(", ")}${
         localIn === undefined ? "" : `; reads are local in ${localIn.join(", ")}`
-      }${region.policy.shards === undefined ? "" : `; it has ${shardsText(region)}`}`,
+      }${region.policy.shards === undefined ? "" : `; it has ${shardsText(region, isReachable)}`}`,
     };
   };
 }

@@ -3,9 +3,11 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, BalanceReport, ClusterConfig, RegionConfig } from "../../admin/api.ts";
 import type { NodeConfig } from "../../cluster/config_view.ts";
 import { quoted } from "../../cluster/refusals.ts";
-import { homeReplicas, shardNames, shardsText } from "../../cluster/regions/owner.ts";
+import { homeReplicas, isBalancing, shardNames, shardsText } from "../../cluster/regions/owner.ts";
 import type { Call } from "../command.ts";
-import { timeoutOf } from "../connect.ts";
+import { timeoutOf, withFewRanges } from "../connect.ts";
+
+export type IsReachable = (node: string) => boolean;
 
 type Column = readonly [heading: string, cellOf: (node: NodeConfig) => string | null];
 
@@ -25,6 +27,16 @@ export async function balanceOf(
   });
 }
 
+/** Asks only if there are spares. If the node does not tell, all count as reachable. */
+export async function reachability(call: Call, config: ClusterConfig): Promise<IsReachable> {
+  if (shardedIn(config).every(({ spareNodes = [] }) => spareNodes.length === 0)) return () => true;
+  const status = await withFewRanges(call, (node) => node.status(timeoutOf(call))).catch((error: unknown) => {
+    if (error instanceof CarillonError && error.code !== "cancelled") return null;
+    throw error;
+  });
+  return (node) => status?.nodes.find(({ name }) => name === node)?.connected ?? true;
+}
+
 /** For `--no-pin`. A move to a region pins nothing anyway, and with the option it would go to the first shard. */
 export async function pinOption(
   call: Call,
@@ -41,6 +53,7 @@ export async function showShards(
   { output }: Call,
   config: ClusterConfig,
   reports: readonly BalanceReport[],
+  isReachable: IsReachable,
 ): Promise<void> {
   const sharded = shardedIn(config);
   if (sharded.length === 0) return;
@@ -63,21 +76,24 @@ export async function showShards(
   for (const region of sharded) {
     const { state, description } = reports.find((report) => report.region === region.name) ?? {};
     await output.note(
-      `${region.name} has ${shardsText(region)}${description ? `. Balancer: ${description}` : ""}`,
+      `${region.name} has ${shardsText(region, isReachable)}${
+        description ? `. Balancer: ${description}` : ""
+      }`,
     );
-    if (region.policy!.balance !== false && (state === "moving" || state === "waiting")) {
+    if (isBalancing(config, region) && (state === "moving" || state === "waiting")) {
       await output.note(`  to stop it: carillon regions set ${quoted(region.name)} --balance off`);
     }
   }
 }
 
 /** Only the columns in which some node has a value. */
-export function placementColumns(config: ClusterConfig): Column[] {
+export function placementColumns(config: ClusterConfig, isReachable: IsReachable): Column[] {
   const shardsOf = ({ name, region }: NodeConfig): string | null => {
     const home = shardedIn(config).find((one) => one.name === region);
     if (home === undefined) return null;
     const own = shardNames(home).filter((shard) => homeReplicas(config, home, shard).includes(name));
-    return own.join(" ") || (home.spareNodes?.includes(name) ? "spare" : null);
+    if (home.spareNodes?.includes(name)) return isReachable(name) ? "spare" : "none (unreachable)";
+    return own.join(" ") || null;
   };
   const columns: Column[] = [["SHARD", shardsOf], ["ZONE", ({ zone }) => zone ?? null], [
     "HOST",

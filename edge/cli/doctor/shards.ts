@@ -30,7 +30,8 @@ export function shardFindings(
         ...missing === null ? [] : [warning(`region ${region.name}`, missing.text, missing.remedy)],
         ...ofBalancer(region, reports.find((report) => report.region === region.name)),
       ];
-      return findings.length > 0 ? findings : [fine("shards", `${region.name} has ${shardsText(region)}`)];
+      const text = `${region.name} has ${shardsText(region, connectedIn(status))}`;
+      return findings.length > 0 ? findings : [fine("shards", text)];
     }),
     ...cluster.groups.concat(cluster.configurationGroup ?? []).flatMap((group) => ofHosts(cluster, group)),
   ];
@@ -87,10 +88,10 @@ function ofUnsharded(cluster: ClusterConfig, region: RegionConfig, { commandLeve
   }];
 }
 
-function ofSilent(cluster: ClusterConfig, region: RegionConfig, { nodes }: Status): Finding[] {
+function ofSilent(cluster: ClusterConfig, region: RegionConfig, status: Status): Finding[] {
   const afterMs = region.policy && replaceAfterMsOf(region.policy);
   if (afterMs === null) return [];
-  const isUp = (node: string): boolean => nodes.some(({ name, connected }) => name === node && connected);
+  const isUp = connectedIn(status);
   const members = cluster.nodes.filter((node) => node.region === region.name && node.state === "member")
     .map(({ name }) => name);
   return cluster.groups.filter(({ name }) => shardNames(region).includes(name)).flatMap((group) => {
@@ -107,6 +108,10 @@ function ofSilent(cluster: ClusterConfig, region: RegionConfig, { nodes }: Statu
       )
     );
   });
+}
+
+function connectedIn({ nodes }: Status): (node: string) => boolean {
+  return (node) => nodes.some(({ name, connected }) => name === node && connected);
 }
 
 function ofLent(cluster: ClusterConfig, region: RegionConfig): Finding[] {

@@ -1,6 +1,7 @@
 /** Which region a group belongs to, in the configuration as clients and backups have it. */
 import { count } from "../../util/units.ts";
 import type { ClusterConfig, RegionConfig } from "../config_view.ts";
+import { shardsWanted } from "./policy.ts";
 import { groupCalled } from "./view.ts";
 
 /** The groups of the region's policy, the first shard first. None without a policy. */
@@ -49,11 +50,37 @@ export function targetsCalled(
   return [isGroup ? group : sharded.find((one) => `${one.name}.1` === name)?.policy?.group ?? group];
 }
 
+/** A node that has been replaced stays a member without a role, but it is no spare while it is unreachable. */
+export function sparesOf(
+  { spareNodes = [] }: RegionConfig,
+  isReachable: (node: string) => boolean,
+): { readonly spares: readonly string[]; readonly unreachable: readonly string[] } {
+  return {
+    spares: spareNodes.filter(isReachable),
+    unreachable: spareNodes.filter((node) => !isReachable(node)),
+  };
+}
+
 /** Such as `2 shards and 1 spare (fra-7)`. */
-export function shardsText(region: RegionConfig): string {
-  const { spareNodes = [] } = region;
-  const spares = spareNodes.length === 0
-    ? "no spare"
-    : `${count(spareNodes.length, "spare")} (${spareNodes.join(", ")})`;
-  return `${count(shardNames(region).length, "shard")} and ${spares}`;
+export function shardsText(region: RegionConfig, isReachable: (node: string) => boolean): string {
+  const { spares, unreachable } = sparesOf(region, isReachable);
+  const listed = (nodes: readonly string[], noun: string): string =>
+    `${count(nodes.length, noun)} (${nodes.join(", ")})`;
+  const shards = count(shardNames(region).length, "shard");
+  const ready = spares.length === 0 ? "no spare" : listed(spares, "spare");
+  return unreachable.length === 0
+    ? `${shards} and ${ready}`
+    : `${shards}, ${ready}, and ${listed(unreachable, "unreachable node")} without a shard`;
+}
+
+/** Whether `--balance off` would stop anything. It does not stop the removal of a shard or of the region. */
+export function isBalancing({ nodes }: Pick<ClusterConfig, "nodes">, region: RegionConfig): boolean {
+  const { shards, balance, emptying, state } = region.policy ?? {};
+  if (shards === undefined || balance === false || emptying !== undefined || state === "leaving") {
+    return false;
+  }
+  const staying = nodes.filter((node) => node.region === region.name && node.state !== "leaving");
+  const { length } = shardNames(region);
+  // A shard that has been emptied is listed until every node has acknowledged its removal.
+  return length > 1 && length <= shardsWanted({ shards }, staying.length);
 }

@@ -7,7 +7,13 @@ import type { BalanceReport } from "../../cluster/regions/balance/report.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
 import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
 import { countOf, rangesShownMax, rangesWithin } from "../../cluster/range_lists.ts";
-import { homeReplicas, regionOfGroup, shardNames } from "../../cluster/regions/owner.ts";
+import {
+  homeReplicas,
+  isBalancing,
+  regionOfGroup,
+  shardNames,
+  sparesOf,
+} from "../../cluster/regions/owner.ts";
 import { ownedText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { placeOf } from "../../util/places.ts";
 import { isAlive } from "../api/cluster.ts";
@@ -148,7 +154,7 @@ function regions(state: State): Listing {
 function shards(state: State, balance: readonly BalanceReport[]): Listing[] {
   const sharded = state.config.regions?.filter(({ policy }) => policy?.shards !== undefined) ?? [];
   const rows = sharded.flatMap((region): Row[] => {
-    const { name, policy, spareNodes = [] } = region;
+    const { name, policy } = region;
     const report = balance.find((one) => one.region === name);
     const own = shardNames(region).map((shard): Row => {
       const nodes = homeReplicas(state.config, region, shard);
@@ -165,11 +171,19 @@ function shards(state: State, balance: readonly BalanceReport[]): Listing[] {
         ],
       };
     });
-    const cells = ["spares", name, nodeNames(state, spareNodes), null, null, null];
-    return spareNodes.length === 0
-      ? own
-      : [...own, { id: `+${name}`, words: ["spares", name, ...spareNodes], cells }];
+    const { spares, unreachable } = sparesOf(region, (node) => state.reachable.has(node));
+    const rowOf = (title: string, nodes: readonly string[]): Row[] =>
+      nodes.length === 0 ? [] : [{
+        id: `+${name} ${title}`,
+        words: [title, name, ...nodes],
+        cells: [title, name, nodeNames(state, nodes), null, null, null],
+      }];
+    return [...own, ...rowOf("spares", spares), ...rowOf("none (unreachable)", unreachable)];
   });
+  const balancing = sharded.filter((region) => isBalancing(state.config, region)).map(({ name }) => name);
+  const stop = balancing.length === 0
+    ? ""
+    : ` To stop the balancer of ${balancing.join(" or ")}: carillon regions set REGION --balance off`;
   return rows.length === 0 ? [] : [{
     name: "shards",
     title: "Shards",
@@ -177,8 +191,7 @@ function shards(state: State, balance: readonly BalanceReport[]): Listing[] {
     headings: ["shard", "region", "nodes", "CPU", "key index", "disk"],
     rows,
     count: sharded.flatMap(shardNames).length,
-    note:
-      "Each share is that of the shard's busiest node. To stop a balancer: carillon regions set REGION --balance off",
+    note: `Each share is that of the shard's busiest node.${stop}`,
   }];
 }
 
@@ -190,7 +203,7 @@ function members({ config, groups, coordinators, reachable }: State): Listing {
     const replicates = where((group) => config.groups.includes(group) && group.learners.includes(name));
     const isLost = state !== "invited" && !reachable.has(name);
     const isSpare = config.regions?.some(({ spareNodes }) => spareNodes?.includes(name));
-    const text = [state, ...isSpare ? ["spare"] : [], ...isLost ? ["unreachable"] : []].join(", ");
+    const text = [state, ...isLost ? ["unreachable"] : isSpare ? ["spare"] : []].join(", ");
     const location = [region, zone, host].filter(Boolean).join(" / ");
     return {
       id: name,

@@ -39,6 +39,9 @@ test("shards are suggested from four nodes, once the cluster could have them", (
 
 test("further shards and spares raise no alarm", () => {
   expect(examine(sharded({ fra: 7 }))).toEqual(["fine: shards fra has 2 shards and 1 spare (fra-7) → null"]);
+  expect(examine(sharded({ fra: 8 }), { down: "fra-8" })).toEqual([
+    "fine: shards fra has 2 shards, 1 spare (fra-7), and 1 unreachable node (fra-8) without a shard → null",
+  ]);
   expect(
     examine(sharded({ fra: 6, iad: 3, sin: 3 }, { survive: "region" })).filter((line) =>
       !line.startsWith("fine")

@@ -1,7 +1,7 @@
 /** The commands that set and show shards, spares, hosts and zones. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
-import { balanceOf, placementColumns } from "../../../edge/cli/cluster/shards.ts";
+import { balanceOf, placementColumns, showShards } from "../../../edge/cli/cluster/shards.ts";
 import type { Call } from "../../../edge/cli/command.ts";
 import { loadAsNode } from "../../../edge/cli/deploy/cluster.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
@@ -82,11 +82,44 @@ test("a region gets shards by flags, which listings and the exported file then s
 test("a terminal gets only the columns that some node has", () => {
   const config = sharded({ fra: 7 });
   const nodes = config.nodes.map((node) => node.name === "fra-4" ? { ...node, host: "m1" } : node);
-  const table = placementColumns({ ...config, nodes }).map(([heading, cellOf]) =>
+  const table = placementColumns({ ...config, nodes }, () => true).map(([heading, cellOf]) =>
     `${heading} ${nodes.map(cellOf).join()}`
   );
   expect(table).toEqual(["SHARD fra,fra,fra,fra.2,fra.2,fra.2,spare", "HOST ,,,m1,,,"]);
-  expect(placementColumns(sharded({ fra: 3 }, { shards: "off" }))).toEqual([]);
+  expect(placementColumns(sharded({ fra: 3 }, { shards: "off" }), () => true)).toEqual([]);
+  expect(placementColumns(config, () => false)[0]![1](nodes[6]!)).toBe("none (unreachable)");
+});
+
+test("a node that has died and was replaced is no spare until it returns", async () => {
+  const regions = [{ name: "fra", shards: "auto", replaceAfter: "8s" } as const];
+  const topology = withMeta(parseCluster({ nodes: nodesIn({ fra: 4 }), regions }));
+  await using cluster = await Cluster.start(topology, { durability: "sync" });
+  await cluster.sleep(8_000);
+  const listed = async () => (await cluster.carillon("fra-1", ["regions", "ls"])).stderr;
+  expect(await listed()).toStartWith("fra has 1 shard and 1 spare (fra-4). ");
+  await cluster.kill("fra-3");
+  await cluster.sleep(20_000);
+  const text = "has 1 shard, no spare, and 1 unreachable node (fra-3) without a shard";
+  expect(await listed()).toStartWith(`fra ${text}. `);
+  expect((await cluster.carillon("fra-1", "regions set fra --replace-after 9s".split(" "))).stdout)
+    .toEndWith(`it ${text}\n`);
+  await cluster.open("fra-3");
+  await cluster.sleep(5_000);
+  expect(await listed()).toStartWith("fra has 1 shard and 1 spare (fra-3). ");
+});
+
+test("--balance off is not offered during a removal, which it does not stop", async () => {
+  const config = sharded({ fra: 6 });
+  const isOffered = async (policy: object): Promise<boolean> => {
+    const notes: string[] = [];
+    const regions = config.regions!.map((one) => ({ ...one, policy: { ...one.policy!, ...policy } }));
+    const call = { output: { note: (text: string) => notes.push(text) } } as unknown as Call;
+    const report = { region: "fra", state: "waiting", description: "", shards: [] } as const;
+    await showShards(call, { ...config, regions }, [report], () => true);
+    return notes.join().includes("--balance off");
+  };
+  const policies = [{}, { spares: 1 }, { emptying: "fra.2" }, { shards: 1 }, { state: "leaving" }];
+  expect(await Promise.all(policies.map(isOffered))).toEqual([true, true, false, false, false]);
 });
 
 test.each(["not-found", "forbidden", "timeout"] as const)(
