@@ -1,6 +1,7 @@
 /**
  * Decides which groups a node hosts (R17): those in which it votes or has a replica. It leaves a group once the others no
- * longer need it, and keeps only a base record, so that it never forgets a promise or returns to an earlier epoch.
+ * longer need it, and keeps only a base record, so that it never forgets a promise or returns to an earlier epoch. That record
+ * stays for ever, so it must hold no commands: no erasure would remove them.
  */
 import type { Context } from "./context.ts";
 import type { Directory } from "./directory.ts";
@@ -21,6 +22,8 @@ export interface HostingParts {
 
 export class Hosting {
   readonly orphans = new Orphans();
+  /** How often the node has left a group of which its journal still had entries. */
+  departures = 0;
   readonly #context: Context;
   readonly #parts: HostingParts;
   /** Hosted groups in which the topology gives this node no role. */
@@ -48,7 +51,10 @@ export class Hosting {
     const { groups, node } = this.#parts;
     const there = new Set(allGroups(topology).map(({ id }) => id));
     for (const { id: group, log } of groups.values()) {
-      if (!there.has(group) && groups.delete(group)) out.trim({ group, upTo: log.last });
+      if (there.has(group)) continue;
+      groups.delete(group);
+      if (log.last > log.trimmed) this.departures++;
+      out.trim({ group, upTo: log.last });
     }
     node.multiGroup.keepOnly(there);
     for (const spec of groupsOf(topology, self)) {
@@ -101,7 +107,9 @@ export class Hosting {
     if (!proposer.isIdle || group.trimmer.isHeld || group.readLeases.holding.isAwaited) return true;
     if ([...this.#parts.merges].some(({ groups }) => groups.includes(id))) return true;
     // A base record would pass for a complete and durable state.
-    if (group.isAcceptor && group.isDurable && (!group.voting || acceptor.durable < log.last)) return true;
+    if (group.isDurable && (group.isAcceptor && !group.voting || acceptor.durable < log.last)) return true;
+    // It may have voted for its undecided entries. Were it to forget them, it could help to decide others in their epoch.
+    if (group.isAcceptor && log.last > log.decided) return true;
     const own = { epoch: epochs.number, acceptors: spec.acceptors, isSettled: epochs.isSettled };
     const reported = this.#parts.directory.epochOf(id);
     const isLater = reported !== null &&
@@ -116,6 +124,8 @@ export class Hosting {
   #leave({ id, epochs, log, acceptor, learner, trimmer, restart, rejoins }: Group): void {
     const { out, topology } = this.#context;
     if (log.last > 0 || acceptor.promised !== 0) {
+      if (log.last > log.trimmed) this.departures++;
+      if (log.last > log.decided) log.endBallot();
       trimmer.cut(learner.learned);
       const base = restart.base(learner.learned);
       out.record(base);

@@ -412,6 +412,10 @@ export class CoreNode {
     ];
   }
 
+  get departures(): number {
+    return this.#hosting.departures;
+  }
+
   /** Records after which a restart knows all that is decided now. Call between a drain and the next step. */
   decidedHints(): JournalRecord[] {
     return [...this.#groups.values()].flatMap(({ decidedHint }) => decidedHint.unrecorded);

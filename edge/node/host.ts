@@ -134,6 +134,10 @@ export class Host {
     return this.#journal.sync();
   }
 
+  get departures(): number {
+    return this.#core.departures;
+  }
+
   contradicts(end: Resume): boolean {
     return this.#core.contradicts(end);
   }

@@ -71,3 +71,64 @@ test("a former acceptor votes until its epoch ends, also after a restart, and th
   expect(env.view(1, 1)).toMatchObject({ epoch: 1, voting: false });
   expect(env.view(1, 1)!.promised).toBeGreaterThanOrEqual(promised);
 });
+
+/** What the node would write into every new journal segment. */
+function keptEntries(env: CoreEnv, id: NodeId): number {
+  return env.nodes.get(id)!.core!.bases().flatMap((record) => record.kind === "base" ? record.entries : [])
+    .length;
+}
+
+test("a former learner keeps no undecided entry", () => {
+  const env = started();
+  env.holdDisk(1);
+  env.propose(2, 1, "undecided");
+  env.tick(50);
+  expect(keptEntries(env, 3)).toBe(1);
+
+  env.input(3, { kind: "unsubscribe", subscription: 1 });
+  configure(env, { ...first, groups: [{ ...first.groups[0]!, learners: [2] }] });
+  env.tick(50);
+  expect([env.view(3, 1), keptEntries(env, 3), env.nodes.get(3)!.core!.departures]).toEqual([null, 0, 1]);
+
+  // A restart leaves the group again, which is no reason for another erasure.
+  env.crash(3);
+  env.start(3);
+  env.tick(50);
+  expect([env.view(3, 1), keptEntries(env, 3), env.nodes.get(3)!.core!.departures]).toEqual([null, 0, 0]);
+});
+
+test("an acceptor that was replaced while it was away keeps its votes until it has learned their outcome", () => {
+  const three: Topology = {
+    ...parseTopology({
+      nodes: [...names, "n5"].map((name) => ({ name })),
+      groups: [{ name: "g1", acceptors: ["n2", "n3", "n1"], learners: ["n2", "n3", "n4"] }],
+    }),
+    changes: true,
+  };
+  const env = new CoreEnv(three, "sync");
+  for (const id of env.nodes.keys()) env.start(id);
+  env.tick(1_000);
+  env.propose(2, 1, "voted for");
+  env.tick(50, () => keptEntries(env, 1) === 1 && env.nodes.get(1)!.state.group(1).entries.length === 2);
+  env.crash(1);
+  env.tick(1_000);
+  const [group] = three.groups as [GroupSpec];
+  const quorums = { acceptors: [2, 3, 4], q1: 2, q2: 2 };
+  const founders = { acceptors: group.acceptors, q1: 2, q2: 2 };
+  configure(env, {
+    ...three,
+    groups: [{ ...group, ...quorums, founders, epoch: { number: 1, ...quorums } }],
+  });
+  env.tick(3_000);
+  expect(env.view(2, 1)!.epoch).toBe(1);
+
+  // Reports tell it of the new epoch, but no member can give it the entries.
+  for (const member of [2, 3, 4]) env.cut(member, 1);
+  env.start(1);
+  env.tick(8_000);
+  expect([env.view(1, 1)?.epoch, keptEntries(env, 1) > 0]).toEqual([0, true]);
+
+  env.mend();
+  env.tick(3_000);
+  expect([env.view(1, 1), keptEntries(env, 1)]).toEqual([null, 0]);
+});

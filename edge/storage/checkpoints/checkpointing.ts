@@ -15,6 +15,8 @@ export interface Checkpointing {
   rebase(): void;
   /** As `Journal.retire`. */
   retireSegments(): number;
+  /** As `Hosting.departures`. */
+  departures(): number;
   /** Resolves when a power loss can no longer make the cluster forget what this node has decided so far. */
   syncDecided(): Promise<void>;
   /** Whether this node has decided other entries than a checkpoint that ends here was made from. */

@@ -4,7 +4,7 @@
  */
 import type { AdvisoryOn } from "../../../core/advisory.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
-import { hasRole, replicates, type Topology } from "../../../core/topology.ts";
+import { replicates, type Topology } from "../../../core/topology.ts";
 import type { Replicas } from "../../../services/replica/replicas.ts";
 import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
@@ -19,7 +19,6 @@ export type ErasureAdvisory = AdvisoryOn<"erase" | "erasing">;
 export interface LedgerOptions {
   readonly node: Checkpointing;
   readonly topology: Topology;
-  readonly self: NodeId;
   readonly machines: MovingMachines;
   readonly tracked: readonly TrackedReplica[];
   readonly crc32: Crc32;
@@ -54,6 +53,7 @@ export class ErasureLedger {
   readonly #begin: (reason: Reason) => void;
   /** The counters of each replica at the last poll. */
   readonly #seen = new WeakMap<TrackedReplica, { installed: number; keys: number; logs: number }>();
+  #departures = 0;
   #recent: (() => boolean)[] = [];
   #topology: Pick<Topology, "groups" | "nodes">;
   /** By group, the `upTo` that its acceptors must be told, and the one that this node has been told. */
@@ -103,20 +103,19 @@ export class ErasureLedger {
 
   /** Begins an erasure if there may be something new to erase. */
   collect(): void {
-    const { topology, machines, tracked, self } = this.#options;
+    const { topology, tracked, node } = this.#options;
     this.#follow();
+    // No replica will tell a former member that the group's values have moved or were purged.
+    if (node.departures() > this.#departures) {
+      this.#departures = node.departures();
+      this.#begin("forced");
+    }
     for (const one of tracked) this.#collectFrom(one);
     const before = this.#topology;
     if (topology.groups === before.groups && topology.nodes === before.nodes) return;
     this.#topology = { groups: topology.groups, nodes: topology.nodes };
     if ([...this.backlogs.values()].some(({ isEmpty }) => !isEmpty)) this.#begin("maybe");
     this.#checkRecent();
-    // No replica will tell a former acceptor that its values have moved.
-    const hasLeft = before.groups.some((group) =>
-      group.acceptors.includes(self) && !machines.kvs.has(group.id) &&
-      !topology.groups.some((now) => now.id === group.id && hasRole(now, self))
-    );
-    if (hasLeft) this.#begin("forced");
   }
 
   #collectFrom(tracked: TrackedReplica): void {
