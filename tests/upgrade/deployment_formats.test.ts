@@ -9,7 +9,6 @@ import { Directory } from "../../edge/cli/rollout/directory.ts";
 import { Seen } from "../../edge/cli/rollout/seen.ts";
 import { SystemdDriver } from "../../edge/cli/rollout/systemd.ts";
 import { Workspace } from "../../edge/cli/rollout/workspace.ts";
-import { needs } from "../harness/prerequisite.ts";
 
 const path = join(import.meta.dir, "../data/deployment_0.3.0");
 
@@ -32,30 +31,27 @@ test("the versions that a copy has seen", async () => {
   expect(await follows("0".repeat(64))).toBe(false);
 });
 
-needs("sh", Bun.which("sh") !== null)(
-  "what systemd has started a node with, so that it is not restarted",
-  async () => {
-    const plain = { name: "fra-2-a", link: "fra-2:4101", http: "http://fra-2:4100" };
-    const own = { name: "fra-2-b", link: "fra-2:4111", http: "http://fra-2:4110", zone: "z1", host: "fra-2" };
-    const sharing = { ...plain, host: "fra-2" };
-    const workspace = {
-      plan: { nodes: [sharing, own], listen: { host: "::", port: 4100 }, isTls: false },
-      digestOf: () => "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881",
-      runFor(_: null, command: (connection: object) => string[]) {
-        // The fixture needs no root.
-        const script = `id() { echo 0; }; ${command({}).at(-1)!.replaceAll(dataPath, ".")}`;
-        const { exitCode, stdout } = Bun.spawnSync(["sh", "-c", script], { cwd: path });
-        return { code: exitCode, stdout: String(stdout), stderr: "" };
-      },
-    };
-    const driver = new SystemdDriver(workspace as unknown as Workspace, true);
-    // fra-2-a has no such file, as after a start by 0.2.0.
-    const nodes = [own, { ...own, zone: "z2" }, plain, sharing] as DeployNode[];
-    expect(await Promise.all(nodes.map((node) => driver.isCurrent(node)))).toEqual([
-      true,
-      false,
-      true,
-      false,
-    ]);
-  },
-);
+test("what systemd has started a node with, so that it is not restarted", async () => {
+  const plain = { name: "fra-2-a", link: "fra-2:4101", http: "http://fra-2:4100" };
+  const own = { name: "fra-2-b", link: "fra-2:4111", http: "http://fra-2:4110", zone: "z1", host: "fra-2" };
+  const sharing = { ...plain, host: "fra-2" };
+  const workspace = {
+    plan: { nodes: [sharing, own], listen: { host: "::", port: 4100 }, isTls: false },
+    digestOf: () => "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881",
+    runFor(_: null, command: (connection: object) => string[]) {
+      // The fixture needs no root.
+      const script = `id() { echo 0; }; ${command({}).at(-1)!.replaceAll(dataPath, ".")}`;
+      const { exitCode, stdout } = Bun.spawnSync(["sh", "-c", script], { cwd: path });
+      return { code: exitCode, stdout: String(stdout), stderr: "" };
+    },
+  };
+  const driver = new SystemdDriver(workspace as unknown as Workspace, true);
+  // fra-2-a has no such file, as after a start by 0.2.0.
+  const nodes = [own, { ...own, zone: "z2" }, plain, sharing] as DeployNode[];
+  expect(await Promise.all(nodes.map((node) => driver.isCurrent(node)))).toEqual([
+    true,
+    false,
+    true,
+    false,
+  ]);
+});
