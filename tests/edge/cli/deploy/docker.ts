@@ -79,8 +79,10 @@ function build(context: string): void {
         const [, mode, file, folder] = /^(?:--chmod=(\d+) )?(\S+) (\S+\/)$/.exec(rest!)!;
         if (!ignored.includes(`!${file}`)) throw new Error(`${file} is not in the context`);
         mkdirSync(folder!, { recursive: true });
-        // A program that runs cannot be written to, but replaced.
         const to = join(folder!, basename(file!));
+        // As with a cached layer. A new copy lacks its mode until the next step, and other processes use this one.
+        if (done.has(step) && spawnSync("cmp", ["-s", join(context, file!), to]).status === 0) break;
+        // A program that runs cannot be written to, but replaced.
         copyFileSync(join(context, file!), `${to}.new`);
         chmodSync(`${to}.new`, parseInt(mode ?? "600", 8));
         run("mv", [`${to}.new`, to]);

@@ -90,10 +90,8 @@ export async function underLoad(
   },
 ): Promise<{ readonly done: Done; readonly writes: number }> {
   const trust = urls[0]!.startsWith("https:") ? { CARILLON_CA: `${directory}/secrets/tls/ca.crt` } : {};
-  // The stand-in for `docker build` replaces the machine's executable, which cannot be run until the next step.
-  await machine.run('mkdir -p /opt/users && ln -f "$(command -v carillon)" /opt/users');
   const users = machine.run(
-    `PATH=/opt/users:$PATH; count=0; while [ ! -e /tmp/enough ]; do
+    `count=0; while [ ! -e /tmp/enough ]; do
       count=$((count + 1))
       carillon kv put counter $count >/dev/null && [ "$(carillon kv get counter)" = $count ] || exit 1
     done; echo $count`,
