@@ -6,7 +6,7 @@
  *
  * If no entry follows, the coordinator notifies them separately. With q2 = 2 its own vote suffices,
  * since each acceptor also has its own; otherwise it forwards the votes of a quorum. The other
- * acceptors send theirs later still, in case the coordinator is slow, distant or down.
+ * acceptors send theirs later still, and only if the coordinator is slow, distant or down.
  */
 import type { Entry } from "../entry.ts";
 import { ballotNode, type Instance, type Millis, type NodeId, originNode } from "../ids.ts";
@@ -108,15 +108,25 @@ export class VoteFanout {
   flush(): void {
     if (this.#left.length === 0) return;
     if (this.#passesOn) return this.#passOn();
-    const { log, spec, context: { out, now } } = this.#group;
-    if (now < this.laterAt) return;
-    // In a large group, the message that announced the decision here also went to the others. If it
-    // was lost, heartbeats repeat it, or this vote is sent when a reader asks.
-    if (spec.q2 > 2 && log.decided >= this.#upTo) this.laterAt = Infinity;
-    else {
+    if (this.laterAt === Infinity) return;
+    const { out, now } = this.#group.context;
+    if (this.#isAnnounced) this.laterAt = Infinity;
+    else if (now >= this.laterAt) {
       out.sendAfterPersist(this.#left, this.#vote!);
       this.#leave([]);
     }
+  }
+
+  /**
+   * Whether the coordinator has announced here what the last vote would decide. It tells the others
+   * too. If that is lost, heartbeats repeat it, or this vote is sent when a reader asks.
+   */
+  get #isAnnounced(): boolean {
+    const { log, spec, learner } = this.#group;
+    if (spec.q2 > 2) return log.decided >= this.#upTo;
+    if (this.#coordinates) return false;
+    const { ballot, upTo } = learner.acknowledgedBy(ballotNode(log.ballot));
+    return ballot === this.#vote!.ballot && upTo >= this.#upTo;
   }
 
   /**
