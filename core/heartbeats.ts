@@ -11,6 +11,12 @@ import { metaId, type Topology } from "./topology.ts";
 
 /** How long skips stay frequent after a merge has waited. The first wait after that costs a request to the coordinator. */
 const skipsMs: Millis = 2_000;
+/** Without a merge, heartbeats serve only failure detection, and are this many times rarer. */
+const unmergedTimes = 4;
+/** From this command level on, a peer takes other messages for heartbeats: see `Peers.onMessage`. */
+const standInLevel = 4;
+/** Even then a heartbeat follows after this many intervals, since only it carries echoes and the groups' state. */
+const standInIntervalsMax = 3;
 
 export class Heartbeats {
   readonly #context: Context;
@@ -25,6 +31,9 @@ export class Heartbeats {
   #announced: Millis = Infinity;
   /** When each peer expects the next heartbeat at the latest. */
   readonly #expectedAt = new Map<NodeId, Millis>();
+  /** The peers for which other messages can stand in for the next heartbeat, and until when that has put it off. */
+  readonly #acceptsStandIns = new Set<NodeId>();
+  #putOffUntil: Millis = -Infinity;
   #due = true;
   #hurry = false;
   /** If the node is sparse, only these peers are asked to hurry. */
@@ -103,8 +112,10 @@ export class Heartbeats {
   #interval(awaitedUntil: Millis = this.#anyAwaitedUntil): Millis {
     const { limits, now, activeUntil } = this.#context;
     if (now >= activeUntil) return limits.heartbeatIdleMs;
-    // Without a merge, heartbeats serve only failure detection.
-    return Math.min((this.#isMerging(awaitedUntil) ? 1 : 4) * limits.heartbeatMs, limits.heartbeatIdleMs);
+    return Math.min(
+      (this.#isMerging(awaitedUntil) ? 1 : unmergedTimes) * limits.heartbeatMs,
+      limits.heartbeatIdleMs,
+    );
   }
 
   #intervalTo(peer: NodeId): Millis {
@@ -131,7 +142,28 @@ export class Heartbeats {
   /** A node that was prompted by another one expects the same again, and waits a moment longer for it. */
   get wakeAt(): Millis {
     const intervalMs = Math.min(this.#interval(), this.#announced);
-    return this.#sentAt + intervalMs + (this.#prompted ? intervalMs / 8 : 0);
+    const dueAt = this.#sentAt + intervalMs + (this.#prompted ? intervalMs / 8 : 0);
+    return this.#allowsStandIns(intervalMs) ? Math.max(dueAt, this.#putOffUntil) : dueAt;
+  }
+
+  #allowsStandIns(intervalMs: Millis): boolean {
+    const { heartbeatMs, heartbeatIdleMs } = this.#context.limits;
+    return intervalMs === unmergedTimes * heartbeatMs && intervalMs < heartbeatIdleMs;
+  }
+
+  /** Lets this tick's proposals, entries and votes stand in for heartbeats that only show that this node is alive. */
+  #putOff(): void {
+    const { now, limits, peers, out } = this.#context;
+    if (this.#acceptsStandIns.size === 0 || !out.hasMessages) return;
+    const intervalMs = unmergedTimes * limits.heartbeatMs;
+    let until = this.#sentAt + Math.min(standInIntervalsMax * intervalMs, limits.heartbeatIdleMs);
+    for (const node of peers.nodes) {
+      if (this.#acceptsStandIns.has(node) && out.ordersWith(node)) {
+        this.#expectedAt.set(node, now + intervalMs);
+      }
+      until = Math.min(until, this.#expectedAt.get(node) ?? 0);
+    }
+    this.#putOffUntil = until;
   }
 
   /**
@@ -202,6 +234,7 @@ export class Heartbeats {
     }
     const isUrgent = this.#hurry && now >= this.#sentAt + limits.heartbeatMs;
     if (isUrgent && !isSparse) this.#due = true;
+    this.#putOff();
     const isTime = now >= this.wakeAt;
     if (isTime) this.#prompted = false;
     if (this.#due || isTime || isUrgent) {
@@ -216,6 +249,8 @@ export class Heartbeats {
       this.#hurried.clear();
       this.#sentAt = now;
       this.#announced = Infinity;
+      this.#acceptsStandIns.clear();
+      this.#putOffUntil = -Infinity;
       for (const node of to) this.#send(node, isSparse ? this.#urged.has(node) : this.#hurry);
       this.#hurry = false;
       if (isSparse) this.#urged.clear();
@@ -243,6 +278,8 @@ export class Heartbeats {
     const nextInMs = this.#intervalTo(to);
     this.#announced = Math.min(this.#announced, nextInMs);
     this.#expectedAt.set(to, now + nextInMs);
+    if (this.#allowsStandIns(nextInMs) && peers.levelOf(to) >= standInLevel) this.#acceptsStandIns.add(to);
+    else this.#acceptsStandIns.delete(to);
     const reading = timekeeper.readingFor(to);
     const message = {
       kind: "heartbeat",

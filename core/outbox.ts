@@ -41,8 +41,17 @@ export class Outbox {
     return this.#lsn;
   }
 
+  get hasMessages(): boolean {
+    return this.#send.length > 0 || this.#sendAfterPersist.length > 0;
+  }
+
   get hasRecords(): boolean {
     return this.#records.length > 0;
+  }
+
+  /** Whether this tick sends the node a proposal, an entry or a vote. */
+  ordersWith(node: NodeId): boolean {
+    return ordersWith(this.#send, node) || ordersWith(this.#sendAfterPersist, node);
   }
 
   send(to: readonly NodeId[], message: Message): void {
@@ -130,4 +139,11 @@ export class Outbox {
     this.#diverged = [];
     return effects;
   }
+}
+
+function ordersWith(envelopes: readonly Envelope[], node: NodeId): boolean {
+  for (const { to, message: { kind } } of envelopes) {
+    if ((kind === "accept" || kind === "vote" || kind === "propose") && to.includes(node)) return true;
+  }
+  return false;
 }

@@ -35,6 +35,8 @@ class Peer {
   samples = 0;
   lastSeenAt: Millis = -Infinity;
   firstSeenAt: Millis = Infinity;
+  /** When its last message in a group stood in for a heartbeat. */
+  heardAt: Millis = -Infinity;
   /** The incarnation considered current; null before the first heartbeat. */
   current: Incarnation | null = null;
   /**
@@ -182,6 +184,17 @@ export class Peers {
   }
 
   /**
+   * A busy peer sends other messages in place of some heartbeats. They name no incarnation, so they
+   * count only soon after a heartbeat, and do not end a suspicion.
+   */
+  onMessage(from: NodeId, now: Millis): void {
+    const peer = this.#peers.get(from);
+    const { heartbeatIdleMs, leaseMs } = this.#limits;
+    if (!peer || peer.nextInMs >= heartbeatIdleMs || now > peer.lastSeenAt + leaseMs) return;
+    if (now <= this.overdueAt(from)) peer.heardAt = now;
+  }
+
+  /**
    * Whether an earlier incarnation that reappears replaces the current one. A node does not start
    * on a directory that is in use, so one of the two is dead unless the directory was copied. Their
    * echoes show which:
@@ -280,8 +293,14 @@ export class Peers {
       );
     }
     const interval = Math.max(peer.nextInMs, this.#limits.heartbeatMs);
-    return Math.max(peer.lastSeenAt, peer.expectedSince, this.#startedAt, peer.excusedAt) + 3 * interval +
-      this.#limits.stallMs;
+    const since = Math.max(
+      peer.lastSeenAt,
+      peer.heardAt,
+      peer.expectedSince,
+      this.#startedAt,
+      peer.excusedAt,
+    );
+    return since + 3 * interval + this.#limits.stallMs;
   }
 
   /** Whether the peer became a contact on demand, and has not responded yet. */

@@ -193,6 +193,7 @@ export class Group {
   }
 
   receive(from: NodeId, message: Message): void {
+    this.context.peers.onMessage(from, this.context.now);
     if (!isValid(from, message, this.spec, this.#coordinators) || this.history.isForeign(from)) return;
     if (this.isUnawareAcceptor(from) && quorumKinds.includes(message.kind)) return;
     // The old history may arrive before the probe that exposes it.

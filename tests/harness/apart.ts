@@ -11,6 +11,8 @@ const topology = parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name
 export class Apart {
   now: Millis = 1_000;
   onSend: (from: NodeId, message: Message) => void = () => {};
+  /** What the links do to a message; null loses it. */
+  carry: (from: NodeId, message: Message) => Message | null = (_, message) => message;
   onDelivery: (node: NodeId, delivery: Delivery) => void = () => {};
   readonly #oneWayMs: Millis;
   readonly #cores = new Map<NodeId, { readonly core: CoreNode; wakeAt: Millis; lsn: number }>();
@@ -42,6 +44,11 @@ export class Apart {
     return 0;
   }
 
+  suspects(id: NodeId, peer: NodeId): boolean {
+    this.step(id, { kind: "wake" });
+    return this.#cores.get(id)!.core.view().peers.find(({ node }) => node === peer)!.suspected;
+  }
+
   /** Steps a node, if it is running. Its records are durable immediately. */
   step(id: NodeId, input: Input): void {
     const node = this.#cores.get(id);
@@ -51,8 +58,10 @@ export class Apart {
     node.wakeAt = wakeAt;
     for (const { to, message } of [...send, ...sendAfterPersist]) {
       this.onSend(id, message);
+      const carried = this.carry(id, message);
+      if (carried === null) continue;
       for (const peer of to) {
-        this.#flight.push({ due: this.now + this.#oneWayMs, from: id, to: peer, message });
+        this.#flight.push({ due: this.now + this.#oneWayMs, from: id, to: peer, message: carried });
       }
     }
     for (const delivery of deliveries) this.onDelivery(id, delivery);
