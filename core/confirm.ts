@@ -3,6 +3,8 @@
  * have accepted. A completed write was accepted by q2 acceptors, so at least one response is at or
  * after its position. The read waits until its subscription has passed the greatest position in the
  * responses.
+ *
+ * While the same acceptors keep responding quickly, only they are asked. If they are late, all are.
  */
 import type { Contacts } from "./contacts.ts";
 import type { Context } from "./context.ts";
@@ -12,6 +14,11 @@ import type { Merge } from "./merge/merge.ts";
 import type { Answer, Ask } from "./message.ts";
 import { metaId } from "./topology.ts";
 import { comparePositions, type Position, slotPosition, start } from "./position.ts";
+
+/** A round is quick if it completes within this time. A slow acceptor delays a read by no more. */
+const quickMs: Millis = 3;
+/** How often all acceptors are asked anyway, since others may have become faster. */
+const askAllMs: Millis = 1_000;
 
 interface PendingRead {
   readonly request: number;
@@ -38,6 +45,7 @@ interface Round {
   readonly number: number;
   readonly waiting: readonly PendingRead[];
   readonly answers: Set<NodeId>;
+  readonly startedAt: Millis;
   bound: Position;
   /** Number of reads that still wait. */
   left: number;
@@ -51,6 +59,8 @@ export class Confirmations {
   /** Reads that arrived since the last flush, by group. */
   readonly #fresh = new Map<GroupId, PendingRead[]>();
   readonly #rounds = new Map<GroupId, Map<number, Round>>();
+  /** The acceptors that responded first when all of a group were asked, as long as its rounds have been quick. */
+  readonly #quick = new Map<GroupId, { readonly nodes: ReadonlySet<NodeId>; readonly until: Millis }>();
   /** Reads that are not confirmed yet, by request. */
   readonly #open = new Map<number, PendingRead>();
   /** Reads that have a bound, and wait until the merge has passed it. */
@@ -104,6 +114,7 @@ export class Confirmations {
    * entered the new one.
    */
   askAgain(group: GroupId): void {
+    this.#quick.delete(group);
     for (const waiting of [...this.#open.values()]) {
       if (!waiting.groups.includes(group)) continue;
       this.#end(waiting);
@@ -127,18 +138,22 @@ export class Confirmations {
 
   /** Starts one round per group for all reads that arrived since the last flush. */
   flush(): void {
+    if (this.#fresh.size === 0) return;
+    const { now, limits } = this.#context;
     for (const [id, asked] of this.#fresh) {
       const waiting = asked.filter(({ cancelled }) => !cancelled);
       if (waiting.length === 0) continue;
+      if (now >= (this.#quick.get(id)?.until ?? Infinity)) this.#quick.delete(id);
       const number = this.#number++;
       const round: Round = {
         group: id,
         number,
         waiting,
         answers: new Set(),
+        startedAt: now,
         bound: start,
         left: waiting.length,
-        againAt: this.#context.now + this.#context.limits.resendMs,
+        againAt: now + (this.#quick.has(id) ? quickMs : limits.resendMs),
       };
       for (const one of waiting) one.rounds.push(round);
       let rounds = this.#rounds.get(id);
@@ -156,9 +171,10 @@ export class Confirmations {
     if (group.shape.isFollower) this.#contacts.watch(acceptors);
     const own = this.answer(id, round.number);
     if (own) this.onAnswer(self, own);
-    if (this.#rounds.get(id)?.has(round.number)) {
-      out.send(acceptors.filter((node) => node !== self), { kind: "ask", group: id, request: round.number });
-    }
+    if (!this.#rounds.get(id)?.has(round.number)) return;
+    const quick = this.#quick.get(id);
+    const asked = acceptors.filter((node) => node !== self && (quick?.nodes.has(node) ?? true));
+    out.send(asked, { kind: "ask", group: id, request: round.number });
   }
 
   onAsk(from: NodeId, message: Ask): void {
@@ -197,6 +213,7 @@ export class Confirmations {
     const enough = group.spec.acceptors.length - group.spec.q2 + 1;
     if (round.answers.size < enough) return;
     this.#rounds.get(message.group)!.delete(round.number);
+    this.#notePace(round);
     for (const waiting of round.waiting) {
       if (comparePositions(round.bound, waiting.named) > 0) waiting.named = round.bound;
       if (--waiting.open > 0 || waiting.cancelled) continue;
@@ -206,6 +223,12 @@ export class Confirmations {
       }
       waiting.againAt = this.#context.now + this.#context.limits.resendMs;
     }
+  }
+
+  #notePace({ group, startedAt, answers }: Round): void {
+    const { now } = this.#context;
+    if (now >= startedAt + quickMs) this.#quick.delete(group);
+    else if (!this.#quick.has(group)) this.#quick.set(group, { nodes: answers, until: now + askAllMs });
   }
 
   /** Confirms the reads whose bound has been passed. Call this after the merges have delivered. */
@@ -261,6 +284,7 @@ export class Confirmations {
       for (const round of rounds.values()) {
         if (now < round.againAt) continue;
         round.againAt = now + limits.resendMs;
+        this.#quick.delete(id);
         this.#ask(id, round);
       }
     }
