@@ -300,7 +300,7 @@ export class UdpLink implements Driver {
 
   /** Sends the message as a datagram if only the newest of its kind matters. False: it must use its lane. */
   #sendUnreliable(peer: UdpPeer, message: Message, frame: Uint8Array): boolean {
-    const unreliable = asUnreliable(message);
+    const unreliable = asUnreliable(message, peer.monitor);
     if (unreliable === null || peer.connection === null) return false;
     const bytes = frame.subarray(frameHeaderBytes);
     const now = this.#now();

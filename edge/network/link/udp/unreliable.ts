@@ -1,6 +1,9 @@
 /**
  * Messages of which only the newest matters: heartbeats and votes. They are sent as unreliable datagrams and
  * never retransmitted. On lossy paths with a long RTT they are sent twice.
+ *
+ * On a short path without loss, so is the answer to a read. Nothing follows it that could carry its ACK, which
+ * would cost as much as the answer. The reader asks again if it is lost.
  */
 import type { Millis, NodeId } from "../../../../core/ids.ts";
 import type { Message } from "../../../../core/message.ts";
@@ -11,6 +14,9 @@ const voteMs = 1_000;
 const againMs = 3;
 const farMs = 40;
 const lossyRatio = 0.0005;
+const nearMs = 3;
+/** One lost packet exceeds this. */
+const cleanRatio = 0.0002;
 
 export interface Unreliable {
   /** A newer message with the same key supersedes this one. */
@@ -18,8 +24,11 @@ export interface Unreliable {
   readonly ttlMs: Millis;
 }
 
-/** Null for a message that needs reliable, ordered delivery. */
-export function asUnreliable(message: Message): Unreliable | null {
+/** Null for a message that needs reliable, ordered delivery on this path. */
+export function asUnreliable(
+  message: Message,
+  path: { readonly rttMinMs: number; readonly lossRatio: number } | null = null,
+): Unreliable | null {
   switch (message.kind) {
     case "heartbeat":
       return { key: "heartbeat", ttlMs: message.nextInMs };
@@ -27,6 +36,10 @@ export function asUnreliable(message: Message): Unreliable | null {
       // Votes are cumulative, each for its group and ballot; in a ring one message carries
       // those of several acceptors.
       return { key: `vote ${message.group} ${message.ballot} ${votersOf(message.votes)}`, ttlMs: voteMs };
+    case "answer":
+      return path !== null && path.rttMinMs < nearMs && path.lossRatio < cleanRatio
+        ? { key: `answer ${message.request}`, ttlMs: voteMs }
+        : null;
     default:
       return null;
   }

@@ -49,6 +49,16 @@ describe("unreliable messages", () => {
     expect(asUnreliable(ask)).toBeNull();
   });
 
+  test("the answer to a read is one only on a short path without loss", () => {
+    const answer = (request: number): Message => ({ kind: "answer", group: 1, request, stamp: 5, slots: 0 });
+    const near = { rttMinMs: 0.3, lossRatio: 0 };
+    expect(asUnreliable(answer(7), near)!.key).not.toBe(asUnreliable(answer(8), near)!.key);
+    expect(asUnreliable(ask, near)).toBeNull();
+    for (const path of [null, { ...near, rttMinMs: 20 }, { ...near, lossRatio: 1 / 2_000 }]) {
+      expect(asUnreliable(answer(7), path)).toBeNull();
+    }
+  });
+
   test("they are sent twice only on lossy paths with a long RTT", () => {
     expect(isWorthRepeating({ rttMs: 80, lossRatio: 0.001 })).toBe(true);
     for (
