@@ -15,10 +15,11 @@ const timeoutMsMax = 2 ** 31 - 1;
  */
 const wallSlackMs = 3;
 /**
- * Cancelling an alarm postpones the platform timer at most this often. In between it may fire spuriously,
- * which costs a busy process less than a new timer per tick.
+ * Cancelled alarms postpone the platform timer at most this many times in this period: enough for the deadlines of
+ * one request. After that it may fire spuriously, which costs a busy process less than a new timer per tick.
  */
-const restMs = 20;
+const postponementsMax = 4;
+const periodMs = 20;
 
 interface Alarm {
   readonly at: Millis;
@@ -31,7 +32,8 @@ export function newClock(): Clock & Timers {
   const alarms = new Set<Alarm>();
   let timer: ReturnType<typeof setTimeout> | null = null;
   let armedFor: Millis = Infinity;
-  let postponedAt: Millis = -Infinity;
+  let periodEndsAt: Millis = -Infinity;
+  let postponements = 0;
   /** When the first alarm with a grace period becomes due. */
   let waitingFrom: Millis = Infinity;
   let wallOffset = performance.timeOrigin;
@@ -73,9 +75,11 @@ export function newClock(): Clock & Timers {
 
   const postpone = (): void => {
     const now = performance.now();
-    if (now - postponedAt <= restMs) return;
-    postponedAt = now;
-    plan();
+    if (now > periodEndsAt) {
+      periodEndsAt = now + periodMs;
+      postponements = 0;
+    }
+    if (++postponements <= postponementsMax) plan();
   };
 
   return {

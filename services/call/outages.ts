@@ -14,6 +14,8 @@ import type { Call, Requests } from "../replica/requests.ts";
 /** Leaves time for a check and a response within two seconds. */
 export const outageMs = 1_600;
 const checkMs = 50;
+/** The first check of a read that began without an outage. Such reads are nearly always over by then. */
+const firstCheckMs = 300;
 /** A read that may succeed without a quorum gets this many checks after the replica's last progress. */
 const positionChecks = 3;
 const roundTripChecks = 20;
@@ -34,6 +36,8 @@ export class Outages {
   readonly #writes = new Map<GroupId, HeldWrite[]>();
   readonly #stalls = new WeakMap<Read, { readonly applied: Position; checks: number }>();
   #cancel: (() => void) | null = null;
+  /** The delay that the running timer was set with; Infinity if there is none. */
+  #armedMs = Infinity;
 
   constructor(orderer: Orderer, requests: Requests, after: (ms: number, callback: () => void) => () => void) {
     this.#orderer = orderer;
@@ -43,16 +47,22 @@ export class Outages {
 
   /** Call before a read contacts a quorum. Throws `no-quorum` if there is none. */
   beforeQuorum({ groups }: Replica, what: () => string): void {
+    let withinMs = firstCheckMs;
     for (const group of groups) {
-      const outage = this.#prolonged(group);
-      if (outage !== null && !outage.confirmsReads) throw this.#error(group, outage, what);
+      const outage = this.#orderer.outage(group);
+      if (outage === null) continue;
+      if (outage.forMs >= outageMs && !outage.confirmsReads) throw this.#error(group, outage, what);
+      withinMs = checkMs;
     }
-    this.watch();
+    this.watch(withinMs);
   }
 
   /** Call when a request with a `replica` starts to wait. */
-  watch(): void {
-    if (this.#cancel === null) this.#cancel = this.#after(checkMs, this.#check);
+  watch(withinMs: number = checkMs): void {
+    if (withinMs >= this.#armedMs) return;
+    this.#cancel?.();
+    this.#armedMs = withinMs;
+    this.#cancel = this.#after(withinMs, this.#check);
   }
 
   /**
@@ -81,6 +91,7 @@ export class Outages {
 
   readonly #check = (): void => {
     this.#cancel = null;
+    this.#armedMs = Infinity;
     for (const group of [...this.#writes.keys()]) {
       const outage = this.#orderer.outage(group);
       if (outage === null || outage.forMs >= outageMs) this.#release(group);
