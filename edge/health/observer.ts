@@ -44,6 +44,7 @@ export class Observer {
   /** The groups reported as blocked: by which groups, and since when. */
   readonly #blocked = new Map<string, { readonly by: string; readonly since: number }>();
   #blockedAt = -Infinity;
+  #emitted = 0;
   #ready: boolean | null = null;
   #draining = false;
   #refused = 0;
@@ -59,10 +60,15 @@ export class Observer {
 
   constructor(observed: Observed, tell: (event: Happening) => void) {
     this.#observed = observed;
-    this.#emit = tell;
+    this.#emit = (event) => {
+      this.#emitted++;
+      tell(event);
+    };
   }
 
-  poll(): void {
+  /** Unless `isFull`, the checks that cost most are made only while the node is not ready, or something has happened. */
+  poll(isFull = true): void {
+    const emitted = this.#emitted;
     const view = this.#observed.view();
     for (const group of view.groups) {
       this.#checkRoles(group);
@@ -71,10 +77,11 @@ export class Observer {
     }
     this.#checkDuplicates(view);
     this.#checkPeers(view);
-    this.#checkLinks();
     this.#checkMerges(view);
     this.#checkBlocked();
     this.#checkOverload();
+    if (!isFull && this.#ready === true && this.#emitted === emitted) return;
+    this.#checkLinks();
     this.#checkHealth();
     this.#checkClock();
     this.#checkReadiness();

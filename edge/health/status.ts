@@ -19,8 +19,7 @@ import {
 } from "./readiness.ts";
 import { version } from "../version.ts";
 
-export interface StatusSources extends ReadinessSources {
-  readonly durability: Durability;
+export interface StatusSources extends NotReadySources {
   readonly position: Version;
   /** With the configuration group. */
   readonly wholeView?: NodeView;
@@ -32,6 +31,10 @@ export interface StatusSources extends ReadinessSources {
   readonly refusals?: ReadonlyMap<NodeId, string>;
   /** This node's listen address, used if the topology has none. */
   readonly url?: string | null;
+}
+
+export interface NotReadySources extends ReadinessSources {
+  readonly durability: Durability;
   readonly stopping?: boolean;
   /** An operator has drained this node. */
   readonly isDrained?: boolean;
@@ -46,21 +49,7 @@ export interface StatusSources extends ReadinessSources {
 }
 
 export function clusterStatus(sources: StatusSources): ClusterStatus {
-  const {
-    self,
-    topology,
-    durability,
-    position,
-    view,
-    journalBytes,
-    upMs,
-    url,
-    stopping,
-    isDrained,
-    isRemoved,
-    lost = [],
-    withheld = [],
-  } = sources;
+  const { self, topology, durability, position, view, journalBytes, upMs, url } = sources;
   const nodeName = nameOf(topology.nodes);
   const peers = new Map(view.peers.map((peer) => [peer.node, peer]));
   const names = { node: nodeName, group: nameOf(topology.groups) };
@@ -80,10 +69,6 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
       lag: lags.get(group.id) ?? 0,
     })
   );
-  const isExcused = (replica: string): boolean =>
-    topology.groups.some((group) =>
-      group.name === replica.split("+")[0] && !awaitedGroups(sources).includes(group)
-    );
   const node = nodeName(self);
   const nodes = topology.nodes.map(({ id, name, region, http }) => {
     const peer = peers.get(id);
@@ -117,38 +102,52 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
     ...restoringOf(topology),
     ...sources.heldLevel !== undefined && { heldLevel: sources.heldLevel },
     ...sources.commandLevel !== undefined && { commandLevel: sources.commandLevel },
-    notReady: [
-      ...(isRemoved
-        ? [
-          "the cluster has removed this node while it was offline; to add this machine as a new node, move its data directory away and run carillon nodes invite on a member",
-        ]
-        : []),
-      ...withoutCoordinator(sources),
-      ...farBehind(sources),
-      ...withoutVote(sources),
-      ...lostPromises(sources),
-      ...divergence(sources),
-      ...replaying(sources),
-      ...(view.isDuplicate
-        ? [
-          "another process is running as this node, on a copy of its data directory, and neither can vote: stop one of them",
-        ]
-        : []),
-      ...withheld,
-      ...(sources.lacksCredentials
-        ? [
-          "this node has lost its data, and needs the configuration group once before it accepts stored tokens",
-        ]
-        : []),
-      ...lost.filter((name) => !isExcused(name)).map((name) =>
-        `the log that replica ${name} needs has been trimmed, and no checkpoint has been installed yet`
-      ),
-      ...(stopping ? ["this node is stopping"] : []),
-      ...(isDrained
-        ? [`this node is drained: carillon nodes drain ${node} --undo returns it to service`]
-        : []),
-    ],
+    notReady: notReady(sources),
   };
+}
+
+/** Why the node is not ready; empty when it is. */
+export function notReady(sources: NotReadySources): string[] {
+  const { self, topology, view, stopping, isDrained, isRemoved, lost = [], withheld = [] } = sources;
+  const isExcused = (replica: string): boolean =>
+    topology.groups.some((group) =>
+      group.name === replica.split("+")[0] && !awaitedGroups(sources).includes(group)
+    );
+  return [
+    ...(isRemoved
+      ? [
+        "the cluster has removed this node while it was offline; to add this machine as a new node, move its data directory away and run carillon nodes invite on a member",
+      ]
+      : []),
+    ...withoutCoordinator(sources),
+    ...farBehind(sources),
+    ...withoutVote(sources),
+    ...lostPromises(sources),
+    ...divergence(sources),
+    ...replaying(sources),
+    ...(view.isDuplicate
+      ? [
+        "another process is running as this node, on a copy of its data directory, and neither can vote: stop one of them",
+      ]
+      : []),
+    ...withheld,
+    ...(sources.lacksCredentials
+      ? [
+        "this node has lost its data, and needs the configuration group once before it accepts stored tokens",
+      ]
+      : []),
+    ...lost.filter((name) => !isExcused(name)).map((name) =>
+      `the log that replica ${name} needs has been trimmed, and no checkpoint has been installed yet`
+    ),
+    ...(stopping ? ["this node is stopping"] : []),
+    ...(isDrained
+      ? [
+        `this node is drained: carillon nodes drain ${
+          nameOf(topology.nodes)(self)
+        } --undo returns it to service`,
+      ]
+      : []),
+  ];
 }
 
 function configurationGroupOf(
@@ -236,7 +235,7 @@ function rolesOf(self: NodeId, group: GroupSpec, seen: GroupView | undefined): s
 }
 
 /** A node that may have lost its promises does not vote until it has recovered them from its peers. */
-function withoutVote(sources: StatusSources): string[] {
+function withoutVote(sources: NotReadySources): string[] {
   const { self, topology, view } = sources;
   const toStart = view.groups.find(({ nodesToStart }) => nodesToStart)?.nodesToStart;
   return topology.groups
@@ -255,7 +254,7 @@ function withoutVote(sources: StatusSources): string[] {
 }
 
 /** Reports groups in which so many acceptors have lost their promises that an operator must intervene. */
-function lostPromises(sources: StatusSources): string[] {
+function lostPromises(sources: NotReadySources): string[] {
   const { self, topology, view, durability } = sources;
   const nodeName = nameOf(topology.nodes);
   return topology.groups.flatMap(({ id, name, acceptors, q1 }) => {
@@ -280,12 +279,12 @@ function lostPromises(sources: StatusSources): string[] {
 }
 
 /** Once a node has been ready, other replicas serve the groups of other regions while it catches up with them. */
-function awaitedGroups(sources: StatusSources): readonly GroupSpec[] {
+function awaitedGroups(sources: NotReadySources): readonly GroupSpec[] {
   return sources.wasReady ? ownGroups(sources) : sources.topology.groups;
 }
 
 /** Until the log is replayed, this node would serve local reads from an old state. */
-function replaying(sources: StatusSources): string[] {
+function replaying(sources: NotReadySources): string[] {
   const { view } = sources;
   return awaitedGroups(sources).flatMap(({ id, name }) => {
     const { toReplay = 0 } = view.groups.find(({ group }) => group === id) ?? {};
@@ -294,7 +293,7 @@ function replaying(sources: StatusSources): string[] {
 }
 
 /** Reports a log that has diverged from that of peers. A node that agrees with a quorum stays ready. */
-function divergence(sources: StatusSources): string[] {
+function divergence(sources: NotReadySources): string[] {
   const { self, topology, view } = sources;
   const nodeName = nameOf(topology.nodes);
   return topology.groups.flatMap(({ id, name, acceptors, q2 }) => {

@@ -21,7 +21,7 @@ import type { Happening } from "../health/event.ts";
 import { Events } from "../health/events.ts";
 import { clusterMs, type NodeHealth } from "../health/health.ts";
 import { Observer } from "../health/observer.ts";
-import { clusterStatus, nameOf } from "../health/status.ts";
+import { clusterStatus, nameOf, notReady, type NotReadySources } from "../health/status.ts";
 import { embeddedAdmin } from "../library/embedded_admin.ts";
 import { checkedPlacement } from "../library/placement.ts";
 import { TrackedSession } from "../library/sessions.ts";
@@ -226,7 +226,7 @@ export class LocalNode implements LocalCarillon, Placement {
       names: this.#names,
       view: () => node.view(),
       now: () => runtime.clock.now().mono,
-      notReady: () => this.#status().notReady,
+      notReady: () => this.#notReady(),
       draining: () => this.#draining,
       refused: () => this.#admission.stats().refused,
       health: this.#health,
@@ -236,10 +236,10 @@ export class LocalNode implements LocalCarillon, Placement {
       clock: runtime.clock,
       records: () => node.journalStats().records,
       onDelay: (lateMs) => this.#admission.adapt(lateMs),
-      poll: () => {
+      poll: (isFull) => {
         this.#history.poll();
         forPeers.poll();
-        observer.poll();
+        observer.poll(isFull);
       },
     });
   }
@@ -473,17 +473,34 @@ export class LocalNode implements LocalCarillon, Placement {
 
   #status(): ClusterStatus {
     const status = clusterStatus({
-      ...this.#resolved,
+      ...this.#readinessSources(),
       position: this.#services.position(),
-      view: this.#node.view(),
       wholeView: this.#node.wholeView(),
       now: { mono: this.#clock.mono(), wall: this.#node.orderer.timekeeping.now() },
       journalBytes: this.#node.journalStats().bytes,
-      upMs: this.#clock.mono() - this.#startedAt,
       commandLevel: this.#services.commandLevel(),
       heldLevel: this.#services.context.upgraded.held ?? undefined,
       refusals: this.#node.releases.refusals(),
       url: this.url,
+    });
+    this.#wasReady ||= status.notReady.length === 0;
+    return status;
+  }
+
+  #notReady(): string[] {
+    const reasons = notReady(this.#readinessSources());
+    this.#wasReady ||= reasons.length === 0;
+    return reasons;
+  }
+
+  #readinessSources(): NotReadySources {
+    const { self, topology, durability } = this.#resolved;
+    return {
+      self,
+      topology,
+      durability,
+      view: this.#node.view(),
+      upMs: this.#clock.mono() - this.#startedAt,
       stopping: this.#draining,
       isDrained: this.#agent.isDrained,
       isRemoved: this.#node.isRemoved,
@@ -492,9 +509,7 @@ export class LocalNode implements LocalCarillon, Placement {
       lacksCredentials: !this.#security.tokens.none && this.#node.standing === "wiped" &&
         !this.#agent.isFilled,
       wasReady: this.#wasReady,
-    });
-    this.#wasReady ||= status.notReady.length === 0;
-    return status;
+    };
   }
 
   /** What protocol adapters get of this node. */

@@ -12,7 +12,8 @@ export interface PollerOptions {
   /** The number of journal records so far. The node is idle while it does not change. */
   readonly records: () => number;
   readonly onDelay: (lateMs: Millis) => void;
-  readonly poll: () => void;
+  /** `isFull` is set about as often as an idle node polls. */
+  readonly poll: (isFull: boolean) => void;
 }
 
 export class Poller {
@@ -20,6 +21,7 @@ export class Poller {
   #cancel: (() => void) | null = null;
   #records = -1;
   #delayMs: Millis = 0;
+  #fullPollAt: Millis = -Infinity;
 
   constructor(options: PollerOptions) {
     this.#options = options;
@@ -36,7 +38,7 @@ export class Poller {
 
   /** Does nothing before `start`: a node that cannot start reports no events. */
   pollNow(): void {
-    if (this.#cancel !== null) this.#options.poll();
+    if (this.#cancel !== null) this.#options.poll(true);
   }
 
   stop(): void {
@@ -49,7 +51,9 @@ export class Poller {
     const lateMs = Math.max(0, now - dueAt);
     onDelay(lateMs);
     this.#delayMs = Math.max(lateMs, this.#delayMs * 0.98);
-    poll();
+    const isFull = now >= this.#fullPollAt;
+    if (isFull) this.#fullPollAt = now + idleIntervalMs;
+    poll(isFull);
     const records = this.#options.records();
     const [waitMs, graceMs] = records === this.#records ? [idleIntervalMs, idleGraceMs] : [intervalMs, 0];
     this.#records = records;
