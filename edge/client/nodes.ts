@@ -83,14 +83,15 @@ export class Nodes {
     return this.all.filter(({ isReady, region }) => isReady && region !== null && region === home);
   }
 
-  /** All nodes, starting with `first`. Among equally good ones, the list is followed from there. */
+  /** All nodes, starting with `first`. Those of its cluster precede a standby. Among equals, the list is followed from there. */
   from(first: Node): readonly Node[] {
     const { all } = this;
     if (all.length === 1) return all;
     const at = all.indexOf(first);
     const now = this.platform.clock.mono();
     const others = [...all.slice(at + 1), ...all.slice(0, Math.max(0, at))].sort((a, b) =>
-      Number(a.avoidedUntil > now) - Number(b.avoidedUntil > now) || a.rank - b.rank
+      Number(a.avoidedUntil > now) - Number(b.avoidedUntil > now) ||
+      Number(isForeign(a, first)) - Number(isForeign(b, first)) || a.rank - b.rank
     );
     return [first, ...others];
   }
@@ -203,6 +204,11 @@ export function preferred(nodes: readonly Node[]): Node | undefined {
 
 export function isLocal({ hostname }: URL): boolean {
   return /^((.*\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\])$/.test(hostname);
+}
+
+/** Whether probes have found different clusters. That is also so for a while after the members have changed. */
+function isForeign({ region: one }: Identity, { region: other }: Identity): boolean {
+  return one !== null && other !== null && one.split(" ")[0] !== other.split(" ")[0];
 }
 
 function sharesOf(nodes: readonly Node[]): number {
