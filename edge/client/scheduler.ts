@@ -1,11 +1,11 @@
 /**
  * Decides when a call is sent, and with which others. Calls that are made in the same tick share a batch; a lone call is
  * sent as an ordinary request. Each keeps its own result, timeout, signal and retries. Batched calls share one timer.
- * Requests to one node are sent in the order of their calls, unless a lane is full.
+ * Requests to one node are sent in the order of their calls, unless a lane is full. Calls for a busy node may wait for
+ * those of later ticks: see gathering.ts.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { effectsOf } from "../../services/call/effects.ts";
-import { defaultServiceLimits } from "../../services/limits.ts";
 import { cancelled, closed, errorOfProblem, NoResponse } from "../requests/failure.ts";
 import type { Send } from "../requests/send.ts";
 import type { Timers } from "../util/timer.ts";
@@ -15,9 +15,11 @@ import { type Call, type CallSettings, type FullAnswer, type Operation, timeoutO
 import type { Closing } from "./closing.ts";
 import { currentContext } from "./context.ts";
 import { graceFor } from "./deadline.ts";
+import { Gathering, isSimple } from "./gathering.ts";
 import { asDocument, type Document, malformed, resultIn } from "./items.ts";
 import { type Lane, Lanes } from "./lanes.ts";
 import type { Node, Nodes } from "./nodes.ts";
+import { fits, joins, split } from "./packing.ts";
 import {
   type Batch,
   canFailOver,
@@ -32,15 +34,6 @@ import {
 import { type Pipeline, Pipelines } from "./pipelines.ts";
 import type { Routes } from "./routes.ts";
 
-/** Smaller than a node allows, so that the client and the node work on different batches at the same time. */
-const callsPerBatch = 64;
-const bytesPerBatch = 256 << 10;
-/** Half of what a response holds, because the sizes of results are estimates. */
-const resultBytesPerBatch = 512 << 10;
-/** A larger value gains little from a batch, and would delay the others. */
-const itemBytesMax = 32 << 10;
-/** Scans gain more, because they share the quorum rounds of all groups in their ranges. */
-const pageBytesMax = 128 << 10;
 /** A call stops counting towards the limit after this long, so that blocked calls cannot hold back the others. */
 const slotMs = 500;
 /** Calls wait this long, or an eighth of their timeout, for the check of a node or for the writes before them. */
@@ -71,6 +64,8 @@ export class Scheduler {
   /** The calls that wait for the check of their node. */
   readonly #held = new Map<Node, Pending[]>();
   readonly #behindHeld: (() => void)[] = [];
+  readonly #gathering: Gathering;
+  /** The calls of this tick, after those that wait for a larger batch. */
   #ready: Pending[] = [];
   readonly #refused: Pending["reject"][] = [];
   #isFlushing = false;
@@ -83,6 +78,7 @@ export class Scheduler {
     this.#clock = options.nodes.platform.clock;
     this.#options = options;
     this.#lanes = new Lanes(options.backsOff);
+    this.#gathering = new Gathering(this.#clock, () => this.#flushSoon());
   }
 
   /** Unless the call `mayShare` a request, all of its requests are sent from the caller's context. */
@@ -93,6 +89,7 @@ export class Scheduler {
       const timeoutMs = timeoutOf(settings);
       if (closing.closed) return reject(closed("none"));
       if (signal?.aborted) return reject(cancelled("none", signal.reason));
+      if (!mayShare && this.#gathering.hasWaiting) this.#flush(false);
       const now = this.#clock.mono();
       const shard = routes?.shardOf(operation);
       const name = routes !== null && operation.writes ? operation.key ?? operation.log : undefined;
@@ -150,7 +147,7 @@ export class Scheduler {
    * promise if they have to wait for the check of their node. The signal resolves it early.
    */
   flush(signal: AbortSignal): Promise<void> | undefined {
-    if (this.#ready.length > 0) this.#flush();
+    if (this.#ready.length > 0) this.#flush(false);
     if (this.#held.size === 0 || signal.aborted) return;
     return new Promise((resolve) => {
       const end = (): void => {
@@ -191,11 +188,14 @@ export class Scheduler {
   #flushSoon(): void {
     if (this.#isFlushing) return;
     this.#isFlushing = true;
-    if (this.#pending.size > 1) this.#clock.soon(this.#flush);
-    else queueMicrotask(this.#flush);
+    if (this.#pending.size > 1) this.#clock.soon(this.#onTickEnd);
+    else queueMicrotask(this.#onTickEnd);
   }
 
-  readonly #flush = (): void => {
+  readonly #onTickEnd = (): void => this.#flush(true);
+
+  /** `mayWait`: for larger batches. If one call cannot, none does, so that it overtakes none. */
+  #flush(mayWait: boolean): void {
     const now = this.#clock.mono();
     for (const lane of this.#full) {
       while (lane.backlog.length > 0 && lane.throttle.hasRoom) {
@@ -213,15 +213,18 @@ export class Scheduler {
     for (const call of ready) {
       if (call.state !== "ready") continue;
       call.sentAt = now;
-      const node = call.attempts?.node ?? this.#route(call, now);
+      const node = call.attempts?.node ?? call.node ?? this.#route(call, now);
+      mayWait &&= node !== null && isSimple(call) && fits(call, node.verbs, this.#resultSizes);
       if (node === null) continue;
       if (call.inContext !== null) this.#sendAlone(call);
       else if (byNode.get(node)?.push(call) === undefined) byNode.set(node, [call]);
     }
+    const nodes = byNode.size;
+    this.#ready.unshift(...this.#gathering.take(byNode, mayWait, now));
     for (const [node, calls] of byNode) {
-      if (!this.#holds(node, calls, now)) this.#send(node, calls, byNode.size);
+      if (!this.#holds(node, calls, now)) this.#send(node, calls, nodes);
     }
-  };
+  }
 
   /** Chooses the node of the first attempt. Null if the call has to wait for earlier writes at another node. */
   #route(call: Pending, now: number): Node | null {
@@ -249,7 +252,9 @@ export class Scheduler {
     if (held === undefined) {
       const isDue = node.hasBatches === false ? now >= node.recheckAt : node.hasBatches === null ||
         !nodes.isTrusted(node) && calls.some(({ operation }) => !canFailOver(operation));
-      if (!isDue || !calls.some((call, at) => this.#joins(call, calls[at + 1], null))) return false;
+      if (!isDue || !calls.some((call, at) => joins(call, calls[at + 1], null, this.#resultSizes))) {
+        return false;
+      }
       const checked = checkBatches(nodes, node, sendFor(calls[0]!.operation.settings), closing);
       if (node.hasBatches === false) {
         stopBatches(this.#clock, node, false);
@@ -276,39 +281,11 @@ export class Scheduler {
 
   /** Only consecutive calls share a batch, so that none overtakes another. `nodes`: how many get calls in this tick. */
   #send(node: Node, calls: readonly Pending[], nodes = 1): void {
+    const sizes = this.#resultSizes;
     for (let from = 0, to = 1; from < calls.length; from = to++) {
-      while (node.hasBatches === true && this.#joins(calls[to - 1]!, calls[to], node.verbs)) to++;
+      while (node.hasBatches === true && joins(calls[to - 1]!, calls[to], node.verbs, sizes)) to++;
       if (to - from === 1) this.#sendAlone(calls[from]!);
-      else for (const some of this.#split(calls.slice(from, to), nodes)) void this.#sendBatch(node, some);
-    }
-  }
-
-  /** `verbs`: those of the node; null if they are not known yet. */
-  #joins(call: Pending, next: Pending | undefined, verbs: readonly string[] | null): boolean {
-    return next !== undefined && this.#fits(call, verbs) && this.#fits(next, verbs) &&
-      call.operation.settings.token === next.operation.settings.token;
-  }
-
-  #fits({ operation, timeoutMs }: Pending, verbs: readonly string[] | null): boolean {
-    const bytes = operation.bytes + this.#resultSizes.expected(operation);
-    return operation.item !== null && bytes <= (operation.verb === "scan" ? pageBytesMax : itemBytesMax) &&
-      (verbs === null || isListed(operation, verbs)) && timeoutMs <= defaultServiceLimits.timeoutMsMax;
-  }
-
-  /** Into batches of similar size. Several nodes already work at the same time, and each batch costs them a round of consensus. */
-  *#split(calls: readonly Pending[], nodes: number): Generator<Pending[]> {
-    const size = Math.ceil(calls.length / Math.ceil(calls.length / (callsPerBatch * Math.min(nodes, 4))));
-    for (let from = 0, to = 0; from < calls.length; from = to) {
-      const end = Math.min(from + size, calls.length);
-      for (
-        let bytes = 0, results = 0;
-        to < end && bytes < bytesPerBatch && results < resultBytesPerBatch;
-        to++
-      ) {
-        bytes += calls[to]!.operation.bytes;
-        results += this.#resultSizes.expected(calls[to]!.operation);
-      }
-      yield calls.slice(from, to);
+      else for (const some of split(calls.slice(from, to), nodes, sizes)) void this.#sendBatch(node, some);
     }
   }
 
@@ -351,6 +328,7 @@ export class Scheduler {
       isDraining: false,
       verbs: [],
     };
+    const answered = this.#gathering.sent(node, calls.length, now);
     const shares = calls.map((call, index) => this.#enter(call, batch, index, now));
     const timeoutMs = Math.max(...shares);
     const abort = (): void => controller.abort();
@@ -372,9 +350,14 @@ export class Scheduler {
         nodes.responded(node);
         routes?.learn(answer);
       },
-      onResult: (index, result, bytes) => this.#onResult(batch, batch.calls[index] ?? null, result, bytes),
+      onResult: (index, result, bytes) => {
+        const call = batch.calls[index] ?? null;
+        answered(result.error === undefined ? call : null);
+        this.#onResult(batch, call, result, bytes);
+      },
     });
     closing.delete(abort);
+    answered(null);
     for (const cancel of pings) cancel();
     if (batch.open === 0) return;
     const cause = failure ?? failureBy(node.url, new Error("its response lacks a result"));

@@ -23,10 +23,7 @@ export interface Plan extends Host {
   readonly sizes: readonly number[];
   /** Of a core, for each node. */
   readonly share: number;
-  /**
-   * A caller makes this many calls at once, and waits for all. With 1, the calls that follow one response divide among
-   * the shards again and again, so batches can get smaller as the region grows.
-   */
+  /** A caller makes this many calls at once, and waits for all. With 1, the client has to gather its batches. */
   readonly burst: number;
   readonly rounds: number;
   readonly measureMs: number;

@@ -2,7 +2,9 @@
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { type ClientOptions, connect } from "../../../edge/client.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
+import { globalPlatform } from "../../../edge/requests/platform.ts";
 import { passByFetch, type Send, sendBy } from "../../../edge/requests/send.ts";
+import type { Platform } from "../../../edge/util/timer.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 
 export const [low, high] = [["a1", "a2", "a3"], ["b1", "b2", "b3"]];
@@ -36,6 +38,7 @@ export function recordedClient(
   nodes: readonly string[],
   options: ClientOptions = {},
   around: (send: Send) => Send = (send) => send,
+  platform: Platform = globalPlatform,
 ) {
   const sent: Sent[] = [];
   const real = around(sendBy(passByFetch()));
@@ -46,7 +49,7 @@ export function recordedClient(
     return real(url, outgoing);
   };
   const urls = nodes.map((node) => cluster.names.includes(node) ? cluster.url(node) : node);
-  const client = connect(urls, { send, batch: true, nearest: true, ...options });
+  const client = connect(urls, { send, batch: true, nearest: true, ...options }, undefined, { platform });
   /** The nodes that get requests for data while `act` runs. */
   const nodesOf = async (act: () => Promise<unknown>): Promise<string[]> => {
     const from = sent.length;
