@@ -75,3 +75,15 @@ test("one log's refusal spares the others, a failure ends the restore, and a rep
   await restoreInto(node, () => Promise.resolve()).run(parts());
   await expectRestored(node);
 });
+
+test("refused logs are listed by name, whichever ends first", async () => {
+  await using node = await open();
+  const delaysMs = new Map([["t1", 300], ["t10", 200], ["t2", 100]]);
+  const restore = restoreInto(node, async (name) => {
+    if (!delaysMs.has(name)) return;
+    await elapse(delaysMs.get(name)!, "a call");
+    throw new CarillonError("bad-request", "refused");
+  });
+  await restore.run(parts());
+  expect([...restore.problems.keys()]).toEqual(["t1", "t10", "t2"]);
+});

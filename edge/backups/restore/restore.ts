@@ -64,7 +64,7 @@ export class Restore {
     /** Size of the values and records read so far. */
     bytes: 0,
   };
-  /** Why some logs are not restored completely, by name. The restore is a success only if there are none. */
+  /** Why some logs are not restored completely, by name and in that order. The restore is a success only if there are none. */
   readonly problems: Map<string, string> = new Map();
   /** What the backup lacks, once its first part has been read. */
   missing: Missing | undefined;
@@ -80,6 +80,8 @@ export class Restore {
   #openLogs = 0;
   #queuedBytes = 0;
   #hasFailed = false;
+  /** Called when a step ends. Racing all steps instead would take quadratic time. */
+  #wake = (): void => {};
   #confirmedKeys = 0;
 
   constructor(target: Pick<Carillon, "log">, options: RestoreOptions) {
@@ -126,6 +128,10 @@ export class Restore {
       await this.#writeEtcd(true);
     } finally {
       await Promise.allSettled([...writing, ...this.#steps]);
+      // Logs end in any order.
+      const problems = [...this.problems].sort(([a], [b]) => a < b ? -1 : 1);
+      this.problems.clear();
+      for (const [name, problem] of problems) this.problems.set(name, problem);
     }
     if (this.#confirmedKeys === keys) return;
     throw new CarillonError(
@@ -214,11 +220,12 @@ export class Restore {
       this.#steps.delete(step);
     });
     this.#steps.add(step);
-    step.catch(() => this.#hasFailed = true);
+    step.catch(() => this.#hasFailed = true).then(() => this.#wake());
   }
 
   /** Throws the error of a step that has failed. */
   async #until(isDone: () => boolean): Promise<void> {
-    while (this.#hasFailed || !isDone()) await Promise.race(this.#steps);
+    while (!this.#hasFailed && !isDone()) await new Promise<void>((resolve) => this.#wake = resolve);
+    if (this.#hasFailed) await Promise.all(this.#steps);
   }
 }
