@@ -9,7 +9,7 @@ import type { Context } from "../call/context.ts";
 import type { Catalog } from "../machines/log/catalog.ts";
 import { generationOf, plainName, storedName } from "../machines/log/command.ts";
 import type { Holding } from "../machines/log/moves.ts";
-import { dated, OneRecord } from "../log/record.ts";
+import { OneRecord } from "../log/record.ts";
 import type { BackedUpQueue } from "../queue/backup.ts";
 import type { GroupView, LogSummary } from "./view.ts";
 
@@ -58,7 +58,7 @@ export function listedIn({ orderer }: Context, catalog: Catalog): readonly Liste
 
 /** Returns the existing logs, sorted by name. Those in groups without a view are `absent`. */
 export function logsOf(
-  { cbor, orderer, times }: Context,
+  { cbor, orderer }: Context,
   views: readonly GroupView[],
   listing: Listing,
   isPart: boolean,
@@ -110,7 +110,8 @@ export function logsOf(
       async *records() {
         if (log === undefined) return;
         for await (const records of byGroup.get(group)!.records(storedName(name, generation))) {
-          yield records.map((record) => new OneRecord(dated(record, times()), cbor));
+          // The times are not corrected for clocks that were set back: a state machine must replay the ones that it applied.
+          yield records.map((record) => new OneRecord(record, cbor));
         }
       },
     };
