@@ -55,10 +55,11 @@ const digestCall = peerCall(
       hashes.push(hashed?.next === page.next ? hashed.hash : null);
     }
     const rest = wantsRest ? await hasher.rest(names) : [];
+    // This throws a retryable error if the node has given up its replica meanwhile.
+    const { machine } = context.replicas.log(group);
     const batch = context.replicas.logMoves.get(group)!.machine.state.batches.get(number);
     // A later driver has dropped the copies to begin again.
     if (batch?.stage === "incoming" && batch.epoch > epoch) throw overtaken(what());
-    const { machine } = context.replicas.log(group);
     return names.every((name) => machine.isElsewhere(name)) ? { hashes, rest } : null;
   },
 );
