@@ -70,6 +70,8 @@ export class ClusterAgent {
   readonly #leftReplicas: LeftReplicas;
   readonly #file: ConfigFile | null;
   #keys: PublicKeys;
+  /** The last error of saving a document that was in effect already. */
+  #saveError: unknown;
 
   constructor(options: ClusterAgentOptions) {
     const { resolved: { topology, self, saved }, identity, node, services, checkpoints, log } = options;
@@ -199,10 +201,7 @@ export class ClusterAgent {
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
     services.context.onLogPlaced.add((name, home) => void this.#placer?.checkNewLog(name, home));
-    // A document that cannot be saved, as on a full disk, is in effect all the same.
-    services.context.adopters.add(async () =>
-      await this.#configStore?.catchUp(resolved.self, "local").catch(() => {})
-    );
+    services.context.adopters.add(() => this.#catchUp());
     this.#configStore?.start();
     this.#diskRegistry?.start();
     this.#reconciler?.wake();
@@ -282,6 +281,15 @@ export class ClusterAgent {
     services.remap();
   }
 
+  /** See `Context.adopters`. */
+  async #catchUp(): Promise<void> {
+    const isTaken = await this.#configStore?.catchUp(this.#options.resolved.self, "local").catch((error) => {
+      // A document that cannot be saved, as on a full disk, is in effect all the same.
+      if (error !== this.#saveError) throw error;
+    });
+    if (isTaken === false) throw new Error("it lacks this node, or all the peers that this node knows");
+  }
+
   /** Applies a new cluster configuration to all components, and persists it for the next start. */
   async #adopt(stored: Stored): Promise<void> {
     const { resolved: { topology, self }, identity, node, services, onRemoved } = this.#options;
@@ -299,7 +307,10 @@ export class ClusterAgent {
     services.remap();
     await identity?.change({ ...this.#keys, ...publicKeysOf(document) });
     node.connect();
-    await keep();
+    await keep().catch((error: unknown) => {
+      this.#saveError = error;
+      throw error;
+    });
     this.#placer?.onAdopted(document);
     this.#leftReplicas.linger();
     this.#diskRegistry?.start();

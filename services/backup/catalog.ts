@@ -1,13 +1,17 @@
-/** Reads the list of logs for a backup, from whichever group holds it. */
+/** Reads the list of logs for a backup, from whichever group holds it, and confirms the list of groups. */
 import { CarillonError } from "../../core/errors.ts";
-import { groupName, metaId } from "../../core/topology.ts";
+import type { GroupId } from "../../core/ids.ts";
+import { groupName, metaId, nextGroupOf, type Topology } from "../../core/topology.ts";
 import type { Context } from "../call/context.ts";
+import { partitionsOf } from "../call/partitions.ts";
 import { ready } from "../call/ready.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { BackupOptions } from "./backup.ts";
+import type { MovingEntries } from "./copies.ts";
 import { partialAdvice, what } from "./errors.ts";
 import { type Listed, listedIn } from "./logs.ts";
 import { reach } from "./reach.ts";
+import type { GroupView } from "./view.ts";
 
 /** How long a partial backup waits for the configuration group. */
 const catalogMs = 2_000;
@@ -33,11 +37,24 @@ export function activeCatalogIn(context: Context, replica: Replica): readonly Li
 }
 
 /** Whether this node's catalog has every log created so far. If so, its topology has every group too. */
-export async function confirmCatalog(context: Context, given: BackupOptions): Promise<boolean> {
+export async function confirmCatalog(context: Context, options: BackupOptions): Promise<boolean> {
   const { replicas } = context;
   if (replicas.firstGroup === undefined) return true;
-  const own = replicas.catalogs.get(metaId);
-  if (own === undefined) return false;
+  if (!replicas.catalogs.has(metaId) || !await confirmGroups(context, options, "logs")) return false;
+  return hasArrived(context) || replicas.catalogs.get(replicas.firstGroup)?.machine.hasMoved === true;
+}
+
+/**
+ * Adopts the current configuration. If that fails, it returns false for a partial backup, and otherwise throws. `listed`:
+ * what the backup needs the configuration group for.
+ */
+export async function confirmGroups(
+  context: Context,
+  given: BackupOptions,
+  listed: "logs" | "groups",
+): Promise<boolean> {
+  const own = context.replicas.catalogs.get(metaId);
+  if (own === undefined) return true;
   const { partial, timeoutMs = catalogMs } = given;
   const options = { ...given, ...partial && { timeoutMs: Math.min(timeoutMs, catalogMs) } };
   const absence = await reach(
@@ -46,17 +63,52 @@ export async function confirmCatalog(context: Context, given: BackupOptions): Pr
     options,
     (mine) => ready(context, own.replica, mine, what),
   );
-  if (absence === null) {
+  if (absence !== null) {
+    if (partial) return false;
+    throw new CarillonError(
+      "no-quorum",
+      `Cannot make a whole backup: the configuration group, which lists the ${listed}, does not respond; ${partialAdvice}`,
+      { retryable: true, facts: { partial: true } },
+    );
+  }
+  try {
     // The topology follows that replica late, for example after a restart. Keys may have moved to a group that it lacks.
     for (const adopt of context.adopters) await adopt();
-    return hasArrived(context) || replicas.catalogs.get(replicas.firstGroup)?.machine.hasMoved === true;
+    return true;
+  } catch (cause) {
+    if (partial) return false;
+    throw new CarillonError(
+      "unreachable",
+      `Cannot make a whole backup: this node cannot apply the cluster's configuration (${
+        (cause as Error).message
+      }), and may not know every group; use another node, or ${partialAdvice}`,
+      { retryable: true, facts: { partial: true }, cause },
+    );
   }
-  if (partial) return false;
-  throw new CarillonError(
-    "no-quorum",
-    `Cannot make a whole backup: the configuration group, which lists the logs, does not respond; ${partialAdvice}`,
-    { retryable: true, facts: { partial: true } },
-  );
+}
+
+/**
+ * Whether data has left the views for a group that the topology may lack. A group gets keys only from another, and logs
+ * from another or through the catalog.
+ */
+export function mayLackGroups(
+  topology: Topology,
+  views: readonly GroupView[],
+  listed: readonly Listed[],
+): boolean {
+  const names = new Set(topology.groups.map(({ name }) => name));
+  const moving = views.flatMap(({ keys }) => keys.moving);
+  const arriving = new Set(moving.filter(({ isComing }) => isComing).map(({ number }) => number));
+  const partitions = partitionsOf(topology);
+  const isUnexplained = (view: GroupView, { from, to, isComing, number }: MovingEntries): boolean =>
+    !isComing && !arriving.has(number) &&
+    partitions.within(from, to, false).some(({ group }) => groupName(topology, group) === view.group);
+  const isNew = (id: GroupId | undefined): boolean => id !== undefined && id >= nextGroupOf(topology);
+  return listed.some(({ group }) => !names.has(group)) ||
+    views.some((view) =>
+      view.keys.moving.some((range) => isUnexplained(view, range)) ||
+      [...view.logs?.values() ?? []].some(({ holding }) => isNew(holding?.other))
+    );
 }
 
 function hasArrived({ replicas }: Context): boolean {

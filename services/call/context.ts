@@ -55,7 +55,7 @@ export interface Context {
   readonly feeds: Set<Endable>;
   /** Called when keys may have moved to another group. */
   readonly remaps: Set<() => void>;
-  /** Each resolves when the topology has every change that this node's replica of the configuration group has applied. */
+  /** Each resolves when the topology has every change that this node's replica of the configuration group has applied, or else rejects. */
   readonly adopters: Set<() => Promise<unknown>>;
   /** Called when this node has created a log in the group that had the key of its name. */
   readonly onLogPlaced: Set<(name: string, home: GroupId) => void>;

@@ -14,7 +14,7 @@ import type { Stored } from "../../machines/kv/outcome.ts";
 import { plainName } from "../../machines/log/command.ts";
 import type { StoredRecord } from "../../machines/log/tail_run.ts";
 import type { Backup, BackupOptions } from "../../backup/backup.ts";
-import { confirmCatalog, listedNow } from "../../backup/catalog.ts";
+import { confirmCatalog, confirmGroups, listedNow, mayLackGroups } from "../../backup/catalog.ts";
 import type { MovingEntries } from "../../backup/copies.ts";
 import { awaitingVotes, invalidated, unavailable, what } from "../../backup/errors.ts";
 import { lackOf, unionOf } from "../../backup/missing.ts";
@@ -133,7 +133,11 @@ async function attempt(
   if (undecided !== null && options.partial !== true) throw awaitingVotes(undecided);
   const listed = taken.find(({ summary }) => summary.listed !== null)?.summary.listed ?? null;
   // A part needs no other region, so it trusts this node's catalog. Only logs that were never written depend on that.
-  const isListed = listed !== null || isPart || await confirmCatalog(context, options);
+  // While the first group has the catalog, a backup needs the configuration group only if it finds traces of further groups.
+  const isListed = isPart ||
+    (listed === null
+      ? await confirmCatalog(context, options)
+      : !mayLackGroups(topologyBefore, taken, listed) || await confirmGroups(context, options, "groups"));
   if (!isListed && options.partial !== true) return "the list of logs moved during the backup";
   const ids = (some: readonly GroupSpec[]): string => some.map(({ id }) => id).join();
   if (!isPart && ids(ordinary()) !== ids(groups)) return groupsChanged;
