@@ -1,6 +1,6 @@
 /** Changes of key ownership: new groups and key moves. */
 import type { GroupId, NodeId } from "../../core/ids.ts";
-import { covers, indexFrom, overlapsAny, rangeAt, withoutRange, withRange } from "../../core/key_ranges.ts";
+import { compareKeys, covers, differenceOf, indexFrom, overlapsAny, rangeAt, spanOf, withDifference, withoutRange, withRange } from "../../core/key_ranges.ts";
 import { type Arrival, type GroupSpec, type KeyRange, metaId, nextGroupOf } from "../../core/topology.ts";
 import type { Change } from "./changes.ts";
 import {
@@ -321,39 +321,53 @@ export function mergeKeys(key: string): Change {
   };
 }
 
-/** Transfers ownership to the target, so that requests are routed there. */
-export function switchKeys({ number, from, to, source, target }: KeyMove): Change {
+/** Transfers ownership to the targets, so that requests are routed there. It copies each group's ranges only once. */
+export function switchKeys(...wanted: readonly KeyMove[]): Change {
   return (document) => {
-    const move = moveIn(document, number);
-    if (move === undefined || move.isOver || (move.stage ?? "committed") !== "committed") return document;
-    const arrival = { from, to, move: number };
+    const moves: KeyMove[] = [];
+    let next = document;
+    for (const one of wanted) {
+      const move = moveIn(next, one.number);
+      if (move === undefined || move.isOver || (move.stage ?? "committed") !== "committed") continue;
+      moves.push(one);
+      next = withMove(next, { ...move, isOver: true });
+    }
+    if (moves.length === 0) return document;
     return {
-      ...withMove(document, { ...move, isOver: true }),
+      ...next,
       groups: document.groups.map((group) =>
-        group.id === source
-          ? {
-            ...group,
-            keys: withoutRange(group.keys, { from, to }),
-            arrivals: arrivalsBut(group, { from, to }),
-          }
-          : group.id === target
-          ? {
-            ...group,
-            keys: withRange(group.keys, { from, to }),
-            arrivals: limited([...arrivalsBut(group, { from, to }), arrival].sort((a, b) => a.move - b.move)),
-          }
-          : group
+        switched(group, moves.filter(({ source, target }) => source === group.id || target === group.id))
       ),
     };
   };
 }
 
+/** The group after moves of which it is the source or the target. */
+function switched(group: GroupSpec, moves: readonly KeyMove[]): GroupSpec {
+  if (moves.length === 0) return group;
+  const near = touching(group.keys, moves);
+  let [keys, arrivals] = [near, group.arrivals ?? []];
+  for (const { number, from, to, source } of moves) {
+    const isSource = source === group.id;
+    keys = (isSource ? withoutRange : withRange)(keys, { from, to });
+    arrivals = arrivals.filter((arrival) => !contains({ from, to }, arrival));
+    if (isSource) continue;
+    arrivals = limited([...arrivals, { from, to, move: number }].sort((a, b) => a.move - b.move));
+  }
+  return { ...group, keys: withDifference(group.keys, differenceOf(near, keys)), arrivals };
+}
+
+/** The ranges that an edit of `edited` can change: those that overlap one, and their neighbours. */
+function touching(ranges: readonly KeyRange[], edited: readonly KeyRange[]): readonly KeyRange[] {
+  const near = edited.flatMap((range) => {
+    const [start, end] = spanOf(ranges, range);
+    return ranges.slice(Math.max(0, start - 1), end + 1);
+  });
+  return [...new Set(near)].sort((a, b) => compareKeys(a.from, b.from));
+}
+
 /** A group tracks this many of its latest incoming moves individually. */
 const arrivalsMax = 16;
-
-function arrivalsBut({ arrivals = [] }: GroupSpec, range: KeyRange): readonly Arrival[] {
-  return arrivals.filter((arrival) => !contains(range, arrival));
-}
 
 /** Merges the two oldest arrivals if there are too many. Replicas may then wait for keys that they already have. */
 function limited(arrivals: readonly Arrival[]): readonly Arrival[] {

@@ -51,7 +51,9 @@ export interface MoveDriverOptions {
 interface Steps {
   find(document: ClusterDocument): MoveProgress | undefined;
   /** The change that records a stage. It does nothing unless the move is in the preceding one. */
-  advance(stage: "committed" | "moved" | "reclaimed"): Change;
+  advance(stage: "committed" | "reclaimed"): Change;
+  /** Records that the target serves the data. */
+  switch(): Promise<unknown>;
   /** Copies the data, commits, and lets the target serve it. `over`: the source has nothing to move. */
   copy(signal: AbortSignal): Promise<"moved" | "over" | "cancelled">;
   /** The change that cancels the move after a `MoveFailure`. */
@@ -67,6 +69,8 @@ export class MoveDriver {
   readonly #options: MoveDriverOptions;
   /** The copies that this node is making, each with a test of whether it is still wanted. */
   readonly #copying = new Map<AbortController, (document: ClusterDocument) => boolean>();
+  /** The moves whose new owner this node is recording. */
+  readonly #switching = new Set<KeyMove>();
   #isClosed = false;
 
   constructor(options: MoveDriverOptions) {
@@ -156,7 +160,7 @@ export class MoveDriver {
       const outcome = await this.#copy(steps);
       if (outcome === "cancelled") return;
       if (outcome === "moved") {
-        await configStore.change(steps.advance("moved"));
+        await steps.switch();
         MARK: mark?.("move: the configuration names the new owner");
         // The cleanup needs only the source, and is a task of its own.
         return;
@@ -200,6 +204,20 @@ export class MoveDriver {
       "committed";
   }
 
+  /** The first such change of a batch also makes the others, because each would copy all ranges of two groups. */
+  async #switchKeys(move: KeyMove): Promise<void> {
+    this.#switching.add(move);
+    try {
+      await this.#options.configStore.change((document) =>
+        isActive(moveIn(document, move.number) ?? { isOver: true })
+          ? switchKeys(...this.#switching)(document)
+          : document
+      );
+    } finally {
+      this.#switching.delete(move);
+    }
+  }
+
   #keySteps(document: ClusterDocument, move: KeyMove): Steps {
     const { services, newAttempt } = this.#options;
     const concurrent = {
@@ -216,7 +234,8 @@ export class MoveDriver {
     };
     const steps: Steps = {
       find: (now) => moveIn(now, move.number),
-      advance: (stage) => stage === "moved" ? switchKeys(move) : advanceMove(move, stage),
+      advance: (stage) => advanceMove(move, stage),
+      switch: () => this.#switchKeys(move),
       // If the move was cancelled, `switchKeys` does nothing.
       copy: (signal) => services.moveKeys(task, signal).then(() => "moved"),
       fail: (reason) => failMove(move, reason),
@@ -234,7 +253,7 @@ export class MoveDriver {
   }
 
   #logSteps(document: ClusterDocument, move: LogMove): Steps {
-    const { services: { logMover }, view } = this.#options;
+    const { services: { logMover }, view, configStore } = this.#options;
     const { number, selection, source, target } = move;
     const task = {
       number,
@@ -249,6 +268,7 @@ export class MoveDriver {
     const steps: Steps = {
       find: (now) => batchIn(now, number),
       advance: (stage) => advanceBatch(move, stage),
+      switch: () => configStore.change(advanceBatch(move, "moved")),
       copy: (signal) => logMover.move(task, signal),
       fail: (reason) => failBatch(move, reason),
       clear: () => logMover.clear(task),

@@ -1,8 +1,10 @@
 /** Which key moves may run concurrently, and which can be cancelled. */
 import { expect, test } from "bun:test";
+import { ownerOf } from "../../../core/key_ranges.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import type { Change } from "../../../edge/cluster/changes.ts";
 import { type ClusterDocument, initialDocument, movesOf, withMeta } from "../../../edge/cluster/document.ts";
+import { assertChange } from "../../../edge/cluster/invariants.ts";
 import {
   advanceMove,
   cancelMoves,
@@ -70,4 +72,29 @@ test("keys move on while a group has yet to clean up, but not from or to that gr
   const moved = [move("asia"), commit(1), finish(1)];
   expect(stages(after(...moved, move("us")))).toEqual(["moved", "copying"]);
   expect(() => after(...moved, move("eu"))).toThrow("group eu has yet to clean up");
+});
+
+test("moves that are switched together give the same document as one after the other", () => {
+  const letters = [..."abcdefghijkl"];
+  const ownerAt = (digits: number, at: number) => ["eu", "us", "asia"][Math.floor(digits / 3 ** at) % 3]!;
+  const committed = (before: ClusterDocument, digits: number) => {
+    const started = letters.slice(1).reduce(
+      (next, to, at) => move(ownerAt(digits, at), letters[at], to)(next),
+      before,
+    );
+    return movesOf(started).reduce((next, one) => advanceMove(one, "committed")(next), started);
+  };
+  let document = found;
+  for (let round = 1; round <= 200; round++) {
+    const digits = round * 7_919 % 3 ** 11;
+    const ready = committed(document, digits);
+    const moves = movesOf(ready).toReversed();
+    // A repeated move counts once.
+    const together = switchKeys(...moves, ...moves)(ready);
+    expect(together).toEqual(moves.reduce((next, one) => switchKeys(one)(next), ready));
+    assertChange(ready, together);
+    expect(letters.slice(0, -1).map((key) => ownerOf(together.groups, key)?.name))
+      .toEqual(letters.slice(0, -1).map((_, at) => ownerAt(digits, at)));
+    document = moves.reduce((next, one) => endMove(one)(next), together);
+  }
 });
