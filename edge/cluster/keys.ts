@@ -1,6 +1,17 @@
 /** Changes of key ownership: new groups and key moves. */
 import type { GroupId, NodeId } from "../../core/ids.ts";
-import { compareKeys, covers, differenceOf, indexFrom, overlapsAny, rangeAt, spanOf, withDifference, withoutRange, withRange } from "../../core/key_ranges.ts";
+import {
+  compareKeys,
+  covers,
+  differenceOf,
+  indexFrom,
+  overlapsAny,
+  rangeAt,
+  spanOf,
+  withDifference,
+  withoutRange,
+  withRange,
+} from "../../core/key_ranges.ts";
 import { type Arrival, type GroupSpec, type KeyRange, metaId, nextGroupOf } from "../../core/topology.ts";
 import type { Change } from "./changes.ts";
 import {

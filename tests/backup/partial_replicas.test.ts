@@ -1,6 +1,7 @@
 /** Clusters in which not every node replicates every group. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
+import { Admission } from "../../edge/access/admission.ts";
 import { readBackup } from "../../edge/backups/file/content.ts";
 import { writeEntries } from "../../edge/backups/restore/write_entries.ts";
 import { connect } from "../../edge/client.ts";
@@ -53,4 +54,20 @@ test("if no node has all groups, keys can be written, and a backup has all of th
   const answer = await fetch(`${served.urls[0]}/v1/backup`);
   const parts = await Array.fromAsync(readBackup(answer.body!, "it"));
   expect(parts.at(-1)!.content).toMatchObject({ keys: 4 });
+});
+
+test("entries are written although a busy replica never has room for all of them", async () => {
+  await using served = await serve([{ name: "eu", acceptors: ["n1"], learners: ["n1"], keys: [{}] }]);
+  await using carillon = connect(served.urls[2]!);
+  const enter = Admission.prototype.enter;
+  using _ = spyOn(Admission.prototype, "enter").mockImplementation(function (this: Admission, ...args) {
+    if (this.stats().requests >= 128) throw this.refusal();
+    return enter.apply(this, args);
+  });
+  const many = Array.from(
+    { length: 499 },
+    (_, at) => ({ ...entries[0]!, key: new TextEncoder().encode(`${at}`) }),
+  );
+  expect(await writeEntries(carillon, many, { keep: false })).toEqual({ written: 499, existing: 0 });
+  expect((await carillon.kv.count({ prefix: "" })).count).toBe(499);
 });

@@ -80,7 +80,9 @@ test("a node that cannot save the configuration makes a whole backup", async () 
 test("a node that cannot load the configuration makes only a partial one", async () => {
   await using cluster = await stale();
   using _ = spyOn(ConfigEntries.prototype, "load").mockRejectedValue(new Error("a read has failed"));
-  await expect(saved(cluster)).rejects.toThrow("cannot apply the cluster's configuration (a read has failed)");
+  await expect(saved(cluster)).rejects.toThrow(
+    "cannot apply the cluster's configuration (a read has failed)",
+  );
   expect(await saved(cluster, { partial: true })).toEqual(partial);
 });
 

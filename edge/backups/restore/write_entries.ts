@@ -1,5 +1,5 @@
 /** Writes entries to a cluster in bulk. */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Carillon } from "../../../services/api.ts";
 import { encodeResponse } from "../../codec/cbor_response.ts";
 import { type NewEntry, remainingTtl } from "../../formats/entries.ts";
@@ -45,16 +45,42 @@ export async function writeEntries(
   entries: readonly NewEntry[],
   options: EntryOptions,
 ): Promise<Written> {
-  const body = joined(
+  const { clock = globalPlatform.clock } = options;
+  let [written, existing, ended] = [0, 0, 0];
+  let size = entries.length;
+  for (let next = 0; next < entries.length; next += size) {
+    const result = await retriesOn(clock)(async () => {
+      const part = entries.slice(next, next + size);
+      const together = await writeTogether(carillon, bodyOf(part), options, clock).catch((error: unknown) => {
+        // A replica admits each forwarded entry by itself, and a busy one never has room for all.
+        if (isShed(error) && size > singles) size = Math.ceil(size / 2);
+        throw error;
+      });
+      return together ?? await writeSingly(carillon, part, options, clock.unixMs);
+    }).catch((error: unknown) => {
+      if (written === 0 || !(error instanceof CarillonError)) throw error;
+      throw restated(error, `${error.message} (an earlier request has written ${written} entries)`, {
+        outcome: "unknown",
+      });
+    });
+    written += result.written;
+    existing += result.existing;
+    ended += result.ended ?? 0;
+  }
+  return { written, existing, ...ended > 0 && { ended } };
+}
+
+function bodyOf(entries: readonly NewEntry[]): Uint8Array {
+  return joined(
     entries.map(({ key, type, bytes, expiresAtMs }) =>
       encodeResponse({ key, type, bytes, ...(expiresAtMs === undefined ? {} : { expiresAtMs }) })
     ),
   );
-  const { clock = globalPlatform.clock } = options;
-  return await retriesOn(clock)(async () => {
-    const together = await writeTogether(carillon, body, options, clock);
-    return together ?? await writeSingly(carillon, entries, options, clock.unixMs);
-  });
+}
+
+/** Whether the request was admitted, and some of its entries were not. */
+function isShed(error: unknown): boolean {
+  return error instanceof CarillonError && error.code === "overloaded" && "written" in error.facts;
 }
 
 /** Returns null if no node supports this: each may replicate only some groups, or run an older version. */

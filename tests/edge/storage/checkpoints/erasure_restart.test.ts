@@ -26,12 +26,18 @@ test("an erasure ends although its first purge has missed a group", async () => 
   }
   const learning = Promise.withResolvers<void>();
   const { load } = ConfigEntries.prototype;
-  using _ = spyOn(ConfigEntries.prototype, "load").mockImplementation(function (this: ConfigEntries, ...args) {
-    return learning.promise.then(() => load.apply(this, args));
-  });
+  using _ = spyOn(ConfigEntries.prototype, "load").mockImplementation(
+    function (this: ConfigEntries, ...args) {
+      return learning.promise.then(() => load.apply(this, args));
+    },
+  );
   await cluster.open("n1");
   const waitsFor = () => pendingAt(cluster, "n1")?.waitsFor;
-  await until("n1 has begun to replace its journal", () => waitsFor() === "checkpoints of other nodes", 30_000);
+  await until(
+    "n1 has begun to replace its journal",
+    () => waitsFor() === "checkpoints of other nodes",
+    30_000,
+  );
   await cluster.sleep(1_000);
   expect(cluster.control("n1").config().groups).toHaveLength(1);
   learning.resolve();
