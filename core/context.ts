@@ -62,7 +62,7 @@ export interface Context {
   wall: Micros;
   /** The node is about to stop, and gives up its read leases. */
   isStopping: boolean;
-  /** Heartbeats stay frequent until this time because of a recent proposal or entry. */
+  /** Some heartbeats stay frequent until this time, because a group is active or a merge waits. */
   activeUntil: Millis;
   /** Skips stay frequent until this time, because a merge here or at a peer has waited (merge `rr`). */
   skipsUntil: Millis;

@@ -31,6 +31,10 @@ export class Heartbeats {
   #announced: Millis = Infinity;
   /** When each peer expects the next heartbeat at the latest. */
   readonly #expectedAt = new Map<NodeId, Millis>();
+  /** The peers that this node's activity concerned at their last heartbeat. */
+  readonly #concerned = new Set<NodeId>();
+  /** When the first of the others is due, if the last heartbeats have left them out. */
+  #othersDueAt: Millis = Infinity;
   /** The peers for which other messages can stand in for the next heartbeat, and until when that has put it off. */
   readonly #acceptsStandIns = new Set<NodeId>();
   #putOffUntil: Millis = -Infinity;
@@ -45,9 +49,10 @@ export class Heartbeats {
   /** Until when each peer gets frequent heartbeats because a merge there may wait, and the latest of these times. */
   readonly #awaitedUntil = new Map<NodeId, Millis>();
   #anyAwaitedUntil: Millis = -Infinity;
-  /** The list that `#expectsMerges` was computed from: it is replaced when the cluster changes. */
+  /** The list that the next two were computed from: it is replaced when the cluster changes. */
   #specs: Topology["groups"] = [];
-  #expectsMerges = false;
+  #hasSpans = false;
+  #votesInSeveral = false;
 
   constructor(context: Context, groups: ReadonlyMap<GroupId, Group>, contacts: Contacts) {
     this.#context = context;
@@ -57,19 +62,18 @@ export class Heartbeats {
 
   /**
    * Whether a merge may be waiting for this node's clocks, so that frequent heartbeats shorten its
-   * wait. This is assumed where groups span others or share this node. Otherwise the peer must ask:
-   * with one group per region, one busy region would make every node send 100 heartbeats per second
-   * to every other.
+   * wait. This is assumed where groups span others, or share this node while all nodes have all groups.
+   * Otherwise the peer must ask, or one busy region would send 100 heartbeats per second to the others.
    */
   #isMerging(awaitedUntil: Millis): boolean {
-    const { topology: { groups, order }, self, now } = this.#context;
+    const { topology: { groups, order }, self, now, isSparse } = this.#context;
     if (groups.length <= 1 || order.merge !== "ts") return false;
     if (groups !== this.#specs) {
       this.#specs = groups;
-      this.#expectsMerges = groups.some(({ spans }) => spans.length > 0) ||
-        groups.filter(({ acceptors }) => acceptors.includes(self)).length > 1;
+      this.#hasSpans = groups.some(({ spans }) => spans.length > 0);
+      this.#votesInSeveral = groups.filter(({ acceptors }) => acceptors.includes(self)).length > 1;
     }
-    return this.#expectsMerges || now < awaitedUntil;
+    return this.#hasSpans || this.#votesInSeveral && !isSparse || now < awaitedUntil;
   }
 
   /** Sends a heartbeat to every peer with the next flush. */
@@ -96,11 +100,12 @@ export class Heartbeats {
 
   /**
    * A read from outside the group may be a scan, which will wait for this node's clock after it has
-   * all responses.
+   * all responses. A read of an idle group must not share in the activity of the others.
    */
-  onAsk(from: NodeId, group: GroupId): void {
-    if (group === metaId && this.#context.isSparse) return;
-    if (this.#groups.get(group)?.spec.acceptors.includes(from) === false) this.#awaitedBy(from);
+  onAsk(from: NodeId, id: GroupId): void {
+    const group = this.#groups.get(id);
+    if (group === undefined || group.spec.acceptors.includes(from) || !this.#isActive(group)) return;
+    this.#awaitedBy(from);
   }
 
   #awaitedBy(peer: NodeId): void {
@@ -120,10 +125,26 @@ export class Heartbeats {
 
   #intervalTo(peer: NodeId): Millis {
     const awaitedUntil = this.#awaitedUntil.get(peer) ?? -Infinity;
-    const { isSparse, now, limits } = this.#context;
-    const isConcerned = !isSparse || now < awaitedUntil || this.#contacts.isMate(peer);
-    const isFrequent = isConcerned && (this.#isMerging(awaitedUntil) || this.#isClose(peer));
-    return isFrequent ? this.#interval(awaitedUntil) : limits.heartbeatIdleMs;
+    const isFrequent = this.#concerns(peer) && (this.#isMerging(awaitedUntil) || this.#isClose(peer));
+    return isFrequent ? this.#interval(awaitedUntil) : this.#context.limits.heartbeatIdleMs;
+  }
+
+  /** Whether this node's activity concerns the peer. If not, the peer gets no more heartbeats than from an idle node. */
+  #concerns(peer: NodeId): boolean {
+    const { isSparse, now } = this.#context;
+    if (!isSparse || now < (this.#awaitedUntil.get(peer) ?? -Infinity)) return true;
+    if (!this.#contacts.isMate(peer)) return false;
+    if (this.#isMerging(-Infinity)) return true;
+    for (const group of this.#groups.values()) {
+      if (this.#isActive(group) && group.shape.others.includes(peer)) return true;
+    }
+    return false;
+  }
+
+  /** If all nodes have all groups, only the activity of the whole node counts. */
+  #isActive({ id, activeUntil }: Group): boolean {
+    const { isSparse, now } = this.#context;
+    return !isSparse || id !== metaId && now < activeUntil;
   }
 
   /**
@@ -131,9 +152,10 @@ export class Heartbeats {
    * otherwise heartbeat traffic would grow with the square of the cluster's size.
    */
   #isClose(peer: NodeId): boolean {
-    const { self, isSparse } = this.#context;
-    for (const { spec, shape, lease: { holder } } of this.#groups.values()) {
-      if (!shape.others.includes(peer) || isSparse && spec.id === metaId) continue;
+    const { self } = this.#context;
+    for (const group of this.#groups.values()) {
+      if (!this.#isActive(group) || !group.shape.others.includes(peer)) continue;
+      const { spec, lease: { holder } } = group;
       if (spec.shape === "ring" || holder === 0 || holder === self || holder === peer) return true;
     }
     return false;
@@ -143,7 +165,8 @@ export class Heartbeats {
   get wakeAt(): Millis {
     const intervalMs = Math.min(this.#interval(), this.#announced);
     const dueAt = this.#sentAt + intervalMs + (this.#prompted ? intervalMs / 8 : 0);
-    return this.#allowsStandIns(intervalMs) ? Math.max(dueAt, this.#putOffUntil) : dueAt;
+    const putOffUntil = this.#allowsStandIns(intervalMs) ? this.#putOffUntil : dueAt;
+    return Math.min(Math.max(dueAt, putOffUntil), this.#othersDueAt);
   }
 
   #allowsStandIns(intervalMs: Millis): boolean {
@@ -238,13 +261,7 @@ export class Heartbeats {
     const isTime = now >= this.wakeAt;
     if (isTime) this.#prompted = false;
     if (this.#due || isTime || isUrgent) {
-      // Skip peers that can wait for the next interval, unless there is news for all.
-      const intervalMs = this.#interval();
-      const to = [...peers.nodes].filter((node) =>
-        this.#due || this.#hurried.has(node) || this.#urged.has(node) ||
-        this.#intervalTo(node) <= intervalMs ||
-        (this.#expectedAt.get(node) ?? 0) < now + intervalMs
-      );
+      const to = this.#recipients();
       this.#due = false;
       this.#hurried.clear();
       this.#sentAt = now;
@@ -258,6 +275,23 @@ export class Heartbeats {
       for (const node of this.#hurried) if (peers.has(node)) this.#send(node, false);
       this.#hurried.clear();
     }
+  }
+
+  /** Leaves out the peers that can wait, unless there is news for all. */
+  #recipients(): NodeId[] {
+    const { now, limits, peers } = this.#context;
+    const intervalMs = this.#interval();
+    this.#othersDueAt = Infinity;
+    if (this.#due || Math.min(intervalMs, this.#announced) >= limits.heartbeatIdleMs) return [...peers.nodes];
+    return [...peers.nodes].filter((node) => {
+      const expectedAt = this.#expectedAt.get(node) ?? 0;
+      if (this.#hurried.has(node) || this.#urged.has(node) || expectedAt <= now) return true;
+      if (this.#concerned.has(node) || this.#concerns(node)) {
+        return this.#intervalTo(node) <= intervalMs || expectedAt < now + intervalMs;
+      }
+      this.#othersDueAt = Math.min(this.#othersDueAt, expectedAt);
+      return false;
+    });
   }
 
   #send(to: NodeId, hurry: boolean): void {
@@ -278,6 +312,8 @@ export class Heartbeats {
     const nextInMs = this.#intervalTo(to);
     this.#announced = Math.min(this.#announced, nextInMs);
     this.#expectedAt.set(to, now + nextInMs);
+    if (this.#concerns(to)) this.#concerned.add(to);
+    else this.#concerned.delete(to);
     if (this.#allowsStandIns(nextInMs) && peers.levelOf(to) >= standInLevel) this.#acceptsStandIns.add(to);
     else this.#acceptsStandIns.delete(to);
     const reading = timekeeper.readingFor(to);

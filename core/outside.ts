@@ -101,6 +101,11 @@ class Route implements ProposerGroup {
     proposer.wake();
   }
 
+  activate(): void {
+    const { context } = this;
+    context.activeUntil = context.now + context.limits.activeMs;
+  }
+
   send(batches: readonly Batch[]): void {
     const { out, delivered, topology: { order } } = this.context;
     const group = this.#joined;

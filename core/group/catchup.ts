@@ -185,7 +185,7 @@ export class CatchUp {
     const next = acceptor.firstMissing(message.ballot);
     if (asked) this.#proceed(asked, message, next);
     // A change of the configuration should not speed up the heartbeats of every region.
-    if (!this.#group.shape.isFollower) context.activeUntil = context.now + context.limits.activeMs;
+    if (!this.#group.shape.isFollower) this.#group.activate();
   }
 
   /** Asks for more without waiting for a heartbeat. `next`: the first entry that is still missing. */

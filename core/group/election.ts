@@ -299,7 +299,7 @@ export class Election {
     this.#watchAt = context.now + context.limits.heartbeatIdleMs;
     coordinator.lead(won, base, start);
     this.#group.proposer.coordinatorChanged();
-    context.activeUntil = context.now + context.limits.activeMs;
+    this.#group.activate();
     this.#group.node.beatNow();
   }
 

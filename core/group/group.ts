@@ -74,6 +74,8 @@ export class Group {
   readonly node: GroupNode;
   /** The journal has been restored, and the first step taken. */
   hasStarted = false;
+  /** Heartbeats to the other members stay frequent until this time. */
+  activeUntil: Millis = -Infinity;
   readonly epochs: Epochs;
   /** The journal of this node survives a restart. */
   readonly isDurable: boolean;
@@ -171,12 +173,18 @@ export class Group {
    * groups would cost more than the command itself.
    */
   onEntry({ batches: [first] }: { readonly batches: readonly { readonly isMultiGroup?: true }[] }): void {
-    const { context, context: { now, limits: { activeMs } } } = this;
+    const { now, limits: { activeMs } } = this.context;
     const isPart = first?.isMultiGroup === true;
     const isExempt = isPart ? now >= this.#partAt + activeMs : this.#isPartAlone;
     this.#isPartAlone = isPart && isExempt;
     if (isPart) this.#partAt = now;
-    context.activeUntil = Math.max(context.activeUntil, isExempt ? now : now + activeMs);
+    this.activate(isExempt ? 0 : activeMs);
+  }
+
+  activate(forMs: Millis = this.context.limits.activeMs): void {
+    const { context } = this;
+    this.activeUntil = Math.max(this.activeUntil, context.now + forMs);
+    context.activeUntil = Math.max(context.activeUntil, this.activeUntil);
   }
 
   /**

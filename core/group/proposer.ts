@@ -19,6 +19,8 @@ export interface ProposerGroup {
   /** The batches that are known to be decided. */
   readonly repeats: { has(origin: Origin, sequence: number): boolean };
   send(batches: readonly Batch[]): void;
+  /** A command is under way, so heartbeats become frequent. */
+  activate(): void;
 }
 
 interface Pending {
@@ -74,7 +76,7 @@ export class Proposer {
     this.#open.push(payload);
     this.#canWait &&= canWait;
     this.#openBytes += payload.byteLength + 4;
-    if (!canWait) context.activeUntil = context.now + limits.activeMs;
+    if (!canWait) this.#group.activate();
     if (this.#openBytes >= limits.batchBytes || this.#open.length >= limits.batchCommands) this.#close();
   }
 
