@@ -27,6 +27,7 @@ export const cases = {
   "call-path": "CPU time of local and forwarded puts, gets and watch events",
   phases: "CPU time that timing the phases and sampling the keys adds to a put",
   "many-regions": "CPU time of a put with 1, 3 and 10 regions of real nodes",
+  "unused-global": "CPU time that a global prefix costs nine real nodes while nobody uses it",
   "cross-region": "cost of commands for two regions, and local latency during them, on nine real nodes",
   reads: "leased, bounded and session reads in three regions, and what leases cost writers",
   outage: "a ten-minute outage of one region",

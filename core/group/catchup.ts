@@ -161,7 +161,7 @@ export class CatchUp {
   }
 
   onEntries(from: NodeId, message: Entries): void {
-    const { acceptor, log, context, election } = this.#group;
+    const { acceptor, log, election } = this.#group;
     const asked = this.#asked?.node === from ? this.#asked : null;
     if (asked) this.#asked = null;
     if (
