@@ -3,6 +3,7 @@ import type { ClusterStatus } from "../../../../services/api.ts";
 import type { ClusterConfig } from "../../../cluster/config_view.ts";
 import { uncopiedGroups } from "../../../cluster/recovery.ts";
 import { regionOfGroup } from "../../../cluster/regions/owner.ts";
+import { sleep } from "../../../util/timer.ts";
 import { isUnrestored } from "../../backup/restore_selection.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
 import { type Losses, lossesAt, regionOf, restoreLine } from "../loss.ts";
@@ -10,6 +11,9 @@ import type { Rollout } from "../rollout.ts";
 import { reaches, type Survey, troubleOf } from "../survey.ts";
 import { quote } from "../workspace.ts";
 import { refuse, type Request } from "./request.ts";
+
+/** How long the nodes get to report all their groups. */
+const reportsMs = 3_000;
 
 export interface RegionLoss extends Pick<Losses, "losses"> {
   readonly found: Survey;
@@ -89,7 +93,10 @@ export async function lossOf(
   }
   const joining: DeployNode[] = [];
   for (const region of regions) joining.push(...await joiningIn(request, region, config, lost));
-  const uncopied = uncopiedGroups(config, lost, emptied).map(({ name }) => name);
+  // The restore empties all lost nodes, so a group that only they have needs its backup, whatever they have reported.
+  const uncopied = uncopiedGroups(config, lost, emptied && { ...emptied, nodes: [] }).map(({ name }) => name);
+  const reported = uncopiedGroups(config, lost, emptied).map(({ name }) => name);
+  await refuseCopies(rollout, via, uncopied.filter((name) => !reported.includes(name)), doctor);
   const isForeign = (group: string): boolean =>
     !regions.includes(regionOfGroup(config, group)?.name ?? regions[0]!);
   const givenUp = config.groups.map(({ name }) => name)
@@ -104,6 +111,25 @@ async function reportAt(rollout: Rollout, via: DeployNode): Promise<Losses> {
     return typeof report === "string" ? report : null;
   }, via);
   return report as unknown as Losses;
+}
+
+/** A node that has lost one group may have another. Or it has lost that too, and has yet to report it. */
+async function refuseCopies(
+  rollout: Rollout,
+  via: DeployNode,
+  groups: readonly string[],
+  next: string,
+): Promise<void> {
+  if (groups.length === 0) return;
+  await sleep(rollout.clock, reportsMs);
+  const { losses } = await reportAt(rollout, via);
+  const seen = await rollout.lookAt(via);
+  if (seen.kind !== "responds") refuse(`${via.name} ${troubleOf(seen)}`, next);
+  for (const group of groups) {
+    const holder = losses.find((loss) => loss.group === group)?.by ??
+      seen.status.groups.find(({ name }) => name === group)?.coordinator;
+    if (holder) refuse(`${holder} still has the data of group ${group}, which the restore would delete`, next);
+  }
 }
 
 /** A node that was removed on purpose stays out, unless its region has no other. */

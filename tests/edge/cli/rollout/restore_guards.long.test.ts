@@ -1,7 +1,8 @@
 /** Restores that would destroy live data or its only copy, against real nodes on virtual time. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { cpSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { ClusterControl } from "../../../../edge/cluster/control.ts";
 import { s3Error } from "../../backups/bucket.ts";
 import { Site } from "./site.ts";
 
@@ -125,4 +126,30 @@ test("a region is not rebuilt before a backup that lacks some of its keys is acc
   );
   await site.must("restore --region sin --yes --partial");
   expect(await site.at("fra-1", "kv get sin/a")).toBe("1");
+});
+
+test("a node that has started empty gets its group's backup, even before it has reported that group", async () => {
+  await using site = new Site();
+  await start(site, { fra: 1, sin: 1 });
+  await site.at("fra-1", "kv put sin/a 1");
+  await site.backedUp();
+  await site.lose("sin");
+  site.bootEmpty("sin-1");
+  await site.noticed();
+  const { emptied } = ClusterControl.prototype;
+  using _ = spyOn(ClusterControl.prototype, "emptied").mockImplementation(function (this: ClusterControl) {
+    return { ...emptied.call(this), ...site.actions.includes("retire sin-1") ? {} : { groups: [] } };
+  });
+  expect(await site.must("restore --region sin --yes")).toContain("LOSE the writes to group sin");
+  expect(await site.at("fra-1", "kv get sin/a")).toBe("1");
+});
+
+test("a node that has lost the configuration is not emptied while it has the only copy of a group", async () => {
+  await using site = new Site();
+  await start(site, { fra: 1, sin: 1 });
+  const loss = { group: "", missing: ["sin-1"], by: "fra-1", http: "", position: "0".repeat(20) };
+  using _losses = spyOn(ClusterControl.prototype, "losses").mockReturnValue([loss]);
+  using _emptied = spyOn(ClusterControl.prototype, "emptied").mockReturnValue({ nodes: ["sin-1"], groups: [] });
+  expect(await site.refused("restore --region sin --yes"))
+    .toContain("sin-1 still has the data of group sin, which the restore would delete");
 });
