@@ -72,6 +72,8 @@ export class ClusterAgent {
   #keys: PublicKeys;
   /** The last error of saving a document that was in effect already. */
   #saveError: unknown;
+  /** Every request for `/readyz` needs it. */
+  #fingerprint: { readonly inputs: readonly unknown[]; readonly digest: string } | undefined;
 
   constructor(options: ClusterAgentOptions) {
     const { resolved: { topology, self, saved }, identity, node, services, checkpoints, log } = options;
@@ -229,9 +231,15 @@ export class ClusterAgent {
   /** A hash of the members and their keys. Names would not tell a cluster from its standby, or from a restored copy. */
   get fingerprint(): string {
     const document = this.#configStore?.document;
+    const { nodes } = this.#options.resolved.topology;
+    const inputs = [nodes, document?.nodes, document?.version, this.#keys];
+    if (this.#fingerprint?.inputs.every((input, at) => input === inputs[at])) return this.#fingerprint.digest;
     const keys = document?.version ? publicKeysOf(document) : this.#keys;
-    return this.#options.resolved.topology.nodes
-      .reduce((hash, { name, link }) => hash.text(`${name} ${link} ${keys[name]}`), new Hash()).digest();
+    const hash = nodes.reduce(
+      (hash, { name, link }) => hash.text(`${name} ${link} ${keys[name]}`),
+      new Hash(),
+    );
+    return (this.#fingerprint = { inputs, digest: hash.digest() }).digest;
   }
 
   /** Applies changed keys from the local configuration. Keys in the cluster's stored configuration take precedence. */

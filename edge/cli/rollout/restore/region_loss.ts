@@ -128,7 +128,9 @@ async function refuseCopies(
   for (const group of groups) {
     const holder = losses.find((loss) => loss.group === group)?.by ??
       seen.status.groups.find(({ name }) => name === group)?.coordinator;
-    if (holder) refuse(`${holder} still has the data of group ${group}, which the restore would delete`, next);
+    if (holder) {
+      refuse(`${holder} still has the data of group ${group}, which the restore would delete`, next);
+    }
   }
 }
 

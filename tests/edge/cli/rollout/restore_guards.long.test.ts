@@ -149,7 +149,10 @@ test("a node that has lost the configuration is not emptied while it has the onl
   await start(site, { fra: 1, sin: 1 });
   const loss = { group: "", missing: ["sin-1"], by: "fra-1", http: "", position: "0".repeat(20) };
   using _losses = spyOn(ClusterControl.prototype, "losses").mockReturnValue([loss]);
-  using _emptied = spyOn(ClusterControl.prototype, "emptied").mockReturnValue({ nodes: ["sin-1"], groups: [] });
+  using _emptied = spyOn(ClusterControl.prototype, "emptied").mockReturnValue({
+    nodes: ["sin-1"],
+    groups: [],
+  });
   expect(await site.refused("restore --region sin --yes"))
     .toContain("sin-1 still has the data of group sin, which the restore would delete");
 });
