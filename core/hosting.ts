@@ -7,10 +7,10 @@ import type { Context } from "./context.ts";
 import type { Directory } from "./directory.ts";
 import type { JournalRecord } from "./effects.ts";
 import { Group, type GroupNode } from "./group/group.ts";
-import type { GroupId } from "./ids.ts";
+import type { GroupId, Instance } from "./ids.ts";
 import type { Merges } from "./merge/merges.ts";
 import { Orphans } from "./orphans.ts";
-import { allGroups, groupById, groupsOf, type GroupSpec, hasRole } from "./topology.ts";
+import { allGroups, groupById, groupsOf, type GroupSpec, hasRole, nextGroupOf } from "./topology.ts";
 
 export interface HostingParts {
   readonly groups: Map<GroupId, Group>;
@@ -20,16 +20,26 @@ export interface HostingParts {
   readonly isDurable: boolean;
 }
 
+/** The node has left a group, or the group was removed. A restart repeats this as long as the journal has records of it. */
+export interface Departure {
+  readonly group: GroupId;
+  /** The end of the node's log. */
+  readonly last: Instance;
+  /** The log had entries, so this is no repetition. If it had none, the journal's files may still have some. */
+  readonly hadEntries: boolean;
+}
+
 export class Hosting {
   readonly orphans = new Orphans();
-  /** How often the node has left a group of which its journal still had entries. */
-  departures = 0;
   readonly #context: Context;
   readonly #parts: HostingParts;
   /** Hosted groups in which the topology gives this node no role. */
   #leaving: Group[] = [];
   /** The epoch in which this node left each group. Reports from earlier ones do not bring it back. */
   readonly #leftIn = new Map<GroupId, number>();
+  /** The last entry that the journal has of each removed group. A crash may have lost the trim. */
+  readonly #removed = new Map<GroupId, Instance>();
+  readonly #departures: Departure[] = [];
 
   constructor(context: Context, parts: HostingParts) {
     this.#context = context;
@@ -37,9 +47,18 @@ export class Hosting {
   }
 
   restore(record: Extract<JournalRecord, { readonly group: GroupId }>): void {
-    const group = this.#parts.groups.get(record.group);
+    const { topology } = this.#context;
+    const id = record.group;
+    const group = this.#parts.groups.get(id);
     if (group) group.restart.restore(record);
-    else this.orphans.add(record, this.#context.topology);
+    else if (id < nextGroupOf(topology) && allGroups(topology).every((spec) => spec.id !== id)) {
+      this.#removed.set(id, Math.max(this.#removed.get(id) ?? 0, endOf(record)));
+    } else this.orphans.add(record);
+  }
+
+  /** Those since the last call. */
+  takeDepartures(): Departure[] {
+    return this.#departures.splice(0);
   }
 
   /**
@@ -53,7 +72,7 @@ export class Hosting {
     for (const { id: group, log } of groups.values()) {
       if (there.has(group)) continue;
       groups.delete(group);
-      if (log.last > log.trimmed) this.departures++;
+      if (log.last > 0) this.#departures.push({ group, last: log.last, hadEntries: log.last > log.trimmed });
       out.trim({ group, upTo: log.last });
     }
     node.multiGroup.keepOnly(there);
@@ -92,6 +111,7 @@ export class Hosting {
 
   /** Call before each drain. Returns whether the node has left a group. */
   review(): boolean {
+    if (this.#removed.size > 0) this.#dropRemoved();
     if (this.#leaving.length === 0) return false;
     const left = this.#leaving.filter((group) => !this.#isNeeded(group));
     if (left.length === 0) return false;
@@ -99,6 +119,15 @@ export class Hosting {
     for (const group of left) this.#leave(group);
     this.#parts.node.multiGroup.keepOnly(new Set(this.#parts.groups.keys()));
     return true;
+  }
+
+  #dropRemoved(): void {
+    for (const [group, last] of this.#removed) {
+      if (last === 0) continue;
+      this.#departures.push({ group, last, hadEntries: false });
+      this.#context.out.trim({ group, upTo: last });
+    }
+    this.#removed.clear();
   }
 
   #isNeeded(group: Group): boolean {
@@ -122,17 +151,24 @@ export class Hosting {
   }
 
   #leave({ id, epochs, log, acceptor, learner, trimmer, restart, rejoins }: Group): void {
-    const { out, topology } = this.#context;
+    const { out } = this.#context;
     if (log.last > 0 || acceptor.promised !== 0) {
-      if (log.last > log.trimmed) this.departures++;
+      this.#departures.push({ group: id, last: log.decided, hadEntries: log.last > log.trimmed });
       if (log.last > log.decided) log.endBallot();
       trimmer.cut(learner.learned);
       const base = restart.base(learner.learned);
       out.record(base);
-      this.orphans.add(base, topology);
+      this.orphans.add(base);
     }
-    for (const record of rejoins.records()) this.orphans.add(record, topology);
+    for (const record of rejoins.records()) this.orphans.add(record);
     this.#leftIn.set(id, epochs.number);
     this.#parts.groups.delete(id);
   }
+}
+
+/** The last instance that the record names as part of the log; 0 if it names none. */
+function endOf(record: JournalRecord): Instance {
+  if (record.kind === "accept") return record.entry.instance;
+  if (record.kind === "base") return record.snapshotMetadata.instance + record.entries.length;
+  return record.kind === "install" || record.kind === "learn" ? record.above + record.entries.length : 0;
 }

@@ -14,7 +14,7 @@ import type { Cursor, Effects, Input, JournalRecord, Resume } from "./effects.ts
 import type { Group, GroupNode } from "./group/group.ts";
 import type { Undelivered } from "./group/read_leases/holding.ts";
 import { Heartbeats } from "./heartbeats.ts";
-import { Hosting } from "./hosting.ts";
+import { type Departure, Hosting } from "./hosting.ts";
 import {
   ballotNode,
   type GroupId,
@@ -412,8 +412,8 @@ export class CoreNode {
     ];
   }
 
-  get departures(): number {
-    return this.#hosting.departures;
+  takeDepartures(): Departure[] {
+    return this.#hosting.takeDepartures();
   }
 
   /** Records after which a restart knows all that is decided now. Call between a drain and the next step. */

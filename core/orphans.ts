@@ -5,18 +5,13 @@
  */
 import type { JournalRecord } from "./effects.ts";
 import type { GroupId } from "./ids.ts";
-import { allGroups, nextGroupOf, type Topology } from "./topology.ts";
 
 type GroupRecord = Extract<JournalRecord, { readonly group: GroupId }>;
 
 export class Orphans {
   readonly #records = new Map<GroupId, GroupRecord[]>();
 
-  /** Records of removed groups are discarded. */
-  add(record: GroupRecord, topology: Topology): void {
-    const isRemoved = record.group < nextGroupOf(topology) &&
-      allGroups(topology).every(({ id }) => id !== record.group);
-    if (isRemoved) return;
+  add(record: GroupRecord): void {
     const records = this.#records.get(record.group);
     if (records === undefined) this.#records.set(record.group, [record]);
     else records.push(record);

@@ -15,6 +15,7 @@ import type {
   Refusal,
   Resume,
 } from "../../core/effects.ts";
+import type { Departure } from "../../core/hosting.ts";
 import type { GroupId, Lsn, Micros, Millis, Stamp } from "../../core/ids.ts";
 import type { Timing } from "../../core/group/parts.ts";
 import type { Undelivered } from "../../core/group/read_leases/holding.ts";
@@ -134,8 +135,8 @@ export class Host {
     return this.#journal.sync();
   }
 
-  get departures(): number {
-    return this.#core.departures;
+  takeDepartures(): Departure[] {
+    return this.#core.takeDepartures();
   }
 
   contradicts(end: Resume): boolean {

@@ -482,7 +482,7 @@ export class RunningNode {
       disk: this.#parts.disk,
       submit: (input) => host.submit(input),
       rebase: () => this.#parts.journal.whenRebaseFits(() => host.rebase()),
-      departures: () => host.departures,
+      takeDepartures: () => host.takeDepartures(),
       retireSegments: () => this.#parts.journal.retire(),
       // With `sync`, a quorum has every decided entry on disk.
       syncDecided: () => this.#options.durability === "async" ? host.syncDecided() : Promise.resolve(),

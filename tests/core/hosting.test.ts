@@ -88,13 +88,15 @@ test("a former learner keeps no undecided entry", () => {
   env.input(3, { kind: "unsubscribe", subscription: 1 });
   configure(env, { ...first, groups: [{ ...first.groups[0]!, learners: [2] }] });
   env.tick(50);
-  expect([env.view(3, 1), keptEntries(env, 3), env.nodes.get(3)!.core!.departures]).toEqual([null, 0, 1]);
+  expect([env.view(3, 1), keptEntries(env, 3)]).toEqual([null, 0]);
+  expect(env.nodes.get(3)!.core!.takeDepartures()).toEqual([{ group: 1, last: 2, hadEntries: true }]);
 
-  // A restart leaves the group again, which is no reason for another erasure.
+  // A restart leaves the group again, at the same instance.
   env.crash(3);
   env.start(3);
   env.tick(50);
-  expect([env.view(3, 1), keptEntries(env, 3), env.nodes.get(3)!.core!.departures]).toEqual([null, 0, 0]);
+  expect([env.view(3, 1), keptEntries(env, 3)]).toEqual([null, 0]);
+  expect(env.nodes.get(3)!.core!.takeDepartures()).toEqual([{ group: 1, last: 2, hadEntries: false }]);
 });
 
 test("an acceptor that was replaced while it was away keeps its votes until it has learned their outcome", () => {

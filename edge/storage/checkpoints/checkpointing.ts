@@ -1,5 +1,6 @@
 /** The interface between checkpoints and their node. */
 import type { Input, Resume } from "../../../core/effects.ts";
+import type { Departure } from "../../../core/hosting.ts";
 import type { Note } from "../../../core/message.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import type { Offer, Piece, Pull, Seek } from "../../../core/message.ts";
@@ -15,8 +16,8 @@ export interface Checkpointing {
   rebase(): void;
   /** As `Journal.retire`. */
   retireSegments(): number;
-  /** As `Hosting.departures`. */
-  departures(): number;
+  /** As `Hosting.takeDepartures`. */
+  takeDepartures(): readonly Departure[];
   /** Resolves when a power loss can no longer make the cluster forget what this node has decided so far. */
   syncDecided(): Promise<void>;
   /** Whether this node has decided other entries than a checkpoint that ends here was made from. */

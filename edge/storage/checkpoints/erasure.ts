@@ -111,7 +111,8 @@ export class Erasure {
   /** Call this when data has left the node. */
   begin(reason: Reason = "forced"): void {
     const { node, clock, tell } = this.#options;
-    if (node.disk === null || this.#isClosed) return;
+    // After `close`, the round makes no progress. But a last save must not record its cause without it.
+    if (node.disk === null) return;
     let round = this.#rounds.at(-1)!;
     if (!round?.isOpen) {
       round = { since: clock.now().mono, isOpen: true, reason: "maybe", waitsFor: "watches" };

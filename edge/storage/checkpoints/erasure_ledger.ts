@@ -3,7 +3,7 @@
  * journal has such values, so the replicas tell it, until it has recorded that too. See erasure.ts.
  */
 import type { AdvisoryOn } from "../../../core/advisory.ts";
-import type { GroupId, NodeId } from "../../../core/ids.ts";
+import type { GroupId, Instance, NodeId } from "../../../core/ids.ts";
 import { replicates, type Topology } from "../../../core/topology.ts";
 import type { Replicas } from "../../../services/replica/replicas.ts";
 import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
@@ -40,6 +40,7 @@ interface Facts {
   readonly backlogs?: Readonly<Record<GroupId, StoredBacklog>>;
   readonly owed?: readonly (readonly [GroupId, number])[];
   readonly asked?: readonly (readonly [GroupId, number])[];
+  readonly left?: readonly (readonly [GroupId, Instance])[];
 }
 
 const file = "erasure";
@@ -53,7 +54,8 @@ export class ErasureLedger {
   readonly #begin: (reason: Reason) => void;
   /** The counters of each replica at the last poll. */
   readonly #seen = new WeakMap<TrackedReplica, { installed: number; keys: number; logs: number }>();
-  #departures = 0;
+  /** Where this node has left each group. An erasure has begun for that, and is saved together with it. */
+  #left = new Map<GroupId, Instance>();
   #recent: (() => boolean)[] = [];
   #topology: Pick<Topology, "groups" | "nodes">;
   /** By group, the `upTo` that its acceptors must be told, and the one that this node has been told. */
@@ -82,6 +84,7 @@ export class ErasureLedger {
     if (facts !== null) this.#summary = null;
     this.#owed = new Map(facts?.owed);
     this.#asked = new Map(facts?.asked);
+    this.#left = new Map(facts?.left);
     this.#follow();
     for (const [group, backlog] of this.backlogs) {
       const { machine } = backlog;
@@ -106,8 +109,9 @@ export class ErasureLedger {
     const { topology, tracked, node } = this.#options;
     this.#follow();
     // No replica will tell a former member that the group's values have moved or were purged.
-    if (node.departures() > this.#departures) {
-      this.#departures = node.departures();
+    for (const { group, last, hadEntries } of node.takeDepartures()) {
+      if (!hadEntries && this.#left.get(group) === last) continue;
+      this.#left.set(group, last);
       this.#begin("forced");
     }
     for (const one of tracked) this.#collectFrom(one);
@@ -231,6 +235,6 @@ export class ErasureLedger {
   }
 
   #facts(erasures: Pick<Facts, "isDue" | "isForced">): Facts {
-    return { ...erasures, owed: [...this.#owed], asked: [...this.#asked] };
+    return { ...erasures, owed: [...this.#owed], asked: [...this.#asked], left: [...this.#left] };
   }
 }
