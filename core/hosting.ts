@@ -135,8 +135,8 @@ export class Hosting {
     const { self, topology } = this.#context;
     if (!proposer.isIdle || group.trimmer.isHeld || group.readLeases.holding.isAwaited) return true;
     if ([...this.#parts.merges].some(({ groups }) => groups.includes(id))) return true;
-    // A base record would pass for a complete and durable state.
-    if (group.isDurable && (group.isAcceptor && !group.voting || acceptor.durable < log.last)) return true;
+    // An acceptor's base record would pass for a complete and durable state. A learner's disk may never catch up under load.
+    if (group.isAcceptor && group.isDurable && (!group.voting || acceptor.durable < log.last)) return true;
     // It may have voted for its undecided entries. Were it to forget them, it could help to decide others in their epoch.
     if (group.isAcceptor && log.last > log.decided) return true;
     const own = { epoch: epochs.number, acceptors: spec.acceptors, isSettled: epochs.isSettled };

@@ -99,6 +99,17 @@ test("a former learner keeps no undecided entry", () => {
   expect(env.nodes.get(3)!.core!.takeDepartures()).toEqual([{ group: 1, last: 2, hadEntries: false }]);
 });
 
+test("a former learner leaves although the load never lets its disk catch up", () => {
+  const env = started();
+  env.holdDisk(3);
+  env.propose(2, 1, "not yet written");
+  env.tick(50);
+  env.input(3, { kind: "unsubscribe", subscription: 1 });
+  configure(env, { ...first, groups: [{ ...first.groups[0]!, learners: [2] }] });
+  env.tick(50);
+  expect(env.view(3, 1)).toBeNull();
+});
+
 test("an acceptor that was replaced while it was away keeps its votes until it has learned their outcome", () => {
   const three: Topology = {
     ...parseTopology({

@@ -30,6 +30,8 @@ class Node {
   state = new JournalState();
   /** Records that this incarnation has handed over and that are not durable yet. */
   pending: JournalRecord[] = [];
+  /** Trims of entries that are still pending. As in the journal, they follow those records. */
+  trims: Effects["trims"][number][] = [];
   held: { readonly lsn: Lsn; readonly envelopes: readonly Envelope[] }[] = [];
   handed: Lsn = 0;
   durable: Lsn = 0;
@@ -137,6 +139,7 @@ export class CoreEnv {
     Object.assign(node, {
       core: null,
       pending: [],
+      trims: [],
       held: [],
       handed: 0,
       durable: 0,
@@ -448,7 +451,9 @@ export class CoreEnv {
     }
     for (const { request } of effects.confirmations) this.#tell(`n${id} confirms read ${request}`);
     for (const { group, upTo } of effects.trims) {
-      node.state.group(group).trim(upTo);
+      const log = node.state.group(group);
+      if (upTo > log.last && node.pending.length > 0) node.trims.push({ group, upTo });
+      else log.trim(upTo);
       this.#tell(`n${id} forgets g${group} ≤${upTo}`);
     }
     for (const { subscription } of effects.lost) {
@@ -493,6 +498,7 @@ export class CoreEnv {
         this.#tell(`n${id} persisted ${describeRecord(record)}`);
       }
     }
+    for (const { group, upTo } of node.trims.splice(0)) node.state.group(group).trim(upTo);
     node.journal.push(...records);
     node.durable = node.handed;
     this.#release(id, node);
