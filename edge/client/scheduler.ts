@@ -213,7 +213,7 @@ export class Scheduler {
     for (const call of ready) {
       if (call.state !== "ready") continue;
       call.sentAt = now;
-      const node = call.attempts?.node ?? call.node ?? this.#route(call, now);
+      const node = call.attempts?.node ?? this.#route(call, now);
       mayWait &&= node !== null && isSimple(call) && fits(call, node.verbs, this.#resultSizes);
       if (node === null) continue;
       if (call.inContext !== null) this.#sendAlone(call);
@@ -229,6 +229,8 @@ export class Scheduler {
   /** Chooses the node of the first attempt. Null if the call has to wait for earlier writes at another node. */
   #route(call: Pending, now: number): Node | null {
     const { nodes, routes } = this.#options;
+    // A write that has waited for a larger batch already counts in its pipeline.
+    if (call.pipeline !== null && call.node !== null) return call.node;
     const node = routes?.nodeOf(call.shard) ?? nodes.current;
     if (call.pipeline === null || this.#pipelines.admits(call.pipeline, call, node)) return call.node = node;
     call.state = "behind";
@@ -427,10 +429,14 @@ export class Scheduler {
     this.#retry(call, node, error, failure.source);
   }
 
-  /** The node may have failed while the call was held, or was in a batch that got no result. */
-  #firstNode({ node, shard }: Pending): Node {
+  /**
+   * The node may have failed while the call waited, or was in a batch that got no result. If the client has merely moved
+   * to another, a write still follows the earlier ones of its pipeline.
+   */
+  #firstNode({ node, shard, pipeline }: Pending): Node {
     const { nodes, routes } = this.#options;
-    return node?.isChosen ? node : routes?.nodeOf(shard) ?? nodes.current;
+    const follows = pipeline !== null && pipeline.sent > 1 && node?.avoidedUntil === 0;
+    return node?.isChosen || follows ? node! : routes?.nodeOf(shard) ?? nodes.current;
   }
 
   #attemptsOf(call: Pending, first: Node): Attempts {

@@ -6,7 +6,7 @@ import type { Send } from "../../../edge/requests/send.ts";
 import { failure } from "../../harness/failure.ts";
 import { elapse } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
-import { recordedClient, twoShards } from "./shards.ts";
+import { high, low, recordedClient, twoShards } from "./shards.ts";
 
 onVirtualTime();
 
@@ -25,11 +25,12 @@ const platform = {
 /** A client of two shards. Its requests take `leastMs` longer at first, and later `state.delayMs()`. */
 async function start(leastMs = 0) {
   const cluster = await twoShards();
-  const state = { delayMs: () => leastMs };
+  const state = { delayMs: () => leastMs, beforeProbe: async (_url: string) => {} };
   /** The keys of each request for data. */
   const requests: string[][] = [];
   const delayed = (send: Send): Send => async (url, outgoing) => {
     const { pathname } = new URL(url);
+    if (pathname === "/readyz") await state.beforeProbe(url);
     if (!pathname.startsWith("/v1/")) return await send(url, outgoing);
     const calls = pathname === "/v1/batch" &&
       (new CborReader(outgoing.body as Uint8Array).next() as { calls: Record<string, unknown>[] }).calls;
@@ -179,4 +180,29 @@ test("writes that wait for a node that dies are applied at another", async () =>
   cluster.kill(node!);
   await Promise.all([counted, ended]);
   expect((await kv.get("z/n"))!.json()).toBe(5);
+});
+
+test("a write that waits follows an earlier one to its key, although the client moves to another node", async () => {
+  await using site = await start();
+  const { cluster, client, state, kv, nodesOf } = site;
+  const [current] = await nodesOf(() => client.logs());
+  const [key, replicas] = low.includes(current!) ? ["a/0", low] : ["z/0", high];
+  const nearer = replicas.find((node) => node !== current)!;
+  const probes = Promise.withResolvers<void>();
+  state.beforeProbe = async (url) => {
+    if (!url.startsWith(cluster.url(nearer))) await probes.promise.then(() => cluster.sleep(20));
+  };
+  await cluster.sleep(30_000);
+  await site.slowDown(400);
+  const { ended } = await site.occupy();
+  const put = kv.put(key, "last");
+  probes.resolve();
+  await cluster.sleep(250);
+  expect(site.requests).toEqual([]);
+  // This sends the write.
+  await Promise.all([client.admin.config(), put, ended]);
+  expect(site.sent.filter(({ path }) => path === `/v1/kv/${encodeURIComponent(key)}`)).toMatchObject([
+    { node: current },
+  ]);
+  expect(await nodesOf(() => kv.put(key, ""))).toEqual([nearer]);
 });
