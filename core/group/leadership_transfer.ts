@@ -21,6 +21,8 @@ export class LeadershipTransfer {
   readonly #group: Group;
   readonly #disk = new SlowDiskDetector();
   #caughtUpSince: Millis = Infinity;
+  /** What was decided at some moment. The preferred acceptor must report it soon after. */
+  #owed = { upTo: 0, at: -Infinity };
   #cooldown: { readonly node: NodeId; readonly incarnation: number; readonly until: Millis } | null = null;
 
   constructor(group: Group) {
@@ -35,6 +37,7 @@ export class LeadershipTransfer {
     const { peers, now } = this.#group.context;
     this.#disk.begin();
     this.#caughtUpSince = Infinity;
+    this.#owed = { upTo: 0, at: -Infinity };
     if (released === 0) return;
     const node = ballotNode(released);
     this.#cooldown = { node, incarnation: peers.incarnationOf(node), until: now + cooldownMs };
@@ -70,9 +73,17 @@ export class LeadershipTransfer {
       this.#isCoolingDown(preferred)
     ) return false;
     if (this.#group.catchUp.needsCheckpoint(preferred)) return false;
-    // Under load a beat is always slightly stale, so an acceptor is caught up if it lacks at most
-    // one window.
-    return beat.logBallot === log.ballot && beat.last + context.limits.windowEntries >= log.decided;
+    return beat.logBallot === log.ballot && this.#keepsUp(preferred, beat);
+  }
+
+  /**
+   * Under load a beat is always slightly stale, so the lag is measured in time. A number of entries would not do: writes
+   * wait while the successor fetches them, which takes seconds for a few large ones.
+   */
+  #keepsUp(node: NodeId, { last }: Beat): boolean {
+    const { log, context: { now, peers, limits } } = this.#group;
+    if (last >= this.#owed.upTo) this.#owed = { upTo: log.decided, at: now };
+    return now <= this.#owed.at + peers.rttMs(node) + 2 * limits.heartbeatIdleMs;
   }
 
   #isCoolingDown(node: NodeId): boolean {

@@ -36,6 +36,23 @@ test("also while there is always something in flight", () => {
   expect(env.view(1, 1)!.coordinates).not.toBe(0);
 });
 
+test("not while it still fetches, however few entries it lacks", () => {
+  const env = new CoreEnv(topology, "sync");
+  for (const id of [2, 3]) env.start(id);
+  env.tick(3_000, () => env.view(2, 1)!.coordinates !== 0 || env.view(3, 1)!.coordinates !== 0);
+  env.start(1);
+  env.tick(2_000, () => env.view(1, 1)!.decided > 0);
+  env.propose(2, 1, "slow to arrive");
+  env.take();
+  env.tick(10_000, () => {
+    env.drop(({ to, message: { kind } }) => to === 1 && (kind === "accept" || kind === "entries"));
+    return false;
+  });
+  expect(env.take().filter((line) => line.includes(" stops coordinating "))).toEqual([]);
+  env.tick(6_000);
+  expect(env.view(1, 1)!.coordinates).not.toBe(0);
+});
+
 test("leadership is not transferred to a node that receives nothing from the coordinator", () => {
   expect(afterReturn(true)).toEqual([]);
 });
