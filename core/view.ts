@@ -76,6 +76,8 @@ export interface GroupView {
   readonly toReplay: number;
   /** What other replicas have decided and this node lacks, and for how long it has known that. */
   readonly behind?: { readonly entries: number; readonly ms: Millis };
+  /** This node follows a coordinator, and has all that it has lately reported as decided. */
+  readonly isCaughtUp?: boolean;
   /** Members whose decided entries differ from this node's. */
   readonly divergent: readonly NodeId[];
   /**

@@ -44,6 +44,9 @@ export function viewOf(group: Group): GroupView {
     get behind() {
       return { entries: group.lag.entries, ms: group.lag.ms };
     },
+    get isCaughtUp() {
+      return group.lag.isCaughtUp;
+    },
     divergent: history.divergent,
     isDiverged: history.isDiverged,
     ...history.isBegunAgain && { isBegunAgain: true as const },

@@ -338,6 +338,10 @@ export class HostOrderer implements Orderer {
     return this.full ? this.disks?.leftBehind : this.#host?.lagging();
   }
 
+  groupsBehind(): readonly GroupId[] {
+    return this.view().groups.filter(({ isCaughtUp }) => !isCaughtUp).map(({ group }) => group);
+  }
+
   isUnreliable(group: GroupId): boolean {
     return this.#host?.isUnreliable(group) ?? false;
   }

@@ -162,6 +162,8 @@ export interface Orderer {
   isLeftBehind(group: GroupId): boolean;
   /** The groups in which another replica is seconds ahead of this node's. */
   laggingGroups(): ReadonlySet<GroupId> | undefined;
+  /** The groups in which this node is behind its coordinator by any amount, or has none. Not for frequent use. */
+  groupsBehind(): readonly GroupId[];
   /** Whether the local replicas of the group may be empty after the loss of a disk, or have diverged. */
   isUnreliable(group: GroupId): boolean;
   /** The names of the groups in which this node has a role but knows no coordinator. Used in timeout errors. */

@@ -78,6 +78,10 @@ export class IdleOrderer implements Orderer {
     return undefined;
   }
 
+  groupsBehind(): readonly GroupId[] {
+    return [];
+  }
+
   isUnreliable(_group: GroupId): boolean {
     return false;
   }

@@ -14,7 +14,7 @@ import { prolongedOutage } from "../outages.ts";
 import { Bundles } from "./bundles.ts";
 import { type Kind, Packed, PeerCodec } from "./codec.ts";
 import { Broken, errorFrom, type Exchange, noReply, single, type Turn } from "./exchange.ts";
-import { Liveness } from "./liveness.ts";
+import { Liveness, type Ping } from "./liveness.ts";
 import type { PeerCall, PeerStream } from "./operations.ts";
 import { PeerServer } from "./server.ts";
 import type { Trail } from "./trail.ts";
@@ -99,8 +99,10 @@ export class Peers {
     this.#context = context;
     this.#transport = transport;
     this.#codec = new PeerCodec(kinds);
-    // The exchange has recorded a failure, which is all that a ping is for.
-    const ping = (node: NodeId): Promise<void> => this.#tell(node, { kind: "ping" }).catch(() => {});
+    // The exchange has recorded a failure.
+    const ping: Ping = (node, behind) =>
+      this.#tell(node, { kind: "ping", ...behind && { behind } })
+        .then((groups) => (groups ?? []) as GroupId[], () => null);
     this.#liveness = own ? own.#liveness : new Liveness(context.after, ping);
     this.#server = own ? own.#server : new PeerServer(context, this.#codec, transport);
     this.#server.applications = context;
@@ -351,7 +353,7 @@ export class Peers {
   ): Promise<T> {
     const { orderer } = this.#context;
     const candidates = only === undefined ? this.#replicasOf(groups) : [only];
-    const nodes = this.#liveness.healthyFirst(this.#transport!.nearestFirst(candidates)).slice(
+    const nodes = this.#liveness.healthyFirst(this.#transport!.nearestFirst(candidates), groups).slice(
       isStandby ? 1 : 0,
     );
     const names = groups.map((group) => groupName(orderer.topology, group));
@@ -375,6 +377,7 @@ export class Peers {
         if (!(error instanceof Broken)) {
           if (!lacksGroup && !ofNode.includes(error.code) || error.outcome === "applied") throw final(error);
           this.#liveness.refused(node);
+          if (error.code === "joining") this.#liveness.mayBeBehind(node);
           if (error.code !== "closed") refusal = error;
         }
         mayBeApplied ||= error.outcome !== "none";
@@ -402,9 +405,9 @@ export class Peers {
     );
   }
 
-  async #tell(node: NodeId, request: PeerRequest, endsIfSilent = true): Promise<void> {
+  async #tell(node: NodeId, request: PeerRequest, endsIfSilent = true): Promise<unknown> {
     const exchange = { stop: new AbortController(), alternatives: [], endsIfSilent, isLongLived: false };
-    await single(this.#exchange(node, this.#codec.encode(request), exchange));
+    return await single(this.#exchange(node, this.#codec.encode(request), exchange));
   }
 
   /** Yields the values of the replies, of which there is at least one. Throws `Broken`, or the serving node's error. */

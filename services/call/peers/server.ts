@@ -130,7 +130,7 @@ export class PeerServer {
     signal: AbortSignal,
     timer?: PhaseTimer,
   ): unknown {
-    if (request.kind === "ping") return null;
+    if (request.kind === "ping") return request.behind ? this.#context.orderer.groupsBehind() : null;
     if (request.kind === "send") {
       return this.#streams.get(request.stream)?.receive?.(request.message as never);
     }

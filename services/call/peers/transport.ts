@@ -63,7 +63,8 @@ export interface CallRun {
 }
 
 export type PeerRequest =
-  | { readonly kind: "ping" }
+  /** With `behind`, the reply lists the groups in which the node has yet to catch up. 0.2.0 ignores it. */
+  | { readonly kind: "ping"; readonly behind?: true }
   | { readonly kind: "call"; readonly args: unknown } & CallHead
   /** A bundle, from command level 4. The value of each reply is a list of `BundledReply`. */
   | { readonly kind: "calls"; readonly runs: readonly CallRun[] }

@@ -7,6 +7,7 @@ import { startMove } from "../../../edge/cluster/keys.ts";
 import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
+import { until } from "../../harness/until.ts";
 
 /** n1 sends no entries of the group until the returned function is called. */
 function withhold(cluster: Cluster, group: GroupId): () => void {
@@ -212,3 +213,68 @@ test("a node that lags in the configuration group does not take users' keys for 
   release();
   expect((await page).entries.map(({ key }) => key)).toEqual(["audit/cluster"]);
 });
+
+/** n1 orders a group in fra. n2 has a replica in sin, beside n3, which has none. n2 is back, but lacks a write. */
+async function afterReturn(
+  mode: "killed" | "paused" | "cut",
+  meanwhile: (cluster: Cluster) => Promise<unknown>,
+): Promise<{ cluster: Cluster; release: () => void }> {
+  const topology = withMeta(parseTopology({
+    nodes: [1, 2, 3].map((id) => ({ name: `n${id}`, region: id === 1 ? "fra" : "sin" })),
+    groups: [{ name: "fra", acceptors: ["n1"], learners: ["n1", "n2"], keys: [{ from: "", to: null }] }],
+  }));
+  const cluster = await Cluster.start(topology, {
+    delayMs: (from, to) => from === 1 || to === 1 ? 40 : 1,
+    durability: "sync",
+    hasPageCache: true,
+  });
+  await cluster.settled();
+  await cluster.at(3).kv.put("k", "old");
+  if (mode === "killed") cluster.kill(2);
+  const bringBack = mode === "killed"
+    ? () => cluster.open(2)
+    : mode === "paused"
+    ? cluster.pause(2)
+    : cluster.partition([2]);
+  const release = withhold(cluster, 1);
+  await cluster.sleep(3_000);
+  await cluster.at(1).kv.put("k", "new");
+  await meanwhile(cluster);
+  await bringBack();
+  return { cluster, release };
+}
+
+const modes = ["killed", "paused", "cut"] as const;
+
+test.each(modes)("calls go back to a replica that returns only once it has caught up (%s)", async (mode) => {
+  const returned = await afterReturn(mode, (cluster) => cluster.at(3).kv.get("k"));
+  await using cluster = returned.cluster;
+  const read = async (): Promise<number> => {
+    await cluster.sleep(10);
+    return Math.round(await cluster.time(() => cluster.at(3).kv.get("k")));
+  };
+  const durations = new Set<number>();
+  // Longer than a refusal is remembered.
+  for (let turn = 0; turn < 70; turn++) durations.add(await read());
+  expect([...durations]).toEqual([80]);
+
+  returned.release();
+  await cluster.sleep(2_000);
+  await read();
+  await cluster.sleep(300);
+  expect(await cluster.time(() => cluster.at(3).kv.get("k", { consistency: "local" }))).toBeLessThan(5);
+});
+
+test.each(modes)(
+  "a replica that returns passes calls on from the first news of its lag (%s)",
+  async (mode) => {
+    const returned = await afterReturn(mode, () => Promise.resolve());
+    await using cluster = returned.cluster;
+    await until("n2 knows of the write", () => cluster.running(2).view().groups[0]!.behind!.entries > 0);
+    for (const node of [2, 3]) {
+      expect(await cluster.time(() => cluster.at(node).kv.get("k"))).toBeLessThan(
+        400,
+      );
+    }
+  },
+);
