@@ -1,4 +1,4 @@
-/** What 0.3.0 stores for jobs, issuers with claims, large records of moves and mirrors. Later releases must read it. */
+/** What 0.3.0 stores for jobs, issuers with claims, large records of moves, erasures and mirrors. Later releases must read it. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { ownerOf } from "../../core/key_ranges.ts";
@@ -12,6 +12,7 @@ import { jobStatuses } from "../../edge/cluster/move_status.ts";
 import { digestOf, formatCursor, parseCursor } from "../../edge/mirror/cursor.ts";
 import { openNode } from "../../edge/node/open.ts";
 import { credentialsKey } from "../../edge/security/credentials/store.ts";
+import { ErasureLedger, type LedgerOptions } from "../../edge/storage/checkpoints/erasure_ledger.ts";
 import { kvService } from "../../services/machines/command.ts";
 import { KvMachine } from "../../services/machines/kv/machine.ts";
 import { itemBytesMax } from "../../services/machines/restore.ts";
@@ -90,4 +91,30 @@ test("a mirror's cursors keep their form, and the digests of their ranges", asyn
     expect(parseCursor(cursor, digestOf(range))).toEqual(parsed);
     expect(formatCursor(parsed, digestOf(range))).toBe(cursor);
   }
+});
+
+test("the file `erasure` says where the node has left groups, so that it erases only after another departure", async () => {
+  const bytes = await fixture("erasure_left_1").bytes();
+  const afterLeaving = async (last: number) => {
+    const [reasons, saved]: [string[], Uint8Array[]] = [[], []];
+    const disk = {
+      list: () => ["erasure"],
+      size: () => bytes.length,
+      read: () => bytes,
+      replace: (_: string, written: Uint8Array) => saved.push(written),
+    };
+    const options = {
+      node: { disk, takeDepartures: () => [{ group: 2, last, hadEntries: false }] },
+      topology: { groups: [], nodes: [] },
+      machines: { kvs: new Map(), logMoves: new Map() },
+      tracked: [],
+      crc32: runtime.crc32,
+    };
+    const ledger = new ErasureLedger(options as unknown as LedgerOptions, (reason) => reasons.push(reason));
+    await ledger.open();
+    await ledger.save(() => ({ isDue: false, isForced: false }));
+    return { reasons, saved };
+  };
+  expect(await afterLeaving(700)).toEqual({ reasons: [], saved: [bytes] });
+  expect((await afterLeaving(701)).reasons).toEqual(["forced"]);
 });
