@@ -33,6 +33,12 @@ interface Page {
   children: Page[] | null;
 }
 
+/** Where an entry was. Another one may be there now. */
+interface Place {
+  leaf: Page;
+  at: number;
+}
+
 const versionAt = 2;
 const addressAt = versionAt + positionBytes;
 const keyAt = addressAt + 6;
@@ -63,6 +69,8 @@ export class KeyIndex {
   /** The path from the root to the leaf that was searched last, and the child index taken at each page. */
   readonly #path: Page[] = [];
   readonly #childIndexes: number[] = [];
+  /** False if the leaf was found without them. */
+  #hasPath = true;
   #leaf: Page = this.#root;
   /** No page has larger keys than the leaf. */
   #isLast = true;
@@ -74,6 +82,9 @@ export class KeyIndex {
   #from = 0;
   #length = 0;
   readonly #scratch = new Writer(scratchBytes);
+  /** The places of the last two keys. A transaction looks up a key several times, and etcd's counter in between. */
+  #recent: Place = { leaf: this.#root, at: 0 };
+  #earlier: Place = { leaf: this.#root, at: 0 };
 
   get size(): number {
     return this.#size;
@@ -103,6 +114,25 @@ export class KeyIndex {
     this.#key = key;
     this.#from = from;
     this.#length = length;
+    let place = this.#recent;
+    if (!holds(place, key, from, length)) {
+      place = this.#earlier;
+      this.#earlier = this.#recent;
+      this.#recent = place;
+      if (!holds(place, key, from, length)) {
+        const found = this.#descend(key, from, length);
+        place.leaf = this.#leaf;
+        place.at = this.#at;
+        return found;
+      }
+    }
+    this.#leaf = place.leaf;
+    this.#at = place.at;
+    this.#hasPath = this.#isLast = false;
+    return this.#found = true;
+  }
+
+  #descend(key: Uint8Array, from: number, length: number): boolean {
     const { count } = this.#leaf;
     if (this.#isLast && count > 0 && search(this.#leaf, key, from, length, count - 1) === ~count) {
       // Fast path for a key after all others, whose path is unchanged. Startup often loads ascending keys.
@@ -111,7 +141,7 @@ export class KeyIndex {
     }
     let page = this.#root;
     let depth = 0;
-    this.#isLast = true;
+    this.#hasPath = this.#isLast = true;
     for (; page.children !== null; depth++) {
       const child = childFor(page, key, from, length);
       this.#path[depth] = page;
@@ -196,8 +226,12 @@ export class KeyIndex {
   /** Removes the entry found. */
   remove(): void {
     let page = this.#leaf;
+    const start = page.starts[this.#at]!;
+    const length = keyBytes(page.bytes, start);
+    // Only a join needs the path.
+    if (!this.#hasPath && page.count <= widthLow) this.#descend(page.bytes, start + keyAt, length);
     this.#isLast = false;
-    this.#keyBytes -= keyBytes(page.bytes, page.starts[this.#at]!);
+    this.#keyBytes -= length;
     removeAt(page, this.#at);
     this.#size--;
     this.#found = false;
@@ -297,7 +331,7 @@ export class KeyIndex {
       const room = ascending ? 2 * roomFor(page) : roomFor(page);
       const right = part(page, page.children === null ? middle : middle + 1, page.count, room);
       if (ascending && page.children === null) removeAt(page, middle);
-      else Object.assign(page, part(page, 0, middle, ascending ? 0 : room));
+      else replace(page, part(page, 0, middle, ascending ? 0 : room));
       if (depth === 0) {
         this.#root = newPage(0, fewKeys);
         this.#root.children = [page, right];
@@ -341,6 +375,16 @@ function newPage(bytes: number, entries: number): Page {
   };
 }
 
+/** After `Object.assign`, the compiler would have to check every access to a page. */
+function replace(page: Page, { bytes, starts, count, used, dead, children }: Page): void {
+  page.bytes = bytes;
+  page.starts = starts;
+  page.count = count;
+  page.used = used;
+  page.dead = dead;
+  page.children = children;
+}
+
 /** Length of the key of the entry at `start`. */
 function keyBytes(bytes: Uint8Array, start: number): number {
   return bytes[start]! | bytes[start + 1]! << 8;
@@ -348,6 +392,16 @@ function keyBytes(bytes: Uint8Array, start: number): number {
 
 function entryBytes({ bytes, starts }: Page, at: number): number {
   return keyAt + keyBytes(bytes, starts[at]!);
+}
+
+/** Compares from the end, where neighbouring keys differ. */
+function holds({ leaf, at }: Place, key: Uint8Array, from: number, length: number): boolean {
+  if (at >= leaf.count) return false;
+  const { bytes } = leaf;
+  const start = leaf.starts[at]!;
+  if (keyBytes(bytes, start) !== length) return false;
+  for (let i = length - 1; i >= 0; i--) if (bytes[start + keyAt + i] !== key[from + i]) return false;
+  return true;
 }
 
 /** Which child has the key. */
@@ -397,7 +451,8 @@ function addKey(page: Page, at: number, key: Uint8Array, from: number, length: n
   const size = keyAt + length;
   if (page.used + size > page.bytes.byteLength || page.count === page.starts.length) {
     const { children } = page;
-    Object.assign(page, part(page, 0, page.count, Math.max(size, roomFor(page))), { children });
+    replace(page, part(page, 0, page.count, Math.max(size, roomFor(page))));
+    page.children = children;
   }
   const { bytes, starts, used } = page;
   if (at < page.count) starts.copyWithin(at + 1, at, page.count);
@@ -464,7 +519,9 @@ function join(parent: Page, at: number): void {
     joined.children!.push(...right.children!);
   }
   for (let i = 0; i < right.count; i++) addEntry(joined, right, i);
-  Object.assign(left, joined);
+  replace(left, joined);
+  // A `Place` may still refer to it.
+  right.count = 0;
   removeAt(parent, at);
   parent.children!.splice(at + 1, 1);
 }

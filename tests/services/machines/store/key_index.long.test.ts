@@ -93,6 +93,35 @@ test("an index is a sorted map, whatever is set, moved and removed", () => {
 
 const numbered = (n: number): string => `user/${String(n).padStart(8, "0")}`;
 
+test("a key that is looked up again and again follows its page, while the keys before it are removed", () => {
+  const index = new KeyIndex();
+  const count = 2_000;
+  for (let n = 0; n < count; n++) set(index, entry(numbered(n), n));
+  for (let n = 0; n < count - 10; n++) {
+    const next = entry(numbered(n + 10), count + n);
+    index.find(next[0]);
+    // The second lookup does not descend, but the removal may join pages.
+    for (const key of [numbered(n), next[0], numbered(n)]) expect(index.find(key)).toBe(true);
+    index.remove();
+    set(index, next);
+    expect(walked(index, next[0], null, false, 1)).toEqual([next]);
+    expect(index.count("", null)).toBe(count - n - 1);
+  }
+});
+
+test("a removal that follows a lookup in another page changes no other key", () => {
+  const index = new KeyIndex();
+  const all = Array.from({ length: 20_000 }, (_, n) => entry(numbered(n).padEnd(400), n));
+  for (const one of all) set(index, one);
+  const random = new Prng(1);
+  while (all.length > 100) {
+    const [key] = all.splice(random.below(all.length), 1)[0]!;
+    for (const one of [key, all[random.below(all.length)]![0], key]) expect(index.find(one)).toBe(true);
+    index.remove();
+  }
+  expect(walked(index)).toEqual(all);
+});
+
 test.each(["ascending", "descending"])(
   "%s keys are all there, until they are removed in any order",
   (order) => {
