@@ -229,6 +229,10 @@ export class Replicas {
     return this.#hosted(this.kvs, group);
   }
 
+  txn(group: GroupId): Hosted<TxnMachine> {
+    return this.#hosted(this.#txns, group);
+  }
+
   log(group: GroupId): Hosted<LogMachine> {
     // A log created here now would be lost with the group.
     const { topology } = this.#orderer;

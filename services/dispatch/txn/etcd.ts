@@ -11,6 +11,15 @@ import { loadAnywhere } from "./lookups.ts";
 import type { Step } from "../../txn/steps.ts";
 import { load } from "../../txn/load.ts";
 
+/** Whether a first attempt needs `placeEtcd`. If the replicas forget the key's metadata meanwhile, they reject it as stale. */
+export function needsLookup(
+  { replicas }: Context,
+  { key, action }: Step & { readonly kind: "etcd" },
+  group: GroupId,
+): boolean {
+  return readsHead(action) ? !replicas.txn(group).machine.etcd.knows(key) : action.name === "begin";
+}
+
 export async function placeEtcd(
   context: Context,
   { kind, number, key, action }: Step & { readonly kind: "etcd" },

@@ -37,7 +37,7 @@ import {
 } from "../../txn/errors.ts";
 import type { Done, TxnResult as Applied } from "../../machines/txn/machine.ts";
 import { isSafe, numberText, parseExact } from "../../machines/txn/numbers.ts";
-import { isSameType, placeEtcd, splitEtcd } from "./etcd.ts";
+import { isSameType, needsLookup, placeEtcd, splitEtcd } from "./etcd.ts";
 import { headOf, type KnownHead, rules } from "../../machines/txn/updates.ts";
 import {
   isCheck,
@@ -77,7 +77,9 @@ interface Attempt {
 }
 
 /** A step whose operation needs nothing but its groups. */
-type PlainStep = Step & { readonly kind: "check" | "put" | "add" | "delete" | "get" | "list" | "erase" };
+type PlainStep = Step & {
+  readonly kind: "check" | "put" | "add" | "delete" | "get" | "list" | "erase" | "etcd";
+};
 
 export class Transaction extends Steps {
   readonly #context: Context;
@@ -109,7 +111,7 @@ export class Transaction extends Steps {
     for (let isRetry = false;; isRetry = true) {
       const attempt: Attempt = { options, numbersParts, isRetry, refusal: null, position };
       // Without lookups it is proposed immediately, as a put is, so that later calls do not overtake it.
-      const placed = steps.every(isPlain)
+      const placed = steps.every((step) => this.#isPlain(step, isRetry))
         ? steps.map((step) => this.#placePlain(step, attempt))
         : await Promise.all(steps.map((step) => this.#place(step, attempt)));
       const operations = placed.some(Array.isArray) ? placed.flat() : placed as Operation[];
@@ -120,6 +122,13 @@ export class Transaction extends Steps {
       // A key or a log has moved, or a number has changed since it was read.
       ({ position } = attempt);
     }
+  }
+
+  #isPlain(step: Step, isRetry: boolean): step is PlainStep {
+    const { kind, key } = step;
+    if (kind === "etcd") return !isRetry && !needsLookup(this.#context, step, this.#partitions.groupOf(key));
+    return kind !== "append" && kind !== "value" && kind !== "unchanged" && !isComputed(kind) &&
+      !("unrenewedSince" in step);
   }
 
   async #refuseNewKeys(
@@ -219,6 +228,8 @@ export class Transaction extends Steps {
         return { ...step, kind: "put", ...routeAdd(this.#context, partitions, step, position) };
       case "delete":
         return { kind, number, group: partitions.groupOf(key), key };
+      case "etcd":
+        return { kind, number, group: partitions.groupOf(key), key, action: step.action, known: null };
       case "get":
         return { kind, number, group: partitions.groupOf(key), key, bytesMax };
       case "list":
@@ -444,12 +455,6 @@ export class Transaction extends Steps {
       outcomes[step.number] = { kind: "list", entries };
     }
   }
-}
-
-function isPlain(step: Step): step is PlainStep {
-  const { kind } = step;
-  return kind !== "append" && kind !== "value" && kind !== "unchanged" && kind !== "etcd" &&
-    !isComputed(kind) && !("unrenewedSince" in step);
 }
 
 /**

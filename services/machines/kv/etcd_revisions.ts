@@ -65,6 +65,11 @@ export class EtcdRevisions implements State {
       : null;
   }
 
+  /** The same without a lookup, for a command that has found `counter` to be there. */
+  get validated(): Counter {
+    return this.#counter!;
+  }
+
   get isBlank(): boolean {
     return this.#counter === null;
   }

@@ -204,7 +204,7 @@ export class KvMachine implements Machine {
   /**
    * This and the next two methods are for commands that change several keys. All changes get the command's position,
    * and `publish` must be called after the last. The keys must not have moved away (see `moves`). `deadline` is the
-   * expiry time; see deadlines.ts.
+   * expiry time; see deadlines.ts. Returns the type as stored; see `EtcdRevisions.beforeWrite`.
    */
   write(
     position: Position,
@@ -212,11 +212,11 @@ export class KvMachine implements Machine {
     type: string,
     value: Uint8Array,
     deadline: Micros | null = null,
-  ): void {
-    const stamped = this.revisions.concerns(key)
-      ? this.revisions.beforeWrite(position, key, type, value)
-      : type;
+  ): string | null {
+    const { revisions } = this;
+    const stamped = revisions.concerns(key) ? revisions.beforeWrite(position, key, type, value) : type;
     if (stamped !== null) this.#store(position, key, stamped, value, deadline);
+    return stamped;
   }
 
   #store(position: Position, key: string, type: string, value: Uint8Array, deadline: Micros | null): void {

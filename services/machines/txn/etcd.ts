@@ -12,7 +12,6 @@ import {
   keysPrefix,
   type Metadata,
   metadataOf,
-  stamped,
   typeOf,
 } from "../kv/etcd_layout.ts";
 import type { KvMachine } from "../kv/machine.ts";
@@ -69,6 +68,11 @@ export class EtcdOperations {
     return kv.revisions.counter!.revision;
   }
 
+  /** Whether the replicas have the metadata of this key, so that a command need not carry it. */
+  knows(key: string): boolean {
+    return this.#typeOf(key, null) !== null;
+  }
+
   #put(
     position: Position,
     key: string,
@@ -77,10 +81,10 @@ export class EtcdOperations {
   ): number {
     const lease = put.lease ?? before.lease;
     const type = typeOf({ version: before.version + 1, create: before.create, lease });
-    this.#kv.write(position, key, type, put.value);
+    const stored = this.#kv.write(position, key, type, put.value);
     this.#attach(position, key, before.lease, lease);
-    const { revision } = this.#kv.revisions.counter!;
-    this.#heads().set(key, position, { type: stamped(type, revision), text: null });
+    const { revision } = this.#kv.revisions.validated;
+    this.#heads().set(key, position, { type: stored!, text: null });
     return revision;
   }
 
@@ -114,7 +118,7 @@ export class EtcdOperations {
     const version = this.#kv.versionOf(key);
     if (version === null) return absent;
     const type = this.#typeOf(key, known, version);
-    return type === null ? null : metadataOf(type, version.major, this.#kv.revisions.counter);
+    return type === null ? null : metadataOf(type, version.major, this.#kv.revisions.validated);
   }
 
   #typeOf(key: string, known: KnownHead | null, version = this.#kv.versionOf(key)): string | null {

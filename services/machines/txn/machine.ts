@@ -71,13 +71,13 @@ export class TxnMachine implements Machine {
   onUnknown: () => void = () => {};
   readonly #home: GroupId;
   readonly kv: KvMachine;
+  readonly etcd: EtcdOperations;
   /** Null if the logs of the group are in another replica. */
   readonly #logs: LogMachine | null;
   readonly #decider: TxnDecider;
   /** Multi-group transactions that had no effect. */
   readonly refused: RepeatedPositions;
   readonly #readBytesMax: number;
-  readonly #etcd: EtcdOperations;
   #counters = new Counters();
   #isBlank = true;
 
@@ -92,7 +92,7 @@ export class TxnMachine implements Machine {
   }) {
     this.#home = options.home;
     this.kv = options.kv;
-    this.#etcd = new EtcdOperations(options.kv, () => this.#counters);
+    this.etcd = new EtcdOperations(options.kv, () => this.#counters);
     this.#logs = options.logs;
     this.#decider = options.decider;
     this.#readBytesMax = options.readBytesMax;
@@ -250,7 +250,7 @@ export class TxnMachine implements Machine {
         else if (content === "unfit") rejection ??= { kind: content, number };
       }
       if (kind === "etcd") {
-        const refusal = this.#etcd.validate(operation);
+        const refusal = this.etcd.validate(operation);
         if (refusal === "stale") rejection ??= { kind: refusal };
         else if (refusal === "refused") failed.push({ check: number, version: null });
       }
@@ -332,7 +332,7 @@ export class TxnMachine implements Machine {
         return { kind: "put", number };
       }
       case "etcd":
-        return { kind: "number", number, value: this.#etcd.apply(position, operation) };
+        return { kind: "number", number, value: this.etcd.apply(position, operation) };
       case "delete":
         return { kind, number, existed: kv.erase(position, key) };
       case "number": {
