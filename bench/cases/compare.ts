@@ -1,14 +1,15 @@
-/** The CPU time of a call in this build, divided by that in another which runs at the same time. */
+/** The CPU time of a call in this build, divided by that in another build, or in etcd, which runs at the same time. */
 import { copyFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { builtCommand, sourceCommand } from "../../tests/harness/real_cluster.ts";
 import { flag, parseFlags, usageError } from "../command/flags.ts";
 import { buildSlowed, executableOf, lastRelease } from "../compare/builds.ts";
 import { measureTogether } from "../compare/together.ts";
-import { layouts, type Stage, workloads } from "../compare/workloads.ts";
+import { layouts, type Stage, startEtcdRegion, workloads } from "../compare/workloads.ts";
 import { attach, machine, printLine, printTable, progress } from "../report/results.ts";
 import { geometricMean, ratioInterval } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
+import { etcdInstalled } from "../systems/etcd.ts";
 import { onExit, removeDirectory, scratchDirectory, syncDisk } from "../systems/processes.ts";
 
 type Name = keyof typeof workloads;
@@ -19,7 +20,7 @@ const retryMs = 2_000;
 const options = parseFlags(
   "compare",
   {
-    against: flag.text("a commit, an executable or a built checkout", lastRelease.version),
+    against: flag.text("a commit, an executable, a built checkout, or etcd", lastRelease.version),
     only: flag.choices(Object.keys(workloads) as Name[], "the loads"),
     runs: flag.count("runs, each on fresh nodes", 8),
     seconds: flag.number("duration of each measurement", 3),
@@ -35,11 +36,16 @@ if (options.seconds === 0) usageError("--seconds must be above 0");
 if (options.controls && options.binary !== undefined) {
   usageError("--controls builds this checkout, so leave out --binary");
 }
+const isAgainstEtcd = options.against === "etcd";
+if (isAgainstEtcd && !etcdInstalled()) usageError("etcd is not installed: apt-get install etcd-server");
+const loads = options.only.filter((name) => !isAgainstEtcd || "inEtcd" in workloads[name]);
+if (loads.length === 0) usageError("etcd has none of these loads, so leave out --only");
 
 const scratch = await scratchDirectory(options.dir);
 // The nodes stop when this process exits.
 onExit(() => rmSync(scratch, { recursive: true, force: true, maxRetries: 5 }));
-const other = await executableOf(options.against);
+/** Null for etcd. */
+const other = isAgainstEtcd ? null : await executableOf(options.against);
 const own = options.binary === undefined ? ownExecutable() : await executableOf(options.binary);
 const executables = [own, other, ...options.controls ? [own, await buildSlowed(scratch)] : []];
 /** Each column divides two of the executables. */
@@ -50,7 +56,7 @@ const columns = [
     : [],
 ];
 /** For each load and run, the microseconds of each executable. */
-const samples = new Map<Name, number[][]>(options.only.map((name) => [name, []]));
+const samples = new Map<Name, number[][]>(loads.map((name) => [name, []]));
 
 for (let run = 0; run < options.runs; run++) {
   progress(`run ${run + 1} of ${options.runs}`);
@@ -69,11 +75,15 @@ async function measureRun(run: number): Promise<void> {
   const order = executables.map((_, at) => (at + run) % executables.length);
   if (Math.floor(run / executables.length) % 2 === 1) order.reverse();
   // Clusters that shared a file would share its pages in the processor's caches.
-  for (const at of order) copyFileSync(executables[at]!, join(directory, `build-${at}`));
+  executables.forEach((file, at) => file === null || copyFileSync(file, join(directory, `build-${at}`)));
   for (const [layout, names] of Map.groupBy(samples.keys(), (name) => workloads[name].layout)) {
     await using stack = new AsyncDisposableStack();
     const stages: Stage[] = await Promise.all(
-      order.map((at) => layouts[layout](join(directory, `build-${at}`), directory, stack)),
+      order.map((at) =>
+        executables[at] === null
+          ? startEtcdRegion(directory, stack)
+          : layouts[layout](join(directory, `build-${at}`), directory, stack)
+      ),
     );
     await syncDisk(directory);
     for (const name of names) {

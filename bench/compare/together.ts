@@ -15,7 +15,7 @@ export async function measureTogether(
   const { burstsPerSecond, callsPerBurst } = workload;
   await using stack = new AsyncDisposableStack();
   const callers = await Promise.all(
-    stages.map(({ entries }) => Promise.all(entries.map((entry) => workload.connect(entry, stack)))),
+    stages.map((stage) => stage.connect(workload, stack)),
   );
   const load = async (bursts: number): Promise<void> => {
     const began = performance.now();

@@ -5,6 +5,7 @@ import { Regions } from "../../tests/harness/regions.ts";
 import { callAll } from "../load/callers.ts";
 import { connectHttp2 } from "../protocols/http2.ts";
 import { type Dialect, keyText, type Operation, template, valueOf } from "../protocols/request.ts";
+import { startEtcd } from "../systems/etcd.ts";
 import { freePorts } from "../systems/processes.ts";
 
 /** A node that takes calls. */
@@ -15,7 +16,8 @@ interface Entry {
 
 export interface Stage {
   readonly pids: readonly number[];
-  readonly entries: readonly Entry[];
+  /** Returns a caller for each node that takes calls. Adds what must be closed to `stack`. */
+  connect(workload: Workload, stack: AsyncDisposableStack): Promise<Call[]>;
 }
 
 /** Rejects if the call fails. `count` differs for each call. */
@@ -25,7 +27,8 @@ export interface Workload {
   readonly layout: keyof typeof layouts;
   readonly burstsPerSecond: number;
   readonly callsPerBurst: number;
-  /** Adds what must be closed to `stack`. */
+  /** The same call in etcd, for the loads that can be compared with it. */
+  readonly inEtcd?: Operation;
   connect(entry: Entry, stack: AsyncDisposableStack): Call | Promise<Call>;
 }
 
@@ -41,17 +44,18 @@ const inBursts = { layout: "region", burstsPerSecond: 20, callsPerBurst: 32 } as
 const acrossRegions = { layout: "regions", burstsPerSecond: 20, callsPerBurst: 1 } as const;
 
 export const workloads = {
-  "put": { ...singly, connect: overHttp2("carillon", "put") },
-  "get": { ...singly, connect: overHttp2("carillon", "get") },
+  "put": { ...singly, inEtcd: "put", connect: overHttp2("carillon", "put") },
+  "get": { ...singly, inEtcd: "get", connect: overHttp2("carillon", "get") },
   "scan": { ...singly, connect: scans },
   "append": { ...singly, connect: overHttp2("carillon", "append") },
   "watched-put": { ...singly, burstsPerSecond: 20, connect: watchedPuts },
+  "burst-put": { ...inBursts, inEtcd: "put", connect: overHttp2("carillon", "put") },
   "batched-put": {
     ...inBursts,
     connect: ({ client }) => (count) => client.kv.put(keyText(count % keys), value),
   },
   "batched-get": { ...inBursts, connect: ({ client }) => (count) => client.kv.get(keyText(count % keys)) },
-  "etcd-put": { ...inBursts, connect: overHttp2("etcd", "put") },
+  "etcd-put": { ...inBursts, inEtcd: "put", connect: overHttp2("etcd", "put") },
   "forwarded-put": {
     ...acrossRegions,
     connect: ({ client }) => (count) => client.kv.put(`sin/${count}`, value),
@@ -82,7 +86,7 @@ async function startRegion(executable: string, parent: string, stack: AsyncDispo
   const { client } = entries[0]!;
   await client.log("bench").create();
   await callAll(keys, (key) => client.kv.put(keyText(key), value));
-  return { pids: nodes.map(({ pid }) => pid), entries };
+  return stageOf(nodes, entries);
 }
 
 async function startRegions(executable: string, parent: string, stack: AsyncDisposableStack): Promise<Stage> {
@@ -90,13 +94,30 @@ async function startRegions(executable: string, parent: string, stack: AsyncDisp
     await Regions.start(["fra", "sin"], { command: [executable], parent, isSparse: true }),
   );
   const clients = await Promise.all(regions.nodesOf("fra").map((node) => regions.client([node])));
+  return stageOf(regions.cluster.nodes, clients.map((client) => ({ client, ports: {} })));
+}
+
+function stageOf(nodes: readonly { readonly pid: number }[], entries: readonly Entry[]): Stage {
   return {
-    pids: regions.cluster.nodes.map(({ pid }) => pid),
-    entries: clients.map((client) => ({ client, ports: {} })),
+    pids: nodes.map(({ pid }) => pid),
+    connect: (workload, stack) => Promise.all(entries.map((entry) => workload.connect(entry, stack))),
   };
 }
 
-function overHttp2(dialect: Dialect, operation: Operation): Workload["connect"] {
+/** Three members of etcd, with the same keys as a region. */
+export async function startEtcdRegion(parent: string, stack: AsyncDisposableStack): Promise<Stage> {
+  const { pids, endpoints } = stack.adopt(await startEtcd(parent), (etcd) => etcd.stop());
+  const callers = (operation: Operation, stack: AsyncDisposableStack): Promise<Call[]> =>
+    Promise.all(endpoints.map(({ port }) => overHttp2("etcd", operation)({ ports: { etcd: port } }, stack)));
+  await using loading = new AsyncDisposableStack();
+  await callAll(keys, (await callers("put", loading))[0]!);
+  return { pids, connect: ({ inEtcd }, stack) => callers(inEtcd!, stack) };
+}
+
+function overHttp2(
+  dialect: Dialect,
+  operation: Operation,
+): (entry: Pick<Entry, "ports">, stack: AsyncDisposableStack) => Promise<Call> {
   return async ({ ports }, stack) => {
     const [host, port] = ["127.0.0.1", ports[dialect]!];
     const request = template(
