@@ -17,7 +17,7 @@ import {
   writeText,
 } from "./edge/runtime/system.ts";
 import { version } from "./edge/version.ts";
-import { compilerFlags, withoutMarksFlag } from "./tools/compiler.ts";
+import { compilerFlags, layoutFlags, withoutMarksFlag } from "./tools/compiler.ts";
 import { buildPackage } from "./tools/package.ts";
 
 interface Product {
@@ -38,7 +38,8 @@ const forNode = [
 ];
 
 function products(target: string | undefined): Product[] {
-  const forBinary = compilerFlags({ target, jit: commandArguments().includes("--jit") });
+  const wanted = { target, jit: commandArguments().includes("--jit") };
+  const forBinary = [...compilerFlags(wanted), ...layoutFlags(wanted)];
   return [
     {
       name: "binary",

@@ -1,4 +1,5 @@
 /** How Bun makes an executable of this project. See docs/design/releases.md. */
+import { join } from "node:path";
 import { thisPlatform } from "./release/platforms.ts";
 
 export interface Wanted {
@@ -17,6 +18,14 @@ export function isAheadOfTime({ target = "bun-linux-x64", jit = false }: Wanted 
 /** For `Bun.build`, whose types lack this option. Releases drop the marks (core/mark.ts); compiled simulators keep them. */
 export const withoutMarks = { dropLabels: ["MARK"] } as const;
 export const withoutMarksFlag = `--drop-labels=${withoutMarks.dropLabels}`;
+
+/** The functions that a node runs, from `npm run code-order`. A list from older code still applies to most. */
+export const codeOrderFile: string = join(import.meta.dir, "code_order.txt");
+
+/** Further flags for an executable that runs a node. With its code close together, it misses the caches less often. */
+export function layoutFlags(wanted: Wanted = {}): string[] {
+  return isAheadOfTime(wanted) ? [`--aot-order=${codeOrderFile}`] : [];
+}
 
 /** The flags of `bun build`. */
 export function compilerFlags(wanted: Wanted = {}): string[] {

@@ -3,7 +3,7 @@ import { existsSync, statSync } from "node:fs";
 import { join, resolve } from "node:path";
 import process from "node:process";
 import { OlderRelease } from "../../tests/harness/older_release.ts";
-import { compilerFlags, withoutMarksFlag } from "../../tools/compiler.ts";
+import { compilerFlags, layoutFlags, withoutMarksFlag } from "../../tools/compiler.ts";
 import { run } from "../../tools/release/run.ts";
 import { usageError } from "../command/flags.ts";
 import { progress } from "../report/results.ts";
@@ -40,7 +40,7 @@ export async function executableOf(what: string): Promise<string> {
 export async function buildSlowed(directory: string): Promise<string> {
   progress("building the control");
   const file = join(directory, "slowed");
-  const flags = [...compilerFlags(), withoutMarksFlag, `--outfile=${file}`];
+  const flags = [...compilerFlags(), ...layoutFlags(), withoutMarksFlag, `--outfile=${file}`];
   await run([process.execPath, "build", join(root, "bench/programs/slowed.ts"), ...flags]);
   return file;
 }
