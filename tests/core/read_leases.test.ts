@@ -257,6 +257,22 @@ test("a node that has restarted does not become a holder while it lacks entries,
   expect(env.marked(4)).toEqual([]);
 });
 
+test("a node that was paused does not ask for a lease on the strength of an old heartbeat", () => {
+  const env = start();
+  env.cut(4, 1);
+  run(env, 4_000);
+  expect(env.view(4, 1)!.leaseHolders).toBeUndefined();
+  cut(env, 4);
+  env.propose(1, 1, "missed");
+  env.tick(5_000, undefined, (node) => node !== 4);
+  env.mend();
+  env.propose(1, 1, "write");
+  env.deliver(({ message }) => message.kind === "accept");
+  expect(env.flight.filter(({ message }) => message.kind === "enrol")).toEqual([]);
+  run(env, 3_000);
+  expect(env.marked(4)).toEqual([]);
+});
+
 test("a holder acknowledges a new ballot without a fetch, although it has missed the last decision of the old one", () => {
   const env = start();
   env.propose(2, 1, "write");

@@ -162,9 +162,13 @@ export class Holding {
     readLeases.tell([lease.holder], { kind: "enrol", group, ...message });
   }
 
-  /** Writes would wait while a new holder fetches them. The coordinator cannot tell a short gap from entries in flight. */
+  /**
+   * Writes would wait while a new holder fetches them. The coordinator cannot tell a short gap from entries in flight. After a
+   * pause, the first heartbeats that this node reads are old ones, which the echo reveals.
+   */
   #lacksEntriesOf(coordinator: NodeId): boolean {
-    const { log, context: { self } } = this.#group;
-    return coordinator !== self && log.last < (this.#group.beatOf(coordinator)?.decided ?? Infinity);
+    const { log, context: { self, peers, now } } = this.#group;
+    if (coordinator === self) return false;
+    return peers.deaf(coordinator, now) || log.last < (this.#group.beatOf(coordinator)?.decided ?? Infinity);
   }
 }
