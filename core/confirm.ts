@@ -143,7 +143,9 @@ export class Confirmations {
     for (const [id, asked] of this.#fresh) {
       const waiting = asked.filter(({ cancelled }) => !cancelled);
       if (waiting.length === 0) continue;
-      if (now >= (this.#quick.get(id)?.until ?? Infinity)) this.#quick.delete(id);
+      const { log } = this.#groups.get(id)!;
+      // The read will wait for undecided entries, and only an acceptor that is asked sends its deferred vote.
+      if (now >= (this.#quick.get(id)?.until ?? Infinity) || log.decided < log.last) this.#quick.delete(id);
       const number = this.#number++;
       const round: Round = {
         group: id,
