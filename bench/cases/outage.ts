@@ -7,7 +7,8 @@ import {
   rideOut,
   startPairs,
 } from "../../tests/harness/outage/outage.ts";
-import { describeIncident } from "../../tests/harness/outage/timings.ts";
+import { Scheduling } from "../../tests/harness/outage/scheduling.ts";
+import { describeIncident, type Incident } from "../../tests/harness/outage/timings.ts";
 import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { Regions } from "../../tests/harness/regions.ts";
 import { flag, parseFlags, usageError } from "../command/flags.ts";
@@ -37,17 +38,24 @@ const forMs = options.seconds * 1_000;
 const bytes = options.megabytes * 1e6;
 const command = options.binary === undefined ? builtCommand() : [options.binary];
 
-async function run(mode: Mode): Promise<OutageReport> {
+/** Resolves to whether the run passed. */
+async function run(mode: Mode): Promise<boolean> {
   await using regions = await Regions.start(names, {
     command,
     middlebox: mode === "cut" && { around: lost },
   });
   const restarted = names.filter((name) => name !== lost).flatMap((name) => regions.nodesOf(name));
-  return await rideOut(regions, await startPairs(regions), { mode, lost, forMs, bytes, restarted });
+  using scheduling = new Scheduling(regions.cluster.nodes);
+  const report = await rideOut(regions, await startPairs(regions), { mode, lost, forMs, bytes, restarted });
+  return printStatus(mode, report, (incident) => {
+    const nodes = regions.nodesOf(incident.region).map(({ name }) => name);
+    const cores = incident.span && scheduling.describe(nodes, ...incident.span);
+    return describeIncident(incident) + (cores ? `; ${cores}` : "");
+  });
 }
 
 /** Prints the report, and returns whether the run passed. */
-function printStatus(mode: Mode, report: OutageReport): boolean {
+function printStatus(mode: Mode, report: OutageReport, describe: (incident: Incident) => string): boolean {
   const { served, refused } = report;
   const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`;
   const megabytes = (bytes: number): string => `${count(bytes / 1e6)} MB`;
@@ -71,14 +79,16 @@ function printStatus(mode: Mode, report: OutageReport): boolean {
   ].join("\n"));
   printTable(["request", "count", "median ms", "p99 ms", "max ms"], rows);
   for (const incidents of [failures, late]) {
-    for (const incident of incidents.slice(0, incidentsShown)) printLine(describeIncident(incident));
+    for (const incident of incidents.slice(0, incidentsShown)) printLine(describe(incident));
   }
+  const returning = served.slowest.get(`${lost} returns`);
+  if (returning !== undefined) printLine(`slowest independent request at ${describe(returning)}`);
   return passed;
 }
 
 const results = await Promise.all(
   chosen.map((mode) =>
-    run(mode).then((report) => printStatus(mode, report), (error: Error) => {
+    run(mode).catch((error: Error) => {
       printLine(`FAILED: ${lost} ${mode}: ${error.message}\n`);
       return false;
     })

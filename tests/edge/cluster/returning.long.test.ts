@@ -40,7 +40,9 @@ for (const absence of sample(1, absences)) {
       .toEqual([]);
   };
   test(
-    `independent calls do not wait while ${lost}, which was ${mode}, fetches ${isTrimmed ? "checkpoints" : "entries"}`,
+    `independent calls do not wait while ${lost}, which was ${mode}, fetches ${
+      isTrimmed ? "checkpoints" : "entries"
+    }`,
     isTrimmed ? reaching(["checkpoint transfer: installed"], body) : body,
     300_000,
   );

@@ -73,7 +73,9 @@ export async function timeReturn({ lost, mode, isTrimmed }: Absence): Promise<Ti
     const { groups, configurationGroup } = await observer.status();
     return configurationGroup?.coordinator === "fra-1" &&
       groups.every(({ name, coordinator, leaseHolders }) =>
-        name === "global" ? coordinator === "fra-1" && leaseHolders?.length === 9 : coordinator === `${name}-1`
+        name === "global"
+          ? coordinator === "fra-1" && leaseHolders?.length === 9
+          : coordinator === `${name}-1`
       );
   };
   await cluster.settled();
@@ -88,7 +90,10 @@ export async function timeReturn({ lost, mode, isTrimmed }: Absence): Promise<Ti
   for (let turn = 0; turn < ballast.values; turn++) {
     const value = new Uint8Array(ballast.bytes).fill(turn);
     for (const prefix of new Set([...healthy, "fra", "global"])) {
-      void cluster.node(`${healthy.includes(prefix) ? prefix : "iad"}-1`).kv.put(`${prefix}/large/${turn}`, value);
+      void cluster.node(`${healthy.includes(prefix) ? prefix : "iad"}-1`).kv.put(
+        `${prefix}/large/${turn}`,
+        value,
+      );
     }
     await cluster.sleep(turn < 8 ? 200 : 50);
   }

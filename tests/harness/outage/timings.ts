@@ -7,12 +7,16 @@ export interface Incident {
   readonly phase: string;
   readonly atMs: number;
   readonly detail: string;
+  /** Of a late request, by `performance.now()`. */
+  readonly span?: readonly [fromMs: number, toMs: number];
 }
 
 export class Timings {
   /** Null: nothing is recorded. */
   phase: string | null = null;
   readonly durations = new Map<string, number[]>();
+  /** The slowest request that has ended in each phase. */
+  readonly slowest = new Map<string, Incident & { readonly ms: number }>();
   readonly failures: Incident[] = [];
   readonly late: Incident[] = [];
   readonly #limitMs: number;
@@ -38,7 +42,12 @@ export class Timings {
   took(what: string, region: string, ms: number): void {
     if (this.phase === null) return;
     if (!this.durations.get(what)?.push(ms)) this.durations.set(what, [ms]);
-    if (ms > this.#limitMs) this.late.push(this.#incident(what, region, `took ${Math.round(ms)} ms`));
+    const isSlowest = ms > (this.slowest.get(this.phase)?.ms ?? 0);
+    if (!isSlowest && ms <= this.#limitMs) return;
+    const span = [performance.now() - ms, performance.now()] as const;
+    const incident = { ...this.#incident(what, region, `took ${Math.round(ms)} ms`), span, ms };
+    if (isSlowest) this.slowest.set(this.phase, incident);
+    if (ms > this.#limitMs) this.late.push(incident);
   }
 
   failed(what: string, region: string, error: unknown): void {
