@@ -389,7 +389,7 @@ function report(data: Data): Report {
           (system) => count(sum(samples.filter((one) => one.system === system).map(({ stale }) => stale))),
         ),
       ]),
-      "An average scan has 50 records, and both Carillon's node and its client build objects for each.",
+      "An average scan has 50 records. Carillon's node and its client each copy every value three times, and collect those copies as garbage.",
     ],
   };
 }
