@@ -3,6 +3,7 @@
  * group's coordinator acts for it: it sees all of its members, and no second opinion can undo its change.
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import { type ClusterDocument, withGroupReplaced } from "../document.ts";
 import { learnersOf } from "../learners.ts";
@@ -127,7 +128,11 @@ export class RegionKeeper {
     const contents = isFirstJob ? await balancer?.contents() : undefined;
     await configStore.change(automatically((current) => {
       const next = step(current, contents);
-      return planOf(current, next) === plan ? next : current;
+      if (planOf(current, next) !== plan) return current;
+      MARK: mark?.("shards: about to create one", next.groups.length > current.groups.length);
+      MARK: mark?.("shards: about to empty one", policyOf(next, first)!.emptying !== undefined);
+      MARK: mark?.("shards: about to close one", closedIn(next) > closedIn(current));
+      return next;
     }));
   }
 
@@ -225,4 +230,8 @@ export class RegionKeeper {
       ? policy
       : undefined;
   }
+}
+
+function closedIn({ groups }: ClusterDocument): number {
+  return groups.filter(({ closed }) => closed !== undefined).length;
 }

@@ -180,6 +180,7 @@ export class Repairer {
       // The room of other nodes has not been checked.
       if (next !== current && membersIn(next) !== membersIn(planned)) next = current;
       before = next === current ? undefined : current;
+      MARK: mark?.("repair: about to replace a member", next !== current && id !== metaId);
       return next;
     }));
     if (before === undefined) return;

@@ -180,7 +180,6 @@ function grown(
     namesOf(document, plan.roles.learners),
   ];
   const next = addGroup(freeName(document, policy), { acceptors, learners }, incarnations)(plan.document);
-  MARK: mark?.("shards: created");
   const { moreGroups = [], ...rest } = policyOf(next, policy.group)!;
   return withPolicyReplaced(next, { ...rest, moreGroups: [...moreGroups, next.groups.at(-1)!.id] });
 }
@@ -261,7 +260,6 @@ function emptied(
     if (error instanceof CarillonError) return document;
     throw error;
   }
-  MARK: mark?.("shards: emptying");
   const { ranges = shard.keys.length, targets = [] } = attempt ?? {};
   return withPolicyReplaced(next, {
     ...policy,
@@ -302,7 +300,6 @@ function failureOf({ failedMoves }: ClusterDocument, { attempt }: RegionPolicy):
  */
 function closed(document: ClusterDocument, policy: RegionPolicy, shard: GroupSpec): ClusterDocument {
   const { emptying: _, attempt: _attempt, ...rest } = policy;
-  MARK: mark?.("shards: removed");
   if (!hasCatalog(document, shard)) return removeGroup(shard.name)(withPolicyReplaced(document, rest));
   // It cannot be removed, so it leaves the policy, and shares the nodes of the first shard.
   const first = document.groups.find(({ id }) => id === policy.group)!;

@@ -243,26 +243,23 @@ describe("the fields", () => {
 });
 
 describe("a region grows", () => {
-  test(
-    "by one empty shard for every three nodes",
-    reaching(["shards: created"], () => {
-      const document = sharded(7);
-      expect(document.groups.map((group) => `${group.name}: ${namesOf(document, learnersOf(group))}`))
-        .toEqual(["fra: fra-1,fra-2,fra-3", "fra.2: fra-4,fra-5,fra-6"]);
-      expect(groupIn(document, "fra.2")).toMatchObject({ keys: [], founders: { lives: [7, 7, 7] } });
-      expect(shown(document)).toMatchObject({
-        groups: ["fra", "fra.2"],
-        spareNodes: ["fra-7"],
-        keys: [{ from: "", to: null }],
-      });
-      expect(hasShardStep(document, policyIn(document))).toBe(false);
-      expect(
-        [sharded(6, { spares: 1 }), sharded(9, { shards: 2 }), sharded(5, { shards: 4 })].map((one) =>
-          one.groups.length
-        ),
-      ).toEqual([1, 2, 1]);
-    }),
-  );
+  test("by one empty shard for every three nodes", () => {
+    const document = sharded(7);
+    expect(document.groups.map((group) => `${group.name}: ${namesOf(document, learnersOf(group))}`))
+      .toEqual(["fra: fra-1,fra-2,fra-3", "fra.2: fra-4,fra-5,fra-6"]);
+    expect(groupIn(document, "fra.2")).toMatchObject({ keys: [], founders: { lives: [7, 7, 7] } });
+    expect(shown(document)).toMatchObject({
+      groups: ["fra", "fra.2"],
+      spareNodes: ["fra-7"],
+      keys: [{ from: "", to: null }],
+    });
+    expect(hasShardStep(document, policyIn(document))).toBe(false);
+    expect(
+      [sharded(6, { spares: 1 }), sharded(9, { shards: 2 }), sharded(5, { shards: 4 })].map((one) =>
+        one.groups.length
+      ),
+    ).toEqual([1, 2, 1]);
+  });
 
   test("with a name that no group or region has", () => {
     const document = apply(
@@ -327,22 +324,19 @@ describe("a region grows", () => {
 describe("a region shrinks", () => {
   const emptying = (shards = 2): ClusterDocument => apply(filled(), set({ shards }), step(), step());
 
-  test(
-    "when shards is lowered, and moves each key once",
-    reaching(["shards: emptying", "shards: removed"], () => {
-      const before = filled();
-      const after = settled(apply(before, set({ shards: 1 })));
-      expect(after.groups.map(({ name, keys }) => [name, keys])).toEqual([["fra", [{ from: "", to: null }]]]);
-      expect([after.moves! - before.moves!, after.logBatches]).toEqual([4, 2]);
-      expect(policyIn(after)).toEqual({
-        name: "fra",
-        group: 1,
-        survive: "node",
-        replicas: "home",
-        shards: 1,
-      });
-    }),
-  );
+  test("when shards is lowered, and moves each key once", () => {
+    const before = filled();
+    const after = settled(apply(before, set({ shards: 1 })));
+    expect(after.groups.map(({ name, keys }) => [name, keys])).toEqual([["fra", [{ from: "", to: null }]]]);
+    expect([after.moves! - before.moves!, after.logBatches]).toEqual([4, 2]);
+    expect(policyIn(after)).toEqual({
+      name: "fra",
+      group: 1,
+      survive: "node",
+      replicas: "home",
+      shards: 1,
+    });
+  });
 
   test("when nodes are removed, after a delay", () => {
     const removed = apply(filled(), removeNode("fra-9"));

@@ -90,6 +90,7 @@ async function startShards(names: string, shards: number, survive: Survive = "no
 test(
   "a shard survives two deaths that are replaceAfter apart, and the dead return as spares",
   reaching([
+    "repair: about to replace a member",
     "repair: a silent member is being replaced",
     "repair: a silent voter of the configuration is being replaced",
   ], async () => {

@@ -37,7 +37,12 @@ test("what stays together, or is pinned, goes with the rest", () => {
 
 test(
   "three shards become two of equal size, with their TTLs and queues, and the commands say what is lost",
-  reaching(["shards: spread over those that stay"], async () => {
+  reaching([
+    "shards: about to create one",
+    "shards: about to empty one",
+    "shards: spread over those that stay",
+    "shards: about to close one",
+  ], async () => {
     await using region = await Balanced.start({ fra: 9 }, { balance: { pollMs: 250, quickPollMs: 250 } });
     const { node, cluster } = region;
     const keys = await region.write(60, 10);
