@@ -15,7 +15,7 @@ const ofWorld: readonly string[] = [
   ...["leased", "eagerReads", "boundedReads", "staleReads", "sessionReads", "expired"],
   ...["backups", "partialBackups", "backupsInParts", "restoresBegun"],
   ...["keyMovesCompleted", "logMovesCompleted", "members: joined"],
-  ...["orderedWrites", "shardsCreated", "shardKeysMoved"],
+  ...["orderedWrites", "shardsCreated", "shardKeysMoved", "shard steps: repair drop"],
   ...["recoveries", "wipedDisks", "callsInOutage", "cluster checks: complete"],
   ...under("calls by front", ["embedded", "client", "batching client", "etcd", "deno"]),
   ...under("calls by client", ["register", "pipeline", "lister", "transferrer", "counter", "tenant"]),

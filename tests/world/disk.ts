@@ -110,6 +110,11 @@ export class SimDisk {
     return Buffer.from(seen.buffer, seen.byteOffset, seen.byteLength).toString("latin1");
   }
 
+  /** Creates an empty file, as an operator would. */
+  touch(name: string): void {
+    this.#files.set(name, newFile(0));
+  }
+
   /** Removes everything, as if the disk had been replaced. */
   wipe(): void {
     [this.#replaced, this.#files] = [this.#files, new Map()];

@@ -6,8 +6,8 @@ import type { Prng } from "../sim/prng.ts";
 /** A node, or 0 for the current coordinator of the first group, whose failure has the greatest effect. */
 export type Target = NodeId | 0;
 
-/** In a fault at a mark, this stands for the node that has reached the mark. */
-const marked: NodeId = -1;
+/** In a fault at a mark or a step, this stands for the node that has reached the mark, or for the victim. */
+export const marked: NodeId = -1;
 
 export type Fault = { readonly at: Millis } & FaultSpec;
 
@@ -95,7 +95,36 @@ export type FaultSpec =
   }
   /** Another fault, when a node reaches a rare mark within this time. `salt` selects the mark; see mark_triggers.ts. */
   | { readonly kind: "at-mark"; readonly withinMs: Millis; readonly salt: number; readonly fault: FaultSpec }
+  /** Another fault, `afterMs` after the region has taken a step; see shard_steps.ts. `until` ends it early. */
+  | { readonly kind: "at-step"; readonly victim: Victim; readonly until?: Moment; readonly fault: FaultSpec }
+    & Moment
   | { readonly kind: "handover"; readonly group: GroupId; readonly to: NodeId | 0 };
+
+/**
+ * What a region with shards does by itself. `before`: the commit is about to be sent. `fill` and `unload`: a move into a shard
+ * or out of one begins. `switch`: a further shard gets or loses keys. A change of roles is a `placement` unless it is a `repair`.
+ */
+export const steps = [
+  ...["before create", "create", "before fill", "fill", "switch"] as const,
+  ...["before empty", "empty", "unload", "before close", "close", "remove"] as const,
+  ...["before repair", "repair copy", "repair vote", "repair drop"] as const,
+  ...["placement copy", "placement vote", "placement drop"] as const,
+] as const;
+
+export type Step = (typeof steps)[number];
+
+/** `skips`: how many such steps pass first. */
+export interface Moment {
+  readonly step: Step;
+  readonly skips: number;
+  readonly afterMs: Millis;
+}
+
+/**
+ * The node that an `at-step` marks: the one that takes the step, one that gets a role by it, the coordinator of its shard or of the
+ * configuration group, or a replica of any shard.
+ */
+export type Victim = "actor" | "newcomer" | "coordinator" | "configuration" | "replica";
 
 /**
  * The shape of a partition. `deaf`: the target receives nothing. `mute`: its messages are not delivered. `isolated`:
@@ -111,12 +140,46 @@ export type FaultKind = FaultSpec["kind"];
 const localAtMarks = ["crash", "crash", "pause", "slow-disk", "slow-replica", "slow-replica"] as const;
 const clusterAtMarks = ["cut", "slow-path"] as const;
 
+/** The kinds that strike at a drawn time. */
+export type TimedKind = Exclude<FaultKind, "at-step">;
+
 /** Several faults a second, of one kind. */
-export function drawFaults(prng: Prng, topology: Topology, untilMs: Millis, kind: FaultKind): Fault[] {
+export function drawFaults(prng: Prng, topology: Topology, untilMs: Millis, kind: TimedKind): Fault[] {
+  const draw = drawsFor(topology)[kind];
+  const faults: Fault[] = [];
+  const meanMs = prng.range(100, 500);
+  for (let at = prng.range(0, meanMs); at < untilMs; at += prng.range(0, 2 * meanMs)) {
+    faults.push({ at, ...draw(prng) });
+  }
+  return faults;
+}
+
+export function drawAtStep(prng: Prng, topology: Topology, step: Step): Fault {
+  const fault = drawsFor(topology)[prng.pick([...localAtMarks, ...clusterAtMarks, "crash", "cut"] as const)](
+    prng,
+  );
+  const isCommit = step.startsWith("before");
+  return {
+    at: 0,
+    kind: "at-step",
+    step,
+    skips: prng.pick([0, 0, 0, 1]),
+    // A commit takes a few milliseconds, and a copy or a move some hundreds.
+    afterMs: prng.range(0, prng.pick(isCommit ? [0, 3, 10] : [0, 10, 200])),
+    victim: prng.pick(
+      isCommit
+        ? ["actor", "actor", "configuration"]
+        : ["actor", "newcomer", "coordinator", "configuration", "replica"],
+    ),
+    fault: onMarked(prng, fault),
+  };
+}
+
+function drawsFor(topology: Topology): Readonly<Record<TimedKind, (own: Prng) => FaultSpec>> {
   const nodes = topology.nodes.map(({ id }) => id);
   const target = (own: Prng): Target => own.chance(0.4) ? 0 : own.pick(nodes);
   const down = (own: Prng): Millis => own.longTail(own.pick([5, 60, 400]));
-  const draws: Readonly<Record<FaultKind, (own: Prng) => FaultSpec>> = {
+  const draws: ReturnType<typeof drawsFor> = {
     "break": (own) => ({ kind: "break", nodes: own.sample(nodes, 2) as [NodeId, NodeId] }),
     "cut": (own) => ({
       kind: "cut",
@@ -216,12 +279,7 @@ export function drawFaults(prng: Prng, topology: Topology, untilMs: Millis, kind
       to: own.pick([0, ...nodes]),
     }),
   };
-  const faults: Fault[] = [];
-  const meanMs = prng.range(100, 500);
-  for (let at = prng.range(0, meanMs); at < untilMs; at += prng.range(0, 2 * meanMs)) {
-    faults.push({ at, ...draws[kind](prng) });
-  }
-  return faults;
+  return draws;
 }
 
 function onMarked(prng: Prng, fault: FaultSpec): FaultSpec {
@@ -231,7 +289,7 @@ function onMarked(prng: Prng, fault: FaultSpec): FaultSpec {
   return "target" in fault ? { ...fault, target: marked } : fault;
 }
 
-/** The fault of an `at-mark`, once this node has reached the mark. */
+/** The fault of an `at-mark` or `at-step`, once this node is marked. */
 export function reachedBy(node: NodeId, fault: FaultSpec): FaultSpec {
   const named = (one: NodeId): NodeId => one === marked ? node : one;
   if (fault.kind === "slow-path") return { ...fault, from: named(fault.from), to: named(fault.to) };
@@ -270,13 +328,10 @@ export function describeFault({ at, ...fault }: Fault): string {
 }
 
 function describe(fault: FaultSpec): string {
-  if (fault.kind === "at-mark") {
-    const inner = describe(fault.fault).replace(`=${marked} `, "=marked ");
-    return `at-mark withinMs=${fault.withinMs} salt=${fault.salt}: ${inner}`;
-  }
-  const { kind, ...rest } = fault;
+  const { kind, fault: inner, ...rest } = { fault: undefined, ...fault };
   const parts = Object.entries(rest).map(([name, value]) =>
     `${name}=${typeof value === "number" ? Math.round(value * 100) / 100 : JSON.stringify(value)}`
   );
-  return `${kind} ${parts.join(" ")}`;
+  const own = `${kind} ${parts.join(" ")}`;
+  return inner === undefined ? own : `${own}: ${describe(inner).replace(`=${marked} `, "=marked ")}`;
 }

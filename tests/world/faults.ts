@@ -1,10 +1,12 @@
 /** Injects the plan's faults, and heals them at the end, except for a permanent fault. */
-import type { GroupId, NodeId } from "../../core/ids.ts";
-import type { Topology } from "../../core/topology.ts";
+import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
+import { metaId, type Topology } from "../../core/topology.ts";
 import { harmless } from "./datagrams.ts";
-import { type Fault, type FaultKind, pathsOf, reachedBy } from "./fault.ts";
+import { type Fault, type FaultKind, type Moment, pathsOf, reachedBy, type Victim } from "./fault.ts";
 import type { Promises } from "./check/promises.ts";
 import type { Samples } from "./check/samples.ts";
+import { policyIn, shardsIn } from "./check/shards.ts";
+import type { Coverage } from "./coverage.ts";
 import { DataLoss } from "./data_loss.ts";
 import type { Machine } from "./machine.ts";
 import { MarkTriggers } from "./mark_triggers.ts";
@@ -13,6 +15,7 @@ import type { Operator } from "./operator.ts";
 import type { Plan } from "./plan.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "./loop.ts";
+import type { Occurrence, ShardSteps } from "./shard_steps.ts";
 import { allowSlowReplicas } from "./slow_replicas.ts";
 import { has } from "./features/feature.ts";
 
@@ -26,6 +29,8 @@ export interface FaultEnvironment {
   readonly samples: Samples;
   readonly promises: Promises;
   readonly faults: Faults;
+  readonly steps: ShardSteps;
+  readonly coverage: Pick<Coverage, "add">;
   readonly operator: Pick<Operator, "unanswered">;
   reachable(): readonly NodeId[];
   start(machine: Machine): void;
@@ -36,6 +41,9 @@ export interface FaultEnvironment {
   say(line: () => string): void;
 }
 
+/** Schedules the end of a fault that lasts `ms`. */
+type Ending = (ms: Millis, end: () => void) => void;
+
 export class Faults {
   readonly counts: Partial<Record<FaultKind, number>> = {};
   /** Nodes that stay broken after healing. */
@@ -44,8 +52,12 @@ export class Faults {
   #over = false;
   #triggers: MarkTriggers | null = null;
   #endSlowReplicas = (): void => {};
+  #endSteps = (): void => {};
+  #awaitingSteps = 0;
+  #awaitsStart = false;
   readonly #world: FaultEnvironment;
   readonly #prng: Prng;
+  readonly #inTime: Ending = (ms, end) => this.later(ms, end);
 
   constructor(world: FaultEnvironment, prng: Prng) {
     this.#world = world;
@@ -56,6 +68,7 @@ export class Faults {
   begin(): void {
     this.#triggers = new MarkTriggers(this.#world.loop);
     this.#endSlowReplicas = allowSlowReplicas(this.#world.loop);
+    if (this.#world.plan.sharding !== undefined) this.#endSteps = this.#world.steps.begin();
     for (const fault of this.#world.plan.faults) {
       this.#world.loop.queue.after(fault.at, () => {
         if (!this.#over) this.#inject(fault);
@@ -67,6 +80,17 @@ export class Faults {
   close(): void {
     this.#triggers?.close();
     this.#endSlowReplicas();
+    this.#endSteps();
+  }
+
+  /** Whether a fault is in force that a step should end. */
+  get awaitsEnd(): boolean {
+    return this.#awaitingSteps > 0;
+  }
+
+  /** Whether such a fault is planned, and none has struck yet. */
+  get awaitsStart(): boolean {
+    return this.#awaitsStart;
   }
 
   get total(): number {
@@ -81,8 +105,8 @@ export class Faults {
   }
 
   /** Restarts a crashed machine after `downMs`, unless it is already running or the faults have been healed. */
-  startLater(machine: Machine, downMs: number): void {
-    this.later(downMs, () => {
+  startLater(machine: Machine, downMs: number, ending: Ending = this.#inTime): void {
+    ending(downMs, () => {
       if (machine.incarnation === null) this.#world.start(machine);
     });
   }
@@ -118,13 +142,25 @@ export class Faults {
     if (plan.permanentFault === "none") return;
     // A node that is new or has lost its directory votes only after it has reached all others, so none may stay down.
     if (!samples.founded || !this.dataLoss.allRecovered) return;
+    // Nor is a configuration stored without all nodes, and a region repairs itself only once it is.
+    const { topology } = this.#world;
+    if (
+      plan.sharding !== undefined &&
+      !("version" in topology && topology.version && policyIn(topology)?.shards)
+    ) return;
+    // While a shard's votes move, both its old and its new acceptors need their quorums.
+    const voting = plan.sharding === undefined
+      ? []
+      : [...machines.values()].flatMap(({ incarnation }) => incarnation?.node?.wholeView().groups ?? []);
     for (const node of this.#prng.shuffle([...machines.keys()])) {
       const left = (acceptors: readonly NodeId[]): number =>
         acceptors.filter((one) => one !== node && !this.broken.has(one)).length;
       const { groups, meta } = this.#world.topology;
       if ([...groups, meta!].some(({ acceptors, q1, q2 }) => left(acceptors) < Math.max(q1, q2))) continue;
+      if (voting.some(({ acceptors }) => 2 * left(acceptors) <= acceptors.length)) continue;
       if (this.broken.size > 0 && this.#prng.chance(0.5)) continue;
       this.broken.add(node);
+      this.#world.coverage.add(`permanent faults: ${plan.permanentFault}`);
       if (plan.permanentFault === "dead") this.#world.crash(machines.get(node)!, "power");
     }
     if (plan.permanentFault === "dead") return;
@@ -134,8 +170,9 @@ export class Faults {
     }
   }
 
-  #inject(fault: Fault): void {
-    if (fault.kind !== "at-mark") return this.#carryOut(fault);
+  #inject(fault: Fault, ending: Ending = this.#inTime): void {
+    if (fault.kind === "at-step") return this.#aim(fault);
+    if (fault.kind !== "at-mark") return this.#carryOut(fault, ending);
     const strike = ({ id }: Machine, mark: string): void =>
       // In a separate event, because the process is still running code.
       this.later(0, () => {
@@ -146,7 +183,51 @@ export class Faults {
     this.later(fault.withinMs, this.#triggers!.arm({ salt: fault.salt, strike }));
   }
 
-  #carryOut(fault: Exclude<Fault, { kind: "at-mark" }>): void {
+  #aim({ victim, until, fault, ...moment }: Extract<Fault, { kind: "at-step" }>): void {
+    const { coverage, loop, steps } = this.#world;
+    this.#awaitsStart ||= until !== undefined;
+    this.#at(moment, (occurrence) => {
+      if (until !== undefined) this.#awaitsStart = false;
+      const node = this.#victimOf(victim, occurrence);
+      coverage.add(`faults at steps: ${moment.step}`);
+      const ending: Ending = until === undefined ? this.#inTime : (ms, act) => {
+        let isOver = false;
+        const end = (): void => {
+          if (isOver) return;
+          isOver = true;
+          this.#awaitingSteps--;
+          if (steps.isReplacing(node)) coverage.add(`ended during a repair: ${fault.kind}`);
+          act();
+        };
+        this.#awaitingSteps++;
+        this.#at(until, end);
+        this.later(ms, end);
+      };
+      this.#inject({ ...reachedBy(node, fault), at: loop.queue.now }, ending);
+    });
+  }
+
+  #at({ step, skips, afterMs }: Moment, act: (occurrence: Occurrence) => void): void {
+    this.#world.steps.at(step, skips, (occurrence) => this.later(afterMs, () => act(occurrence)));
+  }
+
+  #victimOf(victim: Victim, { node, shard, newcomers }: Occurrence): NodeId {
+    switch (victim) {
+      case "actor":
+        return node;
+      case "newcomer":
+        return this.#prng.pick(newcomers.length > 0 ? newcomers : shard.acceptors);
+      case "coordinator":
+        return this.#coordinator(shard.id);
+      case "configuration":
+        return this.#coordinator(metaId);
+      case "replica":
+        return this.#prng.pick(this.#prng.pick(shardsIn(this.#world.topology)).acceptors);
+    }
+  }
+
+  /** `ending` applies to partitions, crashes and pauses. */
+  #carryOut(fault: Exclude<Fault, { kind: "at-mark" | "at-step" }>, ending: Ending): void {
     const { machines, network, plan } = this.#world;
     const nodes = [...machines.keys()];
     const group = fault.kind === "slow-replica" ? this.#groupOf(fault.choice) : undefined;
@@ -164,7 +245,7 @@ export class Faults {
         const { network } = fault.kind === "cut" ? this.#world : this.#world.fronts;
         const paths = pathsOf(fault.shape, machine.id, fault.kind === "cut" ? nodes : [outside]);
         for (const [from, to] of paths) network.cut(from, to);
-        return this.later(fault.lastsMs, () => {
+        return ending(fault.lastsMs, () => {
           if (fault.breaks) { for (const [from, to] of paths) network.breakBetween(from, to); }
           for (const [from, to] of paths) network.mend(from, to);
         });
@@ -176,7 +257,7 @@ export class Faults {
         if (machine.incarnation === null) return;
         if (fault.how === "stop" && machine.incarnation.up) this.#world.stop(machine);
         else this.#world.crash(machine, fault.how === "power" ? "power" : "kill");
-        return this.startLater(machine, fault.downMs);
+        return this.startLater(machine, fault.downMs, ending);
       case "black-out":
         if (has(plan, "write-loss")) this.dataLoss.mayLoseWrites = true;
         for (const each of machines.values()) this.#world.crash(each, "power");
@@ -185,7 +266,7 @@ export class Faults {
       case "pause":
         if (machine.paused) return;
         machine.pause();
-        return this.later(fault.lastsMs, () => machine.resume());
+        return ending(fault.lastsMs, () => machine.resume());
       case "clock-step":
         return machine.clock.step(fault.byMs);
       case "slow-disk":
@@ -250,7 +331,8 @@ export class Faults {
   /** Default: of a node's first group. */
   #coordinator(group?: GroupId): NodeId {
     for (const machine of this.#world.machines.values()) {
-      const groups = machine.incarnation?.node?.view().groups;
+      const { node } = machine.incarnation ?? {};
+      const groups = (group === metaId ? node?.wholeView() : node?.view())?.groups;
       if (groups?.find((one) => group === undefined || one.group === group)?.coordinates) return machine.id;
     }
     return this.#prng.pick([...this.#world.machines.keys()]);

@@ -5,8 +5,8 @@ import { type Change, invite, removeNode, replaceNode } from "../../edge/cluster
 import type { ClusterDocument } from "../../edge/cluster/document.ts";
 import { canVote } from "../../edge/cluster/refusals.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
-import type { Sharding } from "./features/shards.ts";
-import { order, owedChanges } from "./orders.ts";
+import { shardedRegion, type Sharding } from "./features/shards.ts";
+import { insist, owedChanges } from "./orders.ts";
 import { regions } from "./work/survivals.ts";
 import type { World } from "./world.ts";
 
@@ -26,6 +26,7 @@ export class Members {
   /** What each invited node starts with. */
   readonly #invitations = new Map<NodeId, ClusterDocument>();
   readonly #departed = new Set<NodeId>();
+  #hasOptedIn = false;
 
   constructor(world: World) {
     this.#world = world;
@@ -34,7 +35,13 @@ export class Members {
   begin(): void {
     const { loop, plan: { membership, sharding } } = this.#world;
     if (sharding !== undefined) this.#resize(sharding).catch((error) => loop.fail(error));
+    if (sharding?.optInAt !== undefined) this.#optIn(sharding).catch((error) => loop.fail(error));
     if (membership !== undefined) this.#joinAndLeave(membership).catch((error) => loop.fail(error));
+  }
+
+  /** Whether the operator has yet to give the region its shards. */
+  get owesOptIn(): boolean {
+    return this.#world.plan.sharding?.optInAt !== undefined && !this.#hasOptedIn;
   }
 
   /** Grows the first node into the plan's regions, as in docs/start/multi-region.md. */
@@ -108,6 +115,12 @@ export class Members {
     coverage.add(`members: ${how}`);
   }
 
+  async #optIn({ optInAt, fields }: Sharding): Promise<void> {
+    await this.#world.loop.sleep(optInAt!);
+    await this.#retry("shards", setRegion(shardedRegion, fields));
+    this.#hasOptedIn = true;
+  }
+
   async #resize({ invitedAt, removals = [] }: Sharding): Promise<void> {
     const { loop, plan, coverage } = this.#world;
     if (invitedAt !== undefined) {
@@ -122,21 +135,15 @@ export class Members {
     }
   }
 
-  /** Retries the change until a node acknowledges it. A node that crashes meanwhile never responds. */
   async #retry(what: string, change: Change): Promise<ClusterDocument> {
-    let made: ClusterDocument | null = null;
-    while (made === null) {
-      const given = order(this.#world, what, async (control) => {
-        if (made !== null) return [];
-        let next: ClusterDocument;
-        const { pending } = await control.change((document, down) => next = change(document, down), false);
-        made = next!;
-        return pending;
-      });
-      await Promise.race([given, this.#world.loop.sleep(10 * lookMs)]);
-      if (made === null) await this.#world.loop.sleep(lookMs + 1);
-    }
-    return made;
+    let made: ClusterDocument;
+    await insist(this.#world, what, async (control) => {
+      let next: ClusterDocument;
+      const { pending } = await control.change((document, down) => next = change(document, down), false);
+      made ??= next!;
+      return pending;
+    });
+    return made!;
   }
 }
 

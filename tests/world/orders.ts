@@ -51,6 +51,9 @@ type OrderSpec =
   | { readonly kind: "add-global"; readonly prefix: string }
   | { readonly kind: "remove-global"; readonly prefix: string; readonly group: string };
 
+/** Returns what the change waits for. */
+type Give = (control: ClusterControl) => Promise<readonly string[]>;
+
 /** Delay before the operator retries, possibly at another node. */
 const retryMs: Millis = 100;
 const shuttlePollMs: Millis = 50;
@@ -94,12 +97,28 @@ export function owedChanges(world: World): string[] {
   });
 }
 
+/** Repeats the command until a node accepts it. A node that crashes meanwhile never responds. */
+export async function insist(world: World, what: string, give: Give): Promise<void> {
+  let isAccepted = false;
+  while (!isAccepted) {
+    const given = orderOnce(world, what, async (control) => {
+      const pending = await give(control);
+      isAccepted = true;
+      return pending;
+    });
+    await Promise.race([given, world.loop.sleep(10 * retryMs)]);
+    if (!isAccepted) await world.loop.sleep(retryMs + 1);
+  }
+}
+
 /** Sends the command to one node after another, until one accepts it or the faults have been healed. */
-export async function order(
-  world: World,
-  what: string,
-  give: (control: ClusterControl) => Promise<readonly string[]>,
-): Promise<void> {
+async function order(world: World, what: string, give: Give): Promise<void> {
+  if (await orderOnce(world, what, give) || world.isHealed) return;
+  world.loop.queue.after(retryMs, () => void order(world, what, give));
+}
+
+/** Returns false if another attempt might succeed. */
+async function orderOnce(world: World, what: string, give: Give): Promise<boolean> {
   const { queue } = world.loop;
   const members = world.reachable().map((node) => world.machines.get(node)!).flatMap(({ incarnation }) =>
     incarnation?.up ? [incarnation.member!] : []
@@ -110,18 +129,21 @@ export async function order(
   const given = { what, at: queue.now, member };
   world.operator.unanswered.add(given);
   try {
-    if (member !== undefined) {
-      const pending = await give(member.control);
-      return world.say(() => `an operator has ordered: ${what}; pending: ${pending}`);
-    }
+    if (member === undefined) return false;
+    const pending = await give(member.control);
+    world.say(() => `an operator has ordered: ${what}; pending: ${pending}`);
+    return true;
   } catch (error) {
-    if (!(error instanceof CarillonError)) return world.loop.fail(error);
+    if (!(error instanceof CarillonError)) {
+      world.loop.fail(error);
+      return true;
+    }
     world.errors.judge(attempt, error);
-    if (error.code === "bad-request") return;
+    if (/need all nodes to run/.test(error.message)) world.coverage.add("upgrades: shards refused");
+    return error.code === "bad-request";
   } finally {
     world.operator.unanswered.delete(given);
   }
-  if (!world.isHealed) queue.after(retryMs, () => void order(world, what, give));
 }
 
 function schedule(world: World, afterMs: Millis, spec: OrderSpec): void {

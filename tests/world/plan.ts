@@ -89,6 +89,8 @@ export interface Plan {
   readonly orders: readonly Order[];
   readonly membership?: Membership;
   readonly sharding?: Sharding;
+  /** The cluster is held at the previous command level, until an operator begins to finish the upgrade at this time. */
+  readonly upgradedAt?: Millis;
   /** Share of the multi-group commands that are ordered without votes, as during an upgrade. */
   readonly unvoted: number;
   /** Nodes that are permanently lost, and an operator who recovers without them. */

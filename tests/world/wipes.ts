@@ -5,7 +5,7 @@
  */
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
-import { groupById, groupName, type Topology } from "../../core/topology.ts";
+import { groupById, groupName, type GroupSpec, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { Components } from "../../edge/node/open.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
@@ -15,8 +15,10 @@ import { hasCatalog } from "../harness/catalog.ts";
 import { demand } from "../sim/oracle/violation.ts";
 import { checkNoFailedMoves } from "./check/cluster.ts";
 import { ownerOf } from "./check/residency.ts";
+import { shardsIn } from "./check/shards.ts";
 import { pathsOf } from "./fault.ts";
 import { has } from "./features/feature.ts";
+import { shardedRegion } from "./features/shards.ts";
 import { earlyRecovery, type Flags, pollMs } from "./operator.ts";
 import { useClosedData, writeKeptLog } from "./work/closed_data.ts";
 import { type BackupFile, read, save } from "./work/saved.ts";
@@ -96,7 +98,7 @@ export class Wipes {
   #wasExposed: (name: string) => boolean = () => false;
   #backup: BackupFile | null = null;
   /** The keys that a restore has brought back. */
-  #restored: ReadonlySet<string> = new Set();
+  readonly #restored = new Set<string>();
   #keepsQuorums = true;
   #keepsCopy = true;
   #isGivingUp = false;
@@ -158,7 +160,7 @@ export class Wipes {
       return this.#areSettled;
     }, earlyRecovery);
     if (!this.#world.faults.dataLoss.mayLoseWrites) this.counts.rejoinedUnaided++;
-    if (this.#isGivingUp && this.#backup !== null) await this.#restore(this.#backup);
+    if (this.#isGivingUp) await this.#restoreAll();
     await this.#readEverywhere();
     // As after healing: with small pages, the final reads take hundreds of round trips.
     this.#world.addDistance(-prelude.delayMs);
@@ -186,11 +188,17 @@ export class Wipes {
   async #play({ delayMs, etcdIn, exportsFile, takesBackup, lag, move }: Prelude): Promise<void> {
     const { loop, operator, network, coverage, plan: { topology: { nodes } } } = this.#world;
     const node = operator.at(this.#survivor);
+    // The balancer may have begun to move the same keys.
+    const busy = has(this.#world.plan, "shards") ? [/are still moving to group/] : [];
     await operator.until("the logs", () => Survivals.createLogs(node, this.#world.topology));
     if (this.#closes) {
       await operator.until("the kept log", () => writeKeptLog(node.components.services, this.#plan.region));
     }
-    await operator.until("the move of etcd's keys", () => node.admin.moveKeys(etcdIn, { prefix: "etcd/" }));
+    await operator.until(
+      "the move of etcd's keys",
+      () => node.admin.moveKeys(etcdIn, { prefix: "etcd/" }),
+      busy,
+    );
     await operator.until("etcd's keys", () => this.#areSettled);
     if (exportsFile) {
       this.file = await operator.until("the file", () => operator.exportedFile(this.#survivor));
@@ -202,7 +210,7 @@ export class Wipes {
       this.#backup = await operator.until("a backup", () => save(node.components.services, {}));
     }
     if (move !== null) {
-      await operator.until("the move", () => node.admin.moveKeys(move.group, { prefix: move.prefix }));
+      await operator.until("the move", () => node.admin.moveKeys(move.group, { prefix: move.prefix }), busy);
       await loop.sleep(move.leadMs);
     }
     if (lag === null) return;
@@ -236,16 +244,29 @@ export class Wipes {
     const topology = { ...this.#at(this.#survivor).topology };
     const { groups, meta } = topology;
     const isMoving = this.#control(this.#survivor).config().pending.length > 0;
+    const shards = this.#shardsIn(topology);
+    const isBalancing = shards.length > 0 &&
+      [...machines.values()].some(({ incarnation }) => incarnation?.member?.control.config().pending.length);
     const move = prelude.move;
     if (move) coverage.add(`recoveries: losses ${isMoving ? "during" : "after"} a move`);
     this.#struckAt = queue.now;
     const left = (some: readonly NodeId[]): NodeId[] => some.filter((node) => !nodes.includes(node));
     this.#wasExposed = (name) => {
       const owner = groupById(topology, ownerOf(topology, name));
-      return owner.name === region || left(owner.acceptors).length < owner.q1 ||
+      // A log follows its keys to another shard only later.
+      const isAtHome = shards.length === 0
+        ? owner.name === region
+        : shards.includes(owner) && (isBalancing || name.endsWith("log"));
+      return isAtHome || left(owner.acceptors).length < owner.q1 ||
         isMoving && !!move && name.startsWith(move.prefix);
     };
-    this.#keepsQuorums = [...groups, meta!].every(({ acceptors, q1 }) => left(acceptors).length >= q1);
+    // A shard's votes may be moving, and the old acceptors then need their quorum too.
+    const voting = shards.length === 0
+      ? []
+      : [...machines.values()].flatMap(({ incarnation }) => incarnation?.node?.wholeView().groups ?? []);
+    this.#keepsQuorums = [...groups, meta!].every(({ acceptors, q1 }) => left(acceptors).length >= q1) &&
+      voting.every(({ acceptors }) => 2 * left(acceptors).length > acceptors.length);
+    if (shards.length > 1) coverage.add("recoveries: losses of a region with shards");
     this.#keepsCopy = groups.every(({ learners }) => left(learners).length > 0);
     for (const node of nodes) {
       faults.dataLoss.wipe(machines.get(node)!, downMs);
@@ -346,6 +367,7 @@ export class Wipes {
     const advice = await operator.advice(this.#survivor);
     const flags = this.#follow(advice);
     checkNoFailedMoves(this.#world);
+    if (!dataLoss.mayLoseWrites) this.#world.shardChanges.check();
     const interruption = interruptMs === undefined || dataLoss.mayLoseWrites
       ? null
       : loop.sleep(interruptMs).then(() => this.#restart(this.#survivor));
@@ -392,7 +414,8 @@ export class Wipes {
         operator.recover(this.#survivor, flags).catch((error: Error) => {
           coverage.add("recoveries: commands that fail");
           if (error.message.includes("recover --repair")) flags = { repair: true };
-          else if (error.message.includes("nothing is lost")) return;
+          // An earlier attempt has been applied. If another shard's loss was reported later, the next advice names it.
+          else if (/nothing is lost|so it is not lost.*try: carillon recover$/.test(error.message)) return;
           // Right after the restart of its nodes, the loss of a group may not have been reported yet.
           else if (!flags["give-up"] && /--lose \S+ --give-up/.test(error.message)) {
             flags = this.#follow(error.message);
@@ -403,10 +426,23 @@ export class Wipes {
     );
   }
 
-  async #restore(backup: BackupFile): Promise<void> {
+  /** Restores each shard that was given up. The region resumes its own changes once the operator has accepted the rest. */
+  async #restoreAll(): Promise<void> {
+    const { topology } = this.#at(this.#survivor);
+    const shards = this.#shardsIn(topology);
+    const lost = shards.filter(({ id }) => topology.lostGroups?.some(({ successor }) => successor === id));
+    for (const group of shards.length === 0 ? [this.#plan.region] : lost.map(({ name }) => name)) {
+      if (this.#backup !== null) await this.#restore(this.#backup, group);
+    }
+    if (shards.length === 0) return;
+    await this.#world.operator.until("backup open", () => this.#control(this.#survivor).finishRestore());
+  }
+
+  async #restore(backup: BackupFile, group: string): Promise<void> {
     const { operator, coverage } = this.#world;
-    const { region } = this.#plan;
-    const flags = { group: region, existing: "keep", layout: "keep" };
+    // Afterwards, the balancer may move keys.
+    const topology = { ...this.#at(this.#survivor).topology };
+    const flags = { group, existing: "keep", layout: "keep" };
     await operator.until(
       "the restore",
       () =>
@@ -418,10 +454,16 @@ export class Wipes {
           if (this.#closes || !Array.isArray(logs) || logs.some(Survivals.owns)) throw error;
         }),
     );
-    const { topology } = this.#at(this.#survivor);
-    const keys = [...(await read(backup)).entries.keys()];
-    this.#restored = new Set(keys.filter((key) => groupName(topology, ownerOf(topology, key)) === region));
+    const owners = this.#shardsIn(topology).length > 0 ? topology : this.#at(this.#survivor).topology;
+    for (const key of (await read(backup)).entries.keys()) {
+      if (groupName(owners, ownerOf(owners, key)) === group) this.#restored.add(key);
+    }
     coverage.add("recoveries: restored groups");
+  }
+
+  /** Empty unless the lost region is the one with shards. */
+  #shardsIn(topology: Topology): GroupSpec[] {
+    return has(this.#world.plan, "shards") && this.#plan.region === shardedRegion ? shardsIn(topology) : [];
   }
 
   get #areSettled(): boolean {

@@ -40,7 +40,9 @@ import { Operator } from "./operator.ts";
 import { beginOrders, mayGainVotes, owedChanges } from "./orders.ts";
 import type { Plan } from "./plan.ts";
 import { simulatedRuntime } from "./runtime.ts";
+import { ShardSteps } from "./shard_steps.ts";
 import { resetStreams } from "./stream_resets.ts";
+import { Upgrade } from "./upgrade.ts";
 import { Wipes } from "./wipes.ts";
 import type { BackupFile } from "./work/saved.ts";
 import { Workload } from "./work/workload.ts";
@@ -53,6 +55,8 @@ const convergeMsMax = 20_000;
 const convergeSkips = 20;
 /** On a bad network, clients and faults wait no longer for the cluster to form. */
 const formMsMax = 3_000;
+/** Healing waits this long for the step that begins a silence, which other faults delay, and then for the one that ends it. */
+const lingerMsMax = { start: 4_000, end: 7_000 };
 const pollMs = 50;
 const eventsMax = 5_000_000;
 /** Delay before a supervisor restarts a process that has exited. It backs off after repeated exits. */
@@ -70,6 +74,8 @@ export class World {
   readonly errors = new Errors(this);
   readonly retention = new Retention(this);
   readonly shardChanges = new ShardChanges(this);
+  readonly steps: ShardSteps;
+  readonly upgrade: Upgrade;
   readonly faults: Faults;
   readonly acknowledged: Acknowledged;
   readonly residency: Residency;
@@ -128,6 +134,8 @@ export class World {
       this.#buggify,
       (node, bytes) => this.#mix(node, bytes),
     );
+    this.steps = new ShardSteps(this);
+    this.upgrade = new Upgrade(this);
     this.faults = new Faults(this, prng.split("faults"));
     this.samples = new Samples(this, prng.split("samples"));
     this.work = new Workload(this, prng.split("work"));
@@ -181,8 +189,14 @@ export class World {
     this.faults.begin();
     beginOrders(this);
     this.members.begin();
+    this.upgrade.begin();
     this.disaster?.begin();
     await this.#until(queue.now + this.plan.safetyMs);
+    if (this.faults.awaitsStart) {
+      await this.#until(queue.now + lingerMsMax.start, () => !this.faults.awaitsStart);
+    }
+    if (this.faults.awaitsEnd) await this.#until(queue.now + lingerMsMax.end, () => !this.faults.awaitsEnd);
+    const healedAt = this.elapsedMs;
     this.say(() => "all faults are healed");
     this.isHealed = true;
     this.faults.heal();
@@ -192,6 +206,16 @@ export class World {
       } stays ${this.plan.permanentFault}`
     );
     await this.#until(queue.now + afterMs);
+    if (this.plan.sharding !== undefined) {
+      await this.#complete(
+        "the opt-in",
+        () =>
+          this.operator.until(
+            "the upgrade and the opt-in",
+            () => this.upgrade.isOver && !this.members.owesOptIn,
+          ),
+      );
+    }
     if (this.wipes !== null) {
       await this.#completeChanges();
       await this.wipes.complete(2 * convergeMsMax);
@@ -208,7 +232,7 @@ export class World {
     const deadline = queue.now + convergeMsMax + convergeSkips * this.plan.topology.skipIntervalMs;
     this.work.finish();
     await this.#until(deadline, () => this.work.finished);
-    this.healedMs = this.elapsedMs - this.plan.safetyMs;
+    this.healedMs = this.elapsedMs - healedAt;
     if (!this.work.finished) {
       throw new Violation(
         "liveness",
@@ -253,7 +277,11 @@ export class World {
     if (this.#changes) await this.#complete("a log move", () => checkLogsCleanedUp(this));
   }
 
-  async #complete(what: string, act: () => Promise<void>, withinMs: Millis = convergeMsMax): Promise<void> {
+  async #complete(
+    what: string,
+    act: () => Promise<unknown>,
+    withinMs: Millis = convergeMsMax,
+  ): Promise<void> {
     let hasEnded = false;
     const end = (): boolean => hasEnded = true;
     const acting = this.loop.sleep(0).then(act);
@@ -414,7 +442,7 @@ export class World {
     if (!incarnation.alive) return;
     this.#listen(incarnation.machine.id, node);
     this.residency.started(node, topology);
-    if (this.plan.sharding !== undefined) this.shardChanges.started(node, topology);
+    if (this.plan.sharding !== undefined) this.shardChanges.started(incarnation.machine.id, node, topology);
     this.coverage.started(node);
     if (has(this.plan, "stream-resets")) resetStreams(this, incarnation, node);
     const { unvoted } = this.plan;

@@ -25,6 +25,8 @@ export type Cause =
   | "a damaged file"
   /** The cluster carries out an operator's order. */
   | "a change"
+  /** Some node does not have the current command level yet. */
+  | "an upgrade"
   | "lost writes"
   /** Its limit is small, or nodes do not store it yet. */
   | "a short history"
@@ -129,6 +131,7 @@ export class Causes {
       "an erasure",
       erasesEarly && this.#lastAt.has("a change") || residency.counts.groupsRemoved > 0,
     );
+    this.#note("an upgrade", !this.#world.upgrade.isOver);
     this.#note("lost writes", faults.dataLoss.mayLoseWrites);
     this.#note(
       "few parked commands",

@@ -119,6 +119,7 @@ const explanations = {
 /** Further explanations for errors that say more than their code, also through an adapter. */
 const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/others are waiting for the votes of other groups/, ["few parked commands"]],
+  [/yet: the upgrade is held at command level|need all nodes to run 0\.3\.0/, ["an upgrade"]],
   [/a checkpoint has to be written first/, ["frequent checkpoints"]],
   // These are timeouts that name what they waited for.
   [

@@ -57,7 +57,9 @@ function flawOf(world: World): string | null {
   const { shards, spares = 0, emptying, balance, pinned } = document.regions!.find(({ name }) =>
     name === shardedRegion
   )!;
-  const home = document.nodes.filter(({ region }) => region === shardedRegion);
+  const { broken } = world.faults;
+  const members = document.nodes.filter(({ region }) => region === shardedRegion);
+  const home = members.filter(({ id }) => !broken.has(id));
   const groups = shardsIn(document);
   const replicas = groups.map(({ learners }) =>
     learners.filter((node) => home.some(({ id }) => id === node))
@@ -70,8 +72,11 @@ function flawOf(world: World): string | null {
     }`;
   if (emptying !== undefined) return flaw("a shard is being emptied");
   if (shards === undefined) return groups.length > 1 ? flaw("it still has shards") : null;
-  const fitting = Math.max(1, Math.floor(home.length / 3));
+  const fitting = Math.max(1, Math.floor(members.length / 3));
   if (groups.length > (shards === "auto" ? fitting : shards)) return flaw("it has too many shards");
+  const unrepaired = groups.flatMap(({ acceptors, learners }) => [...acceptors, ...learners])
+    .find((node) => broken.has(node) && members.some(({ id }) => id === node));
+  if (unrepaired !== undefined) return flaw(`n${unrepaired} is not replaced`);
   if (home.some(({ isDrained }) => isDrained)) return null;
   const hosts = [...Map.groupBy(home, ({ host, name }) => host ?? name).values()];
   // A shard takes one node of a host.
@@ -80,7 +85,8 @@ function flawOf(world: World): string | null {
   const wanted = shards === "auto" ? Math.floor((home.length - spares) / 3) : shards;
   if (groups.length < wanted && fit(groups.length + 1)) return flaw("it lacks a shard");
   // What an operator has moved stays where it is.
-  const canFill = balance !== false && pinned === undefined && !has(world.plan, "key-moves");
+  const canFill = balance !== false && home.length > 0 && pinned === undefined &&
+    !has(world.plan, "key-moves");
   if (canFill && groups.some(({ keys }) => keys.length === 0)) return flaw("a shard has no keys");
   if (replicas.some(({ length }) => length !== Math.min(3, home.length))) {
     return flaw("a shard lacks three replicas");

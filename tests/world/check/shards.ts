@@ -5,6 +5,7 @@
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import type { GroupSpec, KeyRange, Topology } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document.ts";
+import { prefixRange } from "../../../edge/cluster/prefixes.ts";
 import type { RegionPolicy } from "../../../edge/cluster/regions/policy.ts";
 import type { RunningNode } from "../../../edge/node/start_node.ts";
 import { demand } from "../../sim/oracle/violation.ts";
@@ -13,7 +14,10 @@ import { shardedRegion, tenantsPrefix } from "../features/shards.ts";
 import type { World } from "../world.ts";
 import { ownerOf } from "./residency.ts";
 
-type Snapshot = Pick<ClusterDocument, "version" | "nodes" | "groups" | "meta" | "regions">;
+export type Snapshot = Pick<
+  ClusterDocument,
+  "version" | "nodes" | "groups" | "meta" | "regions" | "moves" | "openMoves" | "lostGroups"
+>;
 
 /** A boundary that matches lies inside a tenant, the keys of etcd, or those of a lock. */
 const inseparable = new RegExp(`^${tenantsPrefix}[^/]*/.|^etcd/.|\\.lock/.`, "s");
@@ -30,12 +34,21 @@ export class ShardChanges {
   }
 
   /** Observes the configurations that a node adopts, which replace the content of `topology`. */
-  started(node: RunningNode, topology: Topology): void {
+  started(id: NodeId, node: RunningNode, topology: Topology): void {
+    const { steps, upgrade, loop } = this.#world;
     const configure = node.configure.bind(node);
     node.configure = () => {
-      const { version, nodes, groups, meta, regions = [] } = topology as ClusterDocument;
-      if (version > 0) this.#snapshots.set(version, { version, nodes, groups, meta, regions });
+      const snapshot: Snapshot = { ...topology as ClusterDocument };
       configure();
+      if (!(snapshot.version > 0)) return;
+      this.#snapshots.set(snapshot.version, snapshot);
+      // The node would catch a violation, and adopt the configuration again.
+      try {
+        upgrade.adopted(snapshot);
+        steps.adopted(id, snapshot);
+      } catch (error) {
+        loop.fail(error);
+      }
     };
   }
 
@@ -78,8 +91,9 @@ export class ShardChanges {
   /** Invariant 1. check/residency.ts ties the data on the disks to these roles. */
   #checkResidency(snapshot: Snapshot, require: (holds: boolean, what: string) => void): void {
     const { plan } = this.#world;
-    const { survive, replicas } = plan.topology.regions!.find(({ name }) => name === shardedRegion)!;
-    if (survive !== "node" || replicas !== "home" || has(plan, "policies")) return;
+    const isAtHome = [policyIn(plan.topology)!, policyIn(snapshot)!]
+      .every(({ survive, replicas }) => survive === "node" && replicas === "home");
+    if (!isAtHome || has(plan, "policies")) return;
     for (const { name, acceptors, learners, next } of shardsIn(snapshot)) {
       // A group that an operator has made may be adopted with its roles.
       if (!name.startsWith(shardedRegion)) continue;
@@ -99,9 +113,8 @@ export class ShardChanges {
       const old = [...before.groups, before.meta].find(({ id }) => id === group.id);
       require(group.forcedEpoch === undefined, `forces a recovery of ${group.name}`);
       if (old === undefined) require(spareVotes(group) >= 1, `adds ${group.name}, which survives no failure`);
-      if (old === undefined || old.acceptors.some((node) => members.departs(node)) || has(plan, "policies")) {
-        continue;
-      }
+      const isOrdered = has(plan, "policies") || policyIn(before)!.survive !== policyIn(after)!.survive;
+      if (old === undefined || old.acceptors.some((node) => members.departs(node)) || isOrdered) continue;
       // Five votes become three when a region gets shards, or when the configuration has fewer nodes.
       const dropped = old.acceptors.filter((node) => !group.acceptors.includes(node));
       require(spareVotes(group) >= Math.min(1, spareVotes(old)), `leaves ${group.name} without a spare vote`);
@@ -132,6 +145,9 @@ export class ShardChanges {
     const folder = (prefix: string): KeyRange => ({ from: prefix, to: `${prefix}\xff` });
     return [
       ...has(plan, "placements") ? ["b-home", "y-home"].map(folder) : [],
+      ...plan.wipe
+        ? ["etcd/", ...plan.wipe.prelude.move ? [plan.wipe.prelude.move.prefix] : []].map(prefixRange)
+        : [],
       ...plan.orders.flatMap((order) =>
         "from" in order ? order : "prefix" in order ? folder(order.prefix) : []
       ),
@@ -140,9 +156,13 @@ export class ShardChanges {
 }
 
 /** The groups of the sharded region, the first shard first. */
-export function shardsIn({ regions = [], groups }: Pick<Snapshot, "regions" | "groups">): GroupSpec[] {
-  const { group, moreGroups = [] } = regions.find(({ name }) => name === shardedRegion)!;
-  return [group, ...moreGroups].flatMap((id) => groups.filter((one) => one.id === id));
+export function shardsIn(snapshot: Pick<Snapshot, "regions" | "groups">): GroupSpec[] {
+  const { group, moreGroups = [] } = policyIn(snapshot)!;
+  return [group, ...moreGroups].flatMap((id) => snapshot.groups.filter((one) => one.id === id));
+}
+
+export function policyIn({ regions = [] }: Pick<Snapshot, "regions" | "groups">): RegionPolicy | undefined {
+  return regions.find(({ name }) => name === shardedRegion);
 }
 
 function policyWith({ regions = [] }: Snapshot, id: GroupId): RegionPolicy | undefined {

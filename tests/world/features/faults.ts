@@ -1,7 +1,7 @@
 /** Bad conditions, which last until healing, and faults: each kind of fault.ts, and patterns that chance would rarely form. */
 import type { NodeId } from "../../../core/ids.ts";
 import type { Prng } from "../../sim/prng.ts";
-import { drawFaults, type Fault, type FaultKind } from "../fault.ts";
+import { drawFaults, type Fault, type TimedKind } from "../fault.ts";
 import type { Plan } from "../plan.ts";
 import { type Feature, has, moments } from "./feature.ts";
 import { someOf } from "./settings.ts";
@@ -19,7 +19,6 @@ const reconfiguring = [
   "votes",
   "policies",
   "drains",
-  "shards",
 ];
 
 export const conditions: readonly Feature[] = [
@@ -79,7 +78,10 @@ export const conditions: readonly Feature[] = [
     chance: 0.07,
     ...redundancy,
     excludes: {
-      "a change of the cluster may wait for every node": [...reconfiguring, "region-loss", "independence"],
+      "a change of the cluster may wait for every node": [
+        ...reconfiguring,
+        ...["region-loss", "independence", "upgrade", "shard-growth", "shard-counts", "shard-shrinking"],
+      ],
       "a node that has lost data needs all other acceptors to vote again": ["diskless", "write-loss"],
     },
     apply: (_, prng) => ({ permanentFault: prng.pick(["dead", "cut"]) }),
@@ -223,11 +225,13 @@ export const faults: readonly Feature[] = [
   pattern("write-loss", 0.025, {
     needs: ["async"],
     leastMs: 3_000,
-    excludes: { "the stored configuration may be rolled back too": [...reconfiguring, "placements"] },
+    excludes: {
+      "the stored configuration may be rolled back too": [...reconfiguring, "placements", "shards"],
+    },
   }, writeLoss),
 ];
 
-function kind(name: FaultKind, chance: number, rest: Partial<Feature> = {}): Feature {
+function kind(name: TimedKind, chance: number, rest: Partial<Feature> = {}): Feature {
   return pattern(name, chance, rest, (plan, prng) => drawn(plan, prng, name));
 }
 
@@ -245,7 +249,7 @@ function pattern(
   };
 }
 
-function drawn(plan: Plan, prng: Prng, kind: FaultKind): Fault[] {
+function drawn(plan: Plan, prng: Prng, kind: TimedKind): Fault[] {
   return thinned(plan, prng, drawFaults(prng, plan.topology, plan.safetyMs, kind));
 }
 

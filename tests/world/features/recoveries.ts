@@ -12,7 +12,7 @@ export const recoveries: readonly Feature[] = [
     chance: 0.13,
     traits: ["region policies", "timestamps"],
     favours: ["growth", "full-restore"],
-    excludes: { "its victims and survivors are chosen before the run": ["departure"] },
+    excludes: { "its victims and survivors are chosen before the run": ["departure", "shard-shrinking"] },
     apply: (plan, prng) => ({
       wipe: drawWipe(plan, prng),
       // Clients continue through the loss, which takes several times as long as the faults.
@@ -64,11 +64,12 @@ function withoutCopies(plan: Plan, wipe: Wipe): Wipe {
 
 function drawWipe(plan: Plan, prng: Prng): Wipe {
   const isGrown = has(plan, "growth");
+  const isSharded = has(plan, "shards");
   const nodesIn = (name: string): number[] =>
     plan.topology.nodes.filter(({ region }) => region === name).map(({ id }) => id);
   const bySize = prng.shuffle(regions).sort((a, b) => nodesIn(b.name).length - nodesIn(a.name).length);
   // Only the first region of a grown cluster has a past of its own.
-  const victim = isGrown && prng.chance(0.6) ? regions[0]! : bySize[0]!;
+  const victim = isGrown && prng.chance(0.6) ? regions[0]! : bySize[isSharded && prng.chance(0.2) ? 1 : 0]!;
   const [near, far] = prng.shuffle(regions.filter((region) => region !== victim));
   const fate = prng.pick(["wiped", "wiped", "wiped", "destroyed", "destroyed", "misplaced"] as const);
   const copied = { replicas: [near!.name] };
@@ -87,6 +88,8 @@ function drawWipe(plan: Plan, prng: Prng): Wipe {
   const localReads = !has(plan, "leases") ? "none" : policy.replicas === "all" ? "all" : "home";
   const own = nodesIn(victim.name);
   const most = Math.max(2, own.length - 1);
+  // With shards, these take the quorum or all copies of only one, or of none.
+  const few = isSharded ? prng.between(2, 4) : 1;
   const [source, target] = prng.pick([[victim, far!], [victim, far!], [far!, victim]] as const);
   const lag: Lag = {
     node: nodesIn(near!.name)[0]!,
@@ -102,7 +105,7 @@ function drawWipe(plan: Plan, prng: Prng): Wipe {
     key: `${victim.prefix}+kept`,
     nodes: prng.sample(
       own,
-      own.length < 3 ? own.length : prng.pick([fate === "wiped" ? 1 : most, most, own.length, own.length]),
+      own.length < 3 ? own.length : prng.pick([fate === "wiped" ? few : most, most, own.length, own.length]),
     ),
     fate,
     downMs: prng.pick([10, 900]),
@@ -113,7 +116,7 @@ function drawWipe(plan: Plan, prng: Prng): Wipe {
     prelude: {
       delayMs: prng.pick([2, 10, 20]),
       etcdIn: prng.pick([victim, victim, far!]).name,
-      exportsFile: isGrown || prng.chance(0.3),
+      exportsFile: has(plan, "growth", "shard-growth") || prng.chance(0.3),
       takesBackup: prng.chance(0.6),
       lag: fate !== "misplaced" && prng.chance(0.75) ? lag : null,
       move: prng.chance(0.7)

@@ -3,9 +3,9 @@ import type { NodeId } from "../../../core/ids.ts";
 import type { BalanceTuning } from "../../../edge/cluster/regions/balance/balancer.ts";
 import type { Domains } from "../../../edge/cluster/regions/domains.ts";
 import type { RegionalTopology } from "../../../edge/cluster/regions/policy.ts";
-import { withSharding } from "../../../edge/cluster/regions/sharding.ts";
+import { type ShardingInput, withSharding } from "../../../edge/cluster/regions/sharding.ts";
 import type { Prng } from "../../sim/prng.ts";
-import type { Fault } from "../fault.ts";
+import { drawAtStep, type Fault, type FaultSpec, marked, type Step, steps } from "../fault.ts";
 import type { Order } from "../orders.ts";
 import type { Plan } from "../plan.ts";
 import { losses } from "./changes.ts";
@@ -16,6 +16,9 @@ export interface Sharding {
   /** Of the region's nodes. One without them is alone on its host. */
   readonly domains: Readonly<Record<NodeId, Domains>>;
   readonly tuning: Partial<BalanceTuning>;
+  readonly fields: ShardingInput;
+  /** The file lacks these fields, and the operator tries to set them from this time on. */
+  readonly optInAt?: number;
   /** The operator invites the machines that the file lacks at this time, and later removes some nodes. */
   readonly invitedAt?: number;
   readonly removals?: readonly { readonly at: number; readonly node: NodeId }[];
@@ -51,7 +54,6 @@ export const shards: readonly Feature[] = [
     needs: ["routed"],
     favours: ["at-mark", "backups", "skew", "watches", "fail-over", "etcd"],
     excludes: {
-      "it recovers and restores one group for each region": ["region-loss"],
       "its regions begin with one node": ["growth"],
       "logs move, and its appends are atomic only while they stay in place": ["legacy-commit"],
     },
@@ -63,27 +65,55 @@ export const shards: readonly Feature[] = [
       const domains = home.slice(0, hosts && home.length).map((id, at) =>
         [id, { host: `h${at % hosts}`, zone: `z${at % hosts % 2}` }] as const
       );
-      const sharding = {
-        shards: prng.pick(["auto", "auto", 2] as const),
-        spares: home.length % 3 > 0 ? prng.int(2) : 0,
+      const shards = prng.pick(["auto", "auto", 2] as const);
+      const fields: ShardingInput = {
+        shards,
+        spares: shards === "auto" && home.length % 3 > 0 ? prng.int(2) : 0,
         together: [`${tenantsPrefix}*/`],
         replaceAfter: prng.pick(["1s", "1s", "2s"]),
       };
       const sharded = (given: RegionalTopology): RegionalTopology => ({
         ...given,
-        regions: given.regions!.map((one) => one.name === shardedRegion ? withSharding(one, sharding) : one),
+        regions: given.regions!.map((one) => one.name === shardedRegion ? withSharding(one, fields) : one),
       });
       return {
-        topology: sharded(topology),
-        ...founding && { founding: sharded(founding) },
+        ...!has(plan, "opt-in") &&
+          { topology: sharded(topology), ...founding && { founding: sharded(founding) } },
         // Each call costs more on so many nodes.
         work: { ...plan.work, turns: plan.work.turns / 2 },
         sharding: {
           domains: Object.fromEntries(domains),
+          fields,
           tuning: { quickPollMs: 200, pollMs: 1_000, retryMs: 500 },
           ...has(plan, "shard-growth") && { invitedAt: prng.range(0, safetyMs / 4) },
         },
       };
+    },
+  },
+  {
+    // The region has data on all of its nodes when it gets shards.
+    name: "opt-in",
+    chance: 0.3,
+    ...ofShards,
+    leastMs: 7_000,
+    apply: ({ sharding, safetyMs }, prng) => ({
+      sharding: { ...sharding!, optInAt: prng.range(0, 0.3 * safetyMs) },
+    }),
+  },
+  {
+    // See upgrade.ts. The file or the operator usually asks for shards before it has ended.
+    name: "upgrade",
+    chance: 0.25,
+    ...ofShards,
+    favours: ["opt-in"],
+    excludes: { "a hold is a file in the data directory": ["diskless"] },
+    leastMs: 8_000,
+    apply(plan, prng) {
+      const upgradedAt = prng.range(0.1, 0.4) * plan.safetyMs;
+      const restarts = prng.sample(homeOf(plan), prng.between(0, 3)).map((target): Fault => (
+        { at: prng.range(0, 1.5 * upgradedAt), kind: "crash", how: "stop", target, downMs: 50 }
+      ));
+      return { upgradedAt, ...withFaults(plan, restarts) };
     },
   },
   {
@@ -112,6 +142,8 @@ export const shards: readonly Feature[] = [
           kind: "policy",
           region: shardedRegion,
           update: {
+            // It may come before the opt-in.
+            together: plan.sharding!.fields.together,
             shards: turn % 2 === 0 ? prng.pick([1, 1, "off"] as const) : prng.pick(["auto", 2] as const),
           },
         })),
@@ -136,19 +168,43 @@ export const shards: readonly Feature[] = [
   {
     // A repair begins 2 to 4 s after the silence, so some of these end before it, some during it, and some afterwards.
     name: "long-silences",
-    chance: 0.55,
+    chance: 0.2,
     ...ofShards,
     leastMs: 9_000,
-    apply: (plan, prng) => ({
-      faults: [
-        ...plan.faults,
-        ...moments({ ...plan, safetyMs: 0.6 * plan.safetyMs }, prng, 3_000).flatMap((at) =>
+    apply: (plan, prng) =>
+      withFaults(
+        plan,
+        moments({ ...plan, safetyMs: 0.6 * plan.safetyMs }, prng, 3_000).flatMap((at) =>
           longSilence(plan, prng, at)
         ),
-      ]
-        .sort((a, b) => a.at - b.at),
-    }),
+      ),
   },
+  {
+    // A silence before the configuration is stored causes no repair, so these begin at a step.
+    name: "repairs",
+    chance: 0.85,
+    ...ofShards,
+    apply: (plan, prng) =>
+      withFaults(plan, [
+        // The first placement leaves spares, and needs no calm in which all nodes are up.
+        untilRepair(prng, has(plan, "shard-growth") || prng.chance(0.4) ? "create" : "placement drop"),
+        ...prng.chance(0.25) ? [untilRepair(prng, prng.pick(["repair drop", "empty"]))] : [],
+      ]),
+  },
+  {
+    name: "at-step",
+    chance: 0.75,
+    ...ofShards,
+    apply(plan, prng) {
+      const share = prng.pick([0.2, 0.4, 0.7]);
+      return withFaults(
+        plan,
+        steps.filter(() => prng.chance(share)).map((step) => drawAtStep(prng, plan.topology, step)),
+      );
+    },
+  },
+  // The region must repair its shards without the nodes that stay broken.
+  { name: "lost-members", chance: 0.1, needs: ["shards", "permanent-fault"], apply: () => ({}) },
   {
     name: "wrong-hints",
     chance: 0.3,
@@ -156,6 +212,42 @@ export const shards: readonly Feature[] = [
     apply: () => ({}),
   },
 ];
+
+/** A replica falls silent after `step`, and returns at a step of its repair. */
+function untilRepair(prng: Prng, step: Step): Fault {
+  const [target, lastsMs] = [marked, 7_000];
+  const cut = (shape: "mute" | "isolated"): FaultSpec => ({
+    kind: "cut",
+    shape,
+    target,
+    lastsMs,
+    breaks: prng.chance(0.5),
+  });
+  return {
+    at: 0,
+    kind: "at-step",
+    step,
+    skips: 0,
+    afterMs: prng.range(0, 1_000),
+    victim: "replica",
+    until: {
+      step: prng.pick(["before repair", "repair copy", "repair copy", "repair vote", "repair drop"]),
+      skips: 0,
+      afterMs: prng.range(0, prng.pick([0, 20, 200])),
+    },
+    fault: prng.pick<FaultSpec>([
+      cut("isolated"),
+      cut("isolated"),
+      cut("mute"),
+      { kind: "crash", how: "power", target, downMs: lastsMs },
+      { kind: "pause", target, lastsMs },
+    ]),
+  };
+}
+
+function withFaults({ faults }: Plan, more: readonly Fault[]): Pick<Plan, "faults"> {
+  return { faults: [...faults, ...more].sort((a, b) => a.at - b.at) };
+}
 
 function longSilence(plan: Plan, prng: Prng, at: number): Fault[] {
   const { domains } = plan.sharding!;

@@ -1,0 +1,69 @@
+/**
+ * An upgrade from command level 3. The simulator runs one release, so it models the held upgrade: every first disk has the
+ * hold, and the nodes use only the commands, peer calls and stored fields of 0.2.0 until an operator finishes it.
+ */
+import type { Millis } from "../../core/ids.ts";
+import { shardingFlags } from "../../edge/cluster/regions/sharding.ts";
+import { holdMarker } from "../../edge/node/markers.ts";
+import { currentLevel, oldestPeerLevel } from "../../services/call/command_levels.ts";
+import { demand } from "../sim/oracle/violation.ts";
+import type { Snapshot } from "./check/shards.ts";
+import { insist } from "./orders.ts";
+import type { World } from "./world.ts";
+
+export class Upgrade {
+  readonly #world: World;
+  /** Null if the plan has no upgrade. */
+  readonly #finishAt: Millis | null;
+  #isHeld: boolean;
+  #isOver: boolean;
+
+  constructor(world: World) {
+    const { machines, members, plan } = this.#world = world;
+    this.#finishAt = plan.upgradedAt ?? null;
+    this.#isHeld = this.#finishAt !== null;
+    this.#isOver = !this.#isHeld;
+    for (const { id, disk } of this.#isHeld ? machines.values() : []) {
+      if (!members.isAbsent(id)) disk.touch(holdMarker.file(oldestPeerLevel));
+    }
+  }
+
+  /** Whether all nodes have had the current level. */
+  get isOver(): boolean {
+    const { machines } = this.#world;
+    return this.#isOver ||= this.#world.reachable().every((node) =>
+      this.#world.members.isAbsent(node) ||
+      machines.get(node)!.incarnation?.services?.commandLevel() === currentLevel
+    );
+  }
+
+  begin(): void {
+    const { loop } = this.#world;
+    if (this.#finishAt !== null) this.#finish(this.#finishAt).catch((error) => loop.fail(error));
+  }
+
+  /** A node of 0.2.0 would ignore these fields, or drop them when it rewrites the configuration. */
+  adopted({ version, regions = [], nodes }: Snapshot): void {
+    if (!this.#isHeld) return;
+    const fields = [
+      ...regions.flatMap((policy) => shardingFlags(policy)),
+      ...nodes.flatMap(({ zone, host }) => zone ?? host ?? []),
+    ];
+    demand(fields.length === 0, "upgrade", () => `version ${version} has ${fields} during the hold`);
+  }
+
+  async #finish(afterMs: Millis): Promise<void> {
+    const { loop, machines, coverage } = this.#world;
+    await loop.sleep(afterMs);
+    for (const { id, incarnation } of machines.values()) {
+      const level = incarnation?.services?.commandLevel() ?? 0;
+      demand(level < currentLevel, "upgrade", () => `n${id} has level ${level} during the hold`);
+    }
+    this.#isHeld = false;
+    await insist(this.#world, "finish the upgrade", async (control) => {
+      await control.finishUpgrade([]);
+      return [];
+    });
+    coverage.add(`upgrades: finished ${this.#world.isHealed ? "after" : "during"} the faults`);
+  }
+}
