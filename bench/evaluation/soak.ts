@@ -23,7 +23,7 @@ import {
 const slices = 60;
 /** Garbage collection and compaction make sawteeth, so a slice is the mean of several readings. */
 const readEveryMs = 5_000;
-/** Enough to keep the nodes' heartbeats frequent. */
+/** Enough to keep each region's heartbeats frequent. */
 const tricklePerSecond = 10;
 const isPut = ({ name }: Call): boolean => name === "put with an idempotency key";
 
@@ -327,8 +327,8 @@ function reportHour(data: Data): Report {
       ...common.body,
       `The nine nodes use ${figure(cores)} cores, and already ${
         figure(trickleCores)
-      } with ${tricklePerSecond} puts per second in each region: ` +
-      `with global data, an active node sends [frequent heartbeats](../operating/sizing.md#what-a-node-holds) to each other node. So only a large growth ` +
+      } with ${tricklePerSecond} puts per second in each region. ` +
+      `So only a large growth ` +
       `in the work for each call would show. With the clients, the machine is ${
         count(100 * busy)
       } % busy, and calls wait for a core.`,
