@@ -144,8 +144,17 @@ export class Maintenance {
         if (this.#closed) return;
         if (error instanceof CarillonError && error.code !== "corrupt") continue;
         data.noteDamage(id, describeSystemError(error));
-        if (!await repair(id)) {
-          log(`No other node has the data file "data-${id}", so its contents may be lost`);
+        try {
+          if (!await repair(id)) {
+            log(`No other node has the data file "data-${id}", so its contents may be lost`);
+          }
+        } catch (error) {
+          if (this.#closed) return;
+          log(
+            `Cannot repair the data file "data-${id}": ${
+              describeSystemError(error)
+            }; the next read or scrub retries`,
+          );
         }
       }
     }

@@ -396,6 +396,45 @@ test("a slow scrub of data files does not block checkpoints", async () => {
   });
 }, 60_000);
 
+test("a scrub survives a full disk, and repairs the damaged file once there is space", async () => {
+  await inDirectory(async (directory) => {
+    let isFull = false;
+    const machine: Runtime = {
+      ...runtime,
+      openDisk: async (path) => {
+        const disk = await runtime.openDisk(path);
+        const preallocate: Disk["preallocate"] = (name, ...rest) =>
+          isFull && name.startsWith("data-")
+            ? Promise.reject(Object.assign(new Error("no space left on device"), { code: "ENOSPC" }))
+            : disk.preallocate(name, ...rest);
+        return { ...disk, preallocate };
+      },
+    };
+    const topology = await topologyOf(3);
+    const nodes = await Promise.all(
+      [1, 2, 3].map((self) =>
+        Node.start(topology, self, directory, "sync", { scrubEveryMs: 100 }, undefined, machine)
+      ),
+    );
+    const [one] = nodes;
+    const said = (text: string) => one!.notices.some((notice) => notice.includes(text));
+    for (let key = 0; key < 60; key++) {
+      await again(() => one!.services.kv.put(`once/${key}`, "x".repeat(300)));
+    }
+    await until("there are data files", () => nodes.every((node) => node.checkpoints.stats().data.files > 1));
+    isFull = true;
+    for (const file of await readdir(join(directory, "n1"))) {
+      const path = join(directory, "n1", file);
+      if (/^data-[0-9a-f]+$/.test(file)) await writeFile(path, (await readFile(path)).fill(0xee, 100, 200));
+    }
+    await until("the repair fails", () => said("Cannot repair the data file"));
+    expect(said("may be lost")).toBe(false);
+    isFull = false;
+    await until("a file is repaired", () => said("is repaired"));
+    await Promise.all(nodes.map((node) => node.stop()));
+  });
+}, 60_000);
+
 test(
   "a node whose damaged data file no peer has installs a peer's checkpoint",
   reaching(["repair: no peer has a damaged data file"], async () => {
