@@ -73,7 +73,7 @@ export class LocalChanges implements GroupSource<KeyChange> {
   }
 
   get hasRenewals(): boolean {
-    return this.#renewed?.isPending ?? false;
+    return this.#renewed !== null && !this.#renewed.isBehind(this.passed) && this.#renewed.isPending;
   }
 
   get isStalled(): boolean {

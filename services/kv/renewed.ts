@@ -28,6 +28,8 @@ export class RenewedEntries {
   #round: Iterator<string, void> | null = null;
   /** Once the round has ended, all renewals before this position are reported. */
   #covered: Position = start;
+  /** Keys whose parked write the reader may have seen at another replica. They are reported once it is decided here. */
+  readonly #deferred = new Set<string>();
 
   constructor(context: Context, hosted: Hosted<KvMachine>, keys: KeyRange, after: Position) {
     this.#context = context;
@@ -51,11 +53,23 @@ export class RenewedEntries {
     return this.#unread < log.end;
   }
 
+  /** A replica that is behind the reader may still have entries that the reader has seen replaced or deleted. */
+  isBehind(passed: Position): boolean {
+    return comparePositions(passed, this.#after) < 0;
+  }
+
   /**
    * The reader has all changes up to `emitted`, and its next event is at `next`. Returns null once it has the renewals up to
    * there. Later ones wait, so that they cannot keep a slow reader from its changes. `passed`: how far the group has got.
    */
   take(emitted: Position, next: Position | null, passed: Position): Renewal | null {
+    if (this.isBehind(passed)) return null;
+    for (const key of this.#deferred) {
+      if (this.#isParked(key)) continue;
+      this.#deferred.delete(key);
+      const renewal = this.#renewalOf(key, emitted);
+      if (renewal !== null) return renewal;
+    }
     for (;;) {
       const step = this.#round?.next();
       if (step !== undefined && !step.done) {
@@ -102,6 +116,11 @@ export class RenewedEntries {
     }
   }
 
+  #isParked(key: string): boolean {
+    const writer = this.#hosted.replica.parking.firstWriter(rangeClaim({ from: key, to: `${key}\0` }));
+    return writer !== undefined && comparePositions(writer.position, this.#after) <= 0;
+  }
+
   /** Null unless the reader has the key's current entry. A put that it has yet to get carries the current deadline. */
   #renewalOf(key: string, emitted: Position): Renewal | null {
     const { machine } = this.#hosted;
@@ -110,6 +129,10 @@ export class RenewedEntries {
     // The reader gets this key from another group.
     if (machine.moves.isForeign(key)) return null;
     if (machine.history.movedInAt(key, `${key}\0`).major > this.#after.major) return null;
+    if (this.#isParked(key)) {
+      this.#deferred.add(key);
+      return null;
+    }
     return {
       kind: "renew",
       key: binaryText(key),
