@@ -417,7 +417,10 @@ export class Wipes {
           // An earlier attempt has been applied. If another shard's loss was reported later, the next advice names it.
           else if (/nothing is lost|so it is not lost.*try: carillon recover$/.test(error.message)) return;
           // Right after the restart of its nodes, the loss of a group may not have been reported yet.
-          else if (!flags["give-up"] && /--lose \S+ --give-up/.test(error.message)) {
+          else if (
+            !flags["give-up"] && /--lose \S+ --give-up/.test(error.message) ||
+            /is lost too/.test(error.message)
+          ) {
             flags = this.#follow(error.message);
           }
           throw error;
