@@ -40,7 +40,7 @@ tenants, with values of ${valueBytes} bytes. The other nodes are then invited, a
 share of a core, so that one machine can stand for many; this needs root, and leaves latency untested. ${clients} clients of the library have all URLs. They take turns to
 make ${fullBurst} calls at once, on keys of all tenants, so that ${
       count(callsPerShard)
-    } are in flight for each shard. Independent callers (\`--burst 1\`) gain less, because their calls divide among the shards.
+    } are in flight for each shard. [Shards](performance.md#shards) has the gain of independent callers.
 Gets are linearizable. The regions take turns, and a run counts only if its busiest node uses ${
       100 * quotaMin
     } % of its quota. Forwarding is measured without caps:
