@@ -35,12 +35,7 @@ export class Acks {
   received(number: number, asks: Asks, hurried: boolean, now: Millis): void {
     const next = number === this.#largest + 1;
     this.ranges.add(number, number + 1);
-    if (this.ranges.count > ackRangesMax) {
-      // Drops the shorter of the two oldest ranges. If our ACKs have been lost, the peer sends its packets again.
-      const { starts, ends } = this.ranges;
-      const at = ends[0]! - starts[0]! > ends[1]! - starts[1]! ? 1 : 0;
-      this.ranges.remove(starts[at]!, ends[at]!);
-    }
+    if (this.ranges.count > ackRangesMax) this.#dropRange();
     if (number > this.#largest) {
       this.#largest = number;
       this.#largestAt = now;
@@ -71,5 +66,18 @@ export class Acks {
    */
   confirmed(largest: number): void {
     this.ranges.remove(0, Math.min(largest, this.#largest));
+  }
+
+  /**
+   * If our ACKs have been lost, the peer retransmits the dropped packets before any that we lack. So this drops the
+   * shortest range, but none of the newer half, which few ACKs have reported.
+   */
+  #dropRange(): void {
+    const { starts, ends } = this.ranges;
+    let shortest = 0;
+    for (let at = 1; at < ackRangesMax / 2; at += 1) {
+      if (ends[at]! - starts[at]! < ends[shortest]! - starts[shortest]!) shortest = at;
+    }
+    this.ranges.remove(starts[shortest]!, ends[shortest]!);
   }
 }

@@ -162,6 +162,15 @@ describe("an acknowledgement", () => {
     expect([count, starts[0], ends[0], starts[1], starts.at(-1)]).toEqual([32, 0, 101, 138, 198]);
   });
 
+  test("with too many gaps keeps a long run that follows a longer one", () => {
+    const acks = new Acks();
+    for (let number = 0; number < 300; number += number === 100 || number >= 130 ? 2 : 1) {
+      acks.received(number, "soon", false, 0);
+    }
+    const { count, starts, ends } = acks.ranges;
+    expect([count, starts.slice(0, 3), ends.slice(0, 3)]).toEqual([32, [0, 102, 240], [101, 131, 241]]);
+  });
+
   test("is counted once, and old packets are forgotten", () => {
     const story = new Story();
     for (let round = 0; round < 1_000; round += 1) {
