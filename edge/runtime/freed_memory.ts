@@ -20,6 +20,8 @@ const collector: Readonly<Record<string, string>> = {
   // A collection is a full one if less than this part of the heap is left for new objects. At the default of a third,
   // the growth above would make every second one full.
   BUN_JSC_minEdenToOldGenerationRatio: "0.15",
+  // The heap may always reach this size. Otherwise a small one would be collected after every few megabytes.
+  BUN_JSC_largeHeapSize: `${32 << 20}`,
 };
 /** The environment variables that configure the allocator. */
 export const settings: Readonly<Record<string, string>> = {
