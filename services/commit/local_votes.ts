@@ -2,7 +2,7 @@
 import { assert } from "../../core/assert.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, latest, type Position, start } from "../../core/position.ts";
-import { groupById, groupName, hasGroup, nextGroupOf } from "../../core/topology.ts";
+import { groupById, hasGroup, nextGroupOf } from "../../core/topology.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
@@ -46,8 +46,9 @@ export class LocalVotes {
     return !hasGroup(topology, group) && group < nextGroupOf(topology);
   }
 
+  /** Also for a group in which this node has no role. */
   isLeaderless(group: GroupId): boolean {
-    return this.#orderer.leaderless().includes(groupName(this.#orderer.topology, group));
+    return hasGroup(this.#orderer.topology, group) && this.#orderer.coordinatorOf(group) === 0;
   }
 
   /** Whether this node announces the group's votes and logs its decisions: the coordinator, if that has a replica. */

@@ -288,6 +288,10 @@ export class TestOrderer extends IdleOrderer {
     observe() {},
   };
 
+  override coordinatorOf(): NodeId {
+    return this.self;
+  }
+
   override subscribe(
     { groups, after, demand, onDelivery, onLost = () => {}, from = [] }: SubscribeOptions,
   ): Subscription {

@@ -1,0 +1,26 @@
+/** A node that restarts while a transaction with a lost region blocks one of its keys. */
+import { expect, test } from "bun:test";
+import { Cluster } from "../../harness/cluster.ts";
+import { farMs, nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";
+
+test("a restarted node refuses a write to a blocked key, although it has no replica of the lost group", async () => {
+  const delayMs = (a: number, b: number): number => regionOf(a) === regionOf(b) ? 0.25 : farMs;
+  await using cluster = await Cluster.start(regionalTopology(3), { delayMs });
+  const [entry, , restarted] = nodesOf(0);
+  const key = `${prefixOf(0)}n`;
+  const transfer = () => cluster.at(entry!).txn().sum(key, -1).sum(`${prefixOf(1)}n`, 1).commit();
+  await transfer();
+  const undecided = transfer().catch((error) => error.outcome);
+  await cluster.pauseAt("commit: a delegate proposes its part", nodesOf(1));
+  cluster.kill(...nodesOf(1));
+  expect(await undecided).toBe("unknown");
+  // Its timestamp shows how long the transaction has waited.
+  await cluster.at(entry!).kv.put(`${prefixOf(0)}other`, "");
+
+  await cluster.restart([restarted!]);
+  await cluster.sleep(100);
+  expect(await cluster.at(restarted!).kv.put(key, "0").catch((error) => error)).toMatchObject({
+    code: "no-quorum",
+    outcome: "none",
+  });
+});
