@@ -25,6 +25,11 @@ const options = parseFlags(
     megabytes: flag.count("data written during the outage", 2_000),
     regions: flag.words("regions of three nodes each", "fra,iad,sin"),
     lose: flag.text("the region that fails (default: the last in alphabetical order)"),
+    replicas: flag.choice(
+      ["home", "everywhere"],
+      "which nodes store a region's data; `deploy` keeps it at home",
+      "home",
+    ),
     binary: flag.binary,
   },
   `Exits with 1 if a request that does not need the lost region fails or takes more than a second, if one that does is
@@ -42,6 +47,7 @@ const command = options.binary === undefined ? builtCommand() : [options.binary]
 async function run(mode: Mode): Promise<boolean> {
   await using regions = await Regions.start(names, {
     command,
+    isSparse: options.replicas === "home",
     middlebox: mode === "cut" && { around: lost },
   });
   const restarted = names.filter((name) => name !== lost).flatMap((name) => regions.nodesOf(name));

@@ -10,9 +10,11 @@ import { until } from "./until.ts";
 export class Regions implements AsyncDisposable {
   readonly names: readonly string[];
   readonly cluster: RealCluster;
+  readonly isSparse: boolean;
   readonly #clients: Carillon[] = [];
 
-  private constructor(names: readonly string[], cluster: RealCluster) {
+  private constructor(names: readonly string[], cluster: RealCluster, isSparse: boolean) {
+    this.isSparse = isSparse;
     this.names = names;
     this.cluster = cluster;
   }
@@ -20,7 +22,7 @@ export class Regions implements AsyncDisposable {
   /** `names`: in alphabetical order. */
   static async start(
     names: readonly string[],
-    { isSparse, nodesEach = 3, keysOf, ...options }:
+    { isSparse = false, nodesEach = 3, keysOf, ...options }:
       & Pick<ClusterOptions, "command" | "middlebox" | "parent">
       & {
         isSparse?: boolean;
@@ -43,7 +45,7 @@ export class Regions implements AsyncDisposable {
       delays: new Map(pairsOf(names).map(([a, b]) => [`${a}-${b}`, roundTripMs(a, b) / 2])),
       groups,
     });
-    const regions = new Regions(names, cluster);
+    const regions = new Regions(names, cluster, isSparse);
     try {
       // Readiness does not include this group, whose election across regions ends last.
       for (const node of cluster.nodes) {

@@ -86,7 +86,8 @@ export async function rideOut(
       const node = nodes[turn % nodes.length]!;
       const client = clients.get(node)!;
       // Until a key counts as blocked, a write to it is parked and has an unknown outcome.
-      const probes = probesOf(client, load, region, lost, performance.now() - began > refusedMsMax);
+      const withWrites = performance.now() - began > refusedMsMax;
+      const probes = probesOf(client, load, region, lost, { withWrites, isSparse: regions.isSparse });
       await Promise.all(
         probes.map((probe) => expectRefusal(refused, probe, region, lost, () => node === restarting)),
       );
@@ -226,6 +227,8 @@ interface Probe {
   readonly what: string;
   /** False for data that is blocked only if a command on it was in flight. */
   readonly mustFail: boolean;
+  /** It goes to a replica in the lost region, and so may also fail with `unreachable`. */
+  readonly isForwarded?: boolean;
   readonly act: () => Promise<unknown>;
 }
 
@@ -236,7 +239,7 @@ function probesOf(
   load: PairLoad,
   region: string,
   lost: string,
-  withWrites: boolean,
+  { withWrites, isSparse }: { readonly withWrites: boolean; readonly isSparse: boolean },
 ): Probe[] {
   const account = load.accountIn(region);
   const reads: Probe[] = [
@@ -246,7 +249,12 @@ function probesOf(
       mustFail: false,
       act: () => client.log(load.logIn(region)).read({ from: "tail-1" }),
     },
-    { what: "read of the lost group", mustFail: true, act: () => client.kv.get(`${lost}/plain`) },
+    {
+      what: "read of the lost group",
+      mustFail: true,
+      isForwarded: isSparse,
+      act: () => client.kv.get(`${lost}/plain`),
+    },
   ];
   return !withWrites ? reads : [
     ...reads,
@@ -262,7 +270,7 @@ function probesOf(
 /** `isExcused`: the node that was asked has been stopped meanwhile. */
 async function expectRefusal(
   timings: Timings,
-  { what, mustFail, act }: Probe,
+  { what, mustFail, isForwarded, act }: Probe,
   region: string,
   lost: string,
   isExcused: () => boolean,
@@ -274,7 +282,8 @@ async function expectRefusal(
   } catch (error) {
     if (isExcused()) return;
     const { code, outcome, message } = error as CarillonError;
-    const isRight = error instanceof CarillonError && code === "no-quorum" && outcome === "none" &&
+    const isRefusal = code === "no-quorum" || isForwarded === true && code === "unreachable";
+    const isRight = error instanceof CarillonError && isRefusal && outcome === "none" &&
       new RegExp(`group ${lost}\\b`).test(message);
     if (isRight) timings.took(what, region, performance.now() - began);
     else timings.failed(what, region, new Error(`${code}, outcome ${outcome}: ${message}`));
