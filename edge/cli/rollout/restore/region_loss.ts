@@ -3,7 +3,6 @@ import type { ClusterStatus } from "../../../../services/api.ts";
 import type { ClusterConfig } from "../../../cluster/config_view.ts";
 import { uncopiedGroups } from "../../../cluster/recovery.ts";
 import { regionOfGroup } from "../../../cluster/regions/owner.ts";
-import { sleep } from "../../../util/timer.ts";
 import { isUnrestored } from "../../backup/restore_selection.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
 import { type Losses, lossesAt, regionOf, restoreLine } from "../loss.ts";
@@ -11,9 +10,6 @@ import type { Rollout } from "../rollout.ts";
 import { reaches, type Survey, troubleOf } from "../survey.ts";
 import { quote } from "../workspace.ts";
 import { refuse, type Request } from "./request.ts";
-
-/** How long the nodes get to report all their groups. */
-const reportsMs = 3_000;
 
 export interface RegionLoss extends Pick<Losses, "losses"> {
   readonly found: Survey;
@@ -121,17 +117,22 @@ async function refuseCopies(
   next: string,
 ): Promise<void> {
   if (groups.length === 0) return;
-  await sleep(rollout.clock, reportsMs);
-  const { losses } = await reportAt(rollout, via);
-  const seen = await rollout.lookAt(via);
-  if (seen.kind !== "responds") refuse(`${via.name} ${troubleOf(seen)}`, next);
-  for (const group of groups) {
-    const holder = losses.find((loss) => loss.group === group)?.by ??
-      seen.status.groups.find(({ name }) => name === group)?.coordinator;
-    if (holder) {
-      refuse(`${holder} still has the data of group ${group}, which the restore would delete`, next);
+  await rollout.until("the nodes have reported which groups they have lost", async () => {
+    const { losses, emptied } = await reportAt(rollout, via);
+    const seen = await rollout.lookAt(via);
+    if (seen.kind !== "responds") refuse(`${via.name} ${troubleOf(seen)}`, next);
+    for (const group of groups) {
+      const holder = losses.find((loss) => loss.group === group)?.by ??
+        seen.status.groups.find(({ name }) => name === group)?.coordinator;
+      if (holder) {
+        refuse(`${holder} still has the data of group ${group}, which the restore would delete`, next);
+      }
     }
-  }
+    const unreported = groups.find((group) => !emptied?.groups.includes(group));
+    return unreported === undefined
+      ? null
+      : `a node may still have the data of group ${unreported}; try: ${next}`;
+  });
 }
 
 /** A node that was removed on purpose stays out, unless its region has no other. */

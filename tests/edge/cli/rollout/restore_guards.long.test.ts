@@ -128,7 +128,7 @@ test("a region is not rebuilt before a backup that lacks some of its keys is acc
   expect(await site.at("fra-1", "kv get sin/a")).toBe("1");
 });
 
-test("a node that has started empty gets its group's backup, even before it has reported that group", async () => {
+test("a node that has started empty is emptied only once it has reported its group, and then gets its backup", async () => {
   await using site = new Site();
   await start(site, { fra: 1, sin: 1 });
   await site.at("fra-1", "kv put sin/a 1");
@@ -137,9 +137,14 @@ test("a node that has started empty gets its group's backup, even before it has 
   site.bootEmpty("sin-1");
   await site.noticed();
   const { emptied } = ClusterControl.prototype;
+  let reportsAt = Infinity;
   using _ = spyOn(ClusterControl.prototype, "emptied").mockImplementation(function (this: ClusterControl) {
-    return { ...emptied.call(this), ...site.actions.includes("retire sin-1") ? {} : { groups: [] } };
+    return { ...emptied.call(this), ...performance.now() >= reportsAt ? {} : { groups: [] } };
   });
+  expect(await site.refused("restore --region sin --yes --wait 10s")).toContain(
+    "may still have the data of group sin",
+  );
+  reportsAt = performance.now() + 20_000;
   expect(await site.must("restore --region sin --yes")).toContain("LOSE the writes to group sin");
   expect(await site.at("fra-1", "kv get sin/a")).toBe("1");
 });
