@@ -8,14 +8,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { needsRelease } from "../harness/older_release.ts";
 
-const commit = "d04397d";
 const root = join(import.meta.dir, "../..");
-const files = ["edge/client", "edge/client_again", "edge/open", "chaos/once", "chaos/watch"].map((name) =>
-  `tests/${name}.test.ts`
-);
 
 /** Expected failures, and why each breaks no program. */
-const different: Readonly<Record<string, string>> = {
+const differentFrom010: Readonly<Record<string, string>> = {
   "a connection that breaks after a write was sent leaves it unknown, and nobody else is asked":
     "a client probes a node before its first write, so the connection breaks before anything is sent",
   "a node that says nothing is not asked first again": "the same",
@@ -31,13 +27,54 @@ const different: Readonly<Record<string, string>> = {
   "a node with peers needs its key and everybody's, and another one's do not do": "the same",
 };
 
-needsRelease(commit)(`the library tests of ${commit} pass, except for the known differences`, () => {
+const differentFrom020: Readonly<Record<string, string>> = {
+  ...Object.fromEntries(
+    ["embedded", "client"].flatMap((flavour) =>
+      [9, 10, 11].map((call) => [
+        `${flavour} > refuses end in call ${call}`,
+        "a prefix closes the range, so an undefined end was wrongly refused",
+      ])
+    ),
+  ),
+  "HTTP refuses DELETE /v1/kv?start=&end=u with {}": "a deletion from the empty key was wrongly refused",
+  "the command line refuses kv del --start= --end m": "the same",
+  "a stream resumes after the last event when its connection breaks, at the same node":
+    "the records are the same, but the reconnect has one more parameter",
+};
+
+const releases = [{
+  commit: "d04397d",
+  tests: ["edge/client", "edge/client_again", "edge/open", "chaos/once", "chaos/watch"],
+  different: differentFrom010,
+}, {
+  commit: "a419f3e2",
+  tests: [
+    "library/counters",
+    "library/destructive",
+    "library/reused_arguments",
+    "edge/client/client",
+    "edge/client/names",
+    "edge/client/probe",
+  ],
+  different: differentFrom020,
+}];
+
+for (const release of releases) {
+  needsRelease(release.commit)(
+    `the library tests of ${release.commit} pass, except for the known differences`,
+    () => runTestsOf(release),
+    360_000,
+  );
+}
+
+function runTestsOf({ commit, tests, different }: typeof releases[number]): void {
+  const files = tests.map((name) => `tests/${name}.test.ts`);
   const folder = mkdtempSync(join(tmpdir(), "carillon-older-tests-"));
   try {
     const archive = Bun.spawnSync(["git", "archive", commit, "tests", "package.json"], { cwd: root });
     expect(archive.exitCode, archive.stderr.toString()).toBe(0);
     expect(Bun.spawnSync(["tar", "-x", "-C", folder], { stdin: archive.stdout }).exitCode).toBe(0);
-    for (const name of ["core", "services", "edge", "mod.ts", "node_modules"]) {
+    for (const name of ["core", "services", "edge", "mod.ts", "client.ts", "server.ts", "node_modules"]) {
       symlinkSync(join(root, name), join(folder, name));
     }
     const { stderr } = Bun.spawnSync([process.execPath, "test", "--timeout", "60000", ...files], {
@@ -57,4 +94,4 @@ needsRelease(commit)(`the library tests of ${commit} pass, except for the known 
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
-}, 360_000);
+}
