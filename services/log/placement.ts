@@ -31,7 +31,6 @@ interface Regional extends Topology {
 
 /** A group in which this node is an acceptor, since the writers are probably here; preferably one with a coordinator. */
 function nearest({ orderer, replicas }: Context): GroupId {
-  const leaderless = orderer.leaderless();
   const { regions, nodes }: Regional = orderer.topology;
   const home = nodes.find(({ id }) => id === orderer.self)?.region;
   const policy = regions?.find(({ name, shards }) => name === home && shards !== undefined);
@@ -40,12 +39,16 @@ function nearest({ orderer, replicas }: Context): GroupId {
     policy !== undefined &&
     (id === policy.emptying || id !== policy.group && !policy.moreGroups?.includes(id));
   // The group for global data comes last, since it would copy the log to every region.
-  const rank = ({ id, name, acceptors, restoring }: GroupSpec): number =>
-    (orderer.hasGlobalData(id) ? 8 : 0) + (isForeign(id) ? 4 : 0) +
-    (acceptors.includes(orderer.self) ? 0 : 2) +
-    (leaderless.includes(name) || restoring !== undefined ? 1 : 0);
+  const rank = ({ id, acceptors }: GroupSpec): number =>
+    (orderer.hasGlobalData(id) ? 4 : 0) + (isForeign(id) ? 2 : 0) +
+    (acceptors.includes(orderer.self) ? 0 : 1);
   const ordinary = orderer.topology.groups.filter(({ spans, closed }) =>
     spans.length === 0 && closed === undefined
   );
-  return ordinary.toSorted((a, b) => rank(a) - rank(b))[0]?.id ?? replicas.firstCatalog().replica.home;
+  const bestRank = Math.min(...ordinary.map(rank));
+  const best = ordinary.filter((group) => rank(group) === bestRank);
+  const available = best.find(({ id, restoring }) =>
+    restoring === undefined && orderer.coordinatorOf(id) !== 0
+  );
+  return (available ?? best[0])?.id ?? replicas.firstCatalog().replica.home;
 }

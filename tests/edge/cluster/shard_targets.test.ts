@@ -120,3 +120,17 @@ test("a spare creates a log without a slash in its own region", async () => {
   await region.cluster.node(spare!).log("plain").create();
   expect(await homeOf(region, "plain")).toBe("fra");
 });
+
+test("a spare creates a log without a slash in a shard that has a quorum", async () => {
+  await using region = await Balanced.start({ ams: 1, fra: 7, iad: 1 }, {
+    balance: { quickPollMs: 250, pollMs: 250, windowMs: 500 },
+  });
+  await region.write(20, 2);
+  await region.set({ shards: "auto" });
+  await region.filled(2);
+  const { regions, groups } = await region.node.admin.config();
+  const [spare] = regions!.find(({ name }) => name === "fra")!.spareNodes!;
+  region.cluster.kill(...groups.find(({ name }) => name === "fra")!.acceptors.slice(1));
+  await region.cluster.sleep(3_000);
+  expect(await region.cluster.node(spare!).log("plain").create()).toMatchObject({ group: "fra.2" });
+});
