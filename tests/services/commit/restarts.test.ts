@@ -1,5 +1,6 @@
 /** A node that restarts while a transaction with a lost region blocks one of its keys. */
 import { expect, test } from "bun:test";
+import { LocalVotes } from "../../../services/commit/local_votes.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { farMs, nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";
 
@@ -23,4 +24,6 @@ test("a restarted node refuses a write to a blocked key, although it has no repl
     code: "no-quorum",
     outcome: "none",
   });
+  const local = new LocalVotes(cluster.running(restarted!).orderer, cluster.at(restarted!).context.replicas);
+  expect([1, 2, 3].filter((group) => local.isLeaderless(group))).toEqual([2]);
 });

@@ -131,7 +131,7 @@ async function refuseCopies(
     const unreported = groups.find((group) => !emptied?.groups.includes(group));
     return unreported === undefined
       ? null
-      : `a node may still have the data of group ${unreported}; try: ${next}`;
+      : `a node may still have the data of group ${unreported}. If it has stopped, run this again; otherwise try: ${next}`;
   });
 }
 
