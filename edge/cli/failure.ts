@@ -239,7 +239,12 @@ function verifyCommand(words: readonly string[], operands: readonly string[]): s
     return `carillon token revoke ${word(operands[0])}   (the token cannot be recovered, so create it again)`;
   }
   if (words[0] === "token") return "carillon token ls   (shows whether the change was applied)";
+  if (words[0] === "place") return "carillon keys ls   (shows what a move waits for, and how to cancel it)";
+  if (words.join(" ") === "kv purge") {
+    return "carillon status   (repeat the purge once every group has a quorum)";
+  }
   if (words[0] === "kv") {
+    if (operands.length === 0) return "carillon kv ls   (shows whether the write was applied)";
     return `carillon kv get ${word(operands[0])}   (shows whether the write was applied)`;
   }
   if (words[0] === "log") {

@@ -8,9 +8,10 @@ import { isGlobal, openShards, policyOf } from "./regions/policy.ts";
 
 /** `command`: the command line without the leading `carillon`. */
 export function refuse(reason: string, command: string): never {
+  const sentence = reason.endsWith("?") ? reason : `${reason}.`;
   throw new CarillonError(
     "bad-request",
-    `Cannot change the cluster: ${reason}. Nothing was changed; try: carillon ${command}`,
+    `Cannot change the cluster: ${sentence} Nothing was changed; try: carillon ${command}`,
   );
 }
 

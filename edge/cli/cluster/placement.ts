@@ -40,6 +40,7 @@ export function place(call: Call): Promise<number> {
 
 export function locate(call: Call): Promise<number> {
   const { output } = call;
+  refuseWildcard(call, call.operands[0]);
   return withNode(call, async (carillon) => {
     const found = await carillon.locate(call.operands[0]!, { ...timeoutOf(call), local: call.on("local") });
     if (output.format !== "text") await output.json(found);

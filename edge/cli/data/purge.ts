@@ -1,11 +1,18 @@
 /** carillon kv purge: erases the deleted and replaced values of a range of keys. */
 import type { PurgingKv } from "../../../services/api.ts";
-import { refuseWildcard } from "../prefixes.ts";
+import { alsoCovered, lacksSeparator, refuseWildcard } from "../prefixes.ts";
 import type { Connected } from "./on_node.ts";
 import { rangeOf } from "./revert.ts";
 
 export async function purge({ call, kv, options: { timeoutMs }, output }: Connected): Promise<void> {
-  refuseWildcard(call, call.text("prefix"));
+  const prefix = call.text("prefix");
+  refuseWildcard(call, prefix);
+  // A warning would come too late, and a scan would not show neighbours whose keys are all deleted.
+  if (prefix !== undefined && lacksSeparator(prefix)) {
+    call.fail(
+      `${alsoCovered(prefix)}. Nothing was purged. Add the slash, or give the range with --start and --end`,
+    );
+  }
   const [key] = call.operands;
   if (key !== undefined && /[/*]$/.test(key)) {
     await output.note(

@@ -1,6 +1,8 @@
 /** Mistakes in the prefix of `place` and `kv purge`. */
 import { expect, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
+import { failureOf } from "../../../edge/cli/failure.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
@@ -26,6 +28,24 @@ test("a wildcard or a missing slash neither reports a false success nor moves ot
   expect(await run("place u:5: c")).toEqual([0, ""]);
 
   expect(await run("kv purge --prefix t/42/*")).toEqual(saying(2, 'remove the "*"'));
+  expect(await run("locate t/42/*")).toEqual(saying(2, 'remove the "*"'));
+  const { kv } = cluster.node(1);
+  await kv.put("t/42/name", "old");
+  const { version } = (await kv.get("t/42/name"))!;
+  await kv.delete("t/42/name");
+  expect(await run("kv purge --prefix t/4")).toEqual(saying(2, 'also covers keys such as "t/42/…"'));
+  expect((await kv.get("t/42/name", { at: version }))?.text()).toBe("old");
+  expect(await run("kv purge --start t/4 --end t/5")).toEqual(saying(0, "erase the old values"));
   expect(await run("kv purge t/42/")).toEqual(saying(0, 'purges only the key "t/42/"'));
   expect(await run("kv purge t/42/name")).toEqual([0, expect.not.stringContaining("warning")]);
+});
+
+test.each([
+  ["kv purge", "status"],
+  ["kv del", "kv ls"],
+  ["kv revert", "kv ls"],
+  ["place", "keys ls"],
+])("after an unknown outcome, %s of a prefix suggests %s", (command, next) => {
+  const error = new CarillonError("timeout", "Cannot finish", { outcome: "unknown" });
+  expect(failureOf(error, command.split(" ")).next).toStartWith(`carillon ${next}   (`);
 });
