@@ -434,7 +434,7 @@ async function follow(
   after: Position,
   signal: AbortSignal,
 ): Promise<Position> {
-  // A key's copies take a round trip each, so a busy key would never catch up if all its changes were sent.
+  // A key's pages take a round trip each, so a busy key might never catch up if all its changes were sent.
   const changes = new Map<string, Copy>();
   let bytes = 0;
   const send = async (): Promise<void> => {

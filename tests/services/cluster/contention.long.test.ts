@@ -1,11 +1,12 @@
 /** Conflicting multi-group commands between regions whose nodes have only their own group, in virtual time. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { CarillonError } from "../../../core/errors.ts";
 import { formatPosition } from "../../../core/position.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import type { Txn, TxnResult } from "../../../services/api.ts";
 import type { Parked } from "../../../services/machines/parking/parked.ts";
+import { Copies } from "../../../services/move/keys/copies.ts";
 import type { Services } from "../../../services/services.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { farMs, prefixOf } from "../../harness/virtual_regions.ts";
@@ -151,8 +152,12 @@ test("a hot key moves without losing or repeating a transfer, and those that it 
   await act(cluster.at(1), [0, 1]);
   const times = paced(cluster, [[0, 1]], 400, 10, act);
   await cluster.sleep(300);
+  using copied = spyOn(Copies.prototype, "add");
+  using rounds = spyOn(Copies.prototype, "settle");
   await cluster.node(1).admin.moveKeys("r2", { prefix: `${prefixOf(1)}n` });
   expect(Math.max(...await times)).toBeLessThan(2_000);
+  // Each round copies only the key's last change.
+  expect(copied.mock.calls.length).toBeWithin(1, rounds.mock.calls.length + 1);
   expect(cluster.control(1).config().moves).toEqual([]);
   expect((await cluster.at(3).kv.get(`${prefixOf(1)}n`))!.text()).toBe("401");
 });

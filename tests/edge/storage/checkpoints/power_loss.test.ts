@@ -7,11 +7,12 @@ import { until } from "../../../harness/until.ts";
 
 const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] });
 
-/** n1 has a checkpoint with the key "lost". n2 and n3 lose that write, and continue without n1. */
+/** n1 has a checkpoint with the key "lost". n2 and n3 lose its writes, and continue without n1. */
 async function loseCheckpointedWrite(cluster: Cluster): Promise<void> {
   await cluster.node(1).kv.put("kept", "1");
   await cluster.sleep(3_000);
-  await cluster.node(1).kv.put("lost", "1");
+  // The first write after a pause renews the ceiling, and its decision is recorded with that.
+  for (const value of ["1", "2"]) await cluster.node(1).kv.put("lost", value);
   await cluster.node(1).components.checkpoints.makeAll();
   expect(cluster.node(1).components.checkpoints.stats().made).toBe(1);
   cluster.cutPower(1, 2, 3);
@@ -48,7 +49,7 @@ test("the journal has what a checkpoint covers, so the node rolls the write back
   await using cluster = await Cluster.start(topology, { durability: "async", hasPageCache: true });
   await loseCheckpointedWrite(cluster);
   expect(await reopenSlowly(cluster)).toEqual(agreed);
-  expect(cluster.running(1).view().groups[0]!.abandoned).toMatchObject({ commands: 1 });
+  expect(cluster.running(1).view().groups[0]!.abandoned).toMatchObject({ commands: 2 });
 });
 
 test("a checkpoint that is ahead of the journal, as in earlier releases, is dropped if the group has decided otherwise", async () => {
