@@ -81,6 +81,7 @@ function recoverLost(call: Call): Promise<number> {
           "To remove a node, run: carillon nodes remove NODE. Nothing was changed",
       );
     }
+    checkAgreed(config, status);
     if (output.format !== "text") {
       await output.json({
         losses,
@@ -213,6 +214,23 @@ function recoverLost(call: Call): Promise<number> {
     }
     return exits.fine;
   });
+}
+
+/**
+ * A group's members may miss a node that has just returned, or that only they cannot reach. They would continue without
+ * its writes, and only then would this node refuse to remove it.
+ */
+function checkAgreed({ nodes }: ClusterConfig, { losses, silent, emptied }: RecoveryStatus): void {
+  const lost = [...silent, ...emptied?.nodes ?? []];
+  const disputed = nodes.find(({ name, state }) =>
+    state !== "invited" && !lost.includes(name) && losses.some(({ missing }) => missing.includes(name))
+  );
+  if (disputed === undefined) return;
+  throw new CarillonError(
+    "bad-request",
+    `Cannot recover yet: ${disputed.name} is reachable, but other nodes report it as missing. Nothing was changed. ` +
+      "Repeat the command in a few seconds, or repair the network between them; try: carillon doctor",
+  );
 }
 
 /** Refuses a mistaken name before another refusal can repeat it in its command. */
