@@ -245,27 +245,35 @@ export class Wipes {
     const { groups, meta } = topology;
     const isMoving = this.#control(this.#survivor).config().pending.length > 0;
     const shards = this.#shardsIn(topology);
-    const isBalancing = shards.length > 0 &&
-      [...machines.values()].some(({ incarnation }) => incarnation?.member?.control.config().pending.length);
     const move = prelude.move;
     if (move) coverage.add(`recoveries: losses ${isMoving ? "during" : "after"} a move`);
     this.#struckAt = queue.now;
     const left = (some: readonly NodeId[]): NodeId[] => some.filter((node) => !nodes.includes(node));
+    const members = shards.length === 0 ? [] : [...machines.values()].map(({ incarnation }) => incarnation);
+    const keyMoves = members.flatMap((one) => one?.member?.control.config().moves ?? []);
+    const views = members.flatMap((one) => one?.node?.wholeView().groups ?? []);
+    // While votes move, the old acceptors need their quorum too, until a survivor knows that a later epoch has settled.
+    const settled = left([...machines.keys()])
+      .flatMap((node) => machines.get(node)!.incarnation?.node?.wholeView().groups ?? [])
+      .filter(({ isUnsettled }) => !isUnsettled);
+    const withoutQuorum = views.filter(({ group, epoch, acceptors }) =>
+      2 * left(acceptors).length <= acceptors.length &&
+      !settled.some((later) => later.group === group && later.epoch > epoch)
+    ).map(({ group }) => group);
+    const isChanging = ({ id, name, next }: GroupSpec): boolean =>
+      next !== undefined || withoutQuorum.includes(id) ||
+      keyMoves.some(({ source, target }) => source === name || target === name);
     this.#wasExposed = (name) => {
       const owner = groupById(topology, ownerOf(topology, name));
       // A log follows its keys to another shard only later.
       const isAtHome = shards.length === 0
         ? owner.name === region
-        : shards.includes(owner) && (isBalancing || name.endsWith("log"));
+        : shards.includes(owner) && (isChanging(owner) || name.endsWith("log"));
       return isAtHome || left(owner.acceptors).length < owner.q1 ||
         isMoving && !!move && name.startsWith(move.prefix);
     };
-    // A shard's votes may be moving, and the old acceptors then need their quorum too.
-    const voting = shards.length === 0
-      ? []
-      : [...machines.values()].flatMap(({ incarnation }) => incarnation?.node?.wholeView().groups ?? []);
-    this.#keepsQuorums = [...groups, meta!].every(({ acceptors, q1 }) => left(acceptors).length >= q1) &&
-      voting.every(({ acceptors }) => 2 * left(acceptors).length > acceptors.length);
+    this.#keepsQuorums = withoutQuorum.length === 0 &&
+      [...groups, meta!].every(({ acceptors, q1 }) => left(acceptors).length >= q1);
     if (shards.length > 1) coverage.add("recoveries: losses of a region with shards");
     this.#keepsCopy = groups.every(({ learners }) => left(learners).length > 0);
     for (const node of nodes) {
