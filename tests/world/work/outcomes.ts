@@ -227,7 +227,8 @@ export class Outcomes implements Users {
         return write(api, names, how === "hasty" ? { timeoutMs: shortMs } : longTimeout);
       }
       const cancelling = new AbortController();
-      (client.source()!.incarnation ?? this.#kit.world.loop.queue).after(shortMs, () => cancelling.abort());
+      // A paused node may begin the call after its client has moved to one that is down.
+      (client.source()?.incarnation ?? this.#kit.world.loop.queue).after(shortMs, () => cancelling.abort());
       return write(api, names, { ...longTimeout, signal: cancelling.signal });
     }, how === "cancelled" ? ["cancelled"] : []);
     const outcome = reply.ok ? "applied" : reply.error?.outcome ?? reply.outcome;
