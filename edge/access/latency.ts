@@ -93,7 +93,8 @@ export class Latency {
     const { slowMs } = this.#options;
     if (slowMs === 0 || totalMs < slowMs) return false;
     series.slow++;
-    return this.#hasRoom(timer.startedMs + totalMs);
+    // With a fraction, a rounding error could cost a burst its last entry.
+    return this.#hasRoom(Math.round(timer.startedMs + totalMs));
   }
 
   get failed(): number {

@@ -214,6 +214,17 @@ test("the log is rate-limited, and the metrics count every request by its group"
   expect(Number(consensus![1])).toBeCloseTo(25 * 0.02, 1);
 });
 
+test("a whole burst is logged, however the clock's fraction rounds", () => {
+  const bursts = Array.from({ length: 1_000 }, (_, step) => {
+    const nowMs = 1_000 + step * 97.123;
+    const latency = new Latency({ slowMs: 1, groupName: String, tell: () => {} });
+    const timer = new PhaseTimer({ mono: () => nowMs }, nowMs);
+    timer.onCall(true);
+    return Array.from({ length: 25 }, () => latency.observe(timer, 120)).filter(Boolean).length;
+  });
+  expect(new Set(bursts)).toEqual(new Set([10]));
+});
+
 test("the number of series is bounded, and a group that is created again continues its series", () => {
   const latency = new Latency({ slowMs: 0, groupName: (id) => `g${id === 2 ? 1 : id}`, tell: () => {} });
   for (let group = 1; group <= 500; group++) {
