@@ -9,6 +9,19 @@ import { inChromium, Page } from "../proxy/browser.ts";
 
 const root = join(import.meta.dir, "../..");
 
+/** Keeps the port of the page's latest watch, and its token's expiry. Resource Timing lists only finished requests. */
+const recordWatches = `{
+  const send = fetch;
+  let expiresAtMs = 0;
+  globalThis.latestWatch = { port: 0, expiresAtMs };
+  globalThis.fetch = async (url, init) => {
+    if (url.includes("/v1/watch")) latestWatch = { port: Number(new URL(url).port), expiresAtMs };
+    const response = await send(url, init);
+    if (url === "/token" && response.ok) expiresAtMs = (await response.clone().json()).expiresAtMs;
+    return response;
+  };
+}`;
+
 inChromium("the live list follows its changes through an expired token and a killed node", async () => {
   const ports = await freePorts(7);
   const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
@@ -59,14 +72,19 @@ inChromium("the live list follows its changes through an expired token and a kil
     (await page.value<string[]>("states.splice(0)")).some((one) => why.test(one));
   await add("milk");
   await shows("live: milk");
+  await page.value(recordWatches);
 
   await until("a node has ended the stream", hasStalled(/^stalled: .*expired/), 60_000);
   await other.kv.add("list/", "eggs");
   await shows("live: milk,eggs");
 
-  // The page prefers no particular node, so the one that it uses is found by its last finished stream.
-  const port = Number(
-    new URL(await until("a stream has ended", async () => (await requests("/v1/watch")).at(-1))).port,
+  // Each watch may be at another node. The kill must end it, and not the expiry of its token.
+  const port = await until(
+    "the page has a live watch with a fresh token",
+    () =>
+      page.value<number | false>(`document.querySelector("output").textContent === "live" &&
+      latestWatch.expiresAtMs > Date.now() + 3000 && latestWatch.port`),
+    60_000,
   );
   const pid = new RegExp(`n${(ports.indexOf(port) + 1) / 2} runs; .* (\\d+)`).exec(output)![1];
   process.kill(Number(pid), "SIGKILL");
