@@ -3,7 +3,7 @@
  * look at more than the library offers are left out.
  */
 import { expect } from "bun:test";
-import { mkdtempSync, rmSync, symlinkSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { needsRelease } from "../harness/older_release.ts";
@@ -74,6 +74,7 @@ function runTestsOf({ commit, tests, different }: typeof releases[number]): void
     const archive = Bun.spawnSync(["git", "archive", commit, "tests", "package.json"], { cwd: root });
     expect(archive.exitCode, archive.stderr.toString()).toBe(0);
     expect(Bun.spawnSync(["tar", "-x", "-C", folder], { stdin: archive.stdout }).exitCode).toBe(0);
+    if (tests.includes("chaos/watch")) pinWriter(join(folder, "tests/chaos/watch.test.ts"));
     for (const name of ["core", "services", "edge", "mod.ts", "client.ts", "server.ts", "node_modules"]) {
       symlinkSync(join(root, name), join(folder, name));
     }
@@ -94,4 +95,11 @@ function runTestsOf({ commit, tests, different }: typeof releases[number]): void
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
+}
+
+/** That test awaits a write that it never repeats, so its writer must not move to the node that it kills. */
+function pinWriter(file: string): void {
+  const [source, urls] = [readFileSync(file, "utf8"), "[urls[1]!, urls[2]!, urls[0]!]"];
+  expect(source).toContain(`open(${urls})`);
+  writeFileSync(file, source.replace(`open(${urls})`, `open(${urls}, { nearest: false })`));
 }

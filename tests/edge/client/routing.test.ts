@@ -220,7 +220,8 @@ test("a client does not spread to another cluster whose nodes and region have th
   await using other = await Cluster.start(topology);
   const urls = [0, 1].flatMap((at) => low.map((name) => `http://${name}.c${at}`));
   const used = new Set();
-  await Promise.all(times(12, async (at) => {
+  // Each client picks a random node. With this many, a node stays unused in fewer than one of 10^10 runs.
+  await Promise.all(times(60, async (at) => {
     await using client = connect(urls, {}, async (url, outgoing) => {
       const { hostname, pathname, search } = new URL(url);
       const [name, cluster] = hostname.split(".");
