@@ -15,10 +15,12 @@ import type { Answer, Ask } from "./message.ts";
 import { metaId } from "./topology.ts";
 import { comparePositions, type Position, slotPosition, start } from "./position.ts";
 
-/** A round is quick if it completes within this time. A slow acceptor delays a read by no more. */
+/** A round is quick if it completes within this time. A slow acceptor delays a round by no more. */
 const quickMs: Millis = 3;
 /** How often all acceptors are asked anyway, since others may have become faster. */
 const askAllMs: Millis = 1_000;
+/** Links may not retransmit an answer, so a round is first repeated after this time and two round trips. */
+const lostAnswerMs: Millis = 30;
 
 interface PendingRead {
   readonly request: number;
@@ -139,7 +141,7 @@ export class Confirmations {
   /** Starts one round per group for all reads that arrived since the last flush. */
   flush(): void {
     if (this.#fresh.size === 0) return;
-    const { now, limits } = this.#context;
+    const { now } = this.#context;
     for (const [id, asked] of this.#fresh) {
       const waiting = asked.filter(({ cancelled }) => !cancelled);
       if (waiting.length === 0) continue;
@@ -155,7 +157,7 @@ export class Confirmations {
         startedAt: now,
         bound: start,
         left: waiting.length,
-        againAt: now + (this.#quick.has(id) ? quickMs : limits.resendMs),
+        againAt: now + this.#firstWaitMs(id),
       };
       for (const one of waiting) one.rounds.push(round);
       let rounds = this.#rounds.get(id);
@@ -164,6 +166,15 @@ export class Confirmations {
       this.#ask(id, round);
     }
     this.#fresh.clear();
+  }
+
+  #firstWaitMs(id: GroupId): Millis {
+    if (this.#quick.has(id)) return quickMs;
+    const { limits, peers } = this.#context;
+    return Math.min(
+      limits.resendMs,
+      lostAnswerMs + 2 * peers.farthestMs(this.#groups.get(id)!.spec.acceptors),
+    );
   }
 
   #ask(id: GroupId, round: Round): void {
