@@ -24,6 +24,8 @@ import { peerUrl, timeoutOf, urlsOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { warnOfPolicies } from "./cluster.ts";
 
+/** By then, a node has noticed that it is cut off. */
+const noticeMs = 5_000;
 const pollMs = 300;
 const withinMs = 60_000;
 /** How long a silent node gets to respond to this command, and then to connect to the cluster. */
@@ -322,12 +324,12 @@ async function settledStatus(call: Call, admin: Admin, config: ClusterConfig): P
   const asked = config.nodes.filter(({ name, http }) => first.silent.includes(name) && http !== "");
   const running = (await Promise.all(asked.map(async ({ name, http }) => {
     const status = await statusAt(call, http);
-    return status?.node === name && status.cluster === config.cluster ? [status] : [];
+    return status?.node === name && status.cluster === config.cluster ? [{ ...status, http }] : [];
   }))).flat();
   if (running.length === 0) return first;
   await sleep(call.clock, connectMs);
   const status = await admin.recoveryStatus(timeoutOf(call));
-  for (const { node, notReady } of running.filter(({ node }) => status.silent.includes(node))) {
+  for (const { node, notReady, http } of running.filter(({ node }) => status.silent.includes(node))) {
     if (notReady.some((reason) => reason.includes(unconfirmedReason))) {
       throw new CarillonError(
         "bad-request",
@@ -335,9 +337,37 @@ async function settledStatus(call: Call, admin: Admin, config: ClusterConfig): P
           "Repeat the command in a few seconds, or stop that node if it must be removed; try: carillon doctor",
       );
     }
+    await checkCutOff(
+      call,
+      node,
+      http,
+      config.nodes.map(({ name }) => name).filter((name) => !status.silent.includes(name)),
+    );
     await call.output.note(`${node} is running, but the cluster cannot reach it. A recovery removes it.`);
   }
   return status;
+}
+
+/** The node that was asked may be the only one that cannot reach `node`, whose writes a recovery would then lose needlessly. */
+async function checkCutOff(
+  call: Call,
+  node: string,
+  http: string,
+  survivors: readonly string[],
+): Promise<void> {
+  const end = call.clock.mono() + noticeMs;
+  for (;; await sleep(call.clock, pollMs)) {
+    const peer = (await statusAt(call, http))?.nodes.find(({ name, connected }) =>
+      connected && survivors.includes(name)
+    );
+    if (peer === undefined) return;
+    if (call.clock.mono() < end) continue;
+    throw new CarillonError(
+      "bad-request",
+      `Cannot recover yet: ${node} is running and connected to ${peer.name}, so it is not lost. Nothing was changed. ` +
+        "Repair the network, or stop that node if it must be removed; try: carillon doctor",
+    );
+  }
 }
 
 /** Null if no node responds there. */

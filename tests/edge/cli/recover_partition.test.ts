@@ -20,3 +20,20 @@ test("recover neither advises nor accepts the loss of a node that only the other
   await cluster.sleep(4_000);
   expect((await cluster.carillon(1, ["recover"])).stderr).toContain("recover --lose n5,n6");
 });
+
+test("recover at the survivor refuses to lose a node that the rest of the cluster reaches", async () => {
+  await using cluster = await Cluster.start(regionalTopology(3));
+  await cluster.settled();
+  const [survivor, cut, dead] = nodesOf(1);
+  cluster.kill(dead!);
+  cluster.cut([survivor!], [cut!]);
+  await cluster.sleep(4_000);
+  for (const lose of [[], ["--lose", "n5,n6"]]) {
+    const { stderr } = await cluster.carillon(survivor!, ["recover", ...lose]);
+    expect(stderr).toContain("Cannot recover yet: n5 is running and connected to n1");
+  }
+  expect(cluster.control(survivor!).earlierSteps().forced).toEqual([]);
+
+  cluster.isolate([cut!]);
+  expect((await cluster.carillon(survivor!, ["recover"])).stderr).toContain("recover --lose n5,n6");
+});
