@@ -7,6 +7,7 @@ import { runtime } from "#runtime";
 import { assert } from "../../../core/assert.ts";
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
+import { globalPlatform } from "../../../edge/requests/platform.ts";
 import { type Runtime, unixMillis } from "../../../edge/runtime.ts";
 import { cryptography } from "../../../edge/runtime/cryptography.ts";
 import { NodeClock, wallStart } from "../../sim/clocks.ts";
@@ -57,6 +58,8 @@ export class Simulation implements Disposable {
   readonly #options: SimulationOptions;
   readonly #stepMs: Millis;
   readonly #prng = new Prng(1);
+  /** For the choices of clients, such as their node and their back-off. */
+  readonly #clientPrng = new Prng(2);
   readonly #buggify = new NoFaults(this.#prng);
   readonly #machines = new Map<NodeId, Machine>();
   readonly #directories = new Directories();
@@ -163,6 +166,7 @@ export class Simulation implements Disposable {
       replace(Simulation, { current: this }),
       replace(ports.simulated, { freePort: () => this.#nextPort++ }),
       replace(runtime, this.#own),
+      replace(globalPlatform, { entropy: () => this.#clientPrng.next() }),
       replace(globalThis, { fetch: this.network.fetcher() }),
       this.time.replaceGlobals(),
     ];
