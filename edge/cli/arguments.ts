@@ -38,7 +38,7 @@ export const clientFlags: readonly Flag[] = [
     value: "FILE",
     help: "CA to trust for https:// URLs (default: $CARILLON_CA, else tls.ca, else the runtime's)",
   },
-  { name: "timeout", value: "TIME", help: "give up after this time, such as 500ms or 2s (default: 10s)" },
+  { name: "timeout", value: "TIME", help: "limit for each request, such as 500ms or 2s (default: 10s)" },
 ];
 
 export interface Parsed {
