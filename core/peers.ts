@@ -266,7 +266,8 @@ export class Peers {
   silentSince(node: NodeId): Millis {
     const peer = this.#peers.get(node);
     if (!peer) return this.indirect?.silentSince(node) ?? Infinity;
-    if (peer.lastSeenAt !== -Infinity) return peer.lastSeenAt;
+    // A long stall of this node breaks its links, which says nothing about the peer.
+    if (peer.lastSeenAt !== -Infinity) return Math.max(peer.lastSeenAt, peer.excusedAt);
     if (this.#isConnecting(peer)) {
       const reported = this.indirect!.silentSince(node);
       const isStarting = reported !== Infinity && peer.expectedSince < this.#startedAt + startingMs;
