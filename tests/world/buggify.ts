@@ -47,6 +47,11 @@ export class Buggify {
     }
   }
 
+  /** With slow preallocation, a disk creates about 20 files a second. A backlog of small files would outlast any deadline. */
+  heal(): void {
+    this.#on.delete("slow-preallocate");
+  }
+
   /** Returns null, or a severity between 0 and 1 if the point fires. */
   strikes(name: Point): number | null {
     const own = this.#on.get(name);

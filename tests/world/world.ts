@@ -200,6 +200,7 @@ export class World {
     this.say(() => "all faults are healed");
     this.isHealed = true;
     this.faults.heal();
+    this.#buggify.heal();
     this.say(() =>
       `${
         this.faults.broken.size === 0 ? "nobody" : [...this.faults.broken].map((node) => `n${node}`).join(" ")
