@@ -1,6 +1,6 @@
 /** While the first region is away, the others must create, use and delete logs, even after one of their nodes restarts. */
 import type { Millis, NodeId } from "../../../core/ids.ts";
-import type { GroupSpec } from "../../../core/topology.ts";
+import type { GroupSpec, Topology } from "../../../core/topology.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import { hasLeftFirstGroup } from "../../../services/log/catalog_calls.ts";
 import { hasCatalog } from "../../harness/catalog.ts";
@@ -21,6 +21,11 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
   const survives = ({ acceptors, q1, q2 }: GroupSpec): boolean =>
     acceptors.filter((node) => others.includes(node)).length >= Math.max(q1, q2);
   if (!survives(meta!)) return;
+  const hasMoved = (node: NodeId): boolean => {
+    const services = machines.get(node)!.incarnation?.services;
+    return services != null && hasLeftFirstGroup(services.context);
+  };
+  if (!survives(groups[0]!) && keepsCatalog(world.topology) && !others.some(hasMoved)) return;
   for (const node of others) {
     await operator.until("the catalog", () => {
       const { services } = operator.at(node).components;
@@ -74,4 +79,12 @@ function takeAway(world: World, half: readonly NodeId[], how: "power" | "pause" 
     else world.crash(machine, "power");
   }
   return () => machines.forEach((machine) => how === "pause" ? machine.resume() : world.start(machine));
+}
+
+/** A first group that all nodes replicate keeps the catalog if it survives the loss of a region that the configuration group does not. */
+function keepsCatalog({ nodes, groups: [first], meta }: Topology): boolean {
+  const survives = ({ acceptors, q1, q2 }: GroupSpec, lost: string): boolean =>
+    nodes.filter(({ id, region }) => region !== lost && acceptors.includes(id)).length >= Math.max(q1, q2);
+  return nodes.every(({ id }) => first!.learners.includes(id)) &&
+    nodes.some(({ region }) => survives(first!, region) && !survives(meta!, region));
 }
