@@ -8,9 +8,11 @@ import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
 
-function start(input: Omit<TopologyInput, "nodes"> = {}): Promise<Cluster> {
+async function start(input: Omit<TopologyInput, "nodes"> = {}): Promise<Cluster> {
   const nodes = [{ name: "n1" }, { name: "n2" }, { name: "n3" }];
-  return Cluster.start(withMeta(parseTopology({ nodes, ...input })), { durability: "sync" });
+  const cluster = await Cluster.start(withMeta(parseTopology({ nodes, ...input })), { durability: "sync" });
+  await cluster.settled();
+  return cluster;
 }
 
 test("a restored spanning group orders appends, also for a node that was down, and after restarts", async () => {

@@ -5,6 +5,7 @@ import { metaId, parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { opOwn } from "../../../services/machines/kv/moves.ts";
+import { catalogMoved } from "../../harness/catalog.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -88,6 +89,8 @@ test.each([
 // The lost nodes have also begun a comparison of state hashes, which the survivor completes after its recovery.
 test("the copies of an unfinished move are kept if its source is given up", async () => {
   await using cluster = await start(["fra"]);
+  // The first group can be given up only once the catalog has left it.
+  await catalogMoved(cluster.at("iad"));
   {
     using _ = missing([metaId]);
     const own = before(cluster, kvService, opOwn);
