@@ -321,10 +321,18 @@ function reportHour(data: Data): Report {
   const common = report(data);
   const cores = sum(usage.map((series) => third(series, 3, "cpuMicros"))) *
     sum(calls.map(({ perSecond }) => perSecond)) / 1e6;
+  const added = (field: keyof Usage): string =>
+    figure(mean(usage.map((series) => third(series, 3, field) - third(series, 2, field))));
   return {
     ...common,
     body: [
       ...common.body,
+      `From the second third to the last, the average node gains ${
+        added("descriptors")
+      } descriptors, of which ${added("dataFiles")} are data files, ` +
+      `and ${added("memoryMib")} MiB, of which its cache takes ${
+        added("cacheMib")
+      }. See [what grows](#what-grows-in-the-soak-test).`,
       `The nine nodes use ${figure(cores)} cores, and already ${
         figure(trickleCores)
       } with ${tricklePerSecond} puts per second in each region. ` +
