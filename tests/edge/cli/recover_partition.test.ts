@@ -3,13 +3,18 @@ import { expect, test } from "bun:test";
 import { Cluster } from "../../harness/cluster.ts";
 import { nodesOf, regionalTopology } from "../../harness/virtual_regions.ts";
 
-test("recover neither advises nor accepts the loss of a node that only the others of its group cannot reach", async () => {
-  await using cluster = await Cluster.start(regionalTopology(3));
+const [survivor, cut, dead] = nodesOf(1);
+
+async function partition(cluster: Cluster): Promise<void> {
   await cluster.settled();
-  const [survivor, cut, dead] = nodesOf(1);
   cluster.kill(dead!);
   cluster.cut([survivor!], [cut!]);
   await cluster.sleep(4_000);
+}
+
+test("recover neither advises nor accepts the loss of a node that only the others of its group cannot reach", async () => {
+  await using cluster = await Cluster.start(regionalTopology(3));
+  await partition(cluster);
   const { stderr } = await cluster.carillon(1, ["recover"]);
   expect(stderr).not.toContain("--lose");
   expect(stderr).toMatch(/Cannot recover yet: n[45] is reachable/);
@@ -23,11 +28,7 @@ test("recover neither advises nor accepts the loss of a node that only the other
 
 test("recover at the survivor refuses to lose a node that the rest of the cluster reaches", async () => {
   await using cluster = await Cluster.start(regionalTopology(3));
-  await cluster.settled();
-  const [survivor, cut, dead] = nodesOf(1);
-  cluster.kill(dead!);
-  cluster.cut([survivor!], [cut!]);
-  await cluster.sleep(4_000);
+  await partition(cluster);
   for (const lose of [[], ["--lose", "n5,n6"]]) {
     const { stderr } = await cluster.carillon(survivor!, ["recover", ...lose]);
     expect(stderr).toContain("Cannot recover yet: n5 is running and connected to n1");
