@@ -89,8 +89,8 @@ describe.if(process.platform === "linux")("CI", () => {
     expect(code).toBe(1);
   });
 
-  test("fails a release if a planted bug is not found", () => {
-    const { code, output } = run("release", { "npm run planted": "exit 1" });
+  test.each(["planted", "wire -- fuzz", "search"])("fails a release if `npm run %s` fails", (script) => {
+    const { code, output } = run("release", { [`npm run ${script}`]: "sleep 0.3; exit 1" });
     expect(output).toEndWith(" passed, 1 failed\n");
     expect(code).toBe(1);
   });
