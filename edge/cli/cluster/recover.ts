@@ -357,11 +357,17 @@ async function checkCutOff(
 ): Promise<void> {
   const end = call.clock.mono() + noticeMs;
   for (;; await sleep(call.clock, pollMs)) {
-    const peer = (await statusAt(call, http))?.nodes.find(({ name, connected }) =>
-      connected && survivors.includes(name)
-    );
-    if (peer === undefined) return;
+    const status = await statusAt(call, http);
+    const peer = status?.nodes.find(({ name, connected }) => connected && survivors.includes(name));
+    if (status !== null && peer === undefined) return;
     if (call.clock.mono() < end) continue;
+    if (peer === undefined) {
+      throw new CarillonError(
+        "bad-request",
+        `Cannot recover yet: ${node} was running a moment ago, and has stopped responding. Nothing was changed. ` +
+          "Repeat the command in a few seconds; try: carillon doctor",
+      );
+    }
     throw new CarillonError(
       "bad-request",
       `Cannot recover yet: ${node} is running and connected to ${peer.name}, so it is not lost. Nothing was changed. ` +
