@@ -57,6 +57,7 @@ export interface ErasureHealth {
     | "history"
     | "data files"
     | "checkpoints"
+    | "moves"
     | "backups or transfers"
     | "checkpoints of other nodes";
 }

@@ -18,6 +18,8 @@ export interface Pending extends KeyRange {
   through?: Position | undefined;
   /** An erasure is working on it. */
   isTaken?: boolean;
+  /** A purged range of which only the copies of a move are left to erase. */
+  awaitsMove?: boolean;
 }
 
 /** The form in the file "erasure". */
@@ -41,8 +43,8 @@ const rangesPerStep = 1_000;
 
 export class Backlog {
   readonly machine: KvMachine;
-  /** Whether the history must still keep a range that has left the region. */
-  isHeld = false;
+  /** What still keeps values that are due: the history, of a range that has left the region, or a move of a purged one. */
+  heldBy: "history" | "moves" | null = null;
   /** Whether `stored` has other ranges than at its last call. */
   isChanged = false;
   readonly #topology: Topology;
@@ -105,21 +107,22 @@ export class Backlog {
   *take(): Generator<void, Taken> {
     yield* this.#dropEmpty();
     const { history } = this.machine;
-    const pending: Pending[] = [];
+    const purged: Pending[] = [];
     const left: Pending[] = [];
     let steps = 0;
     const outside = new Set(this.#topology.groups.map(({ id }) => id).filter((id) => this.#isOutside(id)));
     for (const one of [...this.#pending.values()]) {
       if (++steps % rangesPerStep === 0) yield;
       if (one.isTaken || !this.#has(one)) continue;
-      if (one.cause === "purged") pending.push(one);
+      if (one.cause === "purged") purged.push(one);
       else if (one.cause === "moved") { for (const part of this.#gone(one, outside)) left.push(part); }
     }
     const found = left.filter(({ through }) => through === undefined);
     for (const [one, through] of yield* this.#lastChanges(found)) one.through = through;
     const erasable = left.filter(({ through }) => history.mayErase(through!));
-    this.isHeld = erasable.length < left.length;
-    const taken = [...pending, ...erasable];
+    const { due, awaitsMove } = yield* this.#deferCopies(purged);
+    this.heldBy = erasable.length < left.length ? "history" : awaitsMove ? "moves" : null;
+    const taken = [...due, ...erasable];
     for (const one of taken) one.isTaken = true;
     const inHistory = erasable.map(({ from, to, through }) => ({ from, to, through: through! }))
       .filter(({ through }) => comparePositions(through, start) > 0);
@@ -132,6 +135,28 @@ export class Backlog {
       one.isTaken = false;
       if (isErased) this.#remove(one);
     }
+  }
+
+  /**
+   * During a move, a value that its owner has replaced may still be a live entry in the other group. So the moving parts
+   * of purged ranges are erased once more when the move has ended.
+   */
+  *#deferCopies(purged: readonly Pending[]): Generator<void, { due: Pending[]; awaitsMove: boolean }> {
+    const { machine } = this;
+    const due: Pending[] = [];
+    let [steps, awaitsMove] = [0, false];
+    for (const one of purged) {
+      let isDue = true;
+      for (const part of machine.moves.foreignIn(one)) {
+        if (++steps % rangesPerStep === 0) yield;
+        if (!machine.moves.areComing(part) && machine.keys(part, 1).length === 0) continue;
+        awaitsMove = true;
+        if (one.awaitsMove) isDue = false;
+        else this.add({ ...part, cause: "purged" }).awaitsMove = true;
+      }
+      if (isDue) due.push(one);
+    }
+    return { due, awaitsMove };
   }
 
   /** A range without entries never had any, if the history is complete and has no change of it. */

@@ -58,8 +58,8 @@ export class Erasure {
   /** Oldest first. */
   readonly #rounds: Round[] = [];
   readonly #waiting = new Set<() => void>();
-  /** Since when a history keeps values that have left the region; null if none does. */
-  #heldSince: Millis | null = null;
+  /** Set while some backlog has values that are due, but cannot be erased yet. */
+  #held: Pick<Round, "since" | "waitsFor"> | null = null;
   #isClosed = false;
 
   constructor(options: ErasureOptions) {
@@ -82,9 +82,9 @@ export class Erasure {
   /** The oldest erasure that is not complete. */
   health(): ErasureHealth | null {
     const round = this.#rounds.find(({ reason }) => reason !== "maybe");
-    const since = Math.min(round?.since ?? Infinity, this.#heldSince ?? Infinity);
+    const since = Math.min(round?.since ?? Infinity, this.#held?.since ?? Infinity);
     if (since === Infinity) return null;
-    const waitsFor = since === this.#heldSince ? "history" : round!.waitsFor;
+    const { waitsFor } = since === this.#held?.since ? this.#held : round!;
     return { forMs: this.#options.clock.now().mono - since, waitsFor };
   }
 
@@ -175,9 +175,9 @@ export class Erasure {
       const leftovers = new Leftovers(data, taken?.pending ?? [], hasLogs ? logs.machine : null);
       parts.push({ tracked, files, keys, leftovers });
     }
-    const isHeld = [...this.#ledger.backlogs.values()].some(({ isHeld }) => isHeld);
-    this.#heldSince = isHeld ? this.#heldSince ?? round.since : null;
-    if (isHeld) this.begin("maybe");
+    const waitsFor = [...this.#ledger.backlogs.values()].find(({ heldBy }) => heldBy !== null)?.heldBy;
+    this.#held = waitsFor ? { since: this.#held?.since ?? round.since, waitsFor } : null;
+    if (waitsFor) this.begin("maybe");
     return parts;
   }
 

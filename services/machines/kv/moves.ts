@@ -26,7 +26,7 @@ import { positionBytes, type Reader, Writer } from "../../memory/bytes.ts";
 import { typeBytes, writeType } from "../../memory/content.ts";
 import { headerBytes } from "../command.ts";
 import { always, type OpsOf, ttlBytes } from "./command.ts";
-import { contains, type KeyRange, overlap } from "../keys.ts";
+import { contains, type KeyRange, overlap, within } from "../keys.ts";
 import { type MovedRange, MovedRanges } from "./moved_ranges.ts";
 
 export const opBegin = 3;
@@ -214,6 +214,13 @@ export class Moves {
   /** Whether part of the range is still incoming. */
   areComing(range: KeyRange): boolean {
     return this.#coming !== null && overlap(this.#coming, range) || this.#incoming.find(range) !== undefined;
+  }
+
+  /** The parts of the range that are incoming or have been handed over. */
+  foreignIn(range: KeyRange): readonly KeyRange[] {
+    const moved = [...this.#incoming.overlapping(range), ...this.#away.overlapping(range)];
+    const coming = this.#coming !== null && overlap(this.#coming, range) ? [this.#coming] : [];
+    return [...coming, ...moved.map((one) => one.range)].map((part) => within(part, range));
   }
 
   get isEmpty(): boolean {

@@ -2,10 +2,13 @@
 import { expect, spyOn, test } from "bun:test";
 import type { Cluster } from "../../../harness/cluster.ts";
 import { Changes } from "../../../../services/machines/kv/changes.ts";
+import { MoveSteps } from "../../../../services/machines/kv/move_steps.ts";
+import { opClear, opHandOver } from "../../../../services/machines/kv/moves.ts";
 import { exhaustiveTest } from "../../../harness/exhaustive.ts";
 import { failure } from "../../../harness/failure.ts";
 import { reaching } from "../../../harness/marks.ts";
 import { type RegionalOptions, startRegional } from "../../../harness/regional_cluster.ts";
+import { until } from "../../../harness/until.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { hurried, kindsWith, pendingAt } from "./erasure_kit.ts";
 
@@ -111,6 +114,32 @@ test("a purge refuses readers immediately, and erases at former owners, whatever
   await erasedAt(cluster, "eu1");
   expect(await reportsAt(cluster, "eu1")).toBe(1);
 });
+
+for (const [side, stalled] of [["target", opHandOver], ["source", opClear]] as const) {
+  test(`a purge erases the outdated copy at the ${side} of a move that outlasts its erasure`, async () => {
+    await using cluster = await start({ eu: 1 });
+    const { kv, admin } = cluster.node("eu1");
+    await kv.put("tenant/a", secret);
+    // These fill the data file, and keep it from being compacted for its waste.
+    for (const key of ["b", "c", "d"]) await kv.put(`tenant/${key}`, "live".repeat(200));
+    await kv.put("tenant/gone", "NEVER-COPIED");
+    await kv.delete("tenant/gone");
+    const { apply } = MoveSteps.prototype;
+    using steps = spyOn(MoveSteps.prototype, "apply").mockImplementation(function (this: MoveSteps, ...args) {
+      return args[0] === stalled ? { kind: "early" } : apply.apply(this, args);
+    });
+    await admin.moveKeys("eu2", { prefix: "tenant/" });
+    await until("the move is stalled", () => steps.mock.calls.some(([op]) => op === stalled));
+    await kv.put("tenant/a", "current");
+    await kv.purge({ prefix: "tenant/" });
+    await cluster.sleep(15_000);
+    expect(kindsWith(cluster, "NEVER-COPIED", "eu1")).toEqual([]);
+    const pending = pendingAt(cluster, "eu1");
+    steps.mockRestore();
+    await erasedAt(cluster, "eu1");
+    expect([pending?.waitsFor, (await kv.get("tenant/a"))?.text()]).toEqual(["moves", "current"]);
+  });
+}
 
 test("a purge waits for a replica that is slightly behind", async () => {
   await using cluster = await start({ eu: 3 }, { groups: (groups) => groups });
