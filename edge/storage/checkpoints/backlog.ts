@@ -18,8 +18,8 @@ export interface Pending extends KeyRange {
   through?: Position | undefined;
   /** An erasure is working on it. */
   isTaken?: boolean;
-  /** A purged range of which only the copies of a move are left to erase. */
-  awaitsMove?: boolean;
+  /** For a purged range: only the copies of the move with this number are left to erase. */
+  afterMove?: number;
 }
 
 /** The form in the file "erasure". */
@@ -59,6 +59,11 @@ export class Backlog {
 
   get isEmpty(): boolean {
     return this.#pending.size === 0;
+  }
+
+  /** Whether a move's copies of purged values have yet to be erased. */
+  get hasCopies(): boolean {
+    return [...this.#pending.values()].some(({ afterMove }) => afterMove !== undefined);
   }
 
   /** The last move and purge that the replica has applied. */
@@ -146,13 +151,16 @@ export class Backlog {
     const due: Pending[] = [];
     let [steps, awaitsMove] = [0, false];
     for (const one of purged) {
+      if (++steps % rangesPerStep === 0) yield;
       let isDue = true;
-      for (const part of machine.moves.foreignIn(one)) {
+      for (const { number = 0, ...part } of machine.moves.foreignIn(one)) {
         if (++steps % rangesPerStep === 0) yield;
+        // A later move copies no purged value.
+        if (number > (one.afterMove ?? Infinity)) continue;
         if (!machine.moves.areComing(part) && machine.keys(part, 1).length === 0) continue;
         awaitsMove = true;
-        if (one.awaitsMove) isDue = false;
-        else this.add({ ...part, cause: "purged" }).awaitsMove = true;
+        if (one.afterMove !== undefined) isDue = false;
+        else this.add({ ...part, cause: "purged" }).afterMove = number;
       }
       if (isDue) due.push(one);
     }

@@ -157,7 +157,7 @@ export class Erasure {
     for (const { keys } of parts) keys?.backlog.release(keys.taken, isComplete);
     MARK: mark?.("erasure: a replica was replaced meanwhile", !isComplete);
     if (!isComplete) this.begin(round.reason);
-    return isComplete;
+    return isComplete && ![...this.#ledger.backlogs.values()].some(({ hasCopies }) => hasCopies);
   }
 
   async #take(round: Round): Promise<Part[]> {

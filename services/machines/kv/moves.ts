@@ -217,10 +217,10 @@ export class Moves {
   }
 
   /** The parts of the range that are incoming or have been handed over. */
-  foreignIn(range: KeyRange): readonly KeyRange[] {
+  foreignIn(range: KeyRange): readonly MovedRange[] {
     const moved = [...this.#incoming.overlapping(range), ...this.#away.overlapping(range)];
     const coming = this.#coming !== null && overlap(this.#coming, range) ? [this.#coming] : [];
-    return [...coming, ...moved.map((one) => one.range)].map((part) => within(part, range));
+    return [...coming, ...moved.map((one) => one.range)].map((part) => ({ ...part, ...within(part, range) }));
   }
 
   get isEmpty(): boolean {

@@ -84,3 +84,25 @@ test("a range that arrived empty is erased if its move has copied an entry and t
   for (const range of machine.history.remains) backlog.add(range);
   expect(finished(backlog.take()).pending).toMatchObject([tenants[0]!]);
 });
+
+test("a purge waits for the move that was in progress, and for no later one", () => {
+  const machine = new KvMachine();
+  let major = 0;
+  const apply = (command: Uint8Array) =>
+    machine.apply({ major: ++major, group: 1, minor: 0 }, new Reader().reset(command, headerBytes), false);
+  const backlog = new Backlog(topologyWith("near"), 1, machine);
+  const erase = () => {
+    const taken = finished(backlog.take());
+    backlog.release(taken, true);
+    return [taken.pending.map(({ from }) => from), backlog.heldBy];
+  };
+  const arrival = { ...tenants[0]!, number: 1, attempt: 1 };
+  apply(encodeConcurrentStep(opOpen, arrival, 0, 2));
+  backlog.add({ from: "t/", to: "t0", cause: "purged" });
+  expect([erase(), erase()]).toEqual([[["t/"], "moves"], [[], "moves"]]);
+
+  apply(encodeStep(opOwn, arrival));
+  apply(encodePut(arrival.from, "", new Uint8Array(100), "always"));
+  apply(encodeConcurrentStep(opHandOver, { ...arrival, number: 2 }, 0, 1));
+  expect([erase(), backlog.isEmpty]).toEqual([[[arrival.from], null], true]);
+});

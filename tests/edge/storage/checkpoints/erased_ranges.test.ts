@@ -134,10 +134,11 @@ for (const [side, stalled] of [["target", opHandOver], ["source", opClear]] as c
     await kv.purge({ prefix: "tenant/" });
     await cluster.sleep(15_000);
     expect(kindsWith(cluster, "NEVER-COPIED", "eu1")).toEqual([]);
-    const pending = pendingAt(cluster, "eu1");
+    const meanwhile = [pendingAt(cluster, "eu1")?.waitsFor, await reportsAt(cluster, "eu1")];
     steps.mockRestore();
     await erasedAt(cluster, "eu1");
-    expect([pending?.waitsFor, (await kv.get("tenant/a"))?.text()]).toEqual(["moves", "current"]);
+    expect(meanwhile).toEqual(["moves", 0]);
+    expect([await reportsAt(cluster, "eu1"), (await kv.get("tenant/a"))?.text()]).toEqual([1, "current"]);
   });
 }
 
