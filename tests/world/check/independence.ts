@@ -54,7 +54,9 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
     delete: (api, options) => api.log("probe").delete({ idempotencyKey: "probe", ...options }),
   };
   for (const [kind, step] of Object.entries(steps)) {
-    while (!(await prng.pick(clients).ask((api) => step(api, { timeoutMs }))).ok) {
+    // In turn, because a node that replays an unvoted transaction may have to wait for the first region.
+    for (let turn = prng.int(clients.length);; turn++) {
+      if ((await clients[turn % clients.length]!.ask((api) => step(api, { timeoutMs }))).ok) break;
       demand(
         loop.queue.now < deadline,
         "independence",
