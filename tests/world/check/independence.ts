@@ -21,6 +21,8 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
   const survives = ({ acceptors, q1, q2 }: GroupSpec): boolean =>
     acceptors.filter((node) => others.includes(node)).length >= Math.max(q1, q2);
   if (!survives(meta!)) return;
+  // An unvoted command blocks all its groups while one is away (docs/reference/protocol.md#commands-in-old-journals).
+  if (world.plan.unvoted > 0) return;
   const hasMoved = (node: NodeId): boolean => {
     const services = machines.get(node)!.incarnation?.services;
     return services != null && hasLeftFirstGroup(services.context);
@@ -54,7 +56,6 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
     delete: (api, options) => api.log("probe").delete({ idempotencyKey: "probe", ...options }),
   };
   for (const [kind, step] of Object.entries(steps)) {
-    // In turn, because a node that replays an unvoted transaction may have to wait for the first region.
     for (let turn = prng.int(clients.length);; turn++) {
       if ((await clients[turn % clients.length]!.ask((api) => step(api, { timeoutMs }))).ok) break;
       demand(
