@@ -103,6 +103,11 @@ export class Outbox {
     if (!this.#behind.includes(group)) this.#behind.push(group);
   }
 
+  /** Withdraws `behind`, unless it reports a divergence. */
+  resumed(group: GroupId): void {
+    if (!this.#diverged.includes(group)) this.#behind = this.#behind.filter((one) => one !== group);
+  }
+
   diverged(group: GroupId): void {
     this.#diverged.push(group);
   }

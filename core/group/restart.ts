@@ -96,6 +96,8 @@ export class Restart {
     ) {
       return;
     }
+    // A heartbeat of the same tick may have asked for a checkpoint, which would transfer the state a second time.
+    context.out.resumed(this.#group.id);
     if (!history.isDiverged && log.get(snapshotMetadata.instance)?.ballot === snapshotMetadata.ballot) {
       // The same entry at the same instance implies the same log up to there, so nothing is
       // missing.

@@ -173,8 +173,9 @@ export class CoreEnv {
     node.isDamaged = true;
   }
 
-  input(id: NodeId, input: Input): void {
-    this.#step(id, input);
+  /** All inputs belong to one tick. */
+  input(id: NodeId, ...inputs: Input[]): void {
+    this.#step(id, ...inputs);
   }
 
   propose(id: NodeId, to: GroupId | readonly GroupId[], text: string): void {
