@@ -3,6 +3,7 @@
  * calls at a fixed pace. CPUs are infinitely fast here, so a call that takes longer than usual has waited in the protocol.
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
+import { withRetries } from "../../../edge/backups/restore/retry.ts";
 import { roundTripMs } from "../../../edge/cli/demo/distances.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
@@ -87,16 +88,17 @@ export async function timeReturn({ lost, mode, isTrimmed }: Absence): Promise<Ti
   await load.during("steady", () => cluster.sleep(1_000));
   const bringBack = takeAway(cluster, namesIn(lost), mode);
   await cluster.sleep(3_000);
+  const writes: Promise<unknown>[] = [];
   for (let turn = 0; turn < ballast.values; turn++) {
     const value = new Uint8Array(ballast.bytes).fill(turn);
     for (const prefix of new Set([...healthy, "fra", "global"])) {
-      void cluster.node(`${healthy.includes(prefix) ? prefix : "iad"}-1`).kv.put(
-        `${prefix}/large/${turn}`,
-        value,
-      );
+      const { kv } = cluster.node(`${healthy.includes(prefix) ? prefix : "iad"}-1`);
+      // With such frequent checkpoints, a node may throttle this load.
+      writes.push(withRetries(() => kv.put(`${prefix}/large/${turn}`, value)));
     }
     await cluster.sleep(turn < 8 ? 200 : 50);
   }
+  await Promise.all(writes);
   await cluster.sleep(isTrimmed ? 2_500 : 1_000);
   network.faults = { ...network.faults, bytesPerMs };
   await load.during("steady", () => cluster.sleep(1_000));
