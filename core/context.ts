@@ -52,6 +52,8 @@ export interface Context {
   delivered: Stamp;
   /** The groups in which this node may be lagging: see group/lag.ts. */
   readonly lagging: Set<GroupId>;
+  /** Whether it still lags in one of them. */
+  readonly isLagging: () => boolean;
   /** The disk has room for votes and little more. */
   full: boolean;
   /** The groups that accept commands even when the disk is full. */

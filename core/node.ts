@@ -118,6 +118,7 @@ export class CoreNode {
       reads: new Reads(out),
       volume: { bytes: 0 },
       lagging: new Set(),
+      isLagging: () => this.lagging().size > 0,
       full: false,
       open: [],
       now: 0,

@@ -257,6 +257,26 @@ test("a node that has restarted does not become a holder while it lacks entries,
   expect(env.marked(4)).toEqual([]);
 });
 
+test("a returning node does not become a holder while it catches up in another group", () => {
+  const topology = parseTopology({
+    nodes: all.map((id) => ({ name: `n${id}` })),
+    groups: ["g1", "g2"].map((name) => ({ name, acceptors: ["n1", "n2", "n3"] })),
+  });
+  const groups = [{ ...topology.groups[0]!, leaseHolders: [4] }, topology.groups[1]!];
+  const env = new CoreEnv({ ...topology, groups, changes: true }, "sync", {});
+  for (const id of all) env.start(id);
+  env.tick(1_500);
+  env.crash(4);
+  env.propose(1, 2, "missed");
+  env.tick(6_000);
+  env.start(4);
+  env.tick(3_000, () => (env.drop(({ message }) => message.kind === "fetch" && message.group === 2), false));
+  expect(env.view(4, 1)!.decided).toBe(env.view(1, 1)!.decided);
+  expect(env.view(1, 1)!.leaseHolders).toBeUndefined();
+  env.tick(3_000);
+  expect(env.view(1, 1)!.leaseHolders).toEqual([4]);
+});
+
 test("a node that was paused does not ask for a lease on the strength of an old heartbeat", () => {
   const env = start();
   env.cut(4, 1);

@@ -155,7 +155,9 @@ export class Holding {
   }
 
   #apply(joins: boolean): void {
-    const { id: group, log, lease, readLeases } = this.#group;
+    const { id: group, log, lease, readLeases, context } = this.#group;
+    // The catch-up of any group fills the paths to this node, and writes would queue behind it.
+    if (joins && context.isLagging()) return;
     if (lease.holder === 0 || joins && this.#lacksEntriesOf(lease.holder)) return;
     const message = { holder: this.#origin, joins, ballot: log.ballot, upTo: log.last };
     MARK: mark?.("read lease: a holder asks to leave", !joins);
