@@ -20,6 +20,8 @@ export interface Pending extends KeyRange {
   isTaken?: boolean;
   /** For a purged range: only the copies of the move with this number are left to erase. */
   afterMove?: number;
+  /** Set with `afterMove`, but kept if the range is purged again. */
+  hasCopies?: true;
 }
 
 /** The form in the file "erasure". */
@@ -63,7 +65,7 @@ export class Backlog {
 
   /** Whether a move's copies of purged values have yet to be erased. */
   get hasCopies(): boolean {
-    return [...this.#pending.values()].some(({ afterMove }) => afterMove !== undefined);
+    return [...this.#pending.values()].some(({ hasCopies }) => hasCopies);
   }
 
   /** The last move and purge that the replica has applied. */
@@ -88,8 +90,9 @@ export class Backlog {
 
   add({ from, to, cause }: Remains): Pending {
     const name = nameOf({ from, to, cause });
-    const isKnown = this.#pending.get(name)?.cause === "moved";
-    const pending: Pending = { from, to, cause: isKnown ? "moved" : cause };
+    const known = this.#pending.get(name);
+    const pending: Pending = { from, to, cause: known?.cause === "moved" ? "moved" : cause };
+    if (known?.hasCopies) pending.hasCopies = true;
     this.#pending.set(name, pending);
     this.isChanged = true;
     return pending;
@@ -155,12 +158,12 @@ export class Backlog {
       let isDue = true;
       for (const { number = 0, ...part } of machine.moves.foreignIn(one)) {
         if (++steps % rangesPerStep === 0) yield;
-        // A later move copies no purged value.
+        // A later move copies no purged value. Keys that are moving back still have the number of their departure.
         if (number > (one.afterMove ?? Infinity)) continue;
         if (!machine.moves.areComing(part) && machine.keys(part, 1).length === 0) continue;
         awaitsMove = true;
         if (one.afterMove !== undefined) isDue = false;
-        else this.add({ ...part, cause: "purged" }).afterMove = number;
+        else Object.assign(this.add({ ...part, cause: "purged" }), { afterMove: number, hasCopies: true });
       }
       if (isDue) due.push(one);
     }

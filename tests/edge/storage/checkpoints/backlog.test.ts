@@ -100,6 +100,8 @@ test("a purge waits for the move that was in progress, and for no later one", ()
   apply(encodeConcurrentStep(opOpen, arrival, 0, 2));
   backlog.add({ from: "t/", to: "t0", cause: "purged" });
   expect([erase(), erase()]).toEqual([[["t/"], "moves"], [[], "moves"]]);
+  backlog.add({ ...arrival, cause: "purged" });
+  expect([backlog.hasCopies, erase()]).toEqual([true, [[arrival.from], "moves"]]);
 
   apply(encodeStep(opOwn, arrival));
   apply(encodePut(arrival.from, "", new Uint8Array(100), "always"));
