@@ -130,7 +130,7 @@ function ofLeases(
   return [warning(
     `group ${name}`,
     `has no read lease on ${lacking.join(", ")}, so linearizable reads there ask a quorum`,
-    "a node gets its lease within a minute once it is up, caught up and has disk space: carillon status",
+    "a node gets its lease within a minute once it is up, caught up in all its groups and has disk space: carillon status",
   )];
 }
 
