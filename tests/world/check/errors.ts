@@ -120,6 +120,7 @@ const explanations = {
 const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/others are waiting for the votes of other groups/, ["few parked commands"]],
   [/yet: the upgrade is held at command level|need all nodes to run 0\.3\.0/, ["an upgrade"]],
+  [/^Cannot change the cluster yet: .* cannot be reached/, ["the founding"]],
   [/a checkpoint has to be written first/, ["frequent checkpoints"]],
   // These are timeouts that name what they waited for.
   [
