@@ -9,11 +9,13 @@ import { joinedFile, joinParts } from "../../edge/backups/restore/parts.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import { type ClusterInput, parseCluster } from "../../edge/cluster/regions/input.ts";
 import { dataGrants } from "../../edge/security/credentials/record.ts";
+import { opHandOver } from "../../services/machines/kv/moves.ts";
 import { nodesIn } from "../edge/cluster/regional.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
 import type { Ended } from "../harness/program.ts";
 import { settled } from "../harness/regional_cluster.ts";
+import { stallMovesAt } from "../harness/stalled_moves.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -308,8 +310,13 @@ test("joined parts restore a closed cluster from a pipe, which opens only after 
 
 test("a restore waits for a move that an earlier attempt has begun", async () => {
   await using target = await start(three, regions);
+  using stall = stallMovesAt(opHandOver);
   await target.node(1).admin.moveKeys("sin", { from: "tenant/42/", to: "tenant/420" });
-  await must(target, "backup restore all --prefix tenant/42/");
+  await stall.reached();
+  await Promise.all([
+    must(target, "backup restore all --prefix tenant/42/"),
+    target.sleep(1_000).then(stall.end),
+  ]);
   expect(holders(target)).toEqual(["sin-1"]);
 });
 

@@ -2,13 +2,12 @@
 import { expect, spyOn, test } from "bun:test";
 import type { Cluster } from "../../../harness/cluster.ts";
 import { Changes } from "../../../../services/machines/kv/changes.ts";
-import { MoveSteps } from "../../../../services/machines/kv/move_steps.ts";
 import { opClear, opHandOver } from "../../../../services/machines/kv/moves.ts";
 import { exhaustiveTest } from "../../../harness/exhaustive.ts";
 import { failure } from "../../../harness/failure.ts";
 import { reaching } from "../../../harness/marks.ts";
 import { type RegionalOptions, startRegional } from "../../../harness/regional_cluster.ts";
-import { until } from "../../../harness/until.ts";
+import { stallMovesAt } from "../../../harness/stalled_moves.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { hurried, kindsWith, pendingAt } from "./erasure_kit.ts";
 
@@ -124,18 +123,15 @@ for (const [side, stalled] of [["target", opHandOver], ["source", opClear]] as c
     for (const key of ["b", "c", "d"]) await kv.put(`tenant/${key}`, "live".repeat(200));
     await kv.put("tenant/gone", "NEVER-COPIED");
     await kv.delete("tenant/gone");
-    const { apply } = MoveSteps.prototype;
-    using steps = spyOn(MoveSteps.prototype, "apply").mockImplementation(function (this: MoveSteps, ...args) {
-      return args[0] === stalled ? { kind: "early" } : apply.apply(this, args);
-    });
+    using stall = stallMovesAt(stalled);
     await admin.moveKeys("eu2", { prefix: "tenant/" });
-    await until("the move is stalled", () => steps.mock.calls.some(([op]) => op === stalled));
+    await stall.reached();
     await kv.put("tenant/a", "current");
     await kv.purge({ prefix: "tenant/" });
     await cluster.sleep(15_000);
     expect(kindsWith(cluster, "NEVER-COPIED", "eu1")).toEqual([]);
     const meanwhile = [pendingAt(cluster, "eu1")?.waitsFor, await reportsAt(cluster, "eu1")];
-    steps.mockRestore();
+    stall.end();
     await erasedAt(cluster, "eu1");
     expect(meanwhile).toEqual(["moves", 0]);
     expect([await reportsAt(cluster, "eu1"), (await kv.get("tenant/a"))?.text()]).toEqual([1, "current"]);
