@@ -14,6 +14,8 @@ import { comparePositions, formatPosition, type Position } from "../../core/posi
 import type { GroupId } from "../../core/ids.ts";
 import type { CallOptions } from "../api.ts";
 import { peerCall } from "./peers/operations.ts";
+import { isTransient } from "./peers/peers.ts";
+import { persistently } from "./persistently.ts";
 import type { Context } from "./context.ts";
 import type { Replica } from "../replica/replica.ts";
 
@@ -80,7 +82,8 @@ const borrowedCall = peerCall(
 /**
  * The same check for a stream. Calls `refuse` immediately, or once everything ordered so far has arrived.
  * That is late enough for a position that is merely ahead of this node, because its command was ordered
- * before any client saw the position. Returns a function that cancels the check.
+ * before any client saw the position. If another group has to be asked, the check waits through its outage, while the
+ * stream continues. Returns a function that cancels the check.
  */
 export function followHistory(
   context: Context,
@@ -88,10 +91,16 @@ export function followHistory(
   refuse: (error: unknown) => void,
 ): () => void {
   let isCancelled = false;
+  let retries: AbortController | undefined;
   let cancel = (): void => {};
   const check = (passed?: Replica): void => {
+    const attempt = (): Promise<void> | undefined => checkHistory(context, after, undefined, passed);
     try {
-      checkHistory(context, after, undefined, passed)?.catch((error) => isCancelled || refuse(error));
+      attempt()?.catch((error) => {
+        if (isCancelled || !isTransient(error)) throw error;
+        retries = new AbortController();
+        return persistently(context, retries.signal, async () => await attempt());
+      }).catch((error) => isCancelled || refuse(error));
     } catch (error) {
       refuse(error);
     }
@@ -102,6 +111,7 @@ export function followHistory(
   } else check();
   return () => {
     isCancelled = true;
+    retries?.abort();
     cancel();
   };
 }

@@ -7,7 +7,7 @@ import type { Context } from "../../call/context.ts";
 import { parseFrom } from "../../log/offsets.ts";
 import { LocalTail, tailPage, type TailReader } from "../../log/tail.ts";
 import { Feed } from "../../stream/feed.ts";
-import { persistently } from "./persistently.ts";
+import { persistently } from "../../call/persistently.ts";
 
 const longPoll = { consistency: "session", waitMs: 30_000, bytes: 256 << 10 } as const;
 

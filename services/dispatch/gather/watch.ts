@@ -31,7 +31,7 @@ import { Feed } from "../../stream/feed.ts";
 import { StallRelay } from "../../stream/stalls.ts";
 import { byPosition, ChangeList } from "./change_list.ts";
 import { type FormerOwners, formerOwners } from "./former_owners.ts";
-import { persistently } from "./persistently.ts";
+import { persistently } from "../../call/persistently.ts";
 import { positionOf, readParts } from "./reads.ts";
 import {
   type GroupReply,

@@ -169,6 +169,19 @@ test("a session continues from the position of a missed command, at a node that 
     expect(await failure(read(other))).toMatchObject({ code: "compacted" });
   }));
 
+test("a watch outlasts the outage of a group that may have its position, which is checked afterwards", () =>
+  run(async (cluster) => {
+    const { kv } = cluster.at(us);
+    const { position } = await cluster.at(us).txn().put("us/a", "").commit();
+    const after = (BigInt(`0x${position.slice(0, 14)}`) + 1n).toString(16).padStart(14, "0") +
+      position.slice(14);
+    const reconnect = cluster.isolate([sa]);
+    const ended = failure(Array.fromAsync(kv.watch({ prefix: "us/" }, { after })));
+    expect(await Promise.race([ended, cluster.sleep(8_000)])).toBeUndefined();
+    reconnect();
+    expect(await ended).toMatchObject({ code: "compacted" });
+  }));
+
 test("groups that share no node drop the commits that both have logged", () =>
   run(async (cluster) => {
     for (let turn = 0; turn < 30; turn++) await cluster.at(ap).txn().put("sa/a", "").put("us/a", "").commit();

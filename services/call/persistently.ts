@@ -1,8 +1,8 @@
 /** Repeats a read on behalf of a stream, which waits through outages. */
-import type { CarillonError } from "../../../core/errors.ts";
-import { sleep } from "../../call/activities.ts";
-import type { Context } from "../../call/context.ts";
-import { isTransient } from "../../call/peers/peers.ts";
+import type { CarillonError } from "../../core/errors.ts";
+import { sleep } from "./activities.ts";
+import type { Context } from "./context.ts";
+import { isTransient } from "./peers/peers.ts";
 
 const retryMs = 250;
 
