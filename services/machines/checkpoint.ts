@@ -15,7 +15,7 @@ import { Reader, type Writer } from "../memory/bytes.ts";
 import type { DataFile, Room, StoredItems } from "./store/data_file.ts";
 import type { DataFiles } from "./store/data_files.ts";
 import { FilesItems, FilesLoader, isDead, isMarked, type Needed } from "./store/snapshot.ts";
-import { multicastService } from "./command.ts";
+import { multicastService, parkingService } from "./command.ts";
 import type { State } from "./machine.ts";
 import {
   corrupt,
@@ -262,8 +262,13 @@ export class CheckpointLoader implements Loader {
   }
 
   finish(): void {
-    for (const { clear } of this.#missing) clear!();
-    for (const { loader } of this.#parts) loader.finish();
+    // Parked commands vote on the other parts, and wake readers of them.
+    const isLast = ({ kind, number }: SectionLoader): boolean =>
+      kind === machineKind && number === parkingService;
+    for (const last of [false, true]) {
+      for (const part of this.#missing) if (isLast(part) === last) part.clear!();
+      for (const part of this.#parts) if (isLast(part) === last) part.loader.finish();
+    }
   }
 
   #begin(found: number): readonly SectionLoader[] {

@@ -312,11 +312,11 @@ export class Replica {
         if (comparePositions(position, this.#applied) < 0) return false;
         this.#subscription?.close();
         this.#subscription = null;
-        this.#hooks.skip(position);
         this.#applied = this.restoredAt = position;
         this.#resumePoints = resumePoints;
         loader.finish();
         this.#files = files;
+        this.#hooks.skip(position);
         // After a restart, the node learns the cluster's level only a moment later.
         this.storesHistory ||= loader.hasHistory;
         this.storesMessages ||= loader.hasMessages;
