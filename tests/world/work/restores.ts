@@ -68,8 +68,8 @@ export class Restores implements Users {
     // The command ends with the node's process.
     const pause = async (ms: number): Promise<void> => {
       await new Promise<void>((resolve) => void incarnation.after(ms, resolve));
-      // At a node that stays cut off, it would retry for a minute.
-      if (this.#kit.world.faults.broken.has(incarnation.machine.id)) throw interrupted();
+      // At a node that stays cut off or has been removed, it would retry for a minute.
+      if (!this.#kit.world.reachable().includes(incarnation.machine.id)) throw interrupted();
     };
     const wait: Retry = (work) => withRetries(work, 60_000, { nowMs: () => client.now, pause });
     const wallMs = (): number => unixMillis(incarnation.machine.clock.now(client.now).wall);
