@@ -14,7 +14,6 @@ import { comparePositions, formatPosition, type Position } from "../../core/posi
 import type { GroupId } from "../../core/ids.ts";
 import type { CallOptions } from "../api.ts";
 import { peerCall } from "./peers/operations.ts";
-import { isTransient } from "./peers/peers.ts";
 import { persistently } from "./persistently.ts";
 import type { Context } from "./context.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -29,6 +28,15 @@ export function checkHistory(
   options: CallOptions | undefined,
   passed?: Replica,
 ): Promise<void> | undefined {
+  return checkLocally(context, after, passed)?.(options);
+}
+
+/** Returns the rest of the check, if that needs other nodes. */
+function checkLocally(
+  context: Context,
+  after: Position,
+  passed: Replica | undefined,
+): ((options: CallOptions | undefined) => Promise<void>) | undefined {
   const replica = replicaOf(context, after);
   if (replica === null) return;
   const isAbsent = replica.gaps.has(after) ||
@@ -39,9 +47,10 @@ export function checkHistory(
       id < after.group && !context.peers.has(id)
     );
     if (others.length === 0) throw unknownPosition(after);
-    return checkBorrowed(context, others.map(({ id }) => id), after, options).then(() =>
-      replica.borrowed.add(after)
-    );
+    return (options) =>
+      checkBorrowed(context, others.map(({ id }) => id), after, options).then(() =>
+        replica.borrowed.add(after)
+      );
   }
 }
 
@@ -80,29 +89,28 @@ const borrowedCall = peerCall(
 );
 
 /**
- * The same check for a stream. Calls `refuse` immediately, or once everything ordered so far has arrived.
+ * The same check for a stream, which fails immediately, or once everything ordered so far has arrived.
  * That is late enough for a position that is merely ahead of this node, because its command was ordered
- * before any client saw the position. If another group has to be asked, the check waits through its outage, while the
- * stream continues. Returns a function that cancels the check.
+ * before any client saw the position. Returns a function that cancels the check.
  */
 export function followHistory(
   context: Context,
   after: Position,
-  refuse: (error: unknown) => void,
+  stream: { fail(error: unknown): void; pause(): () => void },
 ): () => void {
-  let isCancelled = false;
-  let retries: AbortController | undefined;
   let cancel = (): void => {};
+  let asking: AbortController | undefined;
   const check = (passed?: Replica): void => {
-    const attempt = (): Promise<void> | undefined => checkHistory(context, after, undefined, passed);
     try {
-      attempt()?.catch((error) => {
-        if (isCancelled || !isTransient(error)) throw error;
-        retries = new AbortController();
-        return persistently(context, retries.signal, async () => await attempt());
-      }).catch((error) => isCancelled || refuse(error));
+      const ask = checkLocally(context, after, passed);
+      if (ask === undefined) return;
+      const { signal } = asking = new AbortController();
+      // A reader that resumed from a later position would escape the check.
+      const resume = stream.pause();
+      void persistently(context, signal, () => ask({ signal }))
+        .catch((error) => signal.aborted || stream.fail(error)).then(resume);
     } catch (error) {
-      refuse(error);
+      stream.fail(error);
     }
   };
   const replica = replicaOf(context, after);
@@ -110,8 +118,7 @@ export function followHistory(
     cancel = replica.confirm(replica.groups, () => check(replica));
   } else check();
   return () => {
-    isCancelled = true;
-    retries?.abort();
+    asking?.abort();
     cancel();
   };
 }

@@ -126,7 +126,7 @@ export class Changes {
     feed.guard(() => {
       if (feed.hasEnded) return;
       context.restoreGate.check(owned.keys(), watching);
-      if (!isCurrent) this.#cancelHistoryCheck = followHistory(context, after, (error) => feed.fail(error));
+      if (!isCurrent) this.#cancelHistoryCheck = followHistory(context, after, feed);
       for (const group of owned.keys()) {
         if (feed.hasEnded) return;
         let source = sources?.open(group, merger) ?? null;

@@ -132,6 +132,8 @@ export interface Machine extends Partial<State> {
   release?(position: Position, claims: readonly Claim[], act: () => void): void;
   /** KV machine only: called after the release. */
   released?(claims: readonly Claim[]): void;
+  /** KV machine only: called after a restore has replaced the parked commands. */
+  releasedByRestore?(): void;
   /** A hash of the whole state. */
   digest(): string;
 }

@@ -23,6 +23,7 @@ export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
   readonly #signal: AbortSignal | undefined;
   readonly #pending: Pending<T>[] = [];
   #ended = false;
+  #pauses = 0;
   /** The error that ended the stream while no `next` waited. The following `next` reports it, once. */
   #error: { readonly error: unknown } | null = null;
 
@@ -60,7 +61,7 @@ export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
   /** The next item if there is one now, without a promise. An error is left for `next` to throw. */
   poll(): T | null {
     try {
-      return this.#ended ? null : this.#source.take();
+      return this.#ended || this.#pauses > 0 ? null : this.#source.take();
     } catch (error) {
       this.fail(error);
       return null;
@@ -98,10 +99,19 @@ export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
     this.#source = source;
   }
 
+  /** Emits no item until the returned function is called. The stream can still end meanwhile. */
+  pause(): () => void {
+    this.#pauses++;
+    return () => {
+      this.#pauses--;
+      this.wake();
+    };
+  }
+
   /** Call when the source may have a new item. */
   wake(): void {
     try {
-      while (!this.#ended && this.#pending.length > 0) {
+      while (!this.#ended && this.#pauses === 0 && this.#pending.length > 0) {
         const value = this.#source.take();
         if (value === null) return;
         this.#pending.shift()!.resolve({ value, done: false });

@@ -152,7 +152,7 @@ class Merged<E extends Positioned> implements Subscriber {
   open(): Feed<E | Notice> {
     const { after, groups, oldest, onLag } = this.#merging;
     if (after !== null && after !== "now" && !this.#stopped) {
-      this.#cancelHistoryCheck = followHistory(this.#context, after, (error) => this.#feed.fail(error));
+      this.#cancelHistoryCheck = followHistory(this.#context, after, this.#feed);
     }
     if (this.#stopped) return this.#feed;
     const losses = groups.flatMap((id) => this.#context.replicas.kvs.get(id)?.machine.losses ?? []);

@@ -189,6 +189,12 @@ export class KvMachine implements Machine {
     if (this.deadlines.size > 0 && claims.some((claim) => keysOf(claim) !== null)) this.onDeadline();
   }
 
+  releasedByRestore(): void {
+    this.onDeadline();
+    // Watches defer the renewals of keys that were held.
+    this.history.wake({ from: "", to: null });
+  }
+
   /** The earliest deadline among the keys that can expire now. */
   get firstDeadline(): Micros | null {
     return this.deadlines.size === 0 ? null : this.deadlines.firstExcept(this.isHeld);

@@ -568,7 +568,7 @@ export class Parking implements Machine {
     for (const parked of [...before, ...this.all]) {
       if (parked.participants.length > 0) this.events.changed(parked);
     }
-    this.#host.machines[kvService]?.released?.(before.flatMap(({ claims }) => claims));
+    if (before.length > 0) this.#host.machines[kvService]?.releasedByRestore?.();
     for (const parked of before) this.#wake(parked, "replaced");
   }
 

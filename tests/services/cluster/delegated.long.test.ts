@@ -163,20 +163,26 @@ test("a session continues from the position of a missed command, at a node that 
     reconnect();
     const read = (after: string) => cluster.at(us).kv.get("us/plain", { consistency: "session", after });
     await cluster.sleep(3_000);
+    const watch = cluster.at(us).kv.watch({ prefix: "us/" }, { after: position })[Symbol.asyncIterator]();
+    const first = watch.next();
     expect(await read(position)).toBeNull();
+    expect((await first).value.kind).toBe("caught-up");
+    await watch.return!();
     const other = (BigInt(`0x${position.slice(0, 14)}`) + 1n).toString(16).padStart(14, "0") +
       position.slice(14);
     expect(await failure(read(other))).toMatchObject({ code: "compacted" });
   }));
 
-test("a watch outlasts the outage of a group that may have its position, which is checked afterwards", () =>
+test("a watch emits nothing until a group that may have its position is back", () =>
   run(async (cluster) => {
     const { kv } = cluster.at(us);
     const { position } = await cluster.at(us).txn().put("us/a", "").commit();
     const after = (BigInt(`0x${position.slice(0, 14)}`) + 1n).toString(16).padStart(14, "0") +
       position.slice(14);
     const reconnect = cluster.isolate([sa]);
-    const ended = failure(Array.fromAsync(kv.watch({ prefix: "us/" }, { after })));
+    const ended = failure(kv.watch({ prefix: "us/" }, { after })[Symbol.asyncIterator]().next());
+    await cluster.sleep(roundTripMs);
+    await kv.put("us/b", "");
     expect(await Promise.race([ended, cluster.sleep(8_000)])).toBeUndefined();
     reconnect();
     expect(await ended).toMatchObject({ code: "compacted" });
