@@ -130,10 +130,8 @@ export interface Machine extends Partial<State> {
   poll?(now: Millis, unreadMs: Millis): void;
   /** KV machine only: called when a parked command is released. `act` applies its changes. */
   release?(position: Position, claims: readonly Claim[], act: () => void): void;
-  /** KV machine only: called after the release. */
-  released?(claims: readonly Claim[]): void;
-  /** KV machine only: called after a restore has replaced the parked commands. */
-  releasedByRestore?(): void;
+  /** KV machine only: called after the release, or after a restore has replaced parked commands, for which watches may wait. */
+  released?(claims: readonly Claim[], isRestored: boolean): void;
   /** A hash of the whole state. */
   digest(): string;
 }

@@ -185,14 +185,9 @@ export class KvMachine implements Machine {
     this.history.release(position, act);
   }
 
-  released(claims: readonly Claim[]): void {
+  released(claims: readonly Claim[], isRestored: boolean): void {
+    if (isRestored) this.history.wake({ from: "", to: null });
     if (this.deadlines.size > 0 && claims.some((claim) => keysOf(claim) !== null)) this.onDeadline();
-  }
-
-  releasedByRestore(): void {
-    this.onDeadline();
-    // Watches defer the renewals of keys that were held.
-    this.history.wake({ from: "", to: null });
   }
 
   /** The earliest deadline among the keys that can expire now. */

@@ -489,7 +489,7 @@ export class Parking implements Machine {
       this.#parked.size === this.#loads[0]!.commands + this.#loads[1]!.commands,
       "Cannot keep the limit of parked commands: they are miscounted",
     );
-    kv?.released?.(parked.claims);
+    kv?.released?.(parked.claims, false);
     if (parked.participants.length > 0) this.events.changed(parked);
     this.#wake(parked, "left");
     if (isMispredicted) this.#speculation.restart([...this.all]);
@@ -568,7 +568,9 @@ export class Parking implements Machine {
     for (const parked of [...before, ...this.all]) {
       if (parked.participants.length > 0) this.events.changed(parked);
     }
-    if (before.length > 0) this.#host.machines[kvService]?.releasedByRestore?.();
+    if (before.length > 0) {
+      this.#host.machines[kvService]?.released?.(before.flatMap(({ claims }) => claims), true);
+    }
     for (const parked of before) this.#wake(parked, "replaced");
   }
 
