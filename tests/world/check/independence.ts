@@ -21,8 +21,6 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
   const survives = ({ acceptors, q1, q2 }: GroupSpec): boolean =>
     acceptors.filter((node) => others.includes(node)).length >= Math.max(q1, q2);
   if (!survives(meta!)) return;
-  // An unvoted command blocks all its groups while one is away (docs/reference/protocol.md#commands-in-old-journals).
-  if (world.plan.unvoted > 0) return;
   const hasMoved = (node: NodeId): boolean => {
     const services = machines.get(node)!.incarnation?.services;
     return services != null && hasLeftFirstGroup(services.context);

@@ -107,7 +107,11 @@ export const settings: readonly Feature[] = [
       "its appends are atomic only while logs stay in place, and no node proposes them any more": [
         "log-moves",
       ],
-      "a replica waits for their outcome until a node with all their groups returns": ["region-loss"],
+      "a replica waits for their outcome until a node with all their groups returns": [
+        "region-loss",
+        "independence",
+      ],
+      "a replica stops before one whose outcome the other group has evicted": ["few-idempotency-keys"],
     },
     apply: (_, prng) => ({ unvoted: prng.pick([0.4, 1]) }),
   },
