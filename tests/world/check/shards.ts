@@ -23,6 +23,8 @@ export type Snapshot = Pick<
 const inseparable = new RegExp(`^${tenantsPrefix}[^/]*/.|^etcd/.|\\.lock/.`, "s");
 /** What can make a healthy member look silent. */
 const outages = ["a restart", "a partition", "a stall", "a bad network"] as const;
+/** For this long, a node that has failed may still be given a new shard. */
+const undetectedMs = 1_000;
 
 export class ShardChanges {
   readonly counts = { shardsCreated: 0, shardsRemoved: 0, shardVotesMoved: 0, shardKeysMoved: 0 };
@@ -42,6 +44,7 @@ export class ShardChanges {
       configure();
       if (!(snapshot.version > 0)) return;
       this.#snapshots.set(snapshot.version, snapshot);
+      this.#keepNewQuorums(snapshot);
       // The node would catch a violation, and adopt the configuration again.
       try {
         upgrade.adopted(snapshot);
@@ -50,6 +53,20 @@ export class ShardChanges {
         loop.fail(error);
       }
     };
+  }
+
+  /** A repair needs its shard's quorum. So a permanent fault is undone if it has hit most nodes of a shard that was about to be created. */
+  #keepNewQuorums({ version, groups }: Snapshot): void {
+    const world = this.#world;
+    const { faults: { broken }, machines, network, plan, loop } = world;
+    const isLost = groups.some(({ id, acceptors }) =>
+      this.#snapshots.get(version - 1)?.groups.every((old) => old.id !== id) &&
+      2 * acceptors.filter((node) => broken.has(node)).length >= acceptors.length
+    );
+    if (!isLost || world.elapsedMs > plan.safetyMs + undetectedMs) return;
+    if (plan.permanentFault === "cut") network.mendAll();
+    else for (const node of broken) loop.queue.after(0, () => world.start(machines.get(node)!));
+    broken.clear();
   }
 
   /** Whether both groups have been shards of the region at the same time. */
