@@ -92,6 +92,9 @@ export async function retainCreated(
 ): Promise<void> {
   const isUnset = retentionOf(context, log) === null && (isNew || log.machine.extent(log.name).next === 0);
   if (isUnset && await orderRetention(context, log, retention, true, options)) return;
+  if (sameRetention(retentionOf(context, log), retention)) return;
+  // This node may have the records of a concurrent creator, and not yet its policy from the first group.
+  await listedRetentions(context, options, () => `create log "${name}"`);
   const existing = retentionOf(context, log);
   if (sameRetention(existing, retention)) return;
   throw new CarillonError(

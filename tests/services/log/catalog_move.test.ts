@@ -4,6 +4,7 @@ import { start } from "../../../core/position.ts";
 import { metaId, parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
+import { retainCreated } from "../../../services/log/retain.ts";
 import { Catalog, encodeCopy, encodeCreate, encodeSeal } from "../../../services/machines/log/catalog.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { catalogService, headerBytes, stamp } from "../../../services/machines/command.ts";
@@ -216,4 +217,18 @@ test("a copy counts only in its place, and only the catalog in use takes command
     "moved",
   ]);
   expect([first.all(), own.all()]).toEqual([[], [{ name: "a", home: 1 }]]);
+});
+
+test("a second creator that has a log's records before its retention waits for the first group", async () => {
+  const { a, b, orderers: [, lagging] } = cluster();
+  await b.log("jobs").create({ group: "us" });
+  await b.log("jobs").append("first");
+  lagging!.pause();
+  await a.log("jobs").retain({ records: 2 });
+  const log = { name: "jobs", home: 2, ...b.context.replicas.log(2) };
+  const compared = [2, 3].map((records) =>
+    retainCreated(b.context, "jobs", { records }, log, false, {}).then(() => "same", ({ code }) => code)
+  );
+  lagging!.resume();
+  expect(await Promise.all(compared)).toEqual(["same", "exists-differently"]);
 });
