@@ -52,6 +52,8 @@ export async function buildPackage(root: string, directory: string): Promise<num
   const ours = [
     ...entryFiles,
     program,
+    // It imports node:buffer, and is so small that the bundler may otherwise merge it into a chunk that browsers load.
+    "edge/runtime/unfilled.ts",
     ...runtimes.map((name) => `edge/runtime/${name}.ts`),
   ];
   const texts = new Map([
