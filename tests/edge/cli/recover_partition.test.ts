@@ -41,11 +41,7 @@ test("recover at the survivor refuses to lose a node that the rest of the cluste
 
 test("recover does not take a running node's failure to respond for a lost connection", async () => {
   await using cluster = await Cluster.start(regionalTopology(3));
-  await cluster.settled();
-  const [survivor, cut, dead] = nodesOf(1);
-  cluster.kill(dead!);
-  cluster.cut([survivor!], [cut!]);
-  await cluster.sleep(4_000);
+  await partition(cluster);
   const recovering = cluster.carillon(survivor!, ["recover"]);
   await cluster.sleep(500);
   cluster.kill(cut!);
