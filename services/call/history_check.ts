@@ -12,6 +12,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { hasGroup } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import { peerCall } from "./peers/operations.ts";
 import { persistently } from "./persistently.ts";
@@ -65,7 +66,9 @@ async function checkBorrowed(
   const unknown = unknownPosition(position);
   if (!peers.isReady) throw unknown;
   const what = (): string => `continue after ${formatPosition(position)}`;
-  await Promise.any(groups.map(async (group) => {
+  // A retry must not wait for a group that was given up meanwhile.
+  const remaining = groups.filter((group) => hasGroup(context.orderer.topology, group));
+  await Promise.any(remaining.map(async (group) => {
     if (!await peers.call(borrowedCall, [group], { group, position }, { what, options })) throw unknown;
   })).catch(({ errors }: AggregateError) => {
     // A group that does not respond may have it.

@@ -41,6 +41,10 @@ export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
     return this.#ended;
   }
 
+  get isPaused(): boolean {
+    return this.#pauses > 0;
+  }
+
   /** Whether a `next` waits for an item. */
   get hasPendingRead(): boolean {
     return this.#pending.length > 0;
@@ -61,7 +65,7 @@ export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
   /** The next item if there is one now, without a promise. An error is left for `next` to throw. */
   poll(): T | null {
     try {
-      return this.#ended || this.#pauses > 0 ? null : this.#source.take();
+      return this.#ended || this.isPaused ? null : this.#source.take();
     } catch (error) {
       this.fail(error);
       return null;
@@ -111,7 +115,7 @@ export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
   /** Call when the source may have a new item. */
   wake(): void {
     try {
-      while (!this.#ended && this.#pauses === 0 && this.#pending.length > 0) {
+      while (!this.#ended && !this.isPaused && this.#pending.length > 0) {
         const value = this.#source.take();
         if (value === null) return;
         this.#pending.shift()!.resolve({ value, done: false });

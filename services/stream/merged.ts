@@ -228,6 +228,8 @@ class Merged<E extends Positioned> implements Subscriber {
     const lags = this.#merging.groups.some((group) => group !== metaId && this.#context.peers.lags(group));
     // `position` is past an event that the reader has yet to take.
     if (!lags || this.#first.length > 0 || this.#stopped) return;
+    // A handover would cancel the check of the reader's position.
+    if (this.#feed.isPaused) return;
     const after = this.#reported === null ? "start" : formatPosition(this.#passed);
     onLag({ feed: this.#feed, after, hasCaughtUp: this.#sentCaughtUp });
   }

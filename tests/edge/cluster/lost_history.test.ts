@@ -1,6 +1,7 @@
 /** Readers that reach across a recovery, a give-up or a restore are told that history was lost. */
 import { expect, spyOn, test } from "bun:test";
 import type { CarillonError } from "../../../core/errors.ts";
+import { formatPosition, parsePosition } from "../../../core/position.ts";
 import { hasGroup, parseTopology } from "../../../core/topology.ts";
 import { setGroup } from "../../../edge/cluster/changes.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
@@ -162,6 +163,38 @@ test("after a recovery from a lagging copy, only the lost stretch is unreadable"
     "compacted",
     undefined,
   ]);
+});
+
+/** A position of `near` without a command. Only `far` could have used it, and its node is killed. */
+async function uncheckable(cluster: Cluster): Promise<string> {
+  const last = parsePosition((await cluster.node("n1").txn().put("z", "").commit()).position)!;
+  cluster.kill("n3");
+  return formatPosition({ ...last, major: last.major + 1 });
+}
+
+test("a stream stops waiting for a group to check its position once that group is given up", async () => {
+  await using cluster = await start();
+  const seen = follow(cluster.node("n1").kv.watch({ key: "z" }, { after: await uncheckable(cluster) }));
+  await cluster.sleep(5_000);
+  expect(seen).toEqual({ events: [] });
+  await cluster.node("n1").admin.finishRecovery(["n3"], { giveUp: ["far"] });
+  await cluster.sleep(5_000);
+  expect(seen).toMatchObject({ events: [], error: { code: "compacted" } });
+});
+
+test("a listener whose replica starts to lag does not escape the check of its position", async () => {
+  await using cluster = await start();
+  const node = cluster.node("n1");
+  follow(node.deliveries(["near"]));
+  const seen = follow(node.deliveries(["near"], { after: await uncheckable(cluster) }));
+  await cluster.sleep(500);
+  // The source that both listeners share drops the paused one, at a position that needs no check.
+  await Promise.all(Array.from({ length: 1_100 }, () => node.multicast(["near"], "later")));
+  using _ = spyOn(cluster.at("n1").context.orderer, "laggingGroups").mockReturnValue(new Set([2]));
+  await cluster.sleep(3_000);
+  await cluster.open("n3");
+  await cluster.sleep(5_000);
+  expect(seen).toMatchObject({ events: [], error: { code: "compacted" } });
 });
 
 test("idle streams at the surviving replica are told", async () => {
