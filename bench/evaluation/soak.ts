@@ -98,7 +98,7 @@ export const acceleratedSoak: Experiment<Data> = {
   isOptional: true,
   method:
     `The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, to save CPU time. Each node has
-the same replicas as there. History and idempotency records reach their limits in a few minutes, so the rest of the hour shows the steady state.`,
+the same replicas as there. History and idempotency records reach their limits in a few minutes, so the rest of the run shows the steady state.`,
   measure: (settings) =>
     measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(3_600, 60) }),
   report: reportAccelerated,
@@ -280,11 +280,10 @@ function growthOf({ usage }: Data, field: keyof Usage): number[] {
   return usage.map((series) => third(series, 3, field) / third(series, 2, field));
 }
 
-/** `when` tells the claims of the two tests apart, and `hint` follows the cause of a miss. */
-function report(data: Data): Report {
+function report(data: Data, speed: number): Report {
   const { minutes, keys, usage, calls, failures } = data;
   const failed = Object.entries(failures);
-  const caveat = minutes < 60 ? " **In less than an hour, the history may still be growing.**" : "";
+  const caveat = minutes * speed < 60 ? " **In so short a run, the history may still be growing.**" : "";
   return {
     run: `${figure(minutes)} minutes, ${count(keys)} keys of 1 KB in each region, ${
       count(sum(calls.map(({ done }) => done)))
@@ -308,7 +307,7 @@ function report(data: Data): Report {
 }
 
 function reportAccelerated(data: Data): Report {
-  const common = report(data);
+  const common = report(data, acceleration);
   const open = ranged(data.usage.flat().map(({ dataFiles }) => dataFiles));
   const note = `A node has ${open} data files open, with a limit of 64. The machine is ${
     count(100 * data.busy)
@@ -318,7 +317,7 @@ function reportAccelerated(data: Data): Report {
 
 function reportHour(data: Data): Report {
   const { trickleCores, busy, usage, calls } = data;
-  const common = report(data);
+  const common = report(data, 1);
   const cores = sum(usage.map((series) => third(series, 3, "cpuMicros"))) *
     sum(calls.map(({ perSecond }) => perSecond)) / 1e6;
   const added = (field: keyof Usage): string =>
