@@ -12,7 +12,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { hasGroup } from "../../core/topology.ts";
+import { hasGroup, metaId } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import { peerCall } from "./peers/operations.ts";
 import { persistently } from "./persistently.ts";
@@ -21,7 +21,7 @@ import type { Replica } from "../replica/replica.ts";
 
 /**
  * Throws `compacted` if this node can already tell that nothing was ordered at `after`. `passed`: a replica
- * that has everything ordered up to `after`. Returns a promise only if other nodes have to be asked first.
+ * that has everything ordered up to `after`. Returns a promise only if other groups have to be asked first.
  */
 export function checkHistory(
   context: Context,
@@ -32,7 +32,7 @@ export function checkHistory(
   return checkLocally(context, after, passed)?.(options);
 }
 
-/** Returns the rest of the check, if that needs other nodes. */
+/** Returns the rest of the check, if that needs other groups. */
 function checkLocally(
   context: Context,
   after: Position,
@@ -43,9 +43,9 @@ function checkLocally(
   const isAbsent = replica.gaps.has(after) ||
     replica === passed && comparePositions(replica.applied, after) < 0;
   if (isAbsent && !context.replicas.all.some(({ borrowed }) => borrowed.has(after))) {
-    // The position names the highest of the command's groups.
+    // The position names the highest of the command's groups. The meta group shares no command.
     const others = context.orderer.topology.groups.filter(({ id }) =>
-      id < after.group && !context.peers.has(id)
+      id < after.group && after.group !== metaId && mayHaveUnseen(context, id, after)
     );
     if (others.length === 0) throw unknownPosition(after);
     return (options) =>
@@ -53,6 +53,12 @@ function checkLocally(
         replica.borrowed.add(after)
       );
   }
+}
+
+/** Whether the group may have a command at the position that other nodes have executed, and this one has not. */
+function mayHaveUnseen({ peers, replicas }: Context, group: GroupId, position: Position): boolean {
+  return peers.isReady &&
+    !replicas.all.some(({ home, applied }) => home === group && comparePositions(applied, position) >= 0);
 }
 
 /** Resolves as soon as one of the groups has borrowed the position. */
@@ -64,12 +70,12 @@ async function checkBorrowed(
 ): Promise<void> {
   const { peers } = context;
   const unknown = unknownPosition(position);
-  if (!peers.isReady) throw unknown;
   const what = (): string => `continue after ${formatPosition(position)}`;
+  const calling = { what, options, avoidsLag: true };
   // A retry must not wait for a group that was given up meanwhile.
   const remaining = groups.filter((group) => hasGroup(context.orderer.topology, group));
   await Promise.any(remaining.map(async (group) => {
-    if (!await peers.call(borrowedCall, [group], { group, position }, { what, options })) throw unknown;
+    if (!await peers.call(borrowedCall, [group], { group, position }, calling)) throw unknown;
   })).catch(({ errors }: AggregateError) => {
     // A group that does not respond may have it.
     throw errors.find((error) => error !== unknown) ?? unknown;

@@ -174,6 +174,25 @@ test("a session continues from the position of a command that its lead group has
   expect(await node.kv.get("sin/plain", { consistency: "session", after: position })).toBeNull();
 }, 60_000);
 
+test(
+  "the position of a missed command is accepted by a node that has yet to receive the command",
+  async () => {
+    await using cluster = await start();
+    const node = cluster.at(1);
+    const reconnect = await undecided(
+      cluster,
+      () => node.txn().put("fra/a", "").put("sin/a", "").commit({ timeoutMs: 200 }),
+    );
+    const { position } = await node.kv.read("fra/plain");
+    await cluster.sleep(2_000);
+    const read = cluster.at(7).kv.get("sin/plain", { consistency: "session", after: position });
+    await cluster.sleep(100);
+    reconnect();
+    expect(await read).toBeNull();
+  },
+  60_000,
+);
+
 test("commands behind an undecided one have a limit, and those beyond it have no effect", async () => {
   await using cluster = await start({ parkedCommands: 2 });
   const node = cluster.at(1);
