@@ -49,9 +49,9 @@ function checkLocally(
     );
     if (others.length === 0) throw unknownPosition(after);
     return (options) =>
-      checkBorrowed(context, others.map(({ id }) => id), after, options).then(() =>
-        replica.borrowed.add(after)
-      );
+      checkBorrowed(context, others.map(({ id }) => id), after, options).then(() => {
+        if (!replica.borrowed.has(after)) replica.borrowed.add(after);
+      });
   }
 }
 
@@ -87,12 +87,14 @@ const borrowedCall = peerCall(
   async (context, { group, position }: { group: GroupId; position: Position }, options) => {
     const { requests, replicas } = context;
     const { replica } = replicas.messages(group);
-    let cancel = (): void => {};
+    const cancels: (() => void)[] = [];
     // The client may have got the position from a replica that is ahead of this one.
     await requests.ask<void>({ what: () => "check a position", options, write: false }, (request) => {
-      if (comparePositions(replica.applied, position) >= 0) requests.settle(request, undefined);
-      else cancel = replica.confirm(replica.groups, () => requests.settle(request, undefined));
-    }).finally(() => cancel());
+      const settle = (): void => requests.settle(request, undefined);
+      if (comparePositions(replica.applied, position) >= 0) return settle();
+      // An idle group passes a position by its clock, without a quorum, unless the position is in the future.
+      cancels.push(replica.confirm([], settle, position), replica.confirm(replica.groups, settle));
+    }).finally(() => cancels.forEach((cancel) => cancel()));
     return replica.borrowed.has(position);
   },
 );

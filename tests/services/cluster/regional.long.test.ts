@@ -2,6 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { Cluster } from "../../harness/cluster.ts";
 import { Heartbeats } from "../../../core/heartbeats.ts";
+import { formatPosition, parsePosition } from "../../../core/position.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { roundTripMs } from "../../../edge/cli/demo/distances.ts";
 import type { Services } from "../../../services/services.ts";
@@ -192,6 +193,18 @@ test(
   },
   60_000,
 );
+
+test("a position without a command is refused at once if idle groups have passed it", async () => {
+  await using cluster = await start();
+  const node = cluster.at(7);
+  const last = parsePosition((await node.txn().put("sin/a", "").commit()).position)!;
+  const after = formatPosition({ ...last, major: last.major + 1 });
+  await cluster.sleep(5_000);
+  cluster.isolate([1, 2, 3]);
+  const read = node.kv.get("sin/a", { consistency: "session", after }).catch((error) => error);
+  expect(await cluster.time(() => read)).toBeLessThan(5);
+  expect(await read).toMatchObject({ code: "compacted" });
+}, 60_000);
 
 test("commands behind an undecided one have a limit, and those beyond it have no effect", async () => {
   await using cluster = await start({ parkedCommands: 2 });
