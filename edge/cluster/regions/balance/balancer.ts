@@ -1,5 +1,5 @@
 /**
- * Runs the planner of a region at the coordinator of its first shard: it asks the region's nodes for their usage, and
+ * Runs the planner of a region at one of its nodes (location.ts): it asks the region's nodes for their usage, and
  * commits the plans. All its state is in memory, and only delays moves when it is lost.
  */
 import { CarillonError } from "../../../../core/errors.ts";
@@ -22,6 +22,7 @@ import type { RegionPolicy } from "../policy.ts";
 import { groupsOfShards } from "../roles.ts";
 import type { Contents } from "../spread.ts";
 import { pressuresOf, restingVerdict, retryVerdict, stuckVerdict } from "./explain.ts";
+import { balancerNode } from "./location.ts";
 import { type LogBatch, type LogHomes, planLogMoves } from "./logs.ts";
 import { obstacleTo, type Verdict } from "./obstacles.ts";
 import { busyAbove, isStarved, type Plan, planFill, type PlannedMove, planRelief } from "./planner.ts";
@@ -78,7 +79,7 @@ interface Region {
   readonly groups: readonly GroupSpec[];
 }
 
-/** What one coordinator remembers. */
+/** What a node remembers while it runs the balancer. */
 class Memory {
   readonly windows = new Windows();
   /** The last regular survey. */
@@ -133,7 +134,7 @@ export class Balancer {
   /** Null unless this node runs the region's balancer. */
   async report(name: string): Promise<BalanceReport | null> {
     const region = this.#region(this.#options.configStore.newest);
-    if (region?.policy.name !== name || !this.#coordinates(region)) return null;
+    if (region?.policy.name !== name || !this.#runsHere(region)) return null;
     const { mono, after } = this.#options;
     const { polled, stuck, windows, retryAtMs } = this.#memory;
     const isRecent = polled !== null && polled.cpu.size > 0 && mono() < polled.atMs + 2 * this.#tuning.pollMs;
@@ -155,7 +156,7 @@ export class Balancer {
   /** Samples the shards, so that one can be spread over the others. The logs follow once it is removed. */
   async contents(): Promise<Contents> {
     const region = this.#region(this.#options.configStore.newest);
-    if (region === null || !this.#coordinates(region)) return new Map();
+    if (region === null || !this.#runsHere(region)) return new Map();
     const survey = await this.#survey(region, { withKeys: true });
     this.#memory.logs = "due";
     const shards = shardsIn(survey, region.policy, region.groups, new Map());
@@ -197,7 +198,7 @@ export class Balancer {
     const region = this.#region(configStore.newest);
     if (region === null || region.groups.length < 2 || region.policy.balance === false) return pollMs;
     const hasEmpty = hasEmptyShard(region);
-    if (!this.#coordinates(region)) {
+    if (!this.#runsHere(region)) {
       this.#memory = new Memory();
       return hasEmpty ? quickPollMs : pollMs;
     }
@@ -396,10 +397,8 @@ export class Balancer {
     return obstacleTo(document, policy, this.#options.view(), this.#options.isUpgrading());
   }
 
-  #coordinates({ policy }: Region): boolean {
-    return this.#options.view().groups.some(({ group, coordinates }) =>
-      group === policy.group && coordinates !== 0
-    );
+  #runsHere({ document, policy }: Region): boolean {
+    return balancerNode(document, policy, this.#options.view()) === this.#options.self;
   }
 
   /** This node's region, if that has shards and the node votes in the first. */

@@ -5,6 +5,7 @@ import type { NodeView } from "../../../../core/view.ts";
 import type { Context } from "../../../../services/call/context.ts";
 import { peerCall } from "../../../../services/call/peers/operations.ts";
 import type { RegionalTopology, RegionPolicy } from "../policy.ts";
+import { balancerNode } from "./location.ts";
 import type { BalanceReport } from "./report.ts";
 import { type NodeUsage, usageOf, type UsageRequest, type UsageSources } from "./usage.ts";
 
@@ -31,15 +32,15 @@ const usageCall = peerCall(
   (context, request: UsageRequest) => usageOf(context, servers.get(context.replicas)!.usage, request),
 );
 
-/** A node that does not run the balancer returns the first shard's coordinator, or 0. */
+/** A node that does not run the balancer returns the one that does, or 0. */
 const reportCall = peerCall(
   "balance.report",
   async (
-    { replicas },
-    { name, group }: Pick<RegionPolicy, "name" | "group">,
+    { replicas, orderer },
+    policy: Pick<RegionPolicy, "name" | "group">,
   ): Promise<BalanceReport | NodeId> => {
     const { report, view } = servers.get(replicas)!;
-    return await report(name) ?? view().groups.find((one) => one.group === group)?.coordinator ?? 0;
+    return await report(policy.name) ?? balancerNode(orderer.topology, policy, view());
   },
 );
 
@@ -80,7 +81,7 @@ async function reportOf(
     region: name,
     state: "unknown",
     description:
-      "No keys move, because no coordinator of the first shard responds in the region; try: carillon doctor",
+      "No keys move, because the first shard has no coordinator, or its voter in the region does not respond; try: carillon doctor",
     shards: [],
   };
 }
