@@ -315,6 +315,8 @@ export class ClusterAgent {
     services.remap();
     await identity?.change({ ...this.#keys, ...publicKeysOf(document) });
     node.connect();
+    // Before the save, which fails on a full disk: that is when a new shard is needed most.
+    this.balancing?.wake();
     await keep().catch((error: unknown) => {
       this.#saveError = error;
       throw error;

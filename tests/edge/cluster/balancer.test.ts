@@ -106,18 +106,18 @@ test("the next coordinator lets the logs follow the keys that its predecessor ha
   expect(region.moves).toBe(1);
 });
 
-test("a new shard is filled while another region coordinates the first", async () => {
-  await using region = await Balanced.start({ fra: 6, iad: 1, sin: 1 }, fast);
+test("a new shard is filled while the first one's only voter at home has a full disk", async () => {
+  await using region = await Balanced.start({ fra: 6, iad: 1, sin: 1 }, { ...fast, durability: "sync" });
   const { cluster } = region;
   await region.write(20, 2);
   await region.set({ survive: "region" });
   await cluster.sleep(4_000);
-  const { id, acceptors: [home, away] } = region.topology.groups.find(({ name }) => name === "fra")!;
-  // As when its disk is full or slow. It does not get the group back for a minute.
-  cluster.running(home!).orderer.handover(id, away!);
-  await region.set({ shards: 2 });
+  const { id, acceptors: [home] } = region.topology.groups.find(({ name }) => name === "fra")!;
+  cluster.machine(home!).disk.full = true;
+  cluster.running(home!).orderer.handover(id, 0);
+  await cluster.node("iad-1").admin.setRegion("fra", { shards: 2 });
   await region.filled(2);
-  expect(cluster.at(home!).context.orderer.coordinatorOf(id)).toBe(away!);
+  expect(cluster.at(home!).context.orderer.coordinatorOf(id)).not.toBe(home!);
   expect((await region.report("iad-1")).shards).toHaveLength(2);
 });
 

@@ -1,6 +1,6 @@
 /**
  * Lets logs follow the keys of their names between the shards of a region. It compares the catalog with the ranges, so
- * it also finishes what an earlier coordinator began.
+ * it also finishes what the balancer began on another node.
  */
 import type { GroupId } from "../../../../core/ids.ts";
 import { covers, ownerOf, rangeAt } from "../../../../core/key_ranges.ts";

@@ -1,4 +1,4 @@
-/** The balancer's memory: the load of the last windows. A new coordinator begins without any. */
+/** The balancer's memory: the load of the last windows. A node that takes over begins without any. */
 import type { GroupId, Millis } from "../../../../core/ids.ts";
 import { rangeAt } from "../../../../core/key_ranges.ts";
 import type { GroupSpec } from "../../../../core/topology.ts";
