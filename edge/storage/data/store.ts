@@ -8,7 +8,7 @@ import type { DataFiles, Storage } from "../../../services/machines/store/data_f
 import { isDead } from "../../../services/machines/store/snapshot.ts";
 import { borrowPart } from "../../../services/memory/copy.ts";
 import type { DataHealth } from "../../health/health.ts";
-import { describeSystemError } from "../../runtime/system_errors.ts";
+import { describeSystemError, isDiskFull } from "../../runtime/system_errors.ts";
 import { Cache } from "./cache.ts";
 import { DataDirectory, type DirectoryOptions, firstFrom, startOf } from "./directory.ts";
 import type { DataWriter } from "./writer.ts";
@@ -192,7 +192,7 @@ export class DataStore extends DataDirectory implements Storage {
   #repairFile(id: string): Promise<boolean> {
     let repairing = this.#repairing.get(id);
     if (repairing === undefined) {
-      repairing = this.#options.repair(id).finally(() => this.#repairing.delete(id));
+      repairing = this.#options.repair(id).catch(failRepair).finally(() => this.#repairing.delete(id));
       this.#repairing.set(id, repairing);
     }
     return repairing;
@@ -252,4 +252,14 @@ export class DataStore extends DataDirectory implements Storage {
       oldest.file.release();
     }
   }
+}
+
+/** Not `disk-full`, after which a forwarded write tries the next replica: the read may be for the result of an applied one. */
+function failRepair(cause: unknown): never {
+  if (!isDiskFull(cause)) throw cause;
+  throw new CarillonError(
+    "behind",
+    "Cannot repair a damaged data file: the disk is full; free some space, or ask another node",
+    { retryable: true, cause },
+  );
 }

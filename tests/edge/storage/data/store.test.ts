@@ -8,6 +8,7 @@ import { CarillonError } from "../../../../core/errors.ts";
 import { memoryFiles } from "../../../../edge/storage/checkpoints/memory_files.ts";
 import { type Files, PartialFile } from "../../../../edge/storage/data/partial_file.ts";
 import type { DiskFile } from "../../../../edge/runtime.ts";
+import { fullDisk } from "../../../../edge/runtime/system_errors.ts";
 import { encodeDelete, encodePut } from "../../../../services/machines/kv/command.ts";
 import { kvService } from "../../../../services/machines/command.ts";
 import { pause, storeOn, Written } from "./kit.ts";
@@ -100,6 +101,17 @@ test("a damaged value is read from the copy of another node, which is fetched on
   const read = await Promise.all([0, 1, 2, 1].map((n) => kv.read(`${n}`)));
   expect(read.map((entry) => entry!.bytes)).toEqual([0, 1, 2, 1].map(value));
   expect([fetched, await codeOf(one.store.check(one.id))]).toEqual([1, "none"]);
+});
+
+test("a read may be retried if the disk has no room for the repair of its file", async () => {
+  const files = memoryFiles();
+  const { written, name } = await oneFile(files, () => Promise.reject(fullDisk("no space")));
+  await turn(files, name, 150);
+  await expect(written.kv.read("1")).rejects.toMatchObject({
+    code: "behind",
+    retryable: true,
+    message: expect.stringContaining("the disk is full"),
+  });
 });
 
 test("without an intact copy elsewhere, only the damaged items are lost", async () => {
