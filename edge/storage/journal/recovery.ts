@@ -45,7 +45,7 @@ interface End {
   readonly size: number;
   readonly chain: Chain;
   readonly marked: boolean;
-  /** An offset at or before the first frame that is not proven durable. */
+  /** A sector boundary at or before the first frame that is not proven durable. */
   readonly unproven: number;
 }
 
@@ -68,7 +68,7 @@ export async function readAll(recovering: Recovering): Promise<End & Rest> {
     const file = await disk.open(segmentName(segment));
     const before = last.chain;
     let begun = false;
-    const starts: { readonly sequence: number; readonly at: number }[] = [];
+    const records: { readonly sequence: number; readonly end: number }[] = [];
     try {
       const walked = await walk(
         new Window(file, size),
@@ -77,7 +77,7 @@ export async function readAll(recovering: Recovering): Promise<End & Rest> {
         state.seed,
         crc32,
         (bytes, at, sequence) => {
-          starts.push({ sequence, at });
+          records.push({ sequence, end: at + headerBytes + bytes.byteLength });
           if (!begun) begin(segment, wholeSectors(size), before);
           begun = true;
           each(decode(bytes, at), location(segment, at));
@@ -85,14 +85,15 @@ export async function readAll(recovering: Recovering): Promise<End & Rest> {
       );
       if (walked.end === 0) break;
       if (!begun) begin(segment, wholeSectors(size), before);
-      const unproven = starts.find(({ sequence }) => sequence > walked.durable) ?? starts.at(-1);
+      // The first unproven frame may be a mark, which is no record.
+      const proven = records.findLast(({ sequence }) => sequence <= walked.durable);
       last = {
         segment,
         end: walked.end,
         size,
         chain: walked.chain,
         marked: walked.marked,
-        unproven: unproven?.at ?? 0,
+        unproven: alignSector(proven?.end ?? 0),
       };
     } catch (error) {
       if (!(error instanceof Unreadable)) throw error;
@@ -116,7 +117,7 @@ export async function recover(recovering: Recovering): Promise<Tail | null> {
   MARK: mark?.("repair: the journal has a torn tail", torn !== null);
   const name = segmentName(segment);
   const offset = alignSector(end);
-  await rewriteTail(disk, name, wholeSectors(unproven), end, dirtyEnd, state.seed, crc32);
+  await rewriteTail(disk, name, unproven, end, dirtyEnd, state.seed, crc32);
   return { segment, offset, chain, marked, torn };
 }
 

@@ -52,6 +52,21 @@ test("a write after a mark also makes the mark durable", async () => {
   await journal.close();
 });
 
+test("recovery also rewrites a mark that a failed sync has left in the page cache", async () => {
+  const disk = new FaultyDisk();
+  const clock = new HandClock();
+  const first = await open(disk, { clock });
+  await append(first.journal, accept(1, 1));
+  await clock.pass(1_000);
+  disk.failSync = new Error("EIO");
+  await expect(append(first.journal, accept(1, 2))).rejects.toThrow("EIO");
+  const killed = disk.kill();
+  const second = await open(killed);
+  expect(second.records).toEqual([accept(1, 1), accept(1, 2)]);
+  const third = await open(killed.losePower(() => 0));
+  expect(third.records).toEqual(second.records);
+});
+
 test("a sector with durable data is never rewritten", async () => {
   const disk = new FaultyDisk();
   const { journal } = await open(disk);
