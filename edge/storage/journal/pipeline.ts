@@ -296,7 +296,17 @@ export class Pipeline {
     if (durability === "async" || batch.marks) file.write(batch.offset, bytes, written);
     else if (this.#durable === this.#written) file.commit(batch.offset, bytes, synced);
     // The mark before this batch is not durable yet, and has to be as well.
-    else file.write(batch.offset, bytes, (error) => error ? this.fail(error) : file.sync(synced));
+    else {file.write(batch.offset, bytes, (error) =>
+        error ? this.fail(error) : this.#syncAfterMark(file, synced));}
+  }
+
+  /** Linux reports a failed write to only one of two overlapping syncs, so the mark's own has to succeed too. */
+  #syncAfterMark(file: DiskFile, done: Done): void {
+    file.sync((error) => {
+      const finish = (): void => done(error ?? this.#failure);
+      if (this.#lazySync === null) finish();
+      else void this.#lazySync.then(finish);
+    });
   }
 
   #onWritten(batch: Batch): void {
@@ -354,7 +364,9 @@ export class Pipeline {
 
   /** Makes everything written so far durable. Never rejects: errors go to `fail`. */
   async #syncLazily(): Promise<void> {
-    await this.#lazySync;
+    // Another caller may have waited too, and started the next sync.
+    let awaited: Promise<void> | null;
+    do await (awaited = this.#lazySync); while (this.#lazySync !== awaited);
     if (this.#failure !== null || this.#file === null || this.#durable === this.#written) return;
     const upTo = this.#written;
     const { file } = this.#file;

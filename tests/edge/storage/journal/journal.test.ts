@@ -67,6 +67,27 @@ test("recovery also rewrites a mark that a failed sync has left in the page cach
   expect(third.records).toEqual(second.records);
 });
 
+test("a batch is not acknowledged if the overlapping sync of a mark gets the error", async () => {
+  const disk = new FaultyDisk();
+  const clock = new HandClock();
+  const syncs: ((error: Error | null) => void)[] = [];
+  const openFile = disk.open.bind(disk);
+  disk.open = async (name) => {
+    const file = await openFile(name);
+    return name.startsWith("journal-") ? { ...file, sync: (done) => void syncs.push(done) } : file;
+  };
+  const { journal } = await open(disk, { clock });
+  await append(journal, accept(1, 1));
+  await clock.pass(1_100);
+  const outcome = append(journal, accept(1, 2)).then(() => "acknowledged", ({ message }) => message);
+  await settled();
+  const [ofMark, ofBatch] = syncs;
+  ofBatch!(null);
+  await settled();
+  ofMark!(new Error("EIO"));
+  expect(await outcome).toContain("EIO");
+});
+
 test("a sector with durable data is never rewritten", async () => {
   const disk = new FaultyDisk();
   const { journal } = await open(disk);
