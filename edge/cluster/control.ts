@@ -48,6 +48,7 @@ import {
   checkSilent,
   checkSurvivors,
   confirmedGroupsToForce,
+  confirmSilent,
   earlierSteps,
   emptiedOf,
   forcedGroups,
@@ -335,8 +336,8 @@ export class ClusterControl {
    * of these groups, and of those that were forced earlier.
    */
   async recover(lost: readonly string[], giveUp: readonly string[] = []): Promise<readonly string[]> {
-    const { topology, view, self, force, after } = this.#options;
-    const pause = (ms: number): Promise<void> => new Promise((resolve) => after(ms, resolve));
+    const { topology, view, self, force } = this.#options;
+    const pause = this.#pause;
     await this.surveyLosses();
     const groups = await confirmedGroupsToForce(self, lost, () => ({ ...this.#situation, giveUp }), pause);
     if (this.#options.signal?.aborted) {
@@ -411,7 +412,7 @@ export class ClusterControl {
     const { check, effects, commandLevel } = this.#options;
     if (restoring !== undefined) checkCanClose(commandLevel?.() ?? currentLevel);
     if (giveUp !== undefined) await this.surveyLosses();
-    checkSilent(lost, this.#situation);
+    await confirmSilent(lost, () => this.#situation, this.#pause);
     await this.#untilForced(lost, giveUp);
     await check.beforeRecovery(lost);
     const config =
@@ -477,6 +478,8 @@ export class ClusterControl {
   repair(): Promise<RepairReport> {
     return this.#options.check.repair(this.#options.effects);
   }
+
+  readonly #pause = (ms: number): Promise<void> => new Promise((resolve) => this.#options.after(ms, resolve));
 
   get #incarnations(): Incarnations {
     return incarnationsIn(this.#options.view(), this.#options.self);

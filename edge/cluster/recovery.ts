@@ -176,13 +176,37 @@ export function checkSilent(
   const answering = topology.nodes.filter(({ id, name }) =>
     lost.includes(name) && !silent.has(id) && !emptied.nodes.includes(name)
   );
-  if (answering.length > 0) {
-    refuse(
-      `${
-        answering.map(({ name }) => name).join(", ")
-      } is reachable, so it is not lost; stop it first if it must be removed`,
-    );
-  }
+  if (answering.length > 0) refuseReachable(answering.map(({ name }) => name));
+}
+
+/**
+ * Like `checkSilent`, but listens for a moment if a lost node was among the last to be seen. A node also counts as
+ * suspected while only the link to it is down, as after a restart of this one.
+ */
+export async function confirmSilent(
+  lost: readonly string[],
+  situation: () => Situation,
+  pause: (ms: number) => Promise<void>,
+): Promise<void> {
+  const before = situation();
+  checkSilent(lost, before);
+  const heardAt = ({ view }: Situation, id: NodeId): number =>
+    view.peers.find(({ node }) => node === id)?.lastSeenAt ?? -Infinity;
+  const { nodes } = before.topology;
+  const newest = Math.max(...nodes.map(({ id }) => heardAt(before, id)));
+  const recent = nodes.filter(({ id, name }) =>
+    withoutEmptied(lost, before.emptied).includes(name) && heardAt(before, id) >= newest - settleMs
+  );
+  if (recent.length === 0) return;
+  await pause(settleMs);
+  const after = situation();
+  const heard = recent.filter(({ id }) => heardAt(after, id) > heardAt(before, id)).map(({ name }) => name);
+  const alive = withoutEmptied(heard, after.emptied);
+  if (alive.length > 0) refuseReachable(alive);
+}
+
+function refuseReachable(names: readonly string[]): never {
+  refuse(`${names.join(", ")} is reachable, so it is not lost; stop it first if it must be removed`);
 }
 
 /** A group that only lost nodes had. No other node can continue its log. */

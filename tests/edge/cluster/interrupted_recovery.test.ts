@@ -1,6 +1,7 @@
 /** Lost nodes that return after a recovery has forced their groups, but before it has removed them. */
 import { expect, spyOn, test } from "bun:test";
 import { readdirSync } from "node:fs";
+import { Peers } from "../../../core/peers.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { ClusterControl } from "../../../edge/cluster/control.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
@@ -90,6 +91,20 @@ test.each([
   await cluster.sleep(3_000);
   await cluster.node("sin").kv.put("k", "without the survivor");
   await cluster.node("sin").admin.moveKeys("g", { prefix: "fresh/" });
+});
+
+test("a node whose link has broken is not removed while its heartbeats arrive", async () => {
+  await using cluster = await interrupted(["sin"], ["sin"]);
+  await cluster.open("sin");
+  await cluster.sleep(10_000);
+  const { suspected } = Peers.prototype;
+  using _ = spyOn(Peers.prototype, "suspected").mockImplementation(function (this: Peers, node, now) {
+    return node === 3 || suspected.call(this, node, now);
+  });
+  await cluster.sleep(1_000);
+  const refusal = await cluster.node("iad").admin.finishRecovery(["sin"]).catch((error) => error);
+  expect(cluster.control("iad").config().nodes.map(({ name }) => name)).toEqual(all);
+  expect(refusal.message).toContain("sin is reachable");
 });
 
 test("a lost acceptor follows a recovered group that has other acceptors by now", async () => {
