@@ -181,12 +181,14 @@ export class Parking implements Machine {
     const { machines, idempotency, limits } = this.#host;
     const { participants, keyed, position, isShared } = parked;
     const hasParticipants = participants.length > 0;
-    if (keyed !== null && idempotency.find(keyed, position).length > 0) {
-      if (hasParticipants) this.#repeated(parked, machine);
-      return hasParticipants;
-    }
+    const isRepeated = keyed !== null && idempotency.find(keyed, position).length > 0;
+    // A move may have brought another group's part of the result, while this group's is still parked.
     if (keyed !== null && !isShared && this.#byKey.has(keyed.key)) {
       return this.#refuse(parked, new KeyInUse());
+    }
+    if (isRepeated) {
+      if (hasParticipants) this.#repeated(parked, machine);
+      return hasParticipants;
     }
     const waitsFor = this.#claims.conflicts(parked.claims);
     if (!hasParticipants && waitsFor.size === 0) return false;

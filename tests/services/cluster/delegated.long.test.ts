@@ -6,6 +6,7 @@ import { Host } from "../../../edge/node/host.ts";
 import { HostOrderer } from "../../../edge/node/orderer.ts";
 import type { Txn } from "../../../services/api.ts";
 import type { ServiceLimits } from "../../../services/limits.ts";
+import { parkingService } from "../../../services/machines/command.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
 /** The second region has three nodes, and the others one. */
@@ -148,6 +149,28 @@ test("while a region is lost, only the keys of a transaction in flight are block
     while (cluster.at(eu).blocked().length > 0) await cluster.sleep(100);
     expect(await write(ap, "eu/held", "us/a")).toMatchObject({ ok: true });
   }));
+
+test("a retry waits for its parked part, although the result of the other part has moved to that group", async () => {
+  // Without distance, so that the move ends before calls are refused as blocked.
+  await using cluster = await Cluster.start(topology, { delayMs: () => 0.2 });
+  await cluster.sleep(3_000);
+  const write = () =>
+    cluster.at(ap).txn().sum("sa/count", 1).sum("us/count", 2).put("ap/a", "").commit({
+      idempotencyKey: "once",
+    });
+  const { orderer } = cluster.running(us);
+  const propose = orderer.propose.bind(orderer);
+  using undecided = spyOn(orderer, "propose").mockImplementation((group, bytes, ...rest) => {
+    if (bytes[0] !== parkingService) propose(group, bytes, ...rest);
+  });
+  await write();
+  await cluster.node(ap).admin.moveKeys("us", { prefix: "sa/count" });
+  await cluster.sleep(700);
+  const retry = write().catch((error) => error);
+  await cluster.sleep(50);
+  undecided.mockRestore();
+  expect(await retry).toMatchObject({ replayed: true, results: [{ value: 1 }, { value: 2 }, {}] });
+});
 
 test("a session continues from the position of a missed command, at a node that lacks the group that has it", () =>
   run(async (cluster) => {
