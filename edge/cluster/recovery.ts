@@ -180,29 +180,33 @@ export function checkSilent(
 }
 
 /**
- * Like `checkSilent`, but listens for a moment if a lost node was among the last to be seen. A node also counts as
- * suspected while only the link to it is down, as after a restart of this one.
+ * Like `checkSilent`, but listens for a moment, unless the lost nodes fell silent well before others. A live node also
+ * counts as suspected while only the link to it is down, as after a restart of this one.
  */
 export async function confirmSilent(
   lost: readonly string[],
   situation: () => Situation,
   pause: (ms: number) => Promise<void>,
 ): Promise<void> {
-  const before = situation();
+  let before = situation();
   checkSilent(lost, before);
-  const heardAt = ({ view }: Situation, id: NodeId): number =>
+  const seenAt = ({ view }: Situation, id: NodeId): number =>
     view.peers.find(({ node }) => node === id)?.lastSeenAt ?? -Infinity;
-  const { nodes } = before.topology;
-  const newest = Math.max(...nodes.map(({ id }) => heardAt(before, id)));
-  const recent = nodes.filter(({ id, name }) =>
-    withoutEmptied(lost, before.emptied).includes(name) && heardAt(before, id) >= newest - settleMs
+  const newest = Math.max(...before.view.peers.map(({ lastSeenAt }) => lastSeenAt));
+  let alive = before.topology.nodes.filter(({ id, name }) =>
+    withoutEmptied(lost, before.emptied).includes(name) &&
+    (seenAt(before, id) === -Infinity || seenAt(before, id) >= newest - settleMs)
   );
-  if (recent.length === 0) return;
-  await pause(settleMs);
-  const after = situation();
-  const heard = recent.filter(({ id }) => heardAt(after, id) > heardAt(before, id)).map(({ name }) => name);
-  const alive = withoutEmptied(heard, after.emptied);
-  if (alive.length > 0) refuseReachable(alive);
+  // Twice, because the report that a node is gone also advances its time.
+  for (let round = 0; round < 2 && alive.length > 0; round++) {
+    await pause(settleMs);
+    const after = situation();
+    alive = alive.filter(({ id, name }) =>
+      seenAt(after, id) > seenAt(before, id) && !after.emptied?.nodes.includes(name)
+    );
+    before = after;
+  }
+  if (alive.length > 0) refuseReachable(alive.map(({ name }) => name));
 }
 
 function refuseReachable(names: readonly string[]): never {
