@@ -377,7 +377,7 @@ export class Transaction extends Steps {
       return null;
     }
     const done = isDone
-      ? distinctResults(Array.from(byGroup, ([group, reply]) => [group, resultsOf(reply)]), operations)
+      ? distinctResults(replayedResults(byGroup, operations), operations)
       : ([] as Done[]).concat(...replies.map(resultsOf));
     if (
       isDone && steps.some((step) => !isCheck(step) && !done.some(({ number }) => number === step.number))
@@ -499,6 +499,19 @@ function lacksAppend(
   return operations.some(({ kind, number }) =>
     kind === "append" && !done.some((one) => one.number === number)
   );
+}
+
+/**
+ * A group that lacks the idempotency key is skipped, since the others may have had all the data at that time. Not so if it
+ * has part of a range deletion, whose count may be incomplete without any sign of it.
+ */
+function replayedResults(
+  replies: ReadonlyMap<GroupId, Reply<Applied>>,
+  operations: readonly Operation[],
+): (readonly [GroupId, readonly Done[]])[] {
+  const erasing = operations.filter(({ kind }) => kind === "erase").map(({ group }) => group);
+  return [...replies].filter(([group, { result }]) => result.kind !== "repeated" || erasing.includes(group))
+    .map(([group, reply]) => [group, resultsOf(reply)]);
 }
 
 function resultsOf({ result }: Reply<{ readonly kind: string }>): readonly Done[] {

@@ -238,41 +238,48 @@ test("a log and a queue that need many commands arrive whole", async () => {
   expect((await log.read({ from: 3, limit: 1 })).records[0]!.bytes().at(-1)).toBe(3);
 });
 
-test("a repeated append gets its offsets although one of its groups lacks the idempotency key", async () => {
-  await using moving = new Moving();
-  const { a, b } = moving;
-  for (const name of ["x", "y"]) await a.log(name).create({ group: "eu" });
-  const append = () => a.append(["x", "y"], ["1"], { idempotencyKey: "once" });
-  const original = await append();
-  await moving.finish(moving.task(eu, us, { name: "y" }));
-  // So it is in a group that the log had left before the append, and that a stale catalog still names.
-  for (const { context } of [a, b]) {
-    spyOn(context.replicas.log(us).replica.idempotency, "find").mockReturnValue([]);
-  }
-  expect(await append()).toMatchObject(original);
-  expect((await a.log("y").read()).records).toHaveLength(1);
-});
-
-test.each([
+const keyedWrites = [
   ["append", (node: Services) => node.append(["x", "y"], ["1"], { idempotencyKey: "once" })],
   [
     "transaction",
     (node: Services) => node.txn().append("x", "1").append("y", "1").commit({ idempotencyKey: "once" }),
   ],
-])("a repeated %s gets its offsets at a node that has yet to learn of a move", async (_, write) => {
-  await using moving = new Moving();
-  const { a, b, cluster: { orderers } } = moving;
-  for (const name of ["x", "y"]) await a.log(name).create({ group: "eu" });
-  await b.log("y").info();
-  orderers[1]!.pause();
-  await moving.finish(moving.task(eu, us, { name: "y" }), a);
-  const original = await moving.within<object>(write(a));
-  const repeated = write(b);
-  await settled();
-  orderers[1]!.resume();
-  expect(await moving.within<object>(repeated)).toMatchObject(original);
-  expect((await a.log("y").read()).records).toHaveLength(1);
-});
+] as const;
+
+test.each(keyedWrites)(
+  "a repeated %s gets its offsets although one of its groups lacks the idempotency key",
+  async (_, write) => {
+    await using moving = new Moving();
+    const { a, b } = moving;
+    for (const name of ["x", "y"]) await a.log(name).create({ group: "eu" });
+    const original = await write(a);
+    await moving.finish(moving.task(eu, us, { name: "y" }));
+    // So it is in a group that the log had left before the append, and that a stale catalog still names.
+    for (const { context } of [a, b]) {
+      spyOn(context.replicas.log(us).replica.idempotency, "find").mockReturnValue([]);
+    }
+    expect(await write(a)).toMatchObject(original);
+    expect((await a.log("y").read()).records).toHaveLength(1);
+  },
+);
+
+test.each(keyedWrites)(
+  "a repeated %s gets its offsets at a node that has yet to learn of a move",
+  async (_, write) => {
+    await using moving = new Moving();
+    const { a, b, cluster: { orderers } } = moving;
+    for (const name of ["x", "y"]) await a.log(name).create({ group: "eu" });
+    await b.log("y").info();
+    orderers[1]!.pause();
+    await moving.finish(moving.task(eu, us, { name: "y" }), a);
+    const original = await moving.within<object>(write(a));
+    const repeated = write(b);
+    await settled();
+    orderers[1]!.resume();
+    expect(await moving.within<object>(repeated)).toMatchObject(original);
+    expect((await a.log("y").read()).records).toHaveLength(1);
+  },
+);
 
 test("requests that are repeated after moves get their original results", async () => {
   await using moving = new Moving();
