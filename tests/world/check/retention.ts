@@ -28,6 +28,8 @@ const everything = [{ from: "", to: null }];
 export class Retention {
   /** The changes after this position were made at command level 3. Null until all nodes have had that level. */
   since: string | null = null;
+  /** The same for messages. During a held upgrade, checkpoints have the format of 0.2.0, which has none. */
+  messagesSince: string | null = null;
   readonly #world: World;
   /** The ranges that have moved, by the position of their arrival. */
   readonly #arrivals = new Map<string, KeyRange>();
@@ -42,17 +44,23 @@ export class Retention {
   }
 
   sample(): void {
-    const { machines, members, plan } = this.#world;
+    const { plan } = this.#world;
     if (plan.work.clients.history !== undefined) this.#count();
     this.#noteArrivals();
-    if (this.since !== null) return;
+    this.since ??= this.#positionWith(3);
+    this.messagesSince ??= plan.upgradedAt === undefined ? this.since : this.#positionWith(4);
+  }
+
+  /** The newest position, if all nodes have this command level and nothing moves. */
+  #positionWith(level: number): string | null {
+    const { machines, members } = this.#world;
     const all = [...machines.values()].filter(({ id }) => !members.isAbsent(id)).map((one) =>
       one.incarnation
     );
     const isUpgraded = all.every((one) =>
-      one?.up && one.services!.commandLevel() >= 3 && !one.member?.control.config().moves?.length
+      one?.up && one.services!.commandLevel() >= level && !one.member?.control.config().moves?.length
     );
-    if (isUpgraded) this.since = all.map((one) => one!.services!.position()).sort().at(-1)!;
+    return isUpgraded ? all.map((one) => one!.services!.position()).sort().at(-1)! : null;
   }
 
   /** Call before a purge is sent, and call the result with its position if it succeeds, or with "" if it had no effect. */

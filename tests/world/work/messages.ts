@@ -133,7 +133,7 @@ export class Messages implements Users {
     const carriers = carrier === null ? ids : [carrier.id];
     const sent: Sent = { who: client.name, groups, position: "" };
     this.#sent.set(mark, sent);
-    this.#hasSentEarly ||= world.retention.since === null;
+    this.#hasSentEarly ||= world.retention.messagesSince === null;
     const options = { timeoutMs: client.timeoutMs, ...(answers === null ? {} : { idempotencyKey: mark }) };
     using key = answers === null ? null : await keys.use(client);
     let [told, unknown, last, isRepeated] = [0, false, "", false];
@@ -235,7 +235,7 @@ export class Messages implements Users {
   }
 
   #judge(listener: Listener, error: CarillonError): void {
-    const { faults, wipes, retention: { since } } = this.#kit.world;
+    const { faults, wipes, retention: { messagesSince: since } } = this.#kit.world;
     const { who, from, upTo } = listener;
     const { oldest } = error.facts;
     const isEviction = error.message.includes("no longer retained") || error.message.includes("duplicates");
