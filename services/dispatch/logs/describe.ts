@@ -10,7 +10,7 @@ import { peerCall } from "../../call/peers/operations.ts";
 import { closedSuccessor } from "../../call/restoring.ts";
 import { catalogPosition, readCatalog } from "../../log/catalog_calls.ts";
 import { generationOf, type Homed, logName, plainName } from "../../machines/log/command.ts";
-import { hasArrived, notFound, withoutConsistency } from "../../log/find.ts";
+import { hasArrived, isListedAnew, knownLog, notFound, withoutConsistency } from "../../log/find.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { relocated } from "./relocation.ts";
 import { Logs } from "../../log/logs.ts";
@@ -26,9 +26,12 @@ const describeCall = peerCall(
 /** Returns the log's info after a catalog change, with a position at which the change is visible. */
 export async function infoAfterChange(
   context: Context,
-  log: Homed,
+  before: Homed,
   options: CallOptions | undefined,
 ): Promise<LogInfo> {
+  // The change may have followed a move that this node's replica of the old group has yet to apply.
+  const known = knownLog(context, plainName(before.name));
+  const log = known?.name === before.name && isListedAnew(context, before) ? known : before;
   const hosted = context.peers.has(log.home) ? context.replicas.logs.get(log.home) : undefined;
   if (hosted !== undefined && !hosted.machine.isElsewhere(log.name) && hasArrived(context, log)) {
     const position = formatPosition(catalogPosition(context, hosted.replica.applied));

@@ -1,5 +1,6 @@
 /** Logs change their group while clients use them: nothing is lost, nothing is duplicated, and no read is stale. */
 import { expect, spyOn, test } from "bun:test";
+import { infoAfterChange } from "../../../services/dispatch/logs/describe.ts";
 import type { Services } from "../../../services/services.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -236,6 +237,17 @@ test("a log and a queue that need many commands arrive whole", async () => {
   expect([await log.consumers(), moving.stored]).toEqual([[before], [0, 9_004, 0]]);
   expect(before).toMatchObject({ delayed: 9_000, leased: 4 });
   expect((await log.read({ from: 3, limit: 1 })).records[0]!.bytes().at(-1)).toBe(3);
+});
+
+test("a change is described by the log's new group, although the old replica has yet to let it go", async () => {
+  await using moving = new Moving();
+  const { a: { context, log } } = moving;
+  await log("x").create({ group: "eu" });
+  await moving.finish(moving.task(eu, us));
+  await log("x").retain({ records: 1 });
+  using _ = spyOn(context.replicas.log(eu).machine, "isElsewhere").mockReturnValue(false);
+  expect(await infoAfterChange(context, { name: "x", home: eu }, {}))
+    .toMatchObject({ group: "us", retention: { records: 1 } });
 });
 
 const keyedWrites = [
