@@ -47,8 +47,10 @@ export async function originAfterLosses(
   options?: CallOptions,
 ): Promise<number> {
   const { lostGroups, groups } = context.orderer.topology;
-  const announced = [...context.replicas.kvs.values()].flatMap(({ machine }) => machine.losses.all)
-    .reduce((highest, { revision }) => Math.max(highest, revision), 0);
+  const announced = Math.max(
+    0,
+    ...Array.from(context.replicas.kvs.values(), ({ machine }) => machine.losses.revision),
+  );
   const mayBeLost = announced > 0 || lostGroups !== undefined ||
     groups.some(({ forcedEpoch }) => forcedEpoch);
   if (!mayBeLost) return origin;

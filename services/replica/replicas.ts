@@ -394,6 +394,7 @@ export class Replicas {
     if (kv !== null) {
       kv.isHeld = (key) => replica.parking.touches(keyClaim(key)) || kv.revisions.delaysExpiry(key);
       kv.revisions.releasedAt = () => replica.parking.now.major;
+      kv.revisions.afterLosses = () => kv.losses.revision;
       kv.revisions.isHeld = (range) => replica.parking.touches(rangeClaim(range));
     }
     if (kv !== null) this.kvs.set(group.id, { replica, machine: kv });

@@ -45,6 +45,8 @@ export class EtcdRevisions implements State {
   isHeld: (range: KeyRange) => boolean = () => false;
   /** While a parked command executes, the timestamp that the log has reached. */
   releasedAt: () => Micros = () => 0;
+  /** The highest result of `skipLost`, which the announced losses keep. */
+  afterLosses: () => number = () => 0;
   onRevision: (revision: number) => void = () => {};
   readonly #entry: CounterEntry;
   /** Null until the group has had the counter. */
@@ -99,7 +101,7 @@ export class EtcdRevisions implements State {
 
   /**
    * Returns the revision from which counting must continue after a loss, at least `least`. Jumps there, unless that would
-   * overtake a parked command.
+   * overtake a parked command: then the next revision does.
    */
   skipLost(position: Position, least: number): number {
     const { counter } = this;
@@ -187,8 +189,11 @@ export class EtcdRevisions implements State {
   #count(position: Position): boolean {
     if (comparePositions(this.#counted, position) === 0) return true;
     const { counter } = this;
-    if (counter !== null) this.#write(position, counter.revision + 1, counter);
-    return counter !== null;
+    if (counter === null) return false;
+    const first = this.afterLosses();
+    if (counter.revision < first) this.#write(position, first, { ...counter, first });
+    else this.#write(position, counter.revision + 1, counter);
+    return true;
   }
 
   #write(

@@ -44,6 +44,11 @@ export class Losses {
     return this.#all;
   }
 
+  /** The revision from which etcd's must continue, or 0. */
+  get revision(): number {
+    return this.#all.reduce((highest, { revision }) => Math.max(highest, revision), 0);
+  }
+
   /** A group that replaces a lost one serves readers before it can order the announcement. */
   succeed(lost: LostGroup | undefined): void {
     if (lost?.until === undefined) return;

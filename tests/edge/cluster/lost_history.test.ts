@@ -278,6 +278,22 @@ test.each(["copy", "give-up"] as const)(
   },
 );
 
+test("etcd's next revision jumps if a parked command held its keys when the loss was announced", async () => {
+  await using cluster = await start(["n3", "n2"]);
+  await revisionOf(cluster, "put");
+  await lag(cluster);
+  const lost = await revisionOf(cluster, "put");
+  cluster.kill("n3");
+  await cluster.open("n2");
+  await cluster.sleep(5_000);
+  using _ = spyOn(cluster.at("n2").context.replicas.kv(1).machine.revisions, "isHeld").mockReturnValue(true);
+  await cluster.node("n2").admin.forceRecovery(["n3"]);
+  await cluster.sleep(1_000);
+  const next = await revisionOf(cluster, "put");
+  expect(next).toBeGreaterThan(lost);
+  expect(await revisionOf(cluster, "put")).toBe(next + 1);
+});
+
 test.each([false, true])(
   "a restore makes only the time before the first write unreadable (used: %p)",
   async (isUsed) => {
