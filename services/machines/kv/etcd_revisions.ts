@@ -191,7 +191,8 @@ export class EtcdRevisions implements State {
     const { counter } = this;
     if (counter === null) return false;
     const first = this.afterLosses();
-    if (counter.revision < first) this.#write(position, first, { ...counter, first });
+    // No watch can get an event of the first revision.
+    if (counter.revision < first) this.#write(position, first + 1, { ...counter, first });
     else this.#write(position, counter.revision + 1, counter);
     return true;
   }

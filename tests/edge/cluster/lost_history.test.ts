@@ -291,6 +291,10 @@ test("etcd's next revision jumps if a parked command held its keys when the loss
   await cluster.sleep(1_000);
   const next = await revisionOf(cluster, "put");
   expect(next).toBeGreaterThan(lost);
+  const request = { create_request: { key: btoa("k"), start_revision: next } };
+  const watch = follow((await etcd(cluster, "watch", request)).body!);
+  await cluster.sleep(500);
+  expect(Buffer.concat(watch.events).toString()).toContain(`"mod_revision":"${next}"`);
   expect(await revisionOf(cluster, "put")).toBe(next + 1);
 });
 
