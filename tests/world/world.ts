@@ -231,6 +231,11 @@ export class World {
       await this.#complete("the outage", () => checkIndependence(this, begin));
     }
     const deadline = queue.now + convergeMsMax + convergeSkips * this.plan.topology.skipIntervalMs;
+    // A node that was stopped just before the healing serves for seconds, and would close during the final checks.
+    await this.#until(
+      deadline,
+      () => this.reachable().every((id) => !this.machines.get(id)!.incarnation?.leaving),
+    );
     this.work.finish();
     await this.#until(deadline, () => this.work.finished);
     this.healedMs = this.elapsedMs - healedAt;
