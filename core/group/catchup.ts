@@ -83,6 +83,8 @@ export class CatchUp {
       if (this.isUnobtainable(log.decided + 1, this.#behindSince)) context.out.behind(this.#group.id);
       return;
     }
+    // The timeout can be long: a partition inflates the round-trip time, and a dead peer's is never corrected.
+    if (this.#asked && context.now > context.peers.overdueAt(this.#asked.node)) this.#asked = null;
     // A peer that does not receive our messages would not get the request.
     if (this.#asked || context.peers.deaf(from, context.now)) return;
     // The entries may be in flight, so wait briefly unless the gap is wide.

@@ -176,6 +176,19 @@ test.each([["entries", 1], ["fetch", 16]])("lost %s cost a timeout and at most o
   }
 });
 
+test("a fetch from a member that falls silent continues at another, without its timeout", () => {
+  const silent = new Set<NodeId>();
+  const far = new Far({
+    limits: { resendMs: 20_000 },
+    change(message, from) {
+      if (message.kind === "entries" && silent.size === 0) silent.add(from);
+      return silent.has(from) ? null : message;
+    },
+  });
+  // Without its coordinator n3 campaigns, and a candidate takes one chunk at a time.
+  expect(far.catchUp()).toBeLessThanOrEqual(far.lacking + 10);
+});
+
 test("a path on which a chunk takes longer than the timeout is not filled with repetitions", () => {
   const far = new Far({ chunkMs: 1_000 });
   far.catchUp();
