@@ -296,8 +296,13 @@ export class Pipeline {
     if (durability === "async" || batch.marks) file.write(batch.offset, bytes, written);
     else if (this.#durable === this.#written) file.commit(batch.offset, bytes, synced);
     // The mark before this batch is not durable yet, and has to be as well.
-    else {file.write(batch.offset, bytes, (error) =>
-        error ? this.fail(error) : this.#syncAfterMark(file, synced));}
+    else {
+      file.write(
+        batch.offset,
+        bytes,
+        (error) => error ? this.fail(error) : this.#syncAfterMark(file, synced),
+      );
+    }
   }
 
   /** Linux reports a failed write to only one of two overlapping syncs, so the mark's own has to succeed too. */

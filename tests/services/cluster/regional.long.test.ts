@@ -161,8 +161,8 @@ test.each<[string, Send]>([
   60_000,
 );
 
-test("a session continues from the position of a command that its lead group has missed", async () => {
-  await using cluster = await start();
+/** Like `undecided`, with the position of a command that Singapore misses. */
+async function missed(cluster: Cluster): Promise<{ position: string; reconnect: () => void }> {
   const node = cluster.at(1);
   const reconnect = await undecided(
     cluster,
@@ -170,29 +170,25 @@ test("a session continues from the position of a command that its lead group has
   );
   const { position } = await node.kv.read("fra/plain");
   await cluster.sleep(2_000);
+  return { position, reconnect };
+}
+
+test("a session continues from the position of a command that its lead group has missed", async () => {
+  await using cluster = await start();
+  const { position, reconnect } = await missed(cluster);
   reconnect();
   await cluster.sleep(3_000);
-  expect(await node.kv.get("sin/plain", { consistency: "session", after: position })).toBeNull();
+  expect(await cluster.at(1).kv.get("sin/plain", { consistency: "session", after: position })).toBeNull();
 }, 60_000);
 
-test(
-  "the position of a missed command is accepted by a node that has yet to receive the command",
-  async () => {
-    await using cluster = await start();
-    const node = cluster.at(1);
-    const reconnect = await undecided(
-      cluster,
-      () => node.txn().put("fra/a", "").put("sin/a", "").commit({ timeoutMs: 200 }),
-    );
-    const { position } = await node.kv.read("fra/plain");
-    await cluster.sleep(2_000);
-    const read = cluster.at(7).kv.get("sin/plain", { consistency: "session", after: position });
-    await cluster.sleep(100);
-    reconnect();
-    expect(await read).toBeNull();
-  },
-  60_000,
-);
+test("a node that has yet to receive a missed command accepts its position", async () => {
+  await using cluster = await start();
+  const { position, reconnect } = await missed(cluster);
+  const read = cluster.at(7).kv.get("sin/plain", { consistency: "session", after: position });
+  await cluster.sleep(100);
+  reconnect();
+  expect(await read).toBeNull();
+}, 60_000);
 
 test("a position without a command is refused at once if idle groups have passed it", async () => {
   await using cluster = await start();
