@@ -253,7 +253,7 @@ export class ClusterControl {
     const own = topology.nodes[0]!.name;
     // A node that has just been restarted with a link address announces it shortly.
     for (let tries = 0; hasNoLink() && keys()[own] !== undefined && tries < announcePollsMax; tries++) {
-      await new Promise<void>((resolve) => this.#options.after(announcePollMs, resolve));
+      await this.#pause(announcePollMs);
     }
     if (hasNoLink()) {
       // After the first change, the stored configuration fixes this node's name.
@@ -423,7 +423,7 @@ export class ClusterControl {
 
   /** A group could not be forced any more once its lost acceptors are removed. News of a force takes a moment. */
   async #untilForced(lost: readonly string[], giveUp: readonly string[] = []): Promise<void> {
-    const { topology, after } = this.#options;
+    const { topology } = this.#options;
     for (let polls = 0;; polls++) {
       const uncopied = uncopiedGroups(topology, lost, this.emptied()).map(({ name }) => name);
       const loss = this.losses().find(({ group, missing }) =>
@@ -440,7 +440,7 @@ export class ClusterControl {
           { retryable: true },
         );
       }
-      await new Promise<void>((resolve) => after(announcePollMs, resolve));
+      await this.#pause(announcePollMs);
     }
   }
 
