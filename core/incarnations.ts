@@ -7,8 +7,11 @@ import type { JournalRecord } from "./effects.ts";
 import type { GroupId, Lsn } from "./ids.ts";
 import type { Outbox } from "./outbox.ts";
 
-/** Number of recent incarnations kept, besides those that current epochs name. */
-const recentMax = 16;
+/**
+ * Number of recent incarnations kept, besides those that current epochs name. An epoch of which this node has yet to
+ * learn may name any of them, and a crash loop adds many.
+ */
+const recentMax = 1_024;
 
 /**
  * An alias of an incarnation that is valid in one group only, remembered after rejoining that
@@ -25,7 +28,7 @@ export class Incarnations {
   #noted: Lsn | null = null;
   #isDurable = false;
   /** The newest comes last. */
-  #remembered: readonly number[] = [];
+  readonly #remembered = new Set<number>();
 
   /** `own`: the current incarnation. */
   constructor(own: number) {
@@ -33,7 +36,7 @@ export class Incarnations {
   }
 
   has(incarnation: number): boolean {
-    return incarnation === this.#own || this.#remembered.includes(incarnation);
+    return incarnation === this.#own || this.#remembered.has(incarnation);
   }
 
   /**
@@ -61,20 +64,20 @@ export class Incarnations {
    * it.
    */
   remember(incarnation: number): void {
-    if (!this.has(incarnation)) this.#remembered = [...this.#remembered, incarnation];
+    if (!this.has(incarnation)) this.#remembered.add(incarnation);
   }
 
   /** The journal has a gap, so it covers only the current incarnation. */
   forget(): void {
-    this.#remembered = [];
+    this.#remembered.clear();
   }
 
   /** Records for the next incarnation. `named`: the incarnations that current epochs name. */
   records(named: readonly number[]): JournalRecord[] {
     if (this.#noted === null) return [];
-    const kept = this.#remembered.filter((incarnation, index) =>
-      named.includes(incarnation) || index >= this.#remembered.length - recentMax
-    );
+    const [all, needed] = [[...this.#remembered], new Set(named)];
+    const recent = new Set(all.filter((incarnation) => !needed.has(incarnation)).slice(-recentMax));
+    const kept = all.filter((incarnation) => needed.has(incarnation) || recent.has(incarnation));
     return [...kept, this.#own].map((incarnation) => ({ kind: "life", incarnation }));
   }
 }

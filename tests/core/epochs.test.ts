@@ -269,6 +269,24 @@ test("peers hear of an incarnation only when it is durable, because an epoch may
   expect(isHeard()).toBe(true);
 });
 
+test("a new acceptor votes although it restarted a hundred times before it learned of its epoch", () => {
+  const env = started(1);
+  for (const id of [1, 3, 4]) env.cut(id, 2);
+  vote(env, 1, [1, 2]);
+  expect(epochs(env)).toEqual([1, 0, 1, 1]);
+  const node = env.nodes.get(2)!;
+  for (let restart = 0; restart < 100; restart++) {
+    const bases = node.core!.bases();
+    env.crash(2);
+    node.journal = bases;
+    env.start(2);
+  }
+  env.mend();
+  env.tick(5_000);
+  expect(env.view(2, 1)).toMatchObject({ epoch: 1, voting: true });
+  expect(leader(env)).toBe(1);
+});
+
 test("a late accept does not revive a ballot whose epoch has ended", () => {
   const env = started(3);
   env.propose(1, 1, "repeated");

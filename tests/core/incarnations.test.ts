@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import type { Input, JournalRecord } from "../../core/effects.ts";
 import { ballotRound, type NodeId } from "../../core/ids.ts";
+import { Incarnations } from "../../core/incarnations.ts";
 import { defaultLimits } from "../../core/limits.ts";
 import type { Message } from "../../core/message.ts";
 import { CoreNode } from "../../core/node.ts";
@@ -198,4 +199,14 @@ test("a quorum whose disks have lost a ballot does not begin the same one again"
   });
   // Only the first ballot of an incarnation skips rounds; later ones are consecutive.
   expect(begun).toEqual([8, 31]);
+});
+
+test("a rebase keeps the last 1 024 incarnations, however many others the epochs of its groups name", () => {
+  const range = (from, length) => Array.from({ length }, (_, index) => from + index);
+  const [restarts, named] = [range(1, 1_500), range(10_000, 2_000)];
+  const incarnations = new Incarnations(5_000);
+  incarnations.note({ record: () => 1 });
+  for (const incarnation of [...restarts, ...named]) incarnations.remember(incarnation);
+  expect(incarnations.records([1, ...named]).map(({ incarnation }) => incarnation))
+    .toEqual([1, ...restarts.slice(-1_024), ...named, 5_000]);
 });
