@@ -75,9 +75,10 @@ export class Superblock {
     );
   }
 
-  /** Rewrites all four copies if any is damaged, stale or in an old format. */
+  /** Rewrites all four copies. Even one that reads as current may be stale on the disk, after a failed sync. */
   async repair(): Promise<void> {
     if (this.#good.size < copies.length || this.format < format) await this.update(() => ({}));
+    else await this.#write(this.state);
   }
 
   async flush(): Promise<void> {

@@ -108,6 +108,22 @@ test("a superblock left in the page cache by a killed process is synced before i
   }
 });
 
+test("copies that a failed sync has left in the page cache are rewritten before the superblock is used", async () => {
+  const disk = await made();
+  const first = await openSuperblock(tools(disk), wanted, await disk.list());
+  const lastCopy = () => decodeCopy(disk.bytes("superblock").subarray(3 * sectorBytes), 3, runtime.crc32);
+  const failed = first.update(() => ({ incarnation: 9 })).catch((error) => error.message);
+  while (lastCopy().incarnation !== 9) await turns(1);
+  disk.failSync = new Error("EIO");
+  expect(await failed).toBe("EIO");
+  const killed = disk.kill();
+  expect((await openSuperblock(tools(killed), wanted, await killed.list())).state.incarnation).toBe(9);
+  // A power failure tears the first two copies of the next update.
+  const lost = killed.losePower(() => 0);
+  for (const copy of [0, 1]) lost.flip("superblock", copy * sectorBytes + 20);
+  expect((await openSuperblock(tools(lost), wanted, await lost.list())).state.incarnation).toBe(9);
+});
+
 test("a directory of format 1 is migrated, also across a crash", async () => {
   const text = '{"format":1,"cluster":"test","node":1,"seed":99}';
   const sum = runtime.crc32(new TextEncoder().encode(text)).toString(16).padStart(8, "0");
