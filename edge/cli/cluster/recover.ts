@@ -156,7 +156,7 @@ function recoverLost(call: Call): Promise<number> {
         if (losses.length === 0 && now?.version === config.version) throw error;
         throw partlyApplied(error, "it may have been applied", "; try: carillon doctor");
       });
-      if (givenUp.length > 0) await retry(call, () => checkGivenUp(call, admin));
+      if (givenUp.length > 0) await retry(call, () => checkGivenUp(call, admin, givenUp));
       return result;
     };
     const { repaired = [], unchecked } = await interruptible(
@@ -423,11 +423,24 @@ function lossText(group: Uncopied, emptied?: Emptied): string {
 }
 
 /** Throws a retryable error while commands may still wait for a group that was given up. */
-async function checkGivenUp(call: Call, admin: Admin): Promise<void> {
-  const pending = (await admin.config(timeoutOf(call))).pending.find((sentence) =>
-    sentence.startsWith(givingUp)
-  );
+async function checkGivenUp(call: Call, admin: Admin, givenUp: readonly Uncopied[]): Promise<void> {
+  const config = await admin.config(timeoutOf(call));
+  const pending = config.pending.find((sentence) => sentence.startsWith(givingUp));
   if (pending === undefined) return;
+  // A loss may be reported late. The nodes of that group acknowledge nothing until it is recovered too.
+  const { emptied } = await admin.recoveryStatus(timeoutOf(call));
+  const others = uncopiedGroups(config, emptied?.nodes ?? [], emptied)
+    .filter(({ name }) => givenUp.every((group) => group.name !== name));
+  if (others.length > 0) {
+    const holders = new Set(others.flatMap(({ holders }) => holders));
+    throw new CarillonError(
+      "no-quorum",
+      `Cannot finish the recovery: ${pending}, and group ${others[0]!.name} is lost too. ` +
+        `${rescueOf(others[0]!, emptied)}; only to continue without all its keys and logs, ` +
+        `run: carillon ${recoverCommand([...holders], others.map(({ label }) => label))}`,
+      { outcome: "applied", retryable: false },
+    );
+  }
   throw new CarillonError(
     "timeout",
     `Cannot finish the recovery yet: ${pending}. It continues in the background; try: carillon doctor`,
