@@ -1,5 +1,6 @@
 /** An operator gives up a region with the commands that the program prints. */
 import { expect, test } from "bun:test";
+import { readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { open } from "../../../mod.ts";
 import { carillon, put, succeed } from "../../harness/operator.ts";
@@ -60,4 +61,29 @@ test("a region is given up, and only its data is restored from a backup", async 
 
   sin.start();
   expect(await sin.exited()).toBe(8);
+}, 180_000);
+
+test("a give-up that waits for the node of another lost region names the command for that one", async () => {
+  const five = [...regions, "syd", "gru"];
+  const groups = five.map((name) => `[regions.${name}]`);
+  await using cluster = await RealCluster.start({ nodes: 5, regions: five, groups });
+  const [fra] = cluster.nodes;
+  await using client = await open(fra.url);
+  for (const name of five) await again(() => client.kv.put(`${name}/key`, "old"));
+  for (const node of cluster.nodes.slice(3)) {
+    await node.kill();
+    for (const file of await readdir(node.directory)) {
+      if (file !== "node.key") await rm(join(node.directory, file), { recursive: true });
+    }
+    node.start();
+  }
+  await until(
+    "both losses are reported",
+    async () => (await client.admin.recoveryStatus()).emptied?.groups.length === 2,
+  );
+
+  const first = await carillon(fra, "recover --lose n4 --give-up syd");
+  expect(first.stderr).toContain("group gru is lost too");
+  await succeed(fra, /carillon (recover --lose n5 --give-up gru.*)/.exec(first.stderr)[1]);
+  expect((await client.kv.scan()).entries.map(({ key }) => key)).toEqual(["fra/key", "iad/key", "sin/key"]);
 }, 180_000);
