@@ -5,7 +5,7 @@
  * They are stored apart from the group's own records because idempotency keys are scoped to a group: the same one may
  * identify different requests in the two groups.
  */
-import type { Position } from "../../../core/position.ts";
+import { comparePositions, type Position } from "../../../core/position.ts";
 import type { Hash } from "../../memory/hash.ts";
 import type { Keyed } from "../command.ts";
 import type { State } from "../machine.ts";
@@ -22,7 +22,7 @@ export class AdoptedRecords implements State {
   onForget: (data: DataFilter) => void = () => {};
   readonly #countMax: number;
   /**
-   * By `nameOf`, in arrival order. Each group records its own part of a transaction, so a request has several records
+   * By `nameOf`. Each group records its own part of a transaction, so a request has several records
    * if the keys of several parts have moved here.
    */
   #records = new Map<string, readonly KeyedRecord[]>();
@@ -81,7 +81,17 @@ export class AdoptedRecords implements State {
     this.#records.set(name, [...this.#records.get(name) ?? none, record]);
     this.#unsummarized.push(record);
     // A Map finds its first entry slowly once many have been deleted.
-    if (this.size > 2 * this.#countMax) this.#hold([...this.#records].slice(-this.#countMax));
+    if (this.size > 2 * this.#countMax) this.#evict();
+  }
+
+  /** Keeps the newest requests, since a move may bring old ones after another has brought some that are still retried. */
+  #evict(): void {
+    const requests = [...this.#records];
+    // 0.2.0 evicts in arrival order. Scopes arrive only once no replica runs it.
+    if (requests.some(([, records]) => records[0]!.scope !== undefined)) {
+      requests.sort(([, a], [, b]) => comparePositions(a[0]!.position, b[0]!.position));
+    }
+    this.#hold(requests.slice(-this.#countMax));
   }
 
   /** Drops what the records have of data that the group has deleted because another owns it. */
