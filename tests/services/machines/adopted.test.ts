@@ -62,3 +62,15 @@ test("records are evicted after a day, and when there are too many", () => {
   expect(twin.find(all[6]!, at(17 + day))).toEqual([]);
   expect(digest(twin)).toBe(digest(adopted));
 });
+
+test.each([
+  ["with scopes, the oldest requests are evicted", "", [5, 6, 100]],
+  ["without scopes, the first to arrive are evicted, as in 0.2.0", undefined, [4, 5, 6]],
+])("%s", (_, scope, kept) => {
+  const adopted = new AdoptedRecords(3);
+  for (const major of [100, 1, 2, 3, 4, 5]) adopted.keep({ ...record(`k${major}`, major), scope });
+  for (const replica of [adopted, restored(adopted, 3)]) {
+    replica.keep({ ...record("k6", 6), scope });
+    expect([...replica].map(({ position }) => position.major)).toEqual(kept);
+  }
+});
