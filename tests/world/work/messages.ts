@@ -5,9 +5,11 @@
  */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { formatPosition } from "../../../core/position.ts";
 import { spanningGroup } from "../../../core/topology.ts";
 import type { DeliveryEvent } from "../../../services/api.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
+import { multicastService } from "../../../services/machines/command.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
 import type { Incarnation } from "../machine.ts";
@@ -34,10 +36,12 @@ interface Listener {
   upTo: string;
 }
 
-/** A `compacted` that is justified only if the listener has missed a message up to `oldest`. */
+/** A `compacted` that is justified only if the listener lacks a message up to `oldest`, or one of `lastEvicted`. */
 interface Eviction {
   readonly listener: Listener;
   readonly oldest: string;
+  /** By the replicas at that time. If the journal still has it, a replica cannot tell whether the trimmed part had another. */
+  readonly lastEvicted: readonly string[];
 }
 
 export class Messages implements Users {
@@ -246,15 +250,28 @@ export class Messages implements Users {
     // Then a replica may not know which messages it lacks.
     if (this.#isDamaged(listener) || since === null || upTo < since) return;
     demand(this.#mayEvict, "retention", why);
-    this.#evictions.push({ listener, oldest: oldest as string });
+    this.#evictions.push({ listener, oldest: oldest as string, lastEvicted: this.#lastEvicted(listener) });
   }
 
-  #checkEviction({ listener: { who, groups, upTo }, oldest }: Eviction, marks: Map<string, string>): void {
+  #lastEvicted({ groups }: Listener): string[] {
+    return [...this.#kit.world.machines.values()].flatMap(({ incarnation }) => {
+      if (!incarnation?.up) return [];
+      const { replicas, orderer } = incarnation.services!.context;
+      return orderer.topology.groups
+        .filter(({ id, name }) => groups.includes(name) && replicas.replicaOf(id, multicastService))
+        .map(({ id }) => formatPosition(replicas.messages(id).machine.retained.evictedUpTo));
+    });
+  }
+
+  #checkEviction(
+    { listener: { who, groups, upTo }, oldest, lastEvicted }: Eviction,
+    marks: Map<string, string>,
+  ): void {
     const hasMissed = [...this.#sent].some(([mark, sent]) => {
       const position = sent.position || marks.get(mark);
       // A spanning group evicts its messages together, whichever groups they address.
       return (!this.#chains || this.#reaches(groups, sent.groups)) && !this.#refused.has(mark) &&
-        (position === undefined || position > upTo && position <= oldest);
+        (position === undefined || position > upTo && (position <= oldest || lastEvicted.includes(position)));
     });
     demand(
       hasMissed,
