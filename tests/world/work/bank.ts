@@ -175,6 +175,8 @@ export class Bank implements Users {
       ...tries > 0 && { idempotencyKey: `bank ${command.number}` },
     };
     for (let turn = 0; turn < Math.max(1, tries) && call.results === undefined; turn++) {
+      // The replicas have stopped, so retries would only use up the time of the final checks.
+      if (turn > 0 && client.closing) break;
       const process = this.#start(client, Infinity);
       if (process === null) continue;
       const outcome = await Promise.race([
