@@ -202,11 +202,11 @@ test("a quorum whose disks have lost a ballot does not begin the same one again"
 });
 
 test("a rebase keeps the last 1 024 incarnations, however many others the epochs of its groups name", () => {
-  const range = (from, length) => Array.from({ length }, (_, index) => from + index);
+  const range = (from: number, length: number) => Array.from({ length }, (_, index) => from + index);
   const [restarts, named] = [range(1, 1_500), range(10_000, 2_000)];
   const incarnations = new Incarnations(5_000);
-  incarnations.note({ record: () => 1 });
+  incarnations.note({ record: () => 1 } as never);
   for (const incarnation of [...restarts, ...named]) incarnations.remember(incarnation);
-  expect(incarnations.records([1, ...named]).map(({ incarnation }) => incarnation))
+  expect(incarnations.records([1, ...named]).map((record) => record.kind === "life" && record.incarnation))
     .toEqual([1, ...restarts.slice(-1_024), ...named, 5_000]);
 });

@@ -67,7 +67,7 @@ test("a give-up that waits for the node of another lost region names the command
   const five = [...regions, "syd", "gru"];
   const groups = five.map((name) => `[regions.${name}]`);
   await using cluster = await RealCluster.start({ nodes: 5, regions: five, groups });
-  const [fra] = cluster.nodes;
+  const fra = cluster.nodes[0]!;
   await using client = await open(fra.url);
   for (const name of five) await again(() => client.kv.put(`${name}/key`, "old"));
   for (const node of cluster.nodes.slice(3)) {
@@ -84,6 +84,6 @@ test("a give-up that waits for the node of another lost region names the command
 
   const first = await carillon(fra, "recover --lose n4 --give-up syd");
   expect(first.stderr).toContain("group gru is lost too");
-  await succeed(fra, /carillon (recover --lose n5 --give-up gru.*)/.exec(first.stderr)[1]);
+  await succeed(fra, /carillon (recover --lose n5 --give-up gru.*)/.exec(first.stderr)![1]!);
   expect((await client.kv.scan()).entries.map(({ key }) => key)).toEqual(["fra/key", "iad/key", "sin/key"]);
 }, 180_000);

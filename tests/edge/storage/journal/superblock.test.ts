@@ -108,12 +108,12 @@ test("a superblock left in the page cache by a killed process is synced before i
   }
 });
 
-test("copies that a failed sync has left in the page cache are rewritten before the superblock is used", async () => {
+test("copies that a failed sync has not stored are rewritten before the superblock is used", async () => {
   const disk = await made();
   const first = await openSuperblock(tools(disk), wanted, await disk.list());
   const lastCopy = () => decodeCopy(disk.bytes("superblock").subarray(3 * sectorBytes), 3, runtime.crc32);
   const failed = first.update(() => ({ incarnation: 9 })).catch((error) => error.message);
-  while (lastCopy().incarnation !== 9) await turns(1);
+  while (lastCopy()!.incarnation !== 9) await turns(1);
   disk.failSync = new Error("EIO");
   expect(await failed).toBe("EIO");
   const killed = disk.kill();
