@@ -241,7 +241,7 @@ export class Messages implements Users {
   #judge(listener: Listener, error: CarillonError): void {
     const { faults, wipes, retention: { messagesSince: since } } = this.#kit.world;
     const { who, from, upTo } = listener;
-    const { oldest } = error.facts;
+    const oldest = error.facts["oldest"] as string;
     const isEviction = error.message.includes("no longer retained") || error.message.includes("duplicates");
     if (!isEviction && (faults.dataLoss.mayLoseWrites || wipes?.hasStruck)) return;
     const why = () =>
@@ -250,7 +250,8 @@ export class Messages implements Users {
     // Then a replica may not know which messages it lacks.
     if (this.#isDamaged(listener) || since === null || upTo < since) return;
     demand(this.#mayEvict, "retention", why);
-    this.#evictions.push({ listener, oldest: oldest as string, lastEvicted: this.#lastEvicted(listener) });
+    const isTrimmed = error.message.includes("no longer retained") && upTo < oldest;
+    this.#evictions.push({ listener, oldest, lastEvicted: isTrimmed ? this.#lastEvicted(listener) : [] });
   }
 
   #lastEvicted({ groups }: Listener): string[] {
