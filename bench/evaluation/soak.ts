@@ -98,7 +98,7 @@ export const acceleratedSoak: Experiment<Data> = {
   isOptional: true,
   method:
     `The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, to save CPU time. Each node has
-the same replicas as there. History and idempotency records reach their limits in a few minutes, so the rest of the run shows the steady state.`,
+the same replicas as there. History and idempotency records reach their limits in a few minutes. The cache and the open data files take longer.`,
   measure: (settings) =>
     measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(3_600, 60) }),
   report: reportAccelerated,
