@@ -5,6 +5,7 @@ import { compiled } from "../harness/compile.ts";
 import { allRules } from "../planted/bugs.ts";
 import { rerunPlanted } from "../planted/copy.ts";
 import { contentSeed } from "./content.ts";
+import { findings } from "./findings.ts";
 import { declaredMarks } from "./marks.ts";
 import { quotas } from "./quotas.ts";
 import { conclude, judge } from "./verdict.ts";
@@ -43,6 +44,7 @@ async function search(): Promise<number> {
     })),
     compiled: { command: await compiled(workerScript), workers },
     source: { command: fromSource, workers },
+    findings,
     marks: declaredMarks(),
     replayFlags: planted === null ? [] : [`--planted ${planted}`],
   });

@@ -5,6 +5,7 @@ import { compiled } from "../harness/compile.ts";
 import { allRules } from "../planted/bugs.ts";
 import { rerunPlanted } from "../planted/copy.ts";
 import { featureNames } from "../world/features/all.ts";
+import { findings } from "./findings.ts";
 import { Report, reportMarks } from "./report.ts";
 import { commandOf, readTarget, targetFlags } from "./target.ts";
 import { fromSource, runTasks, tasksOf, workerScript } from "./workers.ts";
@@ -24,10 +25,11 @@ world:
   --with A,B        always draws these layouts, features or faults
   --only A,B        draws only these, and what they need
   --without A,B     never draws these
+  --withdraw A,B    runs without these excuses of tests/search/excuses.ts
   --seconds S       virtual seconds with faults (default: drawn)
   --long            two minutes (or --seconds) of bursts and idle periods
   --link DRIVER     h2, udp or auto (default: drawn)
-  --shrink          reduces a failing seed to the faults that it needs
+  --shrink          reduces a failing seed to the faults and orders that it needs
 sim:
   --aim NAME        targets one kind of fault (default: drawn)
 regions:
@@ -37,7 +39,7 @@ regions:
 Layouts, features and faults: ${featureNames.join(", ")}
 
 Ctrl-C stops at once, and prints the command that resumes.
-Exit code: 0 if all seeds ran without a violation, 2 for a usage error, and otherwise 1.`;
+Exit code: 0 if all seeds ran without a violation other than open findings, 2 for a usage error, and otherwise 1.`;
 
 const runFlags = ["trace", "shrink", "keep-going", "compiled"];
 const commandLine = new CommandLine("simulate", {
@@ -67,7 +69,7 @@ exit(await rerunPlanted(planted, "tests/search/cli.ts") ?? await search());
 async function search(): Promise<number> {
   const command = commandLine.has("compiled") ? await compiled(workerScript) : fromSource;
   const plantedFlags = planted === null ? [] : [`--planted ${planted}`];
-  const report = new Report(target.simulator, plantedFlags);
+  const report = new Report(target.simulator, findings, plantedFlags);
   const [trace, shrink] = [commandLine.has("trace"), commandLine.has("shrink")];
   const tasks = tasksOf(target, from, seeds).map((task) => ({ ...task, trace, shrink }));
   const finished = new Set<number>();
@@ -95,7 +97,7 @@ async function search(): Promise<number> {
     report.add(result);
     finished.add(result.task.seed);
     if (seeds === 1 && result.digest !== undefined) console.log(`digest: ${result.digest}`);
-    return result.failure === null || commandLine.has("keep-going");
+    return report.failedSeeds.length === 0 || commandLine.has("keep-going");
   });
   return conclude();
 }

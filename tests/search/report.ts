@@ -1,4 +1,6 @@
 /** Adds up the results of a search, and prints what it has found and covered. */
+import { currentCommit } from "./commit.ts";
+import { type Finding, findingOf, type Sighting } from "./finding.ts";
 import { declaredMarks, scenarioMarks } from "./marks.ts";
 import { commandOf } from "./target.ts";
 import type { Result } from "./workers.ts";
@@ -7,32 +9,31 @@ const progressEveryMs = 30_000;
 
 export class Report {
   readonly failedSeeds: number[] = [];
+  /** By the name of each open finding, the seeds that have met it. */
+  readonly openSeeds = new Map<string, number[]>();
   seeds = 0;
   readonly #name: string;
+  readonly #findings: readonly Finding[];
   readonly #replayFlags: readonly string[];
   readonly #counts = new Map<string, { total: number; seeds: number }>();
   #cpuMs = 0;
   #printedAt = performance.now();
 
-  constructor(name: string, replayFlags: readonly string[] = []) {
+  constructor(name: string, findings: readonly Finding[], replayFlags: readonly string[] = []) {
     this.#name = name;
+    this.#findings = findings;
     this.#replayFlags = replayFlags;
   }
 
-  add({ task: { target, seed }, failure, counts, cpuMs }: Result): void {
+  add(result: Result): void {
+    const { counts, cpuMs } = result;
     this.seeds++;
     this.#cpuMs += cpuMs;
     for (const [name, count] of Object.entries(counts)) {
       const { total = 0, seeds = 0 } = this.#counts.get(name) ?? {};
       this.#counts.set(name, { total: total + count, seeds: seeds + Math.sign(count) });
     }
-    if (failure !== null) {
-      this.failedSeeds.push(seed);
-      console.log(`\nseed ${seed} violates "${failure.check}": ${failure.message}`);
-      if (failure.check === "exception" || failure.check === "assertion") console.log(failure.stack);
-      console.log(`replay: ${commandOf(target, ...this.#replayFlags, `--seed ${seed} --trace`)}`);
-      console.log(`(fail) ${this.#name}, seed ${seed}`);
-    }
+    this.#reportFailure(result);
     if (performance.now() - this.#printedAt < progressEveryMs) return;
     this.#printedAt = performance.now();
     console.log(this.summary());
@@ -47,6 +48,7 @@ export class Report {
     return [
       `${this.#name}: ${this.seeds} seeds in ${(this.#cpuMs / 1_000).toFixed(1)} s of CPU time`,
       ...this.#counts.has("failedCalls") ? [`${perMinute} successful calls in a CPU minute`] : [],
+      ...Array.from(this.openSeeds, ([name, seeds]) => `${seeds.length} with the open finding ${name}`),
       this.failedSeeds.length === 0 ? "no violation" : `violations in ${this.failedSeeds.join(" ")}`,
     ].join(", ");
   }
@@ -61,6 +63,29 @@ export class Report {
       );
       console.log(`${topic}: ${cells.join("; ")}`);
     }
+  }
+
+  #reportFailure(result: Result): void {
+    const { task: { target, seed }, failure, plan } = result;
+    if (failure === null) return;
+    const { check, message, stack } = failure;
+    console.log(`\nseed ${seed} violates "${check}": ${message}`);
+    if (check === "exception" || check === "assertion") console.log(stack);
+    console.log(`replay: ${commandOf(target, ...this.#replayFlags, `--seed ${seed} --trace`)}`);
+    if (plan !== undefined) {
+      const seen: Sighting = { commit: currentCommit(), target, seed, message, plan };
+      console.log(
+        `For tests/search/findings.ts:\nseen: ${
+          JSON.stringify(seen, null, 2).replace(/^( +)"(\w+)":/gm, "$1$2:")
+        },`,
+      );
+    }
+    const open = findingOf(result, this.#findings)?.name;
+    if (open === undefined) this.failedSeeds.push(seed);
+    else this.openSeeds.set(open, [...this.openSeeds.get(open) ?? [], seed]);
+    console.log(
+      `(${open === undefined ? "fail" : "open"}) ${this.#name}, seed ${seed}${open ? `: ${open}` : ""}`,
+    );
   }
 }
 

@@ -6,9 +6,10 @@ import { Prng } from "../sim/prng.ts";
 import { runSeed as runCoreSeed } from "../sim/run.ts";
 import { takeStrikes } from "../world/buggify.ts";
 import { describeFault } from "../world/fault.ts";
-import { drawPlan } from "../world/plan.ts";
+import { drawPlan, type Plan } from "../world/plan.ts";
 import { type Failure, runPlan } from "../world/run.ts";
-import { shrink } from "../world/shrink.ts";
+import { describeShrunk, shrink } from "../world/shrink.ts";
+import { countExcuses } from "./excusing.ts";
 import type { Simulator, Target } from "./target.ts";
 
 export interface Task {
@@ -16,7 +17,7 @@ export interface Task {
   readonly seed: number;
   /** Prints the events of the run. */
   readonly trace?: boolean;
-  /** After a failure, prints the fewest faults that cause it. */
+  /** After a failure, finds the fewest faults and orders that cause it. */
   readonly shrink?: boolean;
 }
 
@@ -27,6 +28,8 @@ export interface Outcome {
   readonly digest?: string;
   /** What the run has covered. A name `TOPIC: WHAT` has a topic. */
   readonly counts: Readonly<Record<string, number>>;
+  /** The shrunk plan, if the task has asked for it. */
+  readonly plan?: readonly string[];
 }
 
 const longSeconds = 120;
@@ -38,30 +41,30 @@ const runners: Readonly<Record<Simulator, (task: Task) => Outcome | Promise<Outc
   leases: ({ seed }) => runLeasedSeed(seed),
 };
 
-/** Runs one seed, and counts its marks under the topic `marks`. Only one may run at a time in a process. */
+/** Runs one seed, and counts its `marks` and `excuses` under those topics. Only one may run at a time in a process. */
 export async function runTask(task: Task): Promise<Outcome> {
   const marks = new Map<string, number>();
   const stop = onMark((name) => marks.set(name, (marks.get(name) ?? 0) + 1));
+  const excuses = countExcuses(task.target.withdraw);
   try {
-    const { failure, digest, counts } = await runners[task.target.simulator](task);
-    return { failure, ...digest && { digest }, counts: { ...counts, ...underTopic("marks", marks) } };
+    const { failure, digest, counts: own } = await runners[task.target.simulator](task);
+    const counts = { ...own, ...underTopic("marks", marks), ...underTopic("excuses", excuses) };
+    const plan = task.shrink && failure !== null && describeShrunk(await shrink(planOf(task), failure));
+    return { failure, ...digest && { digest }, counts, ...plan && { plan } };
   } finally {
     stop();
   }
 }
 
-async function runWorld(task: Task): Promise<Outcome> {
-  const { long, seconds, ...options } = task.target;
+function planOf({ seed, target: { long, seconds, ...options } }: Task): Plan {
   const length = long ? { longSeconds: seconds ?? longSeconds } : seconds !== undefined && { seconds };
-  const plan = drawPlan(task.seed, { ...options, ...length });
+  return drawPlan(seed, { ...options, ...length });
+}
+
+async function runWorld(task: Task): Promise<Outcome> {
+  const plan = planOf(task);
   if (task.trace) { for (const fault of plan.faults) console.log(describeFault(fault)); }
   const outcome = await runPlan(plan, task.trace ? console.log : null);
-  if (task.shrink && outcome.failure !== null) {
-    const { faults, runs, failure } = await shrink(plan, outcome.failure.check);
-    console.log(`${faults.length} faults are enough, after ${runs} runs:`);
-    for (const fault of faults) console.log(describeFault(fault));
-    console.log(`${failure.check}: ${failure.message}`);
-  }
   return {
     ...outcome,
     counts: { ...outcome.counts, ...underTopic("runtime faults", Object.entries(takeStrikes())) },

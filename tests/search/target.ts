@@ -3,6 +3,7 @@ import type { CommandLine } from "../harness/arguments.ts";
 import { aims } from "../sim/aims.ts";
 import { Prng } from "../sim/prng.ts";
 import { choose, featureNames } from "../world/features/all.ts";
+import { countExcuses, excuseNames } from "./excusing.ts";
 
 export const simulators = ["world", "sim", "regions", "leases"] as const;
 export type Simulator = typeof simulators[number];
@@ -13,6 +14,7 @@ export interface Target {
   readonly with?: readonly string[];
   readonly only?: readonly string[];
   readonly without?: readonly string[];
+  readonly withdraw?: readonly string[];
   readonly seconds?: number;
   readonly long?: true;
   readonly link?: "h2" | "udp" | "auto";
@@ -22,13 +24,13 @@ export interface Target {
 }
 
 export const targetFlags = {
-  lists: ["with", "only", "without"],
+  lists: ["with", "only", "without", "withdraw"],
   values: ["seconds", "link", "aim"],
   flags: ["long", "apart", "crossing"],
 } as const;
 
 const flagsBySimulator: Readonly<Record<Simulator, readonly string[]>> = {
-  world: ["with", "only", "without", "seconds", "long", "link"],
+  world: ["with", "only", "without", "withdraw", "seconds", "long", "link"],
   sim: ["aim"],
   regions: ["apart", "crossing"],
   leases: [],
@@ -48,12 +50,12 @@ export function readTarget(commandLine: CommandLine): Target {
   if (simulator === "world" && commandLine.text("aim") !== null) {
     commandLine.complain("world has no --aim. Use --with and the features that --help lists");
   }
-  const features = (flag: string): string[] | null => {
-    const names = commandLine.someOf(flag, featureNames);
+  const list = (flag: string): string[] | null => {
+    const names = commandLine.someOf(flag, flag === "withdraw" ? excuseNames : featureNames);
     return names.length === 0 ? null : names;
   };
   const given = [
-    ...targetFlags.lists.map((flag) => [flag, features(flag)] as const),
+    ...targetFlags.lists.map((flag) => [flag, list(flag)] as const),
     ...targetFlags.flags.map((flag) => [flag, commandLine.has(flag) || null] as const),
     ["seconds", commandLine.whole("seconds")] as const,
     ["link", commandLine.oneOf("link", ["h2", "udp", "auto"])] as const,
@@ -63,6 +65,7 @@ export function readTarget(commandLine: CommandLine): Target {
     if (!flagsBySimulator[simulator].includes(flag)) commandLine.complain(`${simulator} has no --${flag}`);
   }
   const target: Target = { simulator, ...Object.fromEntries(given) };
+  countExcuses(target.withdraw);
   try {
     // Whether features fit together does not depend on the seed.
     choose(new Prng(1), target);

@@ -1,5 +1,6 @@
 /** Runs a search with several simulators, and decides whether it passes. */
 import { isDeepStrictEqual } from "node:util";
+import type { Finding } from "./finding.ts";
 import { Report, reportMarks } from "./report.ts";
 import { commandOf, type Simulator } from "./target.ts";
 import { type Pool, type Result, runTasks, tasksOf } from "./workers.ts";
@@ -19,6 +20,8 @@ export interface Search {
   readonly source: Pool;
   /** A seed or a scenario must reach each of these. */
   readonly marks: readonly string[];
+  /** Failures that match one of these do not count. */
+  readonly findings?: readonly Finding[];
   /** What the printed commands need to give the same runs. */
   readonly replayFlags?: readonly string[];
 }
@@ -27,7 +30,7 @@ export interface Search {
 export type Verdict = ReadonlyMap<string, readonly string[]>;
 
 export async function judge(
-  { quotas, compiled, source, marks, replayFlags = [] }: Search,
+  { quotas, compiled, source, marks, findings = [], replayFlags = [] }: Search,
 ): Promise<Verdict> {
   const verdict = new Map<string, readonly string[]>();
   const reports: Report[] = [];
@@ -35,7 +38,7 @@ export async function judge(
     console.log(
       `\n${commandOf({ simulator }, ...replayFlags, `--from ${from} --seeds ${seeds} --compiled`)}`,
     );
-    const report = new Report(simulator, replayFlags);
+    const report = new Report(simulator, findings, replayFlags);
     const toRepeat: Result[] = [];
     await runTasks(compiled, tasksOf({ simulator }, from, seeds), (result) => {
       report.add(result);

@@ -114,6 +114,16 @@ export class DataLoss {
     });
   }
 
+  /** These machines are about to lose their power together. */
+  losingPower(machines: readonly Machine[]): void {
+    if (machines.length > 0 && has(this.#world.plan, "write-loss")) this.mayLoseWrites = true;
+  }
+
+  /** Whether the group may have lost acknowledged writes by now. */
+  mayHaveLost(_group: GroupId): boolean {
+    return this.mayLoseWrites;
+  }
+
   /** The machine has lost its power, and with `async` everything that the journal had not synced. */
   powerLost(machine: Machine): void {
     if (this.#world.plan.durability === "async") this.#endLost(machine);

@@ -17,7 +17,6 @@ import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "./loop.ts";
 import type { Occurrence, ShardSteps } from "./shard_steps.ts";
 import { allowSlowReplicas } from "./slow_replicas.ts";
-import { has } from "./features/feature.ts";
 
 export interface FaultEnvironment {
   readonly plan: Plan;
@@ -228,7 +227,7 @@ export class Faults {
 
   /** `ending` applies to partitions, crashes and pauses. */
   #carryOut(fault: Exclude<Fault, { kind: "at-mark" | "at-step" }>, ending: Ending): void {
-    const { machines, network, plan } = this.#world;
+    const { machines, network } = this.#world;
     const nodes = [...machines.keys()];
     const group = fault.kind === "slow-replica" ? this.#groupOf(fault.choice) : undefined;
     const machine = machines.get(
@@ -259,7 +258,7 @@ export class Faults {
         else this.#world.crash(machine, fault.how === "power" ? "power" : "kill");
         return this.startLater(machine, fault.downMs, ending);
       case "black-out":
-        if (has(plan, "write-loss")) this.dataLoss.mayLoseWrites = true;
+        this.dataLoss.losingPower([...machines.values()]);
         for (const each of machines.values()) this.#world.crash(each, "power");
         [...machines.values()].forEach((each, index) => this.startLater(each, fault.downMs[index]!));
         return;
@@ -300,7 +299,7 @@ export class Faults {
         this.later(fault.lastsMs, () => {
           for (const [from, to] of paths) network.mend(from, to);
         });
-        if (has(plan, "write-loss")) this.dataLoss.mayLoseWrites = true;
+        this.dataLoss.losingPower([...machines.values()].filter((each) => each !== machine));
         for (const each of machines.values()) {
           if (each === machine) continue;
           this.#world.crash(each, "power");

@@ -23,7 +23,7 @@ test("a failure is shrunk to the faults it needs", async () => {
   const end: Fault = { at: 1_000, kind: "black-out", downMs: drawn.topology.nodes.map(() => 1) };
   const plan: Plan = { ...drawn, durability: "memory", faults: [...faults, end] };
   const { failure } = await runPlan(plan);
-  const shrunk = await shrink(plan, failure!.check);
+  const shrunk = await shrink(plan, failure!);
   expect(shrunk.faults).toEqual([end]);
 }, 300_000);
 

@@ -1,5 +1,6 @@
 /** All layouts and features, and how a seed chooses among them. */
 import type { Prng } from "../../sim/prng.ts";
+import { excused, isExcuse } from "../../search/excusing.ts";
 import { changes } from "./changes.ts";
 import { conditions, faults } from "./faults.ts";
 import type { Feature, Layout } from "./feature.ts";
@@ -93,7 +94,9 @@ function obstacle(layout: Layout, some: readonly Feature[], without: readonly st
   for (const { name, excludes = {} } of some) {
     for (const [reason, others] of Object.entries(excludes)) {
       const other = others.find((one) => names.includes(one));
-      if (other !== undefined) return `${name} excludes ${other}, because ${reason}`;
+      if (other === undefined) continue;
+      if (!isExcuse(reason)) return `${name} excludes ${other}, because ${reason}`;
+      if (excused(reason)) return `${name} excludes ${other}, unless you add --withdraw ${reason}`;
     }
   }
   for (const { name, traits = [] } of some) {

@@ -5,6 +5,7 @@ import { drawFaults, type Fault, type TimedKind } from "../fault.ts";
 import type { Plan } from "../plan.ts";
 import { type Feature, has, moments } from "./feature.ts";
 import { someOf } from "./settings.ts";
+import { writeLoss } from "./write_loss.ts";
 
 const hourMs = 3_600_000;
 const peers = { traits: ["peers"] } as const;
@@ -82,7 +83,7 @@ export const conditions: readonly Feature[] = [
         ...reconfiguring,
         ...["region-loss", "independence", "upgrade", "shard-growth", "shard-counts", "shard-shrinking"],
       ],
-      "a node that has lost data needs all other acceptors to vote again": ["diskless", "write-loss"],
+      "fewer-than-all-acceptors": ["diskless", "write-loss"],
     },
     apply: (_, prng) => ({ permanentFault: prng.pick(["dead", "cut"]) }),
   },
@@ -222,13 +223,7 @@ export const faults: readonly Feature[] = [
         return [...steps, fault];
       }),
   ),
-  pattern("write-loss", 0.025, {
-    needs: ["async"],
-    leastMs: 3_000,
-    excludes: {
-      "the stored configuration may be rolled back too": [...reconfiguring, "placements", "shards"],
-    },
-  }, writeLoss),
+  writeLoss,
 ];
 
 function kind(name: TimedKind, chance: number, rest: Partial<Feature> = {}): Feature {
@@ -304,20 +299,6 @@ function wrongClocks(plan: Plan, prng: Prng): Fault[] {
     { at, kind: "clock-step", target, byMs },
     { at: correctedAt, kind: "clock-step", target, byMs: -byMs },
   ]);
-}
-
-/** With `async`, several or all nodes lose power together. Writes that a quorum has lost are rolled back. */
-function writeLoss({ topology, safetyMs }: Plan, prng: Prng): Fault[] {
-  // Give the restarted nodes time to continue without the one that kept its power.
-  let quietUntil = 0;
-  const all = (["outage", "black-out"] as const).flatMap((kind) =>
-    drawFaults(prng, topology, safetyMs, kind)
-  );
-  return all.sort((a, b) => a.at - b.at).flatMap((fault): Fault[] => {
-    if (fault.at < quietUntil) return [];
-    quietUntil = fault.at + (fault.kind === "outage" ? fault.lastsMs + 500 : 1_000);
-    return [fault.kind === "outage" ? { ...fault, downMs: 5 } : fault];
-  });
 }
 
 function anyNode({ topology }: Plan, prng: Prng): NodeId {

@@ -41,7 +41,8 @@ export interface Feature {
   readonly needs?: readonly string[];
   /** Features that make it more telling. Each gets a second chance. */
   readonly favours?: readonly string[];
-  /** By the reason, the features that it cannot run with. One of the two declares it. */
+  /** By the reason, the features that it cannot run with. One of the two declares it. Unless the two
+   * clash in the simulator itself, the reason is the name of an excuse. */
   readonly excludes?: Readonly<Record<string, readonly string[]>>;
   /** The least time of faults in which it can show its effect. */
   readonly leastMs?: Millis;

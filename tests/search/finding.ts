@@ -1,0 +1,39 @@
+/** An entry of findings.ts, and which failures it stands for. */
+import type { Target } from "./target.ts";
+import type { Result } from "./workers.ts";
+
+/** `lasting`: it remains after the faults have healed. A release may have only `transient` findings. */
+export type Harm = "lost data" | "wrong answer" | "lasting" | "transient";
+
+export interface Finding {
+  readonly name: string;
+  /** What goes wrong, and why, as far as that is known. */
+  readonly summary: string;
+  readonly harm: Harm;
+  readonly oracle: string;
+  /** A failure's message must match this. */
+  readonly message: RegExp;
+  /** Its run must also have counted each of these, such as `features: async` or `marks: log move: committed`. */
+  readonly counted: readonly string[];
+  readonly seen: Sighting;
+}
+
+/** One failure, as `--shrink` prints it. It replays only at its commit. */
+export interface Sighting {
+  readonly commit: string;
+  readonly target: Target;
+  readonly seed: number;
+  readonly message: string;
+  /** The features of the plan, and the fewest orders and faults that still fail. Only `world` has one. */
+  readonly plan: readonly string[];
+}
+
+export function findingOf(
+  { task, failure, counts }: Omit<Result, "cpuMs">,
+  open: readonly Finding[],
+): Finding | undefined {
+  return open.find(({ oracle, message, counted, seen }) =>
+    seen.target.simulator === task.target.simulator && oracle === failure?.check &&
+    failure.message.search(message) >= 0 && counted.every((name) => (counts[name] ?? 0) > 0)
+  );
+}
