@@ -1,5 +1,4 @@
 /** Connects the balancer to this node: to its usage, its peers and its configuration. */
-import { currentLevel } from "../../services/call/command_levels.ts";
 import { selectedLogs } from "../../services/move/logs/selected_logs.ts";
 import type { Services } from "../../services/services.ts";
 import type { KeySamples } from "../access/key_samples.ts";
@@ -32,7 +31,7 @@ export class Balancing {
     this.#balancer = new Balancer({
       ...options,
       view,
-      isUpgrading: () => services.commandLevel() < currentLevel,
+      isUpgrading: () => services.commandLevel() < 4,
       usageAt: (node, request) => usageAt(context, node, request),
       logs: () => selectedLogs(context, { prefix: "" }),
       mono: () => clock.now().mono,

@@ -10,6 +10,7 @@ import { skipType } from "../memory/content.ts";
 import {
   catalogService,
   headerBytes,
+  keyedBit,
   kvService,
   logMoveService,
   logService,
@@ -21,18 +22,23 @@ import {
 } from "../machines/command.ts";
 import { readDate } from "../machines/log/time.ts";
 
-/** 2: 0.1.2. 3: 0.2.0. 4: 0.3.0. */
-export type Level = 2 | 3 | 4;
+/** 2: 0.1.2. 3: 0.2.0. 4: 0.3.0. 5: 0.4.0. */
+export type Level = 2 | 3 | 4 | 5;
 /** The level of a cluster that has recorded no higher one, as when a member has not run since 0.1.x. */
 export const oldestLevel: Level = 2;
 /** That of the oldest release that may run beside this one. Node-by-node upgrades and holds start here. */
 export const oldestPeerLevel: Level = 3;
-export const currentLevel: Level = 4;
+/** It rises with each release, so a feature tests for its own level, and never for this one. */
+export const currentLevel: Level = 5;
 
-/** `bytes` includes room for the header, but no idempotency key. */
+/** `bytes` includes room for the header, and an idempotency key if `service` has `keyedBit`. */
 export function levelOf(service: number, bytes: Uint8Array): Level {
   const reader = new Reader().reset(bytes, headerBytes);
-  switch (service) {
+  if (service >= keyedBit) {
+    reader.skip(16);
+    reader.skip(reader.u8());
+  }
+  switch (service % keyedBit) {
     case kvService:
       return kvLevel(reader);
     case logService:
@@ -66,7 +72,9 @@ function ifDone(reader: Reader, level: Level = 2): Level {
 function kvLevel(reader: Reader): Level {
   const op = reader.u8();
   const condition = reader.u8();
-  if (op < 1 || op > 19 || condition > 3) return currentLevel;
+  // An add within bounds, which ends with its value.
+  if (op === 9 && condition === 4) return 4;
+  if (condition > 3) return currentLevel;
   switch (op) {
     // These end with a value or with idempotency records, so they cannot gain fields.
     case 1:
@@ -75,6 +83,8 @@ function kvLevel(reader: Reader): Level {
     case 9:
     case 13:
       return 2;
+    case 22:
+      return 4;
     case 2:
     case 10:
       if (condition === 3) reader.skip(positionBytes);
@@ -89,13 +99,53 @@ function kvLevel(reader: Reader): Level {
       if (!reader.done) reader.skip(7);
       return ifDone(reader);
     // The other steps of a key move.
-    default:
+    case 3:
+    case 4:
+    case 6:
+    case 7:
+    case 14:
+    case 15:
+    case 16:
+    case 17:
+    case 18:
       skipRange(reader);
       reader.skip(op < 14 ? 8 : 12);
       if (reader.done || op !== 14 && op !== 15) return ifDone(reader);
       reader.skip(2);
       return ifDone(reader, 3);
+    case 20:
+      return lossLevel(reader);
+    case 24:
+      return pageLevel(reader);
+    case 30:
+      if (reader.u16() !== 1) return currentLevel;
+      skipRange(reader);
+      return ifDone(reader, 4);
+    default:
+      return currentLevel;
   }
+}
+
+function lossLevel(reader: Reader): Level {
+  const cause = reader.u8();
+  const epoch = reader.u32();
+  // Only a recovery has an epoch.
+  if (cause > 2 || cause > 0 && epoch > 0) return currentLevel;
+  reader.skip(2 * positionBytes + 7);
+  return ifDone(reader, 4);
+}
+
+function pageLevel(reader: Reader): Level {
+  skipRange(reader);
+  reader.skip(8);
+  while (reader.ok && !reader.done) {
+    reader.skip(positionBytes);
+    const kind = reader.u8();
+    if (kind > 2) return currentLevel;
+    reader.skip(2);
+    reader.skip(reader.u32() + (kind === 2 ? 7 : 0));
+  }
+  return ifDone(reader, 4);
 }
 
 function logLevel(reader: Reader): Level {
@@ -137,6 +187,17 @@ function catalogLevel(reader: Reader): Level {
     skipMovingLogs(reader);
     return ifDone(reader);
   }
+  if (op === 8) {
+    if (flag(reader)) reader.skip(9);
+    return ifDone(reader, 4);
+  }
+  if (op === 9) {
+    reader.skip(2);
+    flag(reader);
+    reader.skip(2);
+    reader.skip(reader.u8());
+    return ifDone(reader, 4);
+  }
   const fields = catalogFields[op];
   if (fields === undefined) return currentLevel;
   reader.skip(fields);
@@ -149,7 +210,8 @@ function txnLevel(reader: Reader): Level {
   let level: Level = 2;
   for (let left = count; left > 0 && reader.ok; left--) {
     const kind = reader.u8();
-    if (kind >= 14) level = 3;
+    if (kind >= 17) level = 4;
+    else if (kind >= 14 && level < 3) level = 3;
     skipTxnOperation(reader, kind);
   }
   return count === 0 ? currentLevel : ifDone(reader, level);
@@ -164,9 +226,12 @@ function skipTxnOperation(reader: Reader, kind: number): void {
       break;
     case 2:
     case 11:
+    case 18:
+    case 24:
       reader.skip(7);
       skipContent(reader);
-      if (kind === 11) reader.skip(reader.u16());
+      // The suffix of an add, and its two bounds.
+      for (let left = { 2: 0, 11: 1, 18: 0, 24: 3 }[kind]; left > 0; left--) reader.skip(reader.u16());
       break;
     case 3:
     case 6:
@@ -189,8 +254,9 @@ function skipTxnOperation(reader: Reader, kind: number): void {
     case 12:
     case 13:
     case 14:
+    case 17:
       if (flag(reader)) reader.skip(reader.u16());
-      reader.skip({ 7: 2, 10: 6, 12: positionBytes + 7, 13: 0, 14: 4 }[kind]);
+      reader.skip({ 7: 2, 10: 6, 12: positionBytes + 7, 13: 0, 14: 4, 17: positionBytes + 14 }[kind]);
       break;
     case 15:
       if (reader.u8() > 0) reader.fail();
@@ -315,9 +381,10 @@ function retentionLevel(reader: Reader): Level {
 
 function logMoveLevel(reader: Reader): Level {
   const op = reader.u8();
-  if (op < 1 || op > 10) return currentLevel;
-  // It ends with idempotency records.
-  if (op === 4) return 2;
+  if (op < 1 || op > 12) return currentLevel;
+  const level = op > 10 ? 4 : 2;
+  // These end with idempotency records.
+  if (op === 4 || op === 11) return level;
   reader.skip(14 + positionBytes);
   skipMovingLogs(reader);
   while (op === 3 && reader.ok && !reader.done) {
@@ -326,7 +393,7 @@ function logMoveLevel(reader: Reader): Level {
     reader.skip(reader.u8());
     reader.skip(reader.u32());
   }
-  return ifDone(reader);
+  return ifDone(reader, level);
 }
 
 function skipMovingLogs(reader: Reader): void {

@@ -1,5 +1,6 @@
 /** Two regions of an earlier release are upgraded, with commands for both of their groups in flight all the time. */
 import { expect } from "bun:test";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { builtCommand, type RealNode } from "../harness/real_cluster.ts";
 import { Regions, restart } from "../harness/regions.ts";
@@ -45,7 +46,7 @@ for (const [commit, upgrade] of sample(1, upgrades)) {
         regions.names.map((region) => regions.nodesOf(region)[place]!)
       );
       await upgrade(order, () => pairs[0]!.progress(2));
-      for (const node of order) await reachesLevel(node, 4);
+      for (const node of order) await reachesLevel(node, currentLevel);
 
       // This also checks every command since the start.
       const { served, refused, trimmedMessages } = await rideOut(regions, pairs, {

@@ -16,6 +16,7 @@ import type { RunningNode } from "../../edge/node/start_node.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { sleep } from "../../edge/util/timer.ts";
 import { type CarillonWithAdmin, type NodeOptions, open, type Placement, type Purging } from "../../mod.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
 import type { Services } from "../../services/services.ts";
 import { type Machine, runningProcess } from "../world/machine.ts";
@@ -167,7 +168,7 @@ export class Cluster implements AsyncDisposable {
     await this.ready();
     await until(
       "all nodes have the latest command level",
-      () => this.ids.every((node) => this.at(node).commandLevel() === 4),
+      () => this.ids.every((node) => this.at(node).commandLevel() === currentLevel),
     );
   }
 

@@ -5,6 +5,7 @@
  */
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import { Cluster, type ClusterOptions } from "./cluster.ts";
 import { until } from "./until.ts";
 
@@ -59,7 +60,7 @@ export async function settled(cluster: Cluster, name: string): Promise<void> {
   await cluster.ready(name);
   await until(
     `${name} knows that all nodes are upgraded`,
-    async () => (await node.status()).commandLevel === 4,
+    async () => (await node.status()).commandLevel === currentLevel,
   );
   await node.logs();
 }

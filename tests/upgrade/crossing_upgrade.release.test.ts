@@ -1,4 +1,5 @@
 /** A cluster is upgraded while both of its regions send commands for both groups. */
+import { currentLevel } from "../../services/call/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { PairLoad } from "../harness/outage/pair_load.ts";
 import { Regions, restart } from "../harness/regions.ts";
@@ -21,7 +22,7 @@ needsRelease("a419f3e2")(
         await load.progress(6);
       }
       // Commands are in flight when the level rises.
-      for (const node of nodes) await reachesLevel(node, 4);
+      for (const node of nodes) await reachesLevel(node, currentLevel);
       await load.progress(20);
       await load.stop();
       for (const node of nodes) await load.verify(await regions.client([node]));
@@ -47,7 +48,7 @@ needsRelease("3731bca9")(
       await Promise.all(nodes.map((node) => node.kill()));
       for (const node of nodes) node.start(current);
       await Promise.all(nodes.map((node) => node.ready()));
-      for (const node of nodes) await reachesLevel(node, 4);
+      for (const node of nodes) await reachesLevel(node, currentLevel);
       await load.progress(6);
       await load.stop();
       for (const node of nodes) await load.verify(await regions.client([node]));

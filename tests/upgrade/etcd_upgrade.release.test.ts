@@ -1,5 +1,6 @@
 /** etcd clients keep writing and watching while a cluster of 0.1.2 is upgraded with all nodes stopped. */
 import { expect } from "bun:test";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import { Client, span, text } from "../edge/protocols/facades/etcd/kit.ts";
 import { startCluster } from "../edge/protocols/facades/etcd/programs.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
@@ -61,7 +62,7 @@ needsRelease("3731bca9")(
     try {
       await progress();
       await restart(cluster.nodes);
-      for (const node of cluster.nodes) await reachesLevel(node, 4);
+      for (const node of cluster.nodes) await reachesLevel(node, currentLevel);
       await progress();
     } finally {
       isRunning = false;

@@ -4,6 +4,7 @@ import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { heldAtLevel3, holdFile as file } from "../harness/held.ts";
 import { reaching } from "../harness/marks.ts";
@@ -50,11 +51,14 @@ test(
     );
 
     expect(await cluster.carillon("n2", ["upgrade", "finish"])).toMatchObject({ code: 0 });
-    await expectLevels(cluster, [4, undefined, false]);
-    expect(await cluster.node("n3").admin.finishUpgrade()).toEqual({ commandLevel: 4 });
+    await expectLevels(cluster, [currentLevel, undefined, false]);
+    expect(await cluster.node("n3").admin.finishUpgrade()).toEqual({ commandLevel: currentLevel });
     expect((await cluster.node("n3").kv.get("a"))?.text()).toBe("1");
     const again = await cluster.carillon("n1", ["upgrade", "hold", cluster.directory("n1")]);
-    expect([again.code, again.stderr]).toEqual([2, expect.stringContaining("already has command level 4")]);
+    expect([again.code, again.stderr]).toEqual([
+      2,
+      expect.stringContaining(`already has command level ${currentLevel}`),
+    ]);
   }),
 );
 
@@ -66,11 +70,11 @@ test("an upgrade is not finished while a node is down, unless that node is lost"
   await expect(admin.finishUpgrade()).rejects.toThrow("n3 cannot be reached");
   await expect(admin.finishUpgrade({ lost: ["n4"] })).rejects.toThrow("n3 cannot be reached");
   expect(cluster.at("n1").commandLevel()).toBe(3);
-  expect(await admin.finishUpgrade({ lost: ["n3"] })).toEqual({ commandLevel: 4 });
-  await until("n2 has the level", () => cluster.at("n2").commandLevel() === 4);
+  expect(await admin.finishUpgrade({ lost: ["n3"] })).toEqual({ commandLevel: currentLevel });
+  await until("n2 has the level", () => cluster.at("n2").commandLevel() === currentLevel);
   // Its file holds nothing any more.
   await cluster.open("n3");
-  await expectLevels(cluster, [4, undefined, false]);
+  await expectLevels(cluster, [currentLevel, undefined, false]);
 });
 
 test("a single node holds its level", async () => {
@@ -81,5 +85,5 @@ test("a single node holds its level", async () => {
   await cluster.node("n1").admin.finishUpgrade();
   await cluster.restart(["n1"]);
   await cluster.ready();
-  await until("it has the level", () => cluster.at("n1").commandLevel() === 4);
+  await until("it has the level", () => cluster.at("n1").commandLevel() === currentLevel);
 });

@@ -1,6 +1,7 @@
 /** Until all nodes are upgraded, checkpoints and data files stay readable for 0.2.0, with their history. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { ownCopy } from "../harness/operator.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
@@ -43,7 +44,7 @@ needsRelease("a419f3e2")(
     expect(n1.output).not.toMatch(/Cannot restore|damaged/);
 
     for (const node of [n1, n3]) await restart([node]);
-    for (const node of cluster.nodes) await reachesLevel(node, 4);
+    for (const node of cluster.nodes) await reachesLevel(node, currentLevel);
     const { position } = await client.kv.scan({ limit: 1 });
     await client.kv.put("first", "replaced");
     for (let n = 0; n < 40; n++) await client.kv.put(`large/${n % 5}`, megabyte);

@@ -1,6 +1,7 @@
 /** Nodes of 0.1.x are refused, so none is sent a command that it would skip. They are upgraded with all nodes stopped. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { carillon, ownCopy } from "../harness/operator.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
@@ -87,8 +88,8 @@ for (const [release, next] of releases) {
       await restart([n3]);
       await until("n3 has caught up", async () => await ownCopy(n3, "meanwhile") === "n2");
       expect([await ownCopy(n3, "before"), await ownCopy(n3, "count")]).toEqual(["n3", "1"]);
-      for (const node of cluster.nodes) await reachesLevel(node, 4);
-      await expect(restart([n1], older.command)).rejects.toThrow("its format is 6");
+      for (const node of cluster.nodes) await reachesLevel(node, currentLevel);
+      await expect(restart([n1], older.command)).rejects.toThrow(`its format is ${currentLevel + 2}`);
     },
     120_000,
   );

@@ -10,6 +10,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { inflateRawSync } from "node:zlib";
 import { type Carillon, open } from "../../mod.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import written from "../data/c2bd5cb.json";
 import { runProgram } from "../harness/program.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
@@ -50,7 +51,7 @@ async function expectEverything(node: Carillon): Promise<void> {
   expect(Bun.deepEquals(texts, expected), Object.keys(texts).join()).toBeTrue();
 }
 
-test("a data directory of c2bd5cb opens whole, and is in format 6 afterwards", async () => {
+test("a data directory of c2bd5cb opens whole, and is in the newest format afterwards", async () => {
   for (const [name, file] of Object.entries(written.directories.alone)) unpack(name, file);
   expect(await runProgram(["journal", "adopt", data, "--moved"])).toMatchObject({ code: 0, stderr: "" });
   {
@@ -66,7 +67,9 @@ test("a data directory of c2bd5cb opens whole, and is in format 6 afterwards", a
       expect((await node.kv.get(`asia/${when}`))!.text()).toBe("7");
     }
   }
-  expect(JSON.parse((await runProgram(["journal", "inspect", data, "--json"])).stdout).format).toBe(6);
+  expect(JSON.parse((await runProgram(["journal", "inspect", data, "--json"])).stdout).format).toBe(
+    currentLevel + 2,
+  );
   await using again = await open({ data, http: false });
   expect((await again.kv.get("late/plain"))!.text()).toBe("text");
 }, 60_000);

@@ -1,6 +1,7 @@
 /** A cluster of an earlier release is upgraded node by node. All the time, every kind of call works through nodes of both releases. */
 import { expect, test } from "bun:test";
 import { type Carillon, open } from "../../mod.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { newMachine, succeed } from "../harness/operator.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
@@ -94,7 +95,7 @@ for (const [commit, level] of releases) {
       await useAll();
       for (const node of [n1, n2, n3, n4]) await reachesLevel(node, level);
       for (const node of [n4, n1]) await restart([node]);
-      for (const node of cluster.nodes) await reachesLevel(node, 4);
+      for (const node of cluster.nodes) await reachesLevel(node, currentLevel);
       await useAll();
 
       // From now on that release neither joins nor starts on a node's directory.
@@ -103,7 +104,7 @@ for (const [commit, level] of releases) {
       n5.args = ["--node.data", n5.directory, "--join", printed.match(/ci1_[\w-]+/)![0]];
       n5.start();
       expect([await n5.exited() === 0, n5.output]).toEqual([false, expect.stringContaining("Cannot join")]);
-      await expect(restart([n4], older.command)).rejects.toThrow("its format is 6");
+      await expect(restart([n4], older.command)).rejects.toThrow(`its format is ${currentLevel + 2}`);
     },
     180_000,
   );
@@ -124,9 +125,9 @@ for (const [commit, level] of releases) {
 test("a cluster records its level without being asked, and keeps it while a node is down", async () => {
   await using cluster = await RealCluster.start();
   const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-  await reachesLevel(n1, 4);
+  await reachesLevel(n1, currentLevel);
   await untilVotingIsRecorded(...cluster.nodes.map(({ directory }) => directory));
   await n3.kill();
   await restart([n1]);
-  await reachesLevel(n1, 4);
+  await reachesLevel(n1, currentLevel);
 }, 120_000);

@@ -57,7 +57,7 @@ export class Upgrade {
     await loop.sleep(afterMs);
     for (const { id, incarnation } of machines.values()) {
       const level = incarnation?.services?.commandLevel() ?? 0;
-      demand(level < currentLevel, "upgrade", () => `n${id} has level ${level} during the hold`);
+      demand(level <= oldestPeerLevel, "upgrade", () => `n${id} has level ${level} during the hold`);
     }
     this.#isHeld = false;
     await insist(this.#world, "finish the upgrade", async (control) => {

@@ -55,6 +55,11 @@ async function releaseOfImage(image: string, ask: AskImage): Promise<Release | n
 /** Null for a release after this one. */
 export function levelOfVersion(text: string): number | null {
   const series = (one: string): string => /^\d+\.\d+(?=\.\d)/m.exec(one)?.[0] ?? "";
-  const levels: Readonly<Record<string, number>> = { "0.1": 2, "0.2": 3, [series(version)]: currentLevel };
+  const levels: Readonly<Record<string, number>> = {
+    "0.1": 2,
+    "0.2": 3,
+    "0.3": 4,
+    [series(version)]: currentLevel,
+  };
   return levels[series(text)] ?? null;
 }

@@ -112,9 +112,13 @@ export async function finish(rollout: Rollout, lost: readonly string[]): Promise
       (config?.nodes.some((node) => node.name === name && node.state !== "invited") ?? true)
     );
   const found = await rollout.lookAlone(members);
-  const older = statusesIn(found).filter(({ version }) =>
-    (levelOfVersion(version) ?? currentLevel) < currentLevel
-  );
+  const statuses = statusesIn(found);
+  const levels = statuses.map(({ version }) => levelOfVersion(version) ?? currentLevel);
+  // The held upgrade may be to an earlier release than that of this executable.
+  const target = statuses.some(({ heldLevel }) => heldLevel !== undefined)
+    ? Math.max(...levels)
+    : currentLevel;
+  const older = statuses.filter((_, index) => levels[index]! < target);
   if (older.length > 0) {
     const names = older.map(({ node }) => node).join(", ");
     throw new CarillonError(

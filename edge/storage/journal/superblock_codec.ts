@@ -53,7 +53,7 @@ export interface Run {
 export const format = 3;
 const oldFormat = 2;
 /** The same layout; see `level`. */
-export const newestFormat = 6;
+export const newestFormat = 7;
 const magic = 0x4b424c43;
 const headBytes = 12;
 

@@ -1,6 +1,7 @@
 /** Global data in a running cluster whose regions come and go, with the commands that an operator would type. */
 import { expect, test } from "bun:test";
 import { open } from "../../../mod.ts";
+import { currentLevel } from "../../../services/call/command_levels.ts";
 import { carillon, newMachine, paste, put, succeed } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { until } from "../../harness/until.ts";
@@ -27,7 +28,10 @@ test("a third region makes global data survive, and another takes the place of a
     });
 
   await put(iad, "flags/dark", "on");
-  await until("the cluster can have read leases", async () => (await client.status()).commandLevel === 4);
+  await until(
+    "the cluster can have read leases",
+    async () => (await client.status()).commandLevel === currentLevel,
+  );
   const added = await carillon(iad, "global add flags/");
   expect([added.code, added.stderr]).toEqual([0, expect.stringContaining("global data would not survive")]);
   const fra = await join("fra");

@@ -1,6 +1,7 @@
 /** Two nodes with one group each, so that a move crosses the network. `fra` begins with all keys but `iad`'s. */
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
+import { currentLevel } from "../../../services/call/command_levels.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 
@@ -11,7 +12,7 @@ type Keys = NonNullable<NonNullable<TopologyInput["groups"]>[number]["keys"]>;
 export async function twoSites(
   options: ClusterOptions = {},
   iadKeys: Keys = [{ from: "z" }],
-  level = 4,
+  level: number = currentLevel,
 ): Promise<Cluster> {
   const names = ["fra", "iad"];
   const groups = names.map((name, at) => ({

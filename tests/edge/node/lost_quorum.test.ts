@@ -6,6 +6,7 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { open } from "../../../edge/open.ts";
 import type { Carillon } from "../../../services/api.ts";
+import { currentLevel } from "../../../services/call/command_levels.ts";
 import { failure } from "../../harness/failure.ts";
 import { carillon } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
@@ -40,7 +41,10 @@ beforeAll(async () => {
   });
   [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
   client = await open(n1.url);
-  await until("all nodes vote on transactions", async () => (await client.status()).commandLevel === 4);
+  await until(
+    "all nodes vote on transactions",
+    async () => (await client.status()).commandLevel === currentLevel,
+  );
   await client.log("jobs").create({ group: "sin" });
   await client.kv.put("sin/a", "before");
   version = (await client.kv.get("sin/a"))!.version;

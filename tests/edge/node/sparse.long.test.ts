@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../../core/ids.ts";
 import { metaId } from "../../../core/topology.ts";
+import { currentLevel } from "../../../services/call/command_levels.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { farMs, nodesOf, prefixOf, quietMs, startRegions } from "../../harness/virtual_regions.ts";
 import { exhaustiveTest, sample } from "../../harness/exhaustive.ts";
@@ -59,7 +60,9 @@ test("a node knows all nodes and groups, and has the configuration promptly, whi
         }
       })
     );
-  expect(cluster.ids.map((node) => cluster.at(node).commandLevel())).toEqual(cluster.ids.map(() => 4));
+  expect(cluster.ids.map((node) => cluster.at(node).commandLevel())).toEqual(
+    cluster.ids.map(() => currentLevel),
+  );
   expect(cluster.running(18).view().groups.map(({ group }) => group)).toEqual([6]);
   expect(linksOf(cluster, 18)).toEqual([16, 17]);
   expect([suspectedBy(cluster, 18), orderer.coordinatorOf(3), orderer.coordinatorOf(metaId)]).toEqual([

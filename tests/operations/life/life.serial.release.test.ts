@@ -64,11 +64,11 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
     told = await operator.type("cp newer /usr/local/bin/carillon; carillon deploy systemd --force >commands");
     await operator.type(`${rollOut("newer")} --hold`);
     await operator.nextBackup();
-    await expectAll(version, 3);
-    await operator.type(rollOut("older"));
-    await expectAll(lastRelease.version, 3);
-    await operator.type(`${rollOut("newer")} --hold; carillon rollout finish`);
     await expectAll(version, 4);
+    await operator.type(rollOut("older"));
+    await expectAll(lastRelease.version, 4);
+    await operator.type(`${rollOut("newer")} --hold; carillon rollout finish`);
+    await expectAll(version, 5);
     const upgraded = await pids();
     await expect(operator.type(rollOut("older"))).rejects.toThrow(/nothing was changed/i);
     await operator.type(rollOut("newer"));

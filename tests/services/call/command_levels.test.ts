@@ -134,14 +134,68 @@ test.each([
   expect([levelOf(number, command(body)), levelOf(number, command([...body, 0]))]).toEqual([3, currentLevel]);
 });
 
+const copy = (kind: number, ...rest: number[]) => [...zeros(10), kind, ...u16(1), ...rest];
+const page = [24, 0, ...range, ...zeros(8)];
+
+test.each([
+  ["announce a recovery", service.kvService, [20, 0, 0, 1, ...zeros(30)]],
+  ["announce a restore", service.kvService, [20, 0, 2, ...zeros(31)]],
+  ["adopt a page", service.kvService, [
+    ...page,
+    ...copy(0, 1, 0, 0, 0, 97),
+    ...copy(2, 3, 0, 0, 0, 97, 0, 120, ...zeros(7)),
+    ...copy(1, 3, 0, 0, 0, 97, 0, 120),
+  ]],
+  ["purge", service.kvService, [30, 0, ...u16(1), ...range]],
+  ["remember that a log was absent", service.catalogService, [8, 0]],
+  ["remember a log's generation", service.catalogService, [8, 1, ...zeros(9)]],
+  ["remember under an idempotency key", service.catalogService + 128, [...zeros(16), ...name, 8, 0]],
+  ["replace a lost log", service.catalogService, [9, ...u16(2), 1, ...u16(1), ...name]],
+  ["check for renewals", service.txnService, single(17, 1, ...key, ...zeros(24))],
+  ["put that keeps the TTL", service.txnService, single(18, ...zeros(7), ...content)],
+  ["bounded add", service.txnService, single(24, ...zeros(7), ...content, ...key, ...key, ...key)],
+  ["a step of level 4 before one of level 3", service.txnService, [
+    ...u16(2),
+    ...step(17, 0, ...zeros(24)),
+    ...step(14, 0, ...zeros(4)),
+  ]],
+  ["assign logs", service.logMoveService, [12, ...zeros(24), ...moving]],
+])("%s has level 4", (_, number, body) => {
+  const bodies = [body, [...body, 0], body.slice(0, -1)];
+  expect(bodies.map((one) => levelOf(number, command(one)))).toEqual([4, currentLevel, currentLevel]);
+});
+
+test.each([
+  ["add within bounds", service.kvService, [9, 4, ...key, ...key, ...key, 0, 120, ...zeros(7)]],
+  ["remember the scoped records of keys", service.kvService, [22, 0, ...range, ...zeros(40)]],
+  ["remember the scoped records of logs", service.logMoveService, [
+    11,
+    ...zeros(24),
+    ...moving,
+    ...zeros(32),
+  ]],
+])("%s, which ends with a variable-length field, has level 4", (_, number, body) => {
+  expect(levelOf(number, command(body))).toBe(4);
+});
+
 test("an op, a step, a decision, a condition or a service that no release knows has the current level", () => {
   const unknown: [number, number[]][] = [
-    [service.kvService, [20, 0, ...range, ...zeros(12)]],
+    ...[0, 21, 23, 25, 29, 31].map((
+      op,
+    ): [number, number[]] => [service.kvService, [op, 0, ...range, ...zeros(12)]]),
+    [service.kvService, [20, 0, 3, ...zeros(31)]],
+    [service.kvService, [20, 0, 1, 1, ...zeros(30)]],
+    [service.kvService, [...page, ...copy(3, 1, 0, 0, 0, 97)]],
+    [service.kvService, [30, 0, ...u16(2), ...range, ...range]],
+    [service.kvService, [9, 5, ...key, 0, 120, ...zeros(7)]],
     [service.kvService, [16, 0, ...range, ...zeros(14)]],
     [service.kvService, [1, 4, ...key, 0, 120]],
     [service.logService, [6, ...log]],
-    [service.catalogService, [8, ...name]],
-    [service.txnService, [...u16(2), ...step(3), ...step(17)]],
+    [service.catalogService, [10, ...name]],
+    [service.catalogService, [8, 2]],
+    [service.catalogService, [9, ...u16(2), 2, ...u16(1), ...name]],
+    [service.txnService, [...u16(2), ...step(3), ...step(19)]],
+    [service.txnService, single(25, ...zeros(7), ...content)],
     [service.txnService, single(15, 1, ...zeros(7), ...content, 0)],
     [service.txnService, single(16, 6, 0)],
     [service.txnService, [...u16(1), ...step(4, 3, ...zeros(8), 0)]],
@@ -149,7 +203,7 @@ test("an op, a step, a decision, a condition or a service that no release knows 
     [service.queueService, [2, ...name, ...name, 0, ...u16(1), ...verdict(5)]],
     [service.parkingService, [...u16(1), ...zeros(17), 3, ...u16(0)]],
     [service.retentionService, [2, 0, ...zeros(21), ...name]],
-    [service.logMoveService, [11, ...zeros(24), ...moving]],
+    [service.logMoveService, [13, ...zeros(24), ...moving]],
     [service.logMoveService, [3, ...zeros(24), ...moving, 5, ...name, ...zeros(4)]],
     [9, []],
   ];

@@ -28,7 +28,7 @@ function start(outage = null as { missing: number[]; forMs: number } | null, mor
     coordinatorOf: () => 0,
     heardNodes: () => [2],
     listen: (listener: (from: number, bytes: Uint8Array) => void) => onNote = listener,
-    tell: () => queueMicrotask(() => onNote(2, Uint8Array.of(17, 4))),
+    tell: () => queueMicrotask(() => onNote(2, Uint8Array.of(17, 5))),
     ...more,
   };
   const timers = new Set<{ at: number; callback: () => void }>();
@@ -62,7 +62,7 @@ test.each([
   expect(call.state).toBe("pending");
   group.isElected = true;
   await advance(600);
-  expect([call.state, ...group.keys.keys()]).toEqual(["done", "commands", "commands/2", "commands/4"]);
+  expect([call.state, ...group.keys.keys()]).toEqual(["done", "commands", "commands/2", "commands/5"]);
 });
 
 test("it is refused if the election does not end", async () => {
@@ -130,6 +130,7 @@ test.each([false, true])("the oldest node determines the level (sparse: %p)", as
   expect(await levelWith([2], { isSparse, nodes: 2 })).toBe(2);
   expect(await levelWith([3, 0], { isSparse, nodes: 2 })).toBe(3);
   expect(await levelWith([4, 0], { isSparse, nodes: 2 })).toBe(4);
+  expect(await levelWith([5, 0], { isSparse, nodes: 2 })).toBe(5);
 });
 
 test.each([false, true])(

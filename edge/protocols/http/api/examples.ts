@@ -134,7 +134,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Cluster: {
     cluster: "orders",
     node: "n1",
-    version: "0.3.0",
+    version: "0.4.0",
     merge: "ts",
     durability: "sync",
     position,
@@ -186,7 +186,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   },
   Recovered: { groups: ["main"] },
   Recovery: { ...config, repaired: [], unchecked: [] },
-  Upgraded: { commandLevel: 4 },
+  Upgraded: { commandLevel: 5 },
   Placed: {
     prefix: "tenant/42/",
     region: "sin",
@@ -243,7 +243,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
       outcome: "applied",
     }],
   },
-  Version: { name: "carillon", version: "0.3.0", api: "v1", node: "n1", runtime: "bun 1.4.5" },
+  Version: { name: "carillon", version: "0.4.0", api: "v1", node: "n1", runtime: "bun 1.4.5" },
   Explanation: {
     code: "no-quorum",
     status: 503,

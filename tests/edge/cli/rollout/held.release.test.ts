@@ -2,6 +2,7 @@
 import { expect } from "bun:test";
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { currentLevel } from "../../../../services/call/command_levels.ts";
 import { needsRelease, OlderRelease } from "../../../harness/older_release.ts";
 import { bring, newFolder, runHere } from "../deploy/kit.ts";
 import { Machine, withMachine } from "../deploy/machine.ts";
@@ -47,7 +48,7 @@ withRelease(
       expect(await run("sh cli.sh kv get during")).toBe("kept");
 
       expect(await run("ln -f new carillon && sh up.sh && ./carillon rollout finish")).toContain(
-        "all nodes have command level 4",
+        `all nodes have command level ${currentLevel}`,
       );
       expect(await run("ln -f old carillon && sh up.sh", 2)).toContain("too old");
       await run("cmp new /usr/local/bin/carillon");
@@ -130,7 +131,7 @@ for (const platform of ["docker", "fly"]) {
       '"version":"0.2.0"',
     );
     expect(await run(`cp new/carillon d; sh d/up.sh; ${finish}`)).toMatch(
-      /held at.*all nodes have command level 4/s,
+      new RegExp(`held at.*all nodes have command level ${currentLevel}`, "s"),
     );
   }, 600_000);
 }

@@ -11,6 +11,7 @@ import { vacate } from "../../../../edge/cli/rollout/replace.ts";
 import { up } from "../../../../edge/cli/rollout/up.ts";
 import type { Ran } from "../../../../edge/runtime/subprocess.ts";
 import { open } from "../../../../mod.ts";
+import { currentLevel } from "../../../../services/call/command_levels.ts";
 import { inRealTime, onVirtualTime } from "../../../harness/virtual_time.ts";
 import { deployed, newFolder, runHere } from "../deploy/kit.ts";
 import { Fleet } from "./fleet.ts";
@@ -22,7 +23,7 @@ afterAll(() => rmSync(root, { recursive: true, force: true }));
 const folder = (): string => mkdtempSync(join(root, "in-"));
 const failureOf = (run: Promise<void>): Promise<string> => run.then(() => "", ({ message }) => message);
 
-/** Release 1 is 0.2.0, and release 2 is 0.3.0. */
+/** Release 1 is 0.2.0, release 2 is 0.3.0, and release 3 is 0.4.0. */
 class Levelled extends Fleet {
   level = 3;
   readonly path = "my deployment";
@@ -88,6 +89,16 @@ test("an upgrade is held, rolled back and finished, and then the earlier release
   expect([fleet.actions, fleet.outages]).toEqual([[], []]);
 });
 
+test("a held upgrade is not finished while the nodes run two releases that both know holds", async () => {
+  const fleet = await Levelled.running();
+  fleet.release = 2;
+  await fleet.run((rollout) => up(rollout, { holds: true }));
+  fleet.box("fra-1").runs = 3;
+  expect(await failureOf(fleet.run((rollout) => finish(rollout, [])))).toContain(
+    ": fra-2, fra-3 must be upgraded",
+  );
+});
+
 test("no node restarts while the cluster is below level 3", async () => {
   const fleet = await Levelled.running();
   [fleet.level, fleet.release] = [2, 2];
@@ -109,7 +120,7 @@ test("if all nodes are down, their data shows the level", async () => {
   const fleet = await Levelled.running();
   await (await open({ data: join(fleet.data, "fra-2"), http: false })).close();
   for (const box of fleet.boxes.values()) box.state = "stopped";
-  expect(await failureOf(fleet.run(up))).toContain("the cluster's data has level 4");
+  expect(await failureOf(fleet.run(up))).toContain(`the cluster's data has level ${currentLevel}`);
 });
 
 test.each(["docker", "compose", "kubernetes", "fly"])(
@@ -136,7 +147,7 @@ test(
     const directory = folder();
     const source = readFileSync(join(import.meta.dir, "../../../../services/call/upgraded.ts"), "utf8");
     for (
-      const [text, level] of [[source, 4], [`${"\0".repeat(2 ** 20 - 4)}commands/3`, 3], [
+      const [text, level] of [[source, currentLevel], [`${"\0".repeat(2 ** 20 - 4)}commands/3`, 3], [
         "#!/bin/sh",
         undefined,
       ]] as const

@@ -8,6 +8,7 @@ import { DecodeError, Writer } from "../../../../edge/codec/bytes.ts";
 import { decodeMessage, encodeMessage } from "../../../../edge/codec/message.ts";
 import { fromLevel3, toLevel3 } from "../../../../edge/network/link/level_3_advisories.ts";
 import { ReleaseGate } from "../../../../edge/network/link/release_gate.ts";
+import { currentLevel } from "../../../../services/call/command_levels.ts";
 import written from "../../../data/advisories_4.json";
 import { Cluster } from "../../../harness/cluster.ts";
 
@@ -60,7 +61,7 @@ test.each([[3, "seek"], [4, "advisory"]] as const)(
     );
     await cluster.sleep(2_000);
     const [n1, n2] = [cluster.running("n1"), cluster.running("n2")];
-    expect(n1.releases.clusterLevel).toBe(4);
+    expect(n1.releases.clusterLevel).toBe(currentLevel);
     Object.defineProperty(n1.releases, "clusterLevel", { value: level });
     using received = spyOn(ReleaseGate.prototype, "mayReceive");
     using handled = spyOn(n2.disks, "onAdvisory");

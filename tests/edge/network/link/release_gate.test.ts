@@ -8,7 +8,8 @@ const heartbeats = {
   "0.1.1": { kind: "heartbeat" },
   "0.1.2": { kind: "heartbeat", mode: "neighbour" },
   "0.2.0": { kind: "heartbeat", mode: "neighbour", level: 3 },
-  current: { kind: "heartbeat", mode: "neighbour", level: 4 },
+  "0.3.0": { kind: "heartbeat", mode: "neighbour", level: 4 },
+  current: { kind: "heartbeat", mode: "neighbour", level: 5 },
 };
 const kinds = ["heartbeat", "submit", "accept", "entries", "piece"];
 
@@ -97,6 +98,13 @@ test.each([0, 3])("0.2.0 is admitted until the cluster has level 4 (directory ma
   expect([hears(2, "0.2.0"), sends(2), marks.includes(4)]).toEqual([true, kinds, false]);
   gate.raise(4);
   expect([hears(2, "0.2.0"), sends(2), marks.at(-1)]).toEqual([false, [], 4]);
+});
+
+test.each([0, 2, 3, 4])("0.3.0 is admitted until the cluster has level 5 (directory marked %d)", (marked) => {
+  const { gate, hears, sends, marks } = start(marked);
+  expect([hears(2, "0.3.0"), sends(2), marks.includes(5)]).toEqual([true, kinds, false]);
+  gate.raise(5);
+  expect([hears(2, "0.3.0"), sends(2), marks.at(-1)]).toEqual([false, [], 5]);
 });
 
 test("a node that restarts at level 4 refuses 0.2.0 from its first heartbeat", () => {

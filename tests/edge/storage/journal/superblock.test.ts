@@ -149,7 +149,7 @@ test("a directory of format 1 is migrated, also across a crash", async () => {
   const newerSum = runtime.crc32(new TextEncoder().encode(other)).toString(16).padStart(8, "0");
   await newer.replace("identity", new TextEncoder().encode(`${other}\n${newerSum}\n`));
   await expect(open(newer)).rejects.toThrow(
-    'Cannot use "/test": its format is 9, and this version reads formats 1 to 6',
+    'Cannot use "/test": its format is 9, and this version reads formats 1 to 7',
   );
 });
 
@@ -166,9 +166,9 @@ function inFormat(disk: FaultyDisk, format: number): void {
 
 test("a superblock of a newer format is refused as such", async () => {
   const disk = await made();
-  inFormat(disk, 7);
+  inFormat(disk, 8);
   await expect(open(disk)).rejects.toThrow(
-    'Cannot use "/test": its format is 7, and this version reads formats 1 to 6',
+    'Cannot use "/test": its format is 8, and this version reads formats 1 to 7',
   );
 });
 
@@ -237,7 +237,7 @@ test("the empty directory of a replicated node stays rejoining until the rejoin 
   await third.journal.close();
 });
 
-test.each([[5, 3], [6, 4]])(
+test.each([[5, 3], [6, 4], [7, 5]])(
   "a stored superblock of format %d has command level %d",
   async (format, level) => {
     const sector = await Bun.file(join(import.meta.dir, `../../../data/superblock_${format}.bin`)).bytes();
