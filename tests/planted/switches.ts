@@ -2,19 +2,12 @@
  * Merges patched versions of a source file into one, in which the variable `planted` selects a version at run time.
  * The versions may differ only in outermost function bodies and initializers, so switches never nest.
  */
-import { parse } from "@babel/parser";
+import { childrenOf, isNode, parseProgram, type SyntaxNode } from "./syntax.ts";
 
 /** A file is a sequence of pieces. Those that are not `fixed` can be switched. */
 export interface Piece {
   readonly kind: "fixed" | "body" | "initializer";
   readonly text: string;
-}
-
-interface SyntaxNode {
-  readonly type: string;
-  readonly start: number;
-  readonly end: number;
-  readonly [field: string]: unknown;
 }
 
 const initializerFields: Readonly<Record<string, string>> = {
@@ -37,15 +30,9 @@ export function split(source: string): Piece[] {
     const initializer = node[initializerFields[node.type] ?? ""];
     if (isNode(initializer)) take("initializer", initializer);
     else if (node.type === "BlockStatement") take("body", node);
-    else Object.values(node).flat().filter(isNode).sort((a, b) => a.start - b.start).forEach(visit);
+    else childrenOf(node).forEach(visit);
   };
-  const { program } = parse(source, {
-    sourceType: "module",
-    plugins: ["typescript"],
-    attachComment: false,
-    createParenthesizedExpressions: true,
-  });
-  visit(program as unknown as SyntaxNode);
+  visit(parseProgram(source));
   return [...pieces, { kind: "fixed", text: source.slice(offset) }];
 }
 
@@ -74,8 +61,4 @@ export function merge(original: readonly Piece[], versions: ReadonlyMap<string, 
     }
     return branches === "" ? text : kind === "body" ? `{ ${branches}${text} }` : `${branches}(${text})`;
   }).join("");
-}
-
-function isNode(value: unknown): value is SyntaxNode {
-  return typeof (value as SyntaxNode | null | undefined)?.type === "string";
 }

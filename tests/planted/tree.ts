@@ -49,7 +49,9 @@ export function updateTree(bugs: readonly Bug[], checkout: string = root): Tree 
   const allChanges = bugs.flatMap(({ rule, changes }) => changes.map((each) => ({ rule, ...each })));
   const changesByPath = Map.groupBy(allChanges, ({ path }) => path);
   const generator = Bun.hash(
-    ["tree.ts", "switches.ts", "patch.ts"].map((name) => readFileSync(join(import.meta.dir, name))).join(),
+    ["tree.ts", "switches.ts", "syntax.ts", "patch.ts"].map((name) =>
+      readFileSync(join(import.meta.dir, name))
+    ).join(),
   );
   for (const path of filesIn(checkout, "")) {
     const original = readFileSync(join(checkout, path));
@@ -76,7 +78,8 @@ export function updateTree(bugs: readonly Bug[], checkout: string = root): Tree 
   return { folder, errors };
 }
 
-function filesIn(checkout: string, folder: string): string[] {
+/** The files that a copy needs, relative to the checkout. */
+export function filesIn(checkout: string, folder: string): string[] {
   return readdirSync(join(checkout, folder), { withFileTypes: true }).flatMap((entry) => {
     const path = join(folder, entry.name);
     return notCopied.test(path)
@@ -113,7 +116,7 @@ function withSwitches(
 }
 
 /** Atomic, because another command may be running in the tree. */
-function write(file: string, content: string | Uint8Array): void {
+export function write(file: string, content: string | Uint8Array): void {
   const unfinished = `${file}-${process.pid}`;
   mkdirSync(dirname(file), { recursive: true });
   writeFileSync(unfinished, content);

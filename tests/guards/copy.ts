@@ -1,0 +1,58 @@
+/** A temporary copy of the checkout, with probes in its guards. The checkout can be edited while the copy is in use. */
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import { dirname, join, relative } from "node:path";
+import { filesIn, write } from "../planted/tree.ts";
+import { guardsIn, idOf, type Mutant, withProbes } from "./guard.ts";
+import { mutantVariable } from "./probe.ts";
+
+export class Copy {
+  readonly folder: string;
+  readonly paths: readonly string[];
+  /** The files with probes. */
+  readonly probed: readonly string[];
+  /** A hash of the code that tests import. */
+  readonly stamp: bigint = 0n;
+  /** Of the processes that have run in it. */
+  cpuMs = 0;
+
+  constructor(checkout: string, probed: readonly string[]) {
+    // `bun test` does not look for tests in a hidden folder.
+    const parent = join(checkout, "dist/.guards");
+    mkdirSync(parent, { recursive: true });
+    this.folder = mkdtempSync(join(parent, "copy-"));
+    this.paths = filesIn(checkout, "").sort();
+    this.probed = probed;
+    for (const path of this.paths) {
+      const content = readFileSync(join(checkout, path));
+      if (/(?<!\.test|guards\/redundant)\.ts$/.test(path)) this.stamp = Bun.hash.wyhash(content, this.stamp);
+      write(join(this.folder, path), probed.includes(path) ? probing(path, content.toString()) : content);
+    }
+    for (const name of ["node_modules", "docs"]) symlinkSync(join(checkout, name), join(this.folder, name));
+  }
+
+  read(path: string): string {
+    return readFileSync(join(this.folder, path), "utf8");
+  }
+
+  [Symbol.dispose](): void {
+    rmSync(this.folder, { recursive: true, force: true });
+  }
+}
+
+export function environmentOf(mutant: Mutant | null): Record<string, string> {
+  return {
+    [mutantVariable]: mutant === null ? "" : `${mutant.mutation} ${idOf(mutant.guard)}`,
+    // These runs end before the last tier of the JIT compiler has repaid its CPU time.
+    BUN_JSC_useFTLJIT: "0",
+  };
+}
+
+/** Has the kernel kill the command when it has used several times the CPU time that it is expected to need. */
+export function limited(command: readonly string[], expectedMs: number): string[] {
+  const seconds = Math.ceil(8 + 4 * expectedMs / 1_000);
+  return ["sh", "-c", `ulimit -c 0; ulimit -t ${seconds}; exec "$@"`, "sh", ...command];
+}
+
+function probing(path: string, source: string): string {
+  return withProbes(source, guardsIn(path, source), relative(dirname(path), "tests/guards/probe.ts"));
+}
