@@ -70,6 +70,7 @@ export function mayGainVotes({ orders, founding, loss, wipe, sharding, topology,
   const isNew = (group: string): boolean => topology.groups.every(({ name }) => name !== group);
   // Once the configuration is stored, policies move votes by themselves.
   return (founding ?? loss ?? wipe ?? sharding) !== undefined ||
+    topology.regions?.some(({ shards }) => shards !== undefined) ||
     work.clients.placements !== undefined && topology.regions !== undefined ||
     orders.some((order) =>
       topology.regions !== undefined || order.kind === "votes" || "group" in order && isNew(order.group)

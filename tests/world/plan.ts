@@ -17,6 +17,7 @@ import type { Loss } from "./disaster.ts";
 import type { DiskFaults } from "./disk.ts";
 import type { Fault } from "./fault.ts";
 import { choose, type Wishes } from "./features/all.ts";
+import { withQuota } from "./features/mixture.ts";
 import type { Sharding } from "./features/shards.ts";
 import type { Membership } from "./members.ts";
 import type { NetworkFaults } from "./network.ts";
@@ -111,7 +112,8 @@ export interface PlanOptions extends Wishes {
   readonly link?: LinkDriver;
 }
 
-export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
+export function drawPlan(seed: number, given: PlanOptions = {}): Plan {
+  const options = withQuota(seed, given);
   const { seconds, longSeconds, link } = options;
   const prng = new Prng(seed).split("world");
   const { layout, features } = choose(prng.split("features"), options);

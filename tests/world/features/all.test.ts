@@ -3,10 +3,11 @@ import { expect, test } from "bun:test";
 import { Prng } from "../../sim/prng.ts";
 import { drawPlan } from "../plan.ts";
 import { choose, featureNames, features, type Wishes } from "./all.ts";
+import { withQuota } from "./mixture.ts";
 
 function draws(count: number, wishes: Wishes = {}): string[][] {
   return Array.from({ length: count }, (_, seed) => {
-    const { layout, features } = choose(new Prng(seed), wishes);
+    const { layout, features } = choose(new Prng(seed), withQuota(seed, wishes));
     return [layout, ...features].map(({ name }) => name);
   });
 }

@@ -2,6 +2,7 @@
 import type { Prng } from "../../sim/prng.ts";
 import { excused, isExcuse } from "../../search/excusing.ts";
 import { changes } from "./changes.ts";
+import { confined } from "./confined.ts";
 import { conditions, faults } from "./faults.ts";
 import type { Feature, Layout } from "./feature.ts";
 import { layouts } from "./layouts.ts";
@@ -34,7 +35,7 @@ const sections: readonly (readonly [readonly Feature[], factors: readonly number
   [shards, [1]],
   [recoveries, [1]],
   [[...conditions, ...faults], [0, 0.5, 0.5, 1, 1, 1, 1, 1, 1, 2]],
-  [[shuttles, placements], [1]],
+  [[confined, shuttles, placements], [1]],
 ];
 const favouredChance = 0.4;
 
@@ -44,11 +45,16 @@ export const featureNames: readonly string[] = [...layouts, ...features].map(({ 
 
 const byName = new Map(features.map((feature) => [feature.name, feature]));
 
+/** Whether some layout can run the wanted features. */
+export function canChoose(wishes: Wishes): boolean {
+  const { allowed, forced } = wantedBy(wishes);
+  return allowed.some((layout) => obstacle(layout, forced, wishes.without ?? []) === null);
+}
+
 export function choose(prng: Prng, wishes: Wishes): Choice {
   const { only, without = [] } = wishes;
-  const wanted = [...only ?? [], ...wishes.with ?? []];
-  const chosen = new Set(wanted.filter((name) => !isLayout(name)).map(named).flatMap(withNeeds));
-  const layout = chooseLayout(prng.split("layout"), [...chosen], wanted.filter(isLayout), wishes);
+  const chosen = new Set(wantedBy(wishes).forced);
+  const layout = chooseLayout(prng.split("layout"), wishes);
   const factors = new Map(sections.flatMap(([some, factors]) => {
     const factor = only === undefined ? prng.pick(factors) : 0;
     return some.map((feature) => [feature, factor] as const);
@@ -73,16 +79,22 @@ export function choose(prng: Prng, wishes: Wishes): Choice {
   return { layout, features: features.filter((feature) => chosen.has(feature)) };
 }
 
-function chooseLayout(
-  prng: Prng,
-  forced: readonly Feature[],
-  names: readonly string[],
-  { only, without = [] }: Wishes,
-): Layout {
-  const allowed = layouts.filter(({ name }) => names.length === 0 || names.includes(name));
+function wantedBy(
+  wishes: Wishes,
+): { readonly allowed: readonly Layout[]; readonly forced: readonly Feature[] } {
+  const wanted = [...wishes.only ?? [], ...wishes.with ?? []];
+  return {
+    allowed: wanted.some(isLayout) ? layouts.filter(({ name }) => wanted.includes(name)) : layouts,
+    forced: wanted.filter((name) => !isLayout(name)).map(named).flatMap(withNeeds),
+  };
+}
+
+function chooseLayout(prng: Prng, wishes: Wishes): Layout {
+  const { only, without = [] } = wishes;
+  const { allowed, forced } = wantedBy(wishes);
   const fitting = allowed.filter((layout) => obstacle(layout, forced, without) === null);
   if (fitting.length === 0) throw new Error(`Cannot draw a plan: ${obstacle(allowed[0]!, forced, without)}`);
-  if (only !== undefined && names.length === 0) return fitting[0]!;
+  if (only !== undefined && allowed === layouts) return fitting[0]!;
   return prng.pick(fitting.flatMap((layout) => Array<Layout>(layout.weight).fill(layout)));
 }
 

@@ -36,9 +36,9 @@ export const changes: readonly Feature[] = [
         }));
         return { topology: { ...topology, groups } };
       }
-      const regions = topology.regions.map(({ name, survive, replicas }) => {
+      const regions = topology.regions.map(({ group: _, replicas, ...policy }) => {
         const reads = prng.pick(localReads.slice(1));
-        return { name, survive, localReads: reads, replicas: reads === "all" ? reads : replicas };
+        return { ...policy, localReads: reads, replicas: reads === "all" ? reads : replicas };
       });
       return { topology: placed({ nodes: topology.nodes, regions }) };
     },

@@ -305,7 +305,7 @@ function anyNode({ topology }: Plan, prng: Prng): NodeId {
   return prng.pick(topology.nodes).id;
 }
 
-function regionsOf({ topology: { nodes } }: Plan): NodeId[][] {
+export function regionsOf({ topology: { nodes } }: Plan): NodeId[][] {
   return [...new Set(nodes.map(({ region }) => region))].map((name) =>
     nodes.filter(({ region }) => region === name).map(({ id }) => id)
   );

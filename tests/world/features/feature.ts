@@ -14,6 +14,8 @@ export type Trait =
   | "independent groups"
   /** Three regions, whose policies place their groups. */
   | "region policies"
+  /** Each region's group votes at home, unless it needs other regions for its redundancy. */
+  | "local groups"
   /** The first region has enough nodes for two shards. */
   | "hosts"
   /** The same, if three of them are invited later. */

@@ -14,7 +14,7 @@ type Drawn = ReturnType<Layout["draw"]>;
 
 const usual: readonly Trait[] = ["peers", "timestamps", "independent groups", "redundancy", "lasting nodes"];
 const manual: readonly Trait[] = [...usual, "manual roles"];
-const regional: readonly Trait[] = [...usual, "region policies"];
+const regional: readonly Trait[] = [...usual, "region policies", "local groups"];
 const sharded: readonly Trait[] = ["hosts", "room to grow"];
 /** By region. The first also has the keys without a prefix. */
 const prefixes: Readonly<Record<string, string>> = { g1: "a", g2: "mnopqrs", g3: "tuvwxyz" };
@@ -48,10 +48,7 @@ export const layouts: readonly Layout[] = [
     name: "hosts",
     weight: 2,
     offers: [...usual, ...sharded],
-    draw(prng, needed) {
-      const nodes = Array.from({ length: homeSize(prng, needed) }, (_, index) => nodeOf(index + 1, "g1"));
-      return { topology: placed({ nodes, regions: [{ name: "g1" }] }), visitors: 2 };
-    },
+    draw: (prng, needed) => oneHome(homeSize(prng, needed)),
   },
   {
     name: "hosts-in-regions",
@@ -117,6 +114,30 @@ export const layouts: readonly Layout[] = [
     },
   },
   { name: "quorum-loss", weight: 3, offers: ["peers", "timestamps", "independent groups"], draw: quorumLoss },
+  // `carillon deploy` generates these, and also `single-node` and `one-region`. mixture.test.ts compares them.
+  {
+    name: "stretched-group",
+    weight: 1,
+    offers: manual,
+    draw: (prng) => ({ topology: written(["r0", "r1", "r2"], [{}]), ...apart(prng) }),
+  },
+  {
+    // Each region has room for one shard.
+    name: "deployed-regions",
+    weight: 1,
+    offers: regional,
+    draw(prng) {
+      const regions = Object.keys(prefixes).map((name) => ({ name, shards: "auto" } as const));
+      return { topology: placed({ nodes: nodesIn([3, 3, 3]), regions }), visitors: 1, ...apart(prng) };
+    },
+  },
+  {
+    // The feature `shards` puts two nodes on each of three hosts.
+    name: "deployed-hosts",
+    weight: 1,
+    offers: [...usual, "hosts"],
+    draw: () => oneHome(6),
+  },
 ];
 
 export function nodeOf(id: number, region: string): Topology["nodes"][number] {
@@ -151,17 +172,30 @@ export function written(
 }
 
 function regions(prng: Prng, needed: ReadonlySet<Trait>, sizes: readonly number[]): Drawn {
-  const names = Object.keys(prefixes);
-  const nodes = names.flatMap((name, index) => Array<string>(sizes[index]!).fill(name))
-    .map((region, index) => nodeOf(index + 1, region));
-  const regions = names.map((name, index) => ({
+  const regions = Object.keys(prefixes).map((name, index) => ({
     name,
-    survive: needed.has("redundancy") && sizes[index]! < 3 || prng.chance(0.15) ? "region" : "node",
+    survive: needed.has("redundancy") && sizes[index]! < 3 || prng.chance(0.15) && !needed.has("local groups")
+      ? "region"
+      : "node",
     replicas: prng.chance(0.2) ? "all" : "home",
   } as const));
   const merge = !needed.has("timestamps") && prng.chance(0.1) ? roundRobin(prng) : {};
+  return { topology: placed({ nodes: nodesIn(sizes), regions }, merge), visitors: 1, ...apart(prng) };
+}
+
+function apart(prng: Prng): Pick<Drawn, "distanceMs" | "safetyMs"> {
   const distanceMs = prng.pick([0, 1, 1, 3, 3, 10, 10, 35]);
-  return { topology: placed({ nodes, regions }, merge), distanceMs, visitors: 1, safetyMs: 120 * distanceMs };
+  return { distanceMs, safetyMs: 120 * distanceMs };
+}
+
+/** `sizes`: those of the regions g1, g2 and so on. */
+function nodesIn(sizes: readonly number[]): Topology["nodes"] {
+  return sizes.flatMap((size, index) => Array<string>(size).fill(`g${index + 1}`))
+    .map((region, index) => nodeOf(index + 1, region));
+}
+
+function oneHome(size: number): Drawn {
+  return { topology: placed({ nodes: nodesIn([size]), regions: [{ name: "g1" }] }), visitors: 2 };
 }
 
 function homeSize(prng: Prng, needed: ReadonlySet<Trait>): number {

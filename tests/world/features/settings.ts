@@ -146,14 +146,34 @@ export const settings: readonly Feature[] = [
     },
   },
   {
+    // Only a quota brings it in. Its clients are patient, so that a call which waits for another region stands out.
+    name: "local-groups",
+    chance: 0,
+    traits: ["local groups", "timestamps"],
+    apply: ({ work, distanceMs }) => ({
+      work: { ...work, timeoutMs: 4_000 },
+      distanceMs: Math.min(distanceMs, 10),
+    }),
+  },
+  {
+    name: "default-timers",
+    chance: 0.04,
+    excludes: { "they set the same timers": ["fast-heartbeats"] },
+    // An election takes a lease.
+    leastMs: 2.5 * defaultLimits.leaseMs,
+    apply({ limits }) {
+      const { heartbeatMs, heartbeatIdleMs, leaseMs, electionMs, resendMs } = defaultLimits;
+      return { limits: { ...limits, heartbeatMs, heartbeatIdleMs, leaseMs, electionMs, resendMs } };
+    },
+  },
+  {
     name: "fast-heartbeats",
-    chance: 0.08,
+    chance: 0.04,
     apply({ limits }, prng) {
       const heartbeatMs = prng.pick([10, 25, 40]);
       const heartbeatIdleMs = heartbeatMs * prng.pick([1, 3, 6]);
-      const drawn = { heartbeatMs, heartbeatIdleMs, leaseMs: heartbeatIdleMs * 3 + prng.between(1, 500) };
-      const { heartbeatMs: busy, heartbeatIdleMs: idle, leaseMs } = prng.pick([drawn, defaultLimits]);
-      return { limits: { ...limits, heartbeatMs: busy, heartbeatIdleMs: idle, leaseMs } };
+      const leaseMs = heartbeatIdleMs * 3 + prng.between(1, 500);
+      return { limits: { ...limits, heartbeatMs, heartbeatIdleMs, leaseMs } };
     },
   },
   {

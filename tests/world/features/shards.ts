@@ -61,11 +61,12 @@ export const shards: readonly Feature[] = [
     apply(plan, prng) {
       const { topology, founding, safetyMs } = plan;
       const home = homeOf(plan);
-      const hosts = prng.pick([0, 3, 3, 4]);
+      const isDeployed = has(plan, "deployed-hosts");
+      const hosts = isDeployed ? 3 : prng.pick([has(plan, "host-outages") ? 3 : 0, 3, 3, 4]);
       const domains = home.slice(0, hosts && home.length).map((id, at) =>
-        [id, { host: `h${at % hosts}`, zone: `z${at % hosts % 2}` }] as const
+        [id, { host: `h${at % hosts}`, ...!isDeployed && { zone: `z${at % hosts % 2}` } }] as const
       );
-      const shards = prng.pick(["auto", "auto", 2] as const);
+      const shards = isDeployed ? "auto" : prng.pick(["auto", "auto", 2] as const);
       const fields: ShardingInput = {
         shards,
         spares: shards === "auto" && home.length % 3 > 0 ? prng.int(2) : 0,
@@ -180,6 +181,13 @@ export const shards: readonly Feature[] = [
       ),
   },
   {
+    name: "host-outages",
+    chance: 0.05,
+    ...ofShards,
+    leastMs: 12_000,
+    apply: (plan, prng) => withFaults(plan, hostOutages(plan, prng)),
+  },
+  {
     // A silence before the configuration is stored causes no repair, so these begin at a step.
     name: "repairs",
     chance: 0.85,
@@ -247,6 +255,18 @@ function untilRepair(prng: Prng, step: Step): Fault {
 
 function withFaults({ faults }: Plan, more: readonly Fault[]): Pick<Plan, "faults"> {
   return { faults: [...faults, ...more].sort((a, b) => a.at - b.at) };
+}
+
+/** Whole hosts fail or are serviced, one after another. The first is away for long enough to be replaced. */
+function hostOutages(plan: Plan, prng: Prng): Fault[] {
+  const hosts = Map.groupBy(homeOf(plan), (node) => plan.sharding!.domains[node]!.host);
+  let next = prng.range(1_500, 2_500);
+  return prng.shuffle([...hosts.values()]).flatMap((nodes, turn) => {
+    const [at, downMs] = [next, turn === 0 ? prng.range(5_000, 6_000) : prng.range(500, 1_500)];
+    const how = prng.pick(["power", "power", "kill"] as const);
+    next += downMs + prng.range(500, 1_000);
+    return nodes.map((target): Fault => ({ at, kind: "crash", how, target, downMs }));
+  });
 }
 
 function longSilence(plan: Plan, prng: Prng, at: number): Fault[] {

@@ -1,0 +1,74 @@
+/**
+ * The quotas of the ordinary mixture. A seed's remainder selects a row or a free draw, so any 100 consecutive seeds fill every
+ * quota, and a seed replays by its number alone.
+ */
+import { assert } from "../../../core/assert.ts";
+import type { PlanOptions } from "../plan.ts";
+import { canChoose } from "./all.ts";
+
+type Row = readonly [seeds: number, options: PlanOptions];
+
+export const period = 100;
+
+/** The region has its shards from the file, and keeps its size. */
+const unchanged = ["opt-in", "upgrade", "shard-growth", "shard-shrinking", "shard-counts"];
+/** The outage begins in the first 40 % of the time, and lasts to its end. */
+const calmOutage = (...names: string[]): PlanOptions => ({
+  only: [...names, "pipelines", "local-groups", "region-outage"],
+  seconds: 9,
+});
+
+const rows: readonly Row[] = [
+  // What `carillon deploy` generates.
+  [1, { with: ["single-node", "default-timers"] }],
+  [3, { with: ["one-region", "default-timers"] }],
+  [2, { with: ["stretched-group", "default-timers"] }],
+  [1, { with: ["deployed-regions", "default-timers"], without: ["growth", "region-loss"] }],
+  [1, { with: ["deployed-regions"], without: ["growth"] }],
+  [1, { with: ["deployed-hosts", "shards", "default-timers"], without: unchanged }],
+  // Machines that fail for long.
+  [2, {
+    with: ["deployed-hosts", "host-outages"],
+    without: [...unchanged, "at-step", "repairs", "balancing"],
+  }],
+  // Nothing else is wrong, so the other regions have no excuse.
+  [2, calmOutage("regions", "registers")],
+  [2, calmOutage("regions")],
+  [1, calmOutage("large-regions", "registers")],
+  // What docs/reference/guarantees.md cites.
+  [2, { with: ["relaxed-reads"] }],
+  [2, { with: ["leases", "eager-reads"] }],
+  [1, { with: ["spanning", "logs", "lagging-node"] }],
+  [2, { with: ["bank"] }],
+  [1, { with: ["outcomes"] }],
+  [1, { with: ["routed", "skew"] }],
+  [2, { with: ["black-out"] }],
+  [2, { with: ["async", "crash"] }],
+  [1, { with: ["rot"] }],
+  [2, { with: ["wipe"] }],
+  [1, { with: ["region-loss"] }],
+  [1, { with: ["closed-restore"] }],
+  [1, { with: ["at-step", "upgrade"] }],
+  [1, { with: ["at-step", "lost-members"] }],
+  [1, { with: ["at-step", "shards", "region-loss"] }],
+];
+
+const byRemainder = spread(rows);
+
+/** Adds the seed's row, unless the options name features, or leave out one that the row needs. */
+export function withQuota(seed: number, options: PlanOptions): PlanOptions {
+  const row = byRemainder.get(seed % period);
+  if (row === undefined || (options.with ?? options.only) !== undefined) return options;
+  const both = { ...row, ...options, without: [...row.without ?? [], ...options.without ?? []] };
+  return canChoose(both) ? both : options;
+}
+
+/** Spaces the seeds of each row, and those of all rows, so that a shorter range gets its share too. */
+function spread(all: readonly Row[]): ReadonlyMap<number, PlanOptions> {
+  // Multiples of the golden ratio keep neighbouring rows, which have similar costs, far apart.
+  const turns = all.flatMap(([seeds, options], row) =>
+    Array.from({ length: seeds }, (_, turn) => ({ options, at: (turn + row * 0.618 % 1) / seeds }))
+  ).sort((a, b) => a.at - b.at);
+  assert(turns.length <= period, `Cannot fit ${turns.length} quotas into ${period} seeds`);
+  return new Map(turns.map(({ options }, index) => [Math.floor(index * period / turns.length), options]));
+}
