@@ -6,6 +6,7 @@ import {
   type SuperblockState as Superblock,
 } from "../../edge/storage/journal/superblock_codec.ts";
 import type { GroupView } from "../../core/view.ts";
+import type { Violation } from "../sim/oracle/violation.ts";
 import { Prng } from "../sim/prng.ts";
 import type { FaultEnvironment } from "./faults.ts";
 import { DataLoss } from "./data_loss.ts";
@@ -62,14 +63,18 @@ test("a node that lost its journal's tail has recovered once it has promised as 
   expect(dataLoss.allRecovered).toBe(true);
 });
 
-test("the only acceptor of an added group keeps its disk", () => {
+test("an added group with one vote is a violation when that node loses its disk", () => {
   const plan = drawPlan(1, { only: [] });
-  const added = { group: 99, acceptors: [1] };
-  const machine = { id: 1, incarnation: { node: { wholeView: () => ({ groups: [added] }) } } };
-  const world = { plan, machines: new Map([[1, machine]]) };
-  const dataLoss = new DataLoss(world as never, new Prng(1));
-  const mayWipe = () => dataLoss.isTolerable({ kind: "wipe" } as never, machine as never);
-  expect(mayWipe()).toBe(false);
-  added.acceptors.push(2, 3);
-  expect(mayWipe()).toBe(true);
+  const added = { id: 99, name: "added", acceptors: [1, 2, 3] };
+  const machine = { id: 1, incarnation: null };
+  const failures: string[] = [];
+  const loop = { fail: ({ oracle }: Violation) => failures.push(oracle) };
+  const world = { plan, loop, topology: { groups: [added] }, machines: new Map([[1, machine]]) };
+  const wipe = () =>
+    new DataLoss(world as never, new Prng(1)).isTolerable({ kind: "wipe" } as never, machine as never);
+  wipe();
+  expect(failures).toEqual([]);
+  added.acceptors = [1];
+  wipe();
+  expect(failures).toEqual(["redundancy"]);
 });

@@ -3,11 +3,13 @@
  * same data, so the cluster must recover. This is guaranteed only for one node at a time, until that node votes again.
  */
 import type { Ballot, GroupId, Instance, Millis, NodeId } from "../../core/ids.ts";
-import { metaId } from "../../core/topology.ts";
 import type { GroupView } from "../../core/view.ts";
+import { excused } from "../search/excusing.ts";
+import { Violation } from "../sim/oracle/violation.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Fault } from "./fault.ts";
 import type { FaultEnvironment } from "./faults.ts";
+import { interrupts, Losses, type LossEvent } from "./losses.ts";
 import type { Machine } from "./machine.ts";
 import { remembers } from "./superblock.ts";
 import { has } from "./features/feature.ts";
@@ -29,10 +31,10 @@ export class DataLoss {
    * has decided and promised as much again. Until then, a consistency probe may reveal the loss and suspend its vote.
    */
   readonly #lost = new Map<NodeId, ReadonlyMap<GroupId, End>>();
-  /** More journals have lost data than the other nodes can replace, so acknowledged writes may be lost. */
-  mayLoseWrites = false;
-  /** Some journal has lost data that it had reported as durable. */
-  any = false;
+  /** Where more journals have lost data than the other nodes can replace. */
+  readonly losses: Losses;
+  /** The nodes whose journals have lost data that they had reported as durable. */
+  readonly #harmed = new Set<NodeId>();
   /** Data files that only a backup had. */
   restored = 0;
   /** When each node last lost its disk. */
@@ -45,6 +47,12 @@ export class DataLoss {
   constructor(world: FaultEnvironment, prng: Prng) {
     this.#world = world;
     this.#prng = prng;
+    this.losses = new Losses(world.plan.topology, () => world.loop.queue.now);
+  }
+
+  /** Whether any group may have lost acknowledged writes by now. */
+  get mayLoseWrites(): boolean {
+    return this.losses.any;
   }
 
   /** Whether every node may vote, and still may after a restart. */
@@ -52,7 +60,7 @@ export class DataLoss {
     return this.#othersHaveRecovered(null);
   }
 
-  /** Whether the other nodes can replace what this fault destroys. A diskless node loses everything. */
+  /** Whether the other nodes can replace what this fault destroys, or the plan accepts its loss. A diskless node loses everything. */
   isTolerable(fault: Fault, machine: Machine): boolean {
     const { durability } = this.#world.plan;
     const { kind } = fault;
@@ -61,20 +69,32 @@ export class DataLoss {
     const isLoss = isEndLost || kind === "wipe" || kind === "flip" ||
       kind === "crash" && durability === "memory";
     if (!isLoss) return true;
-    const hasHelp = this.#othersHaveRecovered(machine) && !this.#votesAlone(machine);
+    const hasHelp = this.#othersHaveRecovered(machine);
+    if (hasHelp && !isEndLost) this.#demandSpareVotes(machine);
     if (hasHelp && (!isEndLost || this.#isKeptWithout(machine))) return true;
-    if (has(this.#world.plan, "write-loss")) this.mayLoseWrites = true;
-    return this.mayLoseWrites;
+    this.losingPower([machine]);
+    if (has(this.#world.plan, "write-loss")) return true;
+    return !excused(hasHelp ? "last-copy-of-a-tail" : "one-loss-at-a-time");
   }
 
-  /** Unlike those of the plan, a group that is added while a node is away may begin with one acceptor. */
-  #votesAlone({ id }: Machine): boolean {
-    const { plan, machines } = this.#world;
-    const planned = [metaId, ...plan.topology.groups.map((group) => group.id)];
-    return [...machines.values()].some(({ incarnation }) =>
-      incarnation?.node?.wholeView().groups.some(({ group, acceptors }) =>
-        acceptors.join() === `${id}` && !planned.includes(group)
+  /** Every group that a plan with lost disks adds is meant to survive one. The symptoms of its loss would vary. */
+  #demandSpareVotes({ id }: Machine): void {
+    const { plan, loop, machines, topology } = this.#world;
+    const views = [...machines.values()].flatMap(({ incarnation }) =>
+      incarnation?.node?.wholeView().groups ?? []
+    );
+    const alone = topology.groups.find((group) =>
+      plan.topology.groups.every((one) => one.id !== group.id) &&
+      [group, ...views.filter((view) => view.group === group.id)].some(({ acceptors }) =>
+        acceptors.join() === `${id}`
       )
+    );
+    if (alone === undefined) return;
+    loop.fail(
+      new Violation(
+        "redundancy",
+        `the added group ${alone.name} has begun with one vote, and loses it with the data of n${id}`,
+      ),
     );
   }
 
@@ -116,12 +136,26 @@ export class DataLoss {
 
   /** These machines are about to lose their power together. */
   losingPower(machines: readonly Machine[]): void {
-    if (machines.length > 0 && has(this.#world.plan, "write-loss")) this.mayLoseWrites = true;
+    const { plan, loop, coverage } = this.#world;
+    if (machines.length === 0 || !has(plan, "write-loss")) return;
+    const { losses } = this;
+    const unsyncedSince = Math.min(...machines.map(({ disk }) => disk.unsyncedSince));
+    const groups = machines.flatMap(({ id }) => losses.groupsAt(id));
+    const event: LossEvent = { kind: "power failure", at: loop.queue.now, groups, unsyncedSince };
+    losses.record(event);
+    if (losses.moves.some((move) => interrupts(event, move))) coverage.add("losses: unsynced moves");
+    if (losses.configuredAt >= unsyncedSince) coverage.add("losses: unsynced configurations");
   }
 
-  /** Whether the group may have lost acknowledged writes by now. */
-  mayHaveLost(_group: GroupId): boolean {
-    return this.mayLoseWrites;
+  /** Whether the group may have lost acknowledged writes by now, its own or its part of a move or a multi-group command. */
+  mayHaveLost(group: GroupId): boolean {
+    return this.losses.reaches(group);
+  }
+
+  /** Whether some journal may have lost entries of the group, even if others can replace them. */
+  mayHaveForgotten(group: GroupId): boolean {
+    return this.losses.isStruck(group) ||
+      [...this.#harmed].some((node) => this.losses.groupsAt(node).includes(group));
   }
 
   /** The machine has lost its power, and with `async` everything that the journal had not synced. */
@@ -137,7 +171,7 @@ export class DataLoss {
   }
 
   #endLost({ id, incarnation }: Machine): void {
-    this.any = true;
+    this.#harmed.add(id);
     const ends = new Map(this.#lost.get(id));
     for (const { group, last, promised } of incarnation?.node?.wholeView().groups ?? []) {
       const before = ends.get(group);
@@ -169,7 +203,7 @@ export class DataLoss {
   /** Flips bits in its files, while it is down or `downMs` before it is restarted. */
   flip(machine: Machine, bits: number, running: boolean, downMs: Millis): void {
     if (!running) this.#world.crash(machine, "power");
-    this.any = true;
+    this.#harmed.add(machine.id);
     this.#damagedIn.set(machine.id, machine.incarnations);
     for (let bit = 0; bit < bits; bit++) {
       const where = machine.disk.flip(this.#prng);
@@ -251,11 +285,14 @@ export class DataLoss {
 
   #empty(machine: Machine): void {
     this.#world.say(() => `n${machine.id} has an empty disk`);
-    this.any = true;
+    this.#harmed.add(machine.id);
     this.#damagedIn.set(machine.id, machine.incarnations);
     machine.disk.wipe();
     this.wipedAt.set(machine.id, machine.loop.queue.now);
     this.#world.promises.forgotten(machine.id);
+    if ([...this.wipedAt.keys()].filter((node) => this.#mayBeFounder(node)).length > 1) {
+      this.#world.coverage.add("losses: disks of two founders of a new group");
+    }
   }
 
   #othersHaveRecovered(machine: Machine | null): boolean {
@@ -277,7 +314,7 @@ export class DataLoss {
     );
   }
 
-  /** Of a group that is being added. It would never begin if a second founder lost its disk. */
+  /** Of a group that is being added. */
   #mayBeFounder(id: NodeId): boolean {
     const { machines, plan, operator } = this.#world;
     const running = [...machines.values()].flatMap(({ incarnation }) => incarnation?.up ? [incarnation] : []);
@@ -304,7 +341,6 @@ export class DataLoss {
       (plan.orders.length > 0 || plan.membership !== undefined);
     if (mayBeOutdated && !this.#followsChanges(machine)) return false;
     if (plan.durability === "memory") return votes();
-    if (this.wipedAt.has(id) && this.#mayBeFounder(id)) return false;
     // Until its first journal is confirmed, a founder has to rejoin the groups that the others have begun.
     const isNew = !this.wipedAt.has(id) && disk.names.some((name) => name.startsWith("unconfirmed-"));
     if (isNew && !votes()) return false;

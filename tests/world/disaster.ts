@@ -8,7 +8,10 @@ import type { Millis, NodeId } from "../../core/ids.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { Identity } from "../../edge/network/link/keys/identity.ts";
+import { excused } from "../search/excusing.ts";
 import { demand } from "../sim/oracle/violation.ts";
+import { judgeFailedRecovery } from "./check/refused_recovery.ts";
+import { withoutQuorum } from "./losses.ts";
 import type { Incarnation } from "./machine.ts";
 import { earlyRecovery } from "./operator.ts";
 import type { World } from "./world.ts";
@@ -41,6 +44,8 @@ export class Disaster {
   readonly #world: World;
   #hasStruck = false;
   #returnedAt: Millis = -Infinity;
+  /** When the operator last found faults in force, or a survivor down. */
+  #disturbedAt: Millis = 0;
   #maySplit = false;
   /** The highest instance of the lost group that any survivor has known to be decided. */
   #decided = 0;
@@ -80,10 +85,10 @@ export class Disaster {
     return { ...identity, hasLeft };
   }
 
-  /** A lost node that returns must exit or refuse to serve, once it has had time to dial. Only HTTP/2 tells it that it was removed. */
+  /** A lost node that returns must exit or refuse to serve, once it has had time to dial. */
   async check(): Promise<void> {
     const { loop, machines, plan } = this.#world;
-    for (const node of this.loss.returns && plan.link !== "udp" ? this.loss.lost : []) {
+    for (const node of this.loss.returns ? this.loss.lost : []) {
       const served = (): string | undefined =>
         machines.get(node)!.incarnation?.services?.replicas.find(({ home, withheld }) =>
           home !== metaId && withheld === null
@@ -91,7 +96,11 @@ export class Disaster {
       while (served() !== undefined && loop.queue.now < this.#returnedAt + toldWithinMs) {
         await loop.run(loop.queue.now + pollMs);
       }
-      demand(served() === undefined, "recovery", () => `n${node} was named as lost, and serves ${served()}`);
+      demand(
+        served() === undefined,
+        "recovery",
+        () => `n${node} was named as lost, and serves ${served()}; its links are ${plan.link}`,
+      );
       this.counts.rejectedReturns++;
     }
   }
@@ -111,11 +120,22 @@ export class Disaster {
     const { loop, machines, network, faults, samples } = world;
     const { lost, witness, deafMs, downMs, isTwice, returns } = this.loss;
     // A cluster that has not bootstrapped has nothing to recover.
-    while (!samples.founded || !faults.dataLoss.allRecovered) await loop.sleep(pollMs);
+    while (!samples.founded || !faults.dataLoss.allRecovered && excused("one-loss-at-a-time")) {
+      await loop.sleep(pollMs);
+    }
     const deaf = [...machines.keys()].filter((node) => node !== witness && !lost.includes(node));
     for (const from of lost) for (const to of deaf) network.cut(from, to);
     await loop.sleep(deafMs);
-    this.#hasStruck = faults.dataLoss.any = faults.dataLoss.mayLoseWrites = true;
+    const topology = { ...world.topology };
+    const gone = [...lost, ...this.loss.skipsWitness ? [witness] : []];
+    world.losses.record({
+      kind: "recovery",
+      at: loop.queue.now,
+      groups: withoutQuorum(topology, gone),
+      topology,
+      gone,
+    });
+    this.#hasStruck = true;
     samples.forgetStates();
     this.#weighLoss();
     for (const node of [...lost, witness]) world.crash(machines.get(node)!, "power");
@@ -124,6 +144,9 @@ export class Disaster {
     });
     for (let turn = 0; this.counts.recoveries === 0; turn++) {
       await loop.sleep(pollMs);
+      const isCalm = turn > 0 && world.isHealed &&
+        [...deaf, witness].every((node) => this.#controlOf(node) !== null);
+      if (!isCalm) this.#disturbedAt = loop.queue.now;
       // A node that dies meanwhile never responds.
       const asked = isTwice ? deaf : [deaf[turn % deaf.length]!];
       await Promise.race([Promise.all(asked.map((node) => this.#recover(node))), loop.sleep(30 * pollMs)]);
@@ -161,9 +184,10 @@ export class Disaster {
       this.counts.recoveries++;
       this.#world.say(() => `an operator has recovered without ${names}`);
     } catch (error) {
-      const { message } = this.#world.errors.caught(attempt, error);
+      const failure = this.#world.errors.caught(attempt, error);
+      judgeFailedRecovery(failure, attempt.calledAt - this.#disturbedAt);
       this.counts.refusedRecoveries++;
-      this.#world.say(() => `an operator is told: ${message}`);
+      this.#world.say(() => `an operator is told: ${failure.message}`);
     }
   }
 

@@ -24,6 +24,8 @@ interface File {
   readonly safe: Sectors;
   /** Sectors that are written but not yet durable. */
   readonly dirty: Set<number>;
+  /** When each write was made that no completed sync covers. */
+  unsynced: Millis[];
   /** The original content of corrupted sectors. */
   readonly originals: Sectors;
 }
@@ -34,6 +36,8 @@ export interface DiskFaults {
   /** Shares of the unsynced sectors that a power loss tears and keeps whole. The rest are lost. */
   readonly torn: number;
   readonly whole: number;
+  /** A slow disk delays only the syncs of the journal, so a node with `async` keeps acknowledging. */
+  readonly slowsOnlyJournalSyncs?: boolean;
 }
 
 export interface DiskEvents {
@@ -49,6 +53,8 @@ export class SimDisk {
   /** Added to every write and sync while it lasts. */
   slowMs: Millis = 0;
   full = false;
+  /** The operations that have failed for lack of space. */
+  refusals = 0;
   /** The next sync fails, and half of its sectors are silently marked clean. */
   failSync = false;
   failWrite = false;
@@ -71,6 +77,12 @@ export class SimDisk {
 
   get names(): string[] {
     return [...this.#files.keys()];
+  }
+
+  /** The time of the oldest write to the journal that is not durable; Infinity if all are. */
+  get unsyncedSince(): Millis {
+    const journal = [...this.#files].filter(([name]) => name.startsWith("journal-"));
+    return Math.min(...journal.map(([, { unsynced }]) => unsynced[0] ?? Infinity));
   }
 
   /** The disk as this process sees it. */
@@ -216,6 +228,7 @@ export class SimDisk {
         }
       }
       file.dirty.clear();
+      file.unsynced = [];
       file.seen.fill(0);
       for (const [sector, bytes] of file.safe) file.seen.set(bytes, sector * sectorBytes);
     }
@@ -232,7 +245,7 @@ export class SimDisk {
   async #preallocate(incarnation: Incarnation, name: string, bytes: number): Promise<void> {
     // A power loss before this completes leaves a partial file.
     await this.#later(incarnation, 0.02, () => {
-      if (this.full) throw noSpace();
+      this.#requireSpace();
       this.#files.set(name, newFile(Math.floor(bytes / 2)));
     });
     await this.#later(incarnation, this.#syncMs() + this.#injectedMs("slow-preallocate", 300), () => {
@@ -241,7 +254,7 @@ export class SimDisk {
   }
 
   #replace(name: string, bytes: Uint8Array): void {
-    if (this.full) throw noSpace();
+    this.#requireSpace();
     this.#events.onWritten?.(bytes);
     const file = newFile(bytes.byteLength);
     writeTo(file, 0, bytes);
@@ -262,6 +275,7 @@ export class SimDisk {
           return done(ioError("write"));
         }
         writeTo(file, offset, bytes);
+        file.unsynced.push(incarnation.machine.loop.queue.now);
         done(null);
       });
     };
@@ -282,13 +296,15 @@ export class SimDisk {
 
   #sync(incarnation: Incarnation, name: string, file: File, done: Done): void {
     const upTo = [...file.dirty];
-    incarnation.after(this.#syncMs(), () => {
+    const { now: beganAt } = incarnation.machine.loop.queue;
+    incarnation.after(this.#syncMs(name.startsWith("journal-")), () => {
       if (this.failSync) {
         this.failSync = false;
         // The kernel marks these pages clean, although they were not written.
         for (const sector of upTo) if (this.#prng.chance(0.5)) file.dirty.delete(sector);
         return done(ioError("fdatasync"));
       }
+      file.unsynced = file.unsynced.filter((at) => at > beganAt);
       const safe = upTo.filter((sector) => file.dirty.delete(sector));
       for (const sector of safe) file.safe.set(sector, sectorOf(file, sector));
       if (name.startsWith("journal-") && this.#young.push({ file, sectors: safe }) > youngSyncs) {
@@ -326,12 +342,22 @@ export class SimDisk {
     });
   }
 
-  #writeMs(): Millis {
-    return 0.02 + this.slowMs;
+  #requireSpace(): void {
+    if (!this.full) return;
+    this.refusals++;
+    throw noSpace();
   }
 
-  #syncMs(): Millis {
-    return this.faults.syncMinMs + this.#prng.longTail(this.faults.syncTypicalMs) + this.slowMs +
+  #writeMs(): Millis {
+    return 0.02 + this.#slowMs(false);
+  }
+
+  #slowMs(isJournalSync: boolean): Millis {
+    return isJournalSync || !this.faults.slowsOnlyJournalSyncs ? this.slowMs : 0;
+  }
+
+  #syncMs(isJournal = false): Millis {
+    return this.faults.syncMinMs + this.#prng.longTail(this.faults.syncTypicalMs) + this.#slowMs(isJournal) +
       this.#injectedMs("slow-sync", 300);
   }
 
@@ -374,7 +400,14 @@ function flipIn(prng: Prng, name: string, file: File, sector: number): string {
 }
 
 function newFile(size: number): File {
-  return { size, seen: new Uint8Array(0), safe: new Map(), dirty: new Set(), originals: new Map() };
+  return {
+    size,
+    seen: new Uint8Array(0),
+    safe: new Map(),
+    dirty: new Set(),
+    unsynced: [],
+    originals: new Map(),
+  };
 }
 
 function sectorOf({ seen }: File, sector: number): Uint8Array {

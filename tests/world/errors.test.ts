@@ -34,7 +34,8 @@ const failure = (code: ErrorCode): Promise<never> => Promise.reject(new Carillon
 const wait = (ms: Millis): Story => ({ loop }) => loop.sleep(ms);
 const cut: Story = ({ network }) => network.cut(1, 2);
 const mend: Story = ({ network }) => network.mendAll();
-const loseWrites: Story = ({ faults }) => faults.dataLoss.mayLoseWrites = true;
+const loseWrites: Story = ({ losses }) =>
+  losses.record({ kind: "power failure", at: 0, groups: [1], unsyncedSince: 0 });
 
 /** A call that fails after this time. Its client waits for 4 s. */
 function call(code: ErrorCode, afterMs: Millis = 0, expects: Expected = []): Story {

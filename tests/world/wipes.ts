@@ -5,20 +5,22 @@
  */
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
-import { groupById, groupName, type GroupSpec, type Topology } from "../../core/topology.ts";
+import { groupById, groupName, type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { Components } from "../../edge/node/open.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
 import type { RegionUpdate } from "../../edge/cluster/regions/arguments.ts";
 import type { Consistency } from "../../services/api/common.ts";
 import { hasCatalog } from "../harness/catalog.ts";
+import { excused } from "../search/excusing.ts";
 import { demand } from "../sim/oracle/violation.ts";
-import { checkNoFailedMoves } from "./check/cluster.ts";
+import { judgeFailedRecovery } from "./check/refused_recovery.ts";
 import { ownerOf } from "./check/residency.ts";
 import { shardsIn } from "./check/shards.ts";
 import { pathsOf } from "./fault.ts";
 import { has } from "./features/feature.ts";
 import { shardedRegion } from "./features/shards.ts";
+import { type LossEvent, withoutQuorum } from "./losses.ts";
 import { earlyRecovery, type Flags, pollMs } from "./operator.ts";
 import { useClosedData, writeKeptLog } from "./work/closed_data.ts";
 import { type BackupFile, read, save } from "./work/saved.ts";
@@ -94,8 +96,13 @@ export class Wipes {
   /** The node that the operator addresses. */
   readonly #survivor: NodeId;
   #struckAt: Millis = Infinity;
-  /** Whether a key or log was in the region's group, in another without a quorum, or moving, at the time of the loss. */
+  /** Whether a key or log was in a group that has lost its quorum, or moving from or to one, at the time of the loss. */
   #wasExposed: (name: string) => boolean = () => false;
+  /** What a recovery accepts. Until the operator runs one, nothing may be missing. */
+  #loss: LossEvent | null = null;
+  /** When a node last starts, or a partition ends. */
+  #disturbedUntil: Millis = 0;
+  #attempts = 0;
   #backup: BackupFile | null = null;
   /** The keys that a restore has brought back. */
   readonly #restored = new Set<string>();
@@ -126,7 +133,7 @@ export class Wipes {
 
   /** Whether the operator has accepted the loss of a write to this key or log, which began at `calledAt`. */
   mayHaveLost(name: string, calledAt: Millis): boolean {
-    return this.#world.faults.dataLoss.mayLoseWrites && this.#plan.fate !== "misplaced" &&
+    return this.#world.losses.any && this.#plan.fate !== "misplaced" &&
       calledAt <= this.#struckAt && this.#wasExposed(name);
   }
 
@@ -159,7 +166,7 @@ export class Wipes {
       await this.#recover();
       return this.#areSettled;
     }, earlyRecovery);
-    if (!this.#world.faults.dataLoss.mayLoseWrites) this.counts.rejoinedUnaided++;
+    if (!this.#world.losses.any) this.counts.rejoinedUnaided++;
     if (this.#isGivingUp) await this.#restoreAll();
     await this.#readEverywhere();
     // As after healing: with small pages, the final reads take hundreds of round trips.
@@ -239,8 +246,8 @@ export class Wipes {
   }
 
   #strike(): void {
-    const { loop: { queue }, machines, faults, coverage } = this.#world;
-    const { region, nodes, downMs, cutMs, restartMs, prelude } = this.#plan;
+    const { loop: { queue }, machines, faults, coverage, losses } = this.#world;
+    const { nodes, downMs, cutMs, restartMs, prelude } = this.#plan;
     const topology = { ...this.#at(this.#survivor).topology };
     const { groups, meta } = topology;
     const isMoving = this.#control(this.#survivor).config().pending.length > 0;
@@ -250,29 +257,33 @@ export class Wipes {
     this.#struckAt = queue.now;
     const left = (some: readonly NodeId[]): NodeId[] => some.filter((node) => !nodes.includes(node));
     const members = shards.length === 0 ? [] : [...machines.values()].map(({ incarnation }) => incarnation);
-    const keyMoves = members.flatMap((one) => one?.member?.control.config().moves ?? []);
     const views = members.flatMap((one) => one?.node?.wholeView().groups ?? []);
     // While votes move, the old acceptors need their quorum too, until a survivor knows that a later epoch has settled.
     const settled = left([...machines.keys()])
       .flatMap((node) => machines.get(node)!.incarnation?.node?.wholeView().groups ?? [])
       .filter(({ isUnsettled }) => !isUnsettled);
-    const withoutQuorum = views.filter(({ group, epoch, acceptors }) =>
+    const changing = views.filter(({ group, epoch, acceptors }) =>
       2 * left(acceptors).length <= acceptors.length &&
       !settled.some((later) => later.group === group && later.epoch > epoch)
     ).map(({ group }) => group);
-    const isChanging = ({ id, name, next }: GroupSpec): boolean =>
-      next !== undefined || withoutQuorum.includes(id) ||
-      keyMoves.some(({ source, target }) => source === name || target === name);
+    // A change of votes may give the lost nodes a majority just after the loss.
+    const gaining = shards.filter(({ next }) =>
+      next !== undefined && left(next.learners).length < next.learners.length
+    );
+    const struck = [...withoutQuorum(topology, nodes), ...changing, ...gaining.map(({ id }) => id)];
+    this.#loss = { kind: "recovery", at: queue.now, groups: struck, topology, gone: nodes };
     this.#wasExposed = (name) => {
       const owner = groupById(topology, ownerOf(topology, name));
-      // A log follows its keys to another shard only later.
-      const isAtHome = shards.length === 0
-        ? owner.name === region
-        : shards.includes(owner) && (isChanging(owner) || name.endsWith("log"));
-      return isAtHome || left(owner.acceptors).length < owner.q1 ||
-        isMoving && !!move && name.startsWith(move.prefix);
+      const isInTransit = losses.movesOf(name).some(({ source, target, endedAt }) =>
+        (endedAt >= this.#struckAt || isMoving && !!move && name.startsWith(move.prefix)) &&
+        [source, target, metaId].some((id) => struck.includes(id))
+      );
+      // A log follows its keys only later.
+      const mayLag = name.endsWith("log") &&
+        (shards.includes(owner) || isMoving && !!move && name.startsWith(move.prefix));
+      return struck.includes(owner.id) || isInTransit || mayLag && losses.strikes(name);
     };
-    this.#keepsQuorums = withoutQuorum.length === 0 &&
+    this.#keepsQuorums = changing.length === 0 &&
       [...groups, meta!].every(({ acceptors, q1 }) => left(acceptors).length >= q1);
     if (shards.length > 1) coverage.add("recoveries: losses of a region with shards");
     this.#keepsCopy = groups.every(({ learners }) => left(learners).length > 0);
@@ -306,19 +317,26 @@ export class Wipes {
     const machine = this.#world.machines.get(node)!;
     if (machine.incarnation !== null) this.#world.crash(machine, "power");
     this.#world.start(machine);
+    this.#disturb(0);
   }
 
   #switchOff(node: NodeId, forMs: Millis): void {
     this.#world.crash(this.#world.machines.get(node)!, "power");
+    this.#disturb(forMs);
     this.#world.loop.queue.after(forMs, () => this.#restart(node));
   }
 
   #cutOff(half: readonly NodeId[], forMs: Millis): void {
     const { network, machines, loop } = this.#world;
+    this.#disturb(forMs);
     for (const [from, to] of pathsOf({ half }, 0, [...machines.keys()])) {
       network.cut(from, to);
       loop.queue.after(forMs, () => network.mend(from, to));
     }
+  }
+
+  #disturb(forMs: Millis): void {
+    this.#disturbedUntil = Math.max(this.#disturbedUntil, this.#world.loop.queue.now + forMs);
   }
 
   async #readEverywhere(): Promise<void> {
@@ -346,7 +364,8 @@ export class Wipes {
     // After a restart, a local read may show the part of the log that the node had fetched until then.
     const mayBeStale = consistency === "local" && restartMs !== null && this.#keepsCopy;
     demand(
-      entry !== null || this.#isGivenUp && !this.#closes || mayBeStale,
+      entry !== null || this.#isGivenUp && !this.#closes && excused("only-lost-copies") ||
+        mayBeStale && excused("local-read-after-wipe"),
       "recovery",
       () => `a ${consistency} read at n${node} denies the acknowledged key "${key}"`,
     );
@@ -365,7 +384,7 @@ export class Wipes {
 
   /** Runs the command that `carillon recover` prints, once all machines that still exist are connected. */
   async #recover(): Promise<void> {
-    const { loop, operator, faults: { dataLoss }, samples } = this.#world;
+    const { loop, operator, losses: accepted } = this.#world;
     const { nodes, interruptMs } = this.#plan;
     const { silent, losses, emptied } = await operator.at(this.#survivor).admin.recoveryStatus();
     const gone = nodes.filter((node) => this.isGone(node)).map((node) => `n${node}`);
@@ -374,13 +393,10 @@ export class Wipes {
     }
     const advice = await operator.advice(this.#survivor);
     const flags = this.#follow(advice);
-    checkNoFailedMoves(this.#world);
-    if (!dataLoss.mayLoseWrites) this.#world.shardChanges.check();
-    const interruption = interruptMs === undefined || dataLoss.mayLoseWrites
+    const interruption = interruptMs === undefined || accepted.any
       ? null
       : loop.sleep(interruptMs).then(() => this.#restart(this.#survivor));
-    dataLoss.mayLoseWrites = true;
-    samples.forgetStates();
+    if (!accepted.any) accepted.record(this.#loss!);
     await this.#insist(flags);
     this.counts.forcedAfterWipe += losses.length;
     if (this.#isGivingUp) this.counts.givenUpAfterWipe++;
@@ -418,12 +434,16 @@ export class Wipes {
     const { operator, coverage } = this.#world;
     await operator.until(
       "the recovery",
-      () =>
-        operator.recover(this.#survivor, flags).catch((error: Error) => {
+      () => {
+        const isRepeat = this.#attempts++ > 0;
+        const calledAt = this.#world.loop.queue.now;
+        return operator.recover(this.#survivor, flags).catch((error: CarillonError) => {
           coverage.add("recoveries: commands that fail");
           if (error.message.includes("recover --repair")) flags = { repair: true };
           // An earlier attempt has been applied. If another shard's loss was reported later, the next advice names it.
-          else if (/nothing is lost|so it is not lost.*try: carillon recover$/.test(error.message)) return;
+          else if (
+            isRepeat && /nothing is lost|so it is not lost.*try: carillon recover$/.test(error.message)
+          ) return;
           // Right after the restart of its nodes, the loss of a group may not have been reported yet.
           else if (
             !flags["give-up"] && /--lose \S+ --give-up/.test(error.message) ||
@@ -431,8 +451,10 @@ export class Wipes {
           ) {
             flags = this.#follow(error.message);
           }
+          judgeFailedRecovery(error, calledAt - this.#disturbedUntil);
           throw error;
-        }),
+        });
+      },
       [...earlyRecovery, /recover --repair/, ...interrupted],
     );
   }
@@ -453,7 +475,8 @@ export class Wipes {
     const { operator, coverage } = this.#world;
     // Afterwards, the balancer may move keys.
     const topology = { ...this.#at(this.#survivor).topology };
-    const flags = { group, existing: "keep", layout: "keep" };
+    // Only a group that is not back in its region needs the flag.
+    const flags = { group, existing: "keep", ...this.#plan.fate === "destroyed" && { layout: "keep" } };
     await operator.until(
       "the restore",
       () =>

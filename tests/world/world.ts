@@ -9,6 +9,7 @@ import { metaId, type Topology } from "../../core/topology.ts";
 import { address, read } from "../../edge/config/read.ts";
 import { openNode } from "../../edge/node/open.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
+import { excused } from "../search/excusing.ts";
 import { NodeClock } from "../sim/clocks.ts";
 import { mix, Prng } from "../sim/prng.ts";
 import { asUnvoted } from "../harness/unvoted.ts";
@@ -33,6 +34,7 @@ import { Faults } from "./faults.ts";
 import { has } from "./features/feature.ts";
 import { Fronts } from "./fronts.ts";
 import { Loop } from "./loop.ts";
+import type { Losses } from "./losses.ts";
 import { type Incarnation, Machine } from "./machine.ts";
 import { Members } from "./members.ts";
 import { addressOf, Network } from "./network.ts";
@@ -77,6 +79,7 @@ export class World {
   readonly steps: ShardSteps;
   readonly upgrade: Upgrade;
   readonly faults: Faults;
+  readonly losses: Losses;
   readonly acknowledged: Acknowledged;
   readonly residency: Residency;
   readonly samples: Samples;
@@ -109,7 +112,7 @@ export class World {
     const prng = new Prng(plan.seed);
     this.#buggify = new Buggify(prng.split("buggify"));
     this.promises = new Promises(mayGainVotes(plan));
-    this.residency = new Residency(plan);
+    this.residency = new Residency(plan, (group) => this.losses.isStruck(group));
     this.acknowledged = new Acknowledged(plan, this.residency);
     for (const { id } of plan.topology.nodes) {
       this.machines.set(id, this.#machine(id, prng.split(`node ${id}`)));
@@ -137,12 +140,14 @@ export class World {
     this.steps = new ShardSteps(this);
     this.upgrade = new Upgrade(this);
     this.faults = new Faults(this, prng.split("faults"));
+    this.losses = this.faults.dataLoss.losses;
+    this.losses.beforeFirst = () => this.#checkBeforeLoss();
     this.samples = new Samples(this, prng.split("samples"));
     this.work = new Workload(this, prng.split("work"));
     this.disaster = plan.loss === undefined ? null : new Disaster(this, plan.loss);
     this.wipes = plan.wipe === undefined ? null : new Wipes(this, plan.wipe);
     this.operator = new Operator(this, prng.split("operator"));
-    this.loop.ignores = (error) => this.#ignores(error);
+    this.loop.ignores = (error) => error instanceof Violation && this.work.excuses(error);
   }
 
   get digest(): string {
@@ -154,13 +159,6 @@ export class World {
     const { orders, founding, loss, wipe, sharding } = this.plan;
     return orders.length > 0 || (founding ?? loss ?? wipe ?? sharding) !== undefined ||
       has(this.plan, "placements");
-  }
-
-  /** Once acknowledged writes may be lost, earlier responses no longer prove a later one wrong. */
-  #ignores(error: unknown): boolean {
-    if (!this.faults.dataLoss.mayLoseWrites) return false;
-    return error instanceof Violation &&
-      !["errors", "fatal", "bounds", "promises", "recovery"].includes(error.oracle);
   }
 
   /** Runs to the end. Throws what a check, a node or a client throws. */
@@ -246,14 +244,14 @@ export class World {
       );
     }
     await this.disaster?.check();
-    if (!this.faults.dataLoss.mayLoseWrites) await this.#checkResponses();
+    await this.#checkResponses();
     if ((this.wipes ?? this.disaster) !== null) {
       await this.#complete("a backup after the recovery", () => checkBackupMatches(this));
     }
     if (this.#changes) await this.#complete("a key move", () => checkCleanedUp(this));
     checkNoFailedMoves(this);
     await this.#complete("the check of the cluster", () => checkCluster(this, begin.pick(this.reachable())));
-    if (has(this.plan, "placements") && !this.faults.dataLoss.mayLoseWrites) {
+    if (has(this.plan, "placements")) {
       await this.#complete("the search of the disks", () => this.work.checkDisks(), 3 * convergeMsMax);
     }
   }
@@ -275,11 +273,25 @@ export class World {
     }
   }
 
+  /** A loss excuses nothing that has happened before it. */
+  #checkBeforeLoss(): void {
+    try {
+      this.work.checkSoFar();
+      this.residency.check();
+      this.shardChanges.check();
+      checkNoFailedMoves(this);
+    } catch (error) {
+      this.loop.fail(error);
+    }
+  }
+
   async #checkResponses(): Promise<void> {
     this.samples.compare();
     this.work.check();
     this.residency.check();
-    this.shardChanges.check();
+    if (this.plan.sharding !== undefined && !(this.losses.any && excused("forced-roles"))) {
+      this.shardChanges.check();
+    }
     if (this.#changes) await this.#complete("a log move", () => checkLogsCleanedUp(this));
   }
 
@@ -448,6 +460,7 @@ export class World {
     if (!incarnation.alive) return;
     this.#listen(incarnation.machine.id, node);
     this.residency.started(node, topology);
+    this.losses.started(node, topology);
     if (this.plan.sharding !== undefined) this.shardChanges.started(incarnation.machine.id, node, topology);
     this.coverage.started(node);
     if (has(this.plan, "stream-resets")) resetStreams(this, incarnation, node);

@@ -1,39 +1,46 @@
 /** The checks of the whole cluster at the end of a run. */
 import type { NodeId } from "../../../core/ids.ts";
+import { metaId } from "../../../core/topology.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { retried } from "./leftovers.ts";
 import { read, save } from "../work/saved.ts";
 import type { World } from "../world.ts";
-import { has } from "../features/feature.ts";
 
 /** Even after healing, a connection may break or wait for a retransmission. */
 const checksMax = 3;
 
-/** The product's own check must find nothing, and reach every group unless a node stays broken. */
+/** The product's own check must find nothing, and reach every group, since each has a quorum. */
 export async function checkCluster(
-  { plan, faults, operator, coverage, loop }: World,
+  { losses, operator, coverage, loop }: World,
   node: NodeId,
 ): Promise<void> {
   const { admin } = operator.at(node);
   // No recovery follows this kind of loss.
-  if (has(plan, "write-loss") && faults.dataLoss.mayLoseWrites) {
+  if (losses.hasLostPower) {
     await operator.until("a repair", () => admin.repair());
   }
   for (let checks = 1;; checks++) {
     const { findings, unchecked } = await admin.check();
     demand(findings.length === 0, "cluster-check", () => `n${node} finds ${JSON.stringify(findings)}`);
     coverage.add(`cluster checks: ${unchecked.length === 0 ? "complete" : "incomplete"}`);
-    if (unchecked.length === 0 || faults.broken.size > 0) return;
+    if (unchecked.length === 0) return;
     demand(checks < checksMax, "cluster-check", () => `n${node} cannot check ${JSON.stringify(unchecked)}`);
     await loop.sleep(500);
   }
 }
 
-/** A move verifies its copy, and would otherwise hide a wrong one from the clients. Call this also before a forced recovery. */
-export function checkNoFailedMoves({ machines, faults }: World): void {
-  if (faults.dataLoss.mayLoseWrites) return;
+/** A move verifies its copy, and would otherwise hide a wrong one from the clients. */
+export function checkNoFailedMoves({ machines, losses }: World): void {
+  const isStruck = (number: number): boolean =>
+    losses.isStruck(metaId) ||
+    losses.moves.some((move) =>
+      move.number === number && [move.source, move.target].some((id) => losses.isStruck(id))
+    );
   for (const { incarnation } of machines.values()) {
-    const failed = incarnation?.member?.control.config().failedMoves ?? [];
+    const failed = (incarnation?.member?.control.config().failedMoves ?? []).filter(({ number }) =>
+      !(isStruck(number) && excused("struck-data"))
+    );
     demand(failed.length === 0, "moves", () => `moves have failed: ${JSON.stringify(failed)}`);
   }
 }

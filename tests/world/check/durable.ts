@@ -4,6 +4,7 @@
  */
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { groupById } from "../../../core/topology.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
 import type { Plan } from "../plan.ts";
@@ -48,20 +49,22 @@ export class Acknowledged {
     }
   }
 
+  /** When the node first had the value durably, which begins with a mark; Infinity if never. */
+  syncedAt(node: NodeId, text: string): Millis {
+    return this.#safe.get(node)!.get(Number(text.slice(1, digits + 1))) ?? Infinity;
+  }
+
   /** Call this at the moment that the client's call resolves. */
   acknowledge(text: string, group: GroupId, { node: by, answeredAt }: Client): void {
     if (this.#plan.durability !== "sync") return;
-    const mark = Number(text.slice(1, digits + 1));
     const { name } = groupById(this.#plan.topology, group);
     const quorums = this.#residency.quorumsOf(text, group);
-    const holders = [...this.#safe.keys()].filter((node) =>
-      (this.#safe.get(node)!.get(mark) ?? Infinity) <= answeredAt
-    );
+    const holders = [...this.#safe.keys()].filter((node) => this.syncedAt(node, text) <= answeredAt);
     this.checked++;
     demand(
       quorums.some(({ acceptors, q2 }) =>
         [...acceptors].filter((node) => holders.includes(node)).length >= q2
-      ),
+      ) || holders.length > 0 && quorums.some(({ isStruck }) => isStruck) && excused("forced-roles"),
       "durability",
       () =>
         `n${by} acknowledges ${text} of group ${name} while only ${

@@ -39,6 +39,20 @@ export class ListOrder {
     this.#reads.push({ ...call, appends: [], reads });
   }
 
+  /** May be called while appends are in flight. Those that no read has shown yet count as the next of their lists. */
+  checkSoFar(): void {
+    const appends = this.#appends.flatMap(({ element, keys, ...call }): Transaction[] => {
+      const places = keys.map((list) => ({ list, at: this.#longest.get(list)?.indexOf(element) ?? -1 }));
+      if (call.answeredAt === Infinity && places.every(({ at }) => at < 0)) return [];
+      const appends = places.map(({ list, at }) => ({
+        list,
+        at: at < 0 ? this.#longest.get(list)?.length ?? 0 : at,
+      }));
+      return [{ ...call, reads: [], appends }];
+    });
+    demandAcyclic([...appends, ...this.#reads], "transactions over several groups");
+  }
+
   /** To be called when all lists have been read after the last append. */
   check(): void {
     const appends = this.#appends.flatMap(({ element, keys, ...call }): Transaction[] => {

@@ -7,6 +7,7 @@ import type { KeyRange, Topology } from "../../../core/topology.ts";
 import { type ClusterDocument, movesOf } from "../../../edge/cluster/document.ts";
 import type { RunningNode } from "../../../edge/node/start_node.ts";
 import { type LogSelection, selects } from "../../../services/log/selection.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Incarnation } from "../machine.ts";
 import type { Plan } from "../plan.ts";
@@ -21,6 +22,7 @@ export interface Destination {
 
 /** A group over all configurations. */
 interface Roles {
+  readonly id: GroupId;
   readonly name: string;
   /** The nodes that had any role, those that voted, and the smallest quorum. */
   readonly nodes: Set<NodeId>;
@@ -46,12 +48,14 @@ export class Residency {
     restrictedValues: 0,
   };
   readonly #plan: Plan;
+  readonly #isStruck: (group: GroupId) => boolean;
   readonly #history = new Map<GroupId, Roles>();
   readonly #destinations = new Map<string, Destination>();
   readonly #stored = new Map<NodeId, Set<string>>();
   readonly #completed = { keys: new Set<number>(), logs: new Set<number>(), groups: new Set<GroupId>() };
 
-  constructor(plan: Plan) {
+  constructor(plan: Plan, isStruck: (group: GroupId) => boolean = () => false) {
+    this.#isStruck = isStruck;
     this.#plan = plan;
     for (const { id } of plan.topology.nodes) this.#stored.set(id, new Set());
     this.#configured(plan.topology);
@@ -72,6 +76,10 @@ export class Residency {
     return this.#groupsOf({ logs: [log] }).some(({ name }) => name === group);
   }
 
+  wasRemoved(group: GroupId): boolean {
+    return this.#completed.groups.has(group);
+  }
+
   hadRole(node: NodeId, groups: readonly string[]): boolean {
     return this.#groupsOf({ groups }).some(({ nodes }) => nodes.has(node));
   }
@@ -88,9 +96,16 @@ export class Residency {
   }
 
   /** The quorums of which one must have a value that would be in `group` if nothing moved. */
-  quorumsOf(value: string, group: GroupId): { readonly acceptors: Iterable<NodeId>; readonly q2: number }[] {
+  quorumsOf(
+    value: string,
+    group: GroupId,
+  ): { readonly acceptors: Iterable<NodeId>; readonly q2: number; readonly isStruck: boolean }[] {
     const { keys = [], logs = [] } = this.#destinations.get(value.slice(0, markLength))!;
-    return [this.#history.get(group)!, ...this.#groupsOf({ keys, logs })];
+    return [this.#history.get(group)!, ...this.#groupsOf({ keys, logs })].map(({ id, acceptors, q2 }) => ({
+      acceptors,
+      q2,
+      isStruck: this.#isStruck(id),
+    }));
   }
 
   /** Checks what a running node really has, whatever its configuration says. */
@@ -101,7 +116,9 @@ export class Residency {
       ...groups.filter(({ last }) => last > 0).map(({ group }) => group),
       ...services!.replicas.map(({ home }) => home),
     ];
-    const foreign = hosted.find((group) => this.#history.get(group)?.nodes.has(id) === false);
+    const foreign = hosted.find((group) =>
+      this.#history.get(group)?.nodes.has(id) === false && !(this.#isStruck(group) && excused("forced-roles"))
+    );
     demand(
       foreign === undefined,
       "residency",
@@ -111,8 +128,8 @@ export class Residency {
 
   check(): void {
     const { topology, unvoted } = this.#plan;
-    // The older commit protocol gives every group the whole command.
-    if (unvoted > 0) return;
+    if (unvoted > 0 && excused("whole-unvoted-commands")) return;
+    this.counts.restrictedValues = this.counts.residentValues = 0;
     for (const [mark, destination] of this.#destinations) {
       const groups = this.#groupsOf(destination);
       const mayStore = (node: NodeId): boolean => groups.some(({ nodes }) => nodes.has(node));
@@ -135,7 +152,7 @@ export class Residency {
   #configured(topology: Topology | ClusterDocument): void {
     for (const { id, name, acceptors, learners, next, q2, keys } of topology.groups) {
       const roles: Roles = this.#history.get(id) ??
-        { name, nodes: new Set(), acceptors: new Set(), q2, keys: new Map(), logs: new Map() };
+        { id, name, nodes: new Set(), acceptors: new Set(), q2, keys: new Map(), logs: new Map() };
       this.#history.set(id, roles);
       for (const node of [...acceptors, ...learners, ...next?.learners ?? []]) roles.nodes.add(node);
       for (const node of acceptors) roles.acceptors.add(node);

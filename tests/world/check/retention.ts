@@ -3,12 +3,14 @@
  * disks and moves. Only its bound, a full or damaged disk, erasure, a purge and the loss of a group may shorten it.
  */
 import type { CarillonError } from "../../../core/errors.ts";
-import type { NodeId } from "../../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { formatPosition, start } from "../../../core/position.ts";
 import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
+import type { ExcuseName } from "../../search/excuses.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
@@ -24,6 +26,8 @@ export interface Lookback {
 }
 
 const everything = [{ from: "", to: null }];
+/** A node reports a full disk for 3 s, and may drop history meanwhile. */
+const fullForMs: Millis = 4_000;
 
 export class Retention {
   /** The changes after this position were made at command level 3. Null until all nodes have had that level. */
@@ -35,6 +39,8 @@ export class Retention {
   readonly #arrivals = new Map<string, KeyRange>();
   /** The purges that clients have sent. One without a position has not succeeded, and may be applied at any time. */
   readonly #purges: { readonly range: KeyRange; position?: string }[] = [];
+  /** By node: when its disk was last found full, and a position from which it has had space again. */
+  readonly #full = new Map<NodeId, { readonly refusals: number; readonly at: Millis; upTo: string | null }>();
 
   /** The cache misses of each process, and the oldest position of each history, at the last sample. */
   readonly #sampled = new WeakMap<object, string | number>();
@@ -47,6 +53,7 @@ export class Retention {
     const { plan } = this.#world;
     if (plan.work.clients.history !== undefined) this.#count();
     this.#noteArrivals();
+    this.#noteFullDisks();
     this.since ??= this.#positionWith(3);
     this.messagesSince ??= plan.upgradedAt === undefined ? this.since : this.#positionWith(4);
   }
@@ -79,21 +86,53 @@ export class Retention {
     this.#world.coverage.add("history: compacted");
   }
 
-  promises({ position, bytes, range = everything[0]! }: Lookback): boolean {
-    const { plan, residency, faults: { counts, dataLoss } } = this.#world;
+  promises(lookback: Lookback): boolean {
+    const limit = this.#limitOf(lookback);
+    return limit === null || !excused(limit);
+  }
+
+  /** Why the history may be too short; null if it must not be. */
+  #limitOf({ position, bytes, range = everything[0]! }: Lookback): ExcuseName | null {
+    const { plan, residency, losses, faults: { dataLoss } } = this.#world;
     const { historyBytes } = plan.serviceLimits;
-    const fits = historyBytes >= defaultServiceLimits.historyBytes || (bytes ?? Infinity) <= historyBytes / 2;
-    const isHarmed = counts["full-disk"] ?? counts.flip ?? counts.rot ?? counts.spoil ??
-      (dataLoss.mayLoseWrites || this.#world.wipes?.hasStruck);
-    const removesGroups = residency.counts.groupsRemoved > 0;
-    // Erasure takes the history of the keys that have left, and of no others.
-    const mayBeErased = plan.checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs &&
-      this.haveMoved(range, position);
+    if (this.since === null || position < this.since) return "history-below-level-3";
+    if (historyBytes < defaultServiceLimits.historyBytes && (bytes ?? Infinity) > historyBytes / 2) {
+      return "bounded-history";
+    }
     const mayBePurged = this.#purges.some((purge) =>
       overlap(purge.range, range) && (purge.position === undefined || purge.position > position)
     );
-    return this.since !== null && position >= this.since && fits && !isHarmed && !removesGroups &&
-      !mayBeErased && !mayBePurged;
+    if (mayBePurged) return "purged-history";
+    const groups = losses.groupsOf(range);
+    if (this.haveMoved(range, position)) {
+      if (plan.checkpoints.eraseAfterMs < defaultCheckpointLimits.eraseAfterMs) return "erased-history";
+      if (groups.some((group) => residency.wasRemoved(group))) return "history-of-removed-group";
+    }
+    if (groups.some((group) => losses.reaches(group))) return "lost-history";
+    if (this.wasFull(groups, position)) return "history-on-full-disk";
+    // Damage may be found at any later time, and a checkpoint passes the gap on.
+    return [...dataLoss.flipped].some((node) => this.#hosts(node, groups)) ? "damaged-history" : null;
+  }
+
+  /** Whether a node of these groups may have lacked space after the position. */
+  wasFull(groups: readonly GroupId[], position: string): boolean {
+    this.#noteFullDisks();
+    return [...this.#full].some(([node, { upTo }]) =>
+      position <= (upTo ?? position) && this.#hosts(node, groups)
+    );
+  }
+
+  #hosts(node: NodeId, groups: readonly GroupId[]): boolean {
+    return this.#world.losses.groupsAt(node).some((group) => groups.includes(group));
+  }
+
+  #noteFullDisks(): void {
+    const { machines, loop: { queue: { now } } } = this.#world;
+    for (const { id, disk: { refusals } } of machines.values()) {
+      const known = this.#full.get(id);
+      if (refusals > (known?.refusals ?? 0)) this.#full.set(id, { refusals, at: now, upTo: null });
+      else if (known !== undefined && now > known.at + fullForMs) known.upTo ??= this.#positionWith(3);
+    }
   }
 
   /** Whether some of the keys have arrived in a group after the position, and not later than `upTo`. */

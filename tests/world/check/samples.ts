@@ -4,7 +4,9 @@
  */
 import type { GroupId, Instance, NodeId } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, type Position } from "../../../core/position.ts";
+import { metaId } from "../../../core/topology.ts";
 import { describe, type Happening } from "../../../edge/health/event.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand, Violation } from "../../sim/oracle/violation.ts";
 import type { Prng } from "../../sim/prng.ts";
 import type { Incarnation } from "../machine.ts";
@@ -29,7 +31,10 @@ export class Samples {
   /** Groups that have had a coordinator. */
   readonly #begun = new Set<GroupId>();
   readonly #trimmed = new Map<string, Instance>();
-  readonly #states = new Map<string, { readonly digest: string; readonly who: string }>();
+  readonly #states = new Map<
+    string,
+    { readonly group: GroupId; readonly digest: string; readonly who: string }
+  >();
 
   constructor(world: World, prng: Prng) {
     this.#world = world;
@@ -104,20 +109,24 @@ export class Samples {
     });
   }
 
-  /** The nodes' own state checks may report a difference only if acknowledged writes have been lost. */
+  /** The nodes' own state checks may report a difference only in a group that a loss has reached. */
   told({ machine, alive }: Incarnation, event: Happening): void {
     if (!alive || event.kind !== "state-differs" && event.kind !== "state-repaired") return;
     const sentence = `n${machine.id} ${describe(event)}`;
     this.#world.say(() => sentence);
     if (event.kind === "state-repaired") this.repairs++;
-    if (!this.#world.faults.dataLoss.mayLoseWrites) {
+    const { losses, topology } = this.#world;
+    const id = topology.groups.find(({ name }) => name === event.group)?.id ?? metaId;
+    if (!(losses.reaches(id) && excused("diverged-replicas"))) {
       this.#world.loop.fail(new Violation("false-alarm", sentence));
     }
   }
 
-  /** States from before a loss may depend on decisions that were rolled back. */
+  /** The lost nodes' states may depend on decisions that no survivor has. */
   forgetStates(): void {
-    this.#states.clear();
+    for (const [at, { group }] of this.#states) {
+      if (this.#world.losses.reaches(group)) this.#states.delete(at);
+    }
   }
 
   compare(): void {
@@ -127,8 +136,7 @@ export class Samples {
   #sample(incarnation: Incarnation): void {
     const { plan, disaster } = this.#world;
     if (disaster?.isGone(incarnation.machine.id)) return;
-    // A forced recovery gives roles before any configuration has them.
-    if (!this.#world.faults.dataLoss.mayLoseWrites) this.#world.residency.sample(incarnation);
+    this.#world.residency.sample(incarnation);
     const services = incarnation.services!;
     const { groups } = incarnation.node!.view();
     for (const { group, logBallot } of groups) if (logBallot !== 0) this.#begun.add(group);
@@ -146,10 +154,10 @@ export class Samples {
         ...(digests[`${group}/log-sessions`] === undefined ? ["log"] : []),
       ];
       // A new group may have the name of one that was removed.
-      const id = incarnation.node!.orderer.topology.groups.find(({ name }) => name === group)?.id ?? 0;
+      const id = incarnation.node!.orderer.topology.groups.find(({ name }) => name === group)?.id ?? metaId;
       for (const name of names) {
         const digest = digests[`${group}/${name}`];
-        if (digest !== undefined) this.#note(`${group} (${id})/${name}`, position, digest, who);
+        if (digest !== undefined) this.#note(id, `${group} (${id})/${name}`, position, digest, who);
       }
     }
     demand(
@@ -160,9 +168,11 @@ export class Samples {
     for (const view of groups) {
       const { isDiverged, abandoned, divergent } = view;
       demand(
-        this.#world.faults.dataLoss.any || !isDiverged && abandoned === null && divergent.length === 0,
+        !isDiverged && abandoned === null && divergent.length === 0 ||
+          this.#world.faults.dataLoss.mayHaveForgotten(view.group) && excused("diverged-replicas"),
         "one-history",
-        () => `${who} knows of two histories of group ${view.group}, although no journal has lost data`,
+        () =>
+          `${who} knows of two histories of group ${view.group}, although none of its journals has lost data`,
       );
       if (abandoned !== null) this.#abandoned.add(`${who} ${view.group} ${abandoned.number}`);
       const place = `${incarnation.machine.id} ${view.group}`;
@@ -184,16 +194,21 @@ export class Samples {
     }
   }
 
-  #note(name: string, position: Position, digest: string, who: string): void {
+  #note(group: GroupId, name: string, position: Position, digest: string, who: string): void {
     this.taken++;
     const at = `${name} ${formatPosition(position)}`;
     const before = this.#states.get(at);
     // A lost command may have had the same position as a later one.
     const isIntact = this.#world.disaster?.mustAgree(name.slice(0, name.indexOf(" "))) ?? false;
-    if (before === undefined || this.#world.faults.dataLoss.mayLoseWrites && !isIntact) {
-      return void this.#states.set(at, { digest, who });
+    const { losses, coverage } = this.#world;
+    const mayDiffer = !isIntact && losses.reaches(group);
+    if (before === undefined || before.digest !== digest && mayDiffer && excused("diverged-replicas")) {
+      return void this.#states.set(at, { group, digest, who });
     }
-    if (before.who !== who) this.met++;
+    if (before.who !== who && !mayDiffer) {
+      this.met++;
+      if (losses.any) coverage.add("checked despite a loss: states of replicas");
+    }
     demand(
       before.digest === digest,
       isIntact ? "recovery" : "state",

@@ -5,7 +5,9 @@
  * positions; the linearizability search in registers.ts does not.
  */
 import type { Millis } from "../../../core/ids.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import type { World } from "../world.ts";
 
 export interface Told {
   readonly key: string;
@@ -35,6 +37,14 @@ export class Versions {
   readonly #unreported: string[] = [];
   /** Values of writes with the outcome `none`. */
   readonly #refused = new Map<string, string>();
+  /** The keys of the deletions that await their responses. */
+  readonly #deleting: string[] = [];
+  readonly #alone: string[] = [];
+  readonly #world: Pick<World, "losses" | "coverage">;
+
+  constructor(world: Pick<World, "losses" | "coverage">) {
+    this.#world = world;
+  }
 
   get keys(): Iterable<string> {
     return this.#written.keys();
@@ -42,6 +52,7 @@ export class Versions {
 
   /** Records a write that a response, a read or a watch has revealed. `value` is null for a deletion. */
   write(key: string, version: string, value: string | null, who: string): void {
+    if (this.#isExcused(key)) return;
     const versions = this.#written.get(key) ?? new Map<string, Written>();
     this.#written.set(key, versions);
     const before = versions.get(version);
@@ -59,6 +70,9 @@ export class Versions {
   }
 
   tell(told: Told): void {
+    if (this.#isExcused(told.key)) return;
+    const { losses, coverage } = this.#world;
+    if (losses.any) coverage.add("checked despite a loss: later responses about keys");
     if (told.value !== null) this.write(told.key, told.version, told.value, told.who);
     const all = this.#told.get(told.key);
     if (all === undefined) this.#told.set(told.key, [told]);
@@ -67,6 +81,23 @@ export class Versions {
 
   refused(value: string, why: string): void {
     this.#refused.set(value, why);
+  }
+
+  /** No command writes a key with one of these prefixes together with another key. */
+  writtenAlone(prefixes: readonly string[]): void {
+    this.#alone.push(...prefixes);
+  }
+
+  /** Call before a deletion is sent, and dispose of the result when its outcome has been recorded. */
+  deleting(key: string, calledAt: Millis): Disposable {
+    this.#deleting.push(key);
+    return {
+      [Symbol.dispose]: () => {
+        this.#deleting.splice(this.#deleting.indexOf(key), 1);
+        // It may have been read before the loss, but its response no longer counts.
+        if (this.#world.losses.strikes(key)) this.unknownDeletion(key, calledAt);
+      },
+    };
   }
 
   /** Records a deletion with an unknown outcome. */
@@ -81,7 +112,7 @@ export class Versions {
 
   /** Whether a deletion with an unknown outcome may explain that the key is gone by then. */
   mayBeDeleted(key: string, by: Millis): boolean {
-    return (this.#unknownDeletions.get(key) ?? Infinity) < by ||
+    return (this.#unknownDeletions.get(key) ?? Infinity) < by || this.#deleting.includes(key) ||
       this.#unreported.some((prefix) => key.startsWith(prefix));
   }
 
@@ -109,6 +140,15 @@ export class Versions {
         );
       }
     }
+  }
+
+  /** Responses are not recorded once a loss may have changed the key's past. */
+  #isExcused(key: string): boolean {
+    const { losses } = this.#world;
+    if (!losses.any) return false;
+    if (losses.strikes(key)) return excused("struck-data");
+    return !this.#alone.some((prefix) => key.startsWith(prefix)) &&
+      losses.groupsOf(key).some((group) => losses.reaches(group)) && excused("split-commands");
   }
 
   #checkKey(key: string, told: readonly Told[]): void {

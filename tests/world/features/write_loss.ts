@@ -1,29 +1,78 @@
 /** Power failures that may lose acknowledged writes. */
+import type { Millis } from "../../../core/ids.ts";
+import { prefixRange } from "../../../edge/cluster/prefixes.ts";
+import { isGlobal } from "../../../edge/cluster/regions/policy.ts";
 import type { Prng } from "../../sim/prng.ts";
+import { ownerOf } from "../check/residency.ts";
 import { drawFaults, type Fault } from "../fault.ts";
+import type { Order } from "../orders.ts";
 import type { Plan } from "../plan.ts";
-import type { Feature } from "./feature.ts";
+import { oncePrefixes } from "../work/write_once.ts";
+import { targetsOf } from "./changes.ts";
+import { type Feature, has } from "./feature.ts";
+import { placed } from "./layouts.ts";
 
 export const writeLoss: Feature = {
   name: "write-loss",
   chance: 0.025,
   needs: ["async"],
   leastMs: 3_000,
-  excludes: {
-    "the stored configuration may be rolled back too": [
-      ...["global-data", "join", "key-moves", "log-moves", "group-removal", "replicas", "votes"],
-      ...["policies", "drains", "placements", "shards"],
-    ],
+  apply(plan, prng) {
+    const aimed = has(plan, "key-moves") && prng.chance(0.7) ? unsyncedMove(plan, prng.split("move")) : plan;
+    const quietUntil = aimed === plan ? 0 : powerFailsAt(plan);
+    return {
+      ...aimed,
+      faults: [...aimed.faults, ...powerFailures(plan, prng, quietUntil)].sort((a, b) => a.at - b.at),
+    };
   },
-  apply: (plan, prng) => ({
-    faults: [...plan.faults, ...powerFailures(plan, prng)].sort((a, b) => a.at - b.at),
-  }),
 };
 
+/** Keys that have long been synced move to a group whose syncs stall. Then all machines lose power. */
+function unsyncedMove(plan: Plan, prng: Prng): Plan {
+  const topology = apart(plan);
+  const group = prng.pick(targetsOf(plan));
+  const target = topology.groups.find(({ name }) => name === group);
+  const [at, endsAt] = [0.25 * powerFailsAt(plan), powerFailsAt(plan)];
+  const stalls = (target ?? topology.meta!).acceptors.map((node): Fault => (
+    { at, kind: "slow-disk", target: node, byMs: endsAt, lastsMs: endsAt - at }
+  ));
+  const moves = oncePrefixes.filter((prefix) => ownerOf(topology, prefix) !== target?.id)
+    .map((prefix): Order => ({ at, kind: "move-keys", ...prefixRange(prefix), group }));
+  return {
+    ...plan,
+    topology,
+    disk: { ...plan.disk, slowsOnlyJournalSyncs: true },
+    // A journal waits for its sync at the end of a segment.
+    segmentBytes: 1 << 23,
+    orders: [...plan.orders, ...moves],
+    faults: [...plan.faults, ...stalls, {
+      at: endsAt,
+      kind: "black-out",
+      downMs: topology.nodes.map(() => prng.range(5, 100)),
+    }],
+  };
+}
+
+function powerFailsAt({ safetyMs }: Plan): Millis {
+  return 0.6 * safetyMs;
+}
+
+/** Regions get the default policy, under which their groups share no journal. */
+function apart(plan: Plan): Plan["topology"] {
+  const { nodes, regions = [] } = plan.topology;
+  if (!has(plan, "regions", "large-regions") || plan.founding !== undefined || regions.some(isGlobal)) {
+    return plan.topology;
+  }
+  return placed({
+    nodes,
+    regions: regions.map(({ group: _, ...policy }) => ({ ...policy, survive: "node" })),
+  });
+}
+
 /** With `async`, several or all nodes lose power together. Writes that a quorum has lost are rolled back. */
-function powerFailures({ topology, safetyMs }: Plan, prng: Prng): Fault[] {
+function powerFailures({ topology, safetyMs }: Plan, prng: Prng, from: Millis): Fault[] {
   // Give the restarted nodes time to continue without the one that kept its power.
-  let quietUntil = 0;
+  let quietUntil = from;
   const all = (["outage", "black-out"] as const).flatMap((kind) =>
     drawFaults(prng, topology, safetyMs, kind)
   );

@@ -6,12 +6,8 @@ import * as deno from "../../../edge/protocols/facades/deno/messages.ts";
 import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import { neverSent } from "../../../edge/requests/failure.ts";
 import type { Pass } from "../../../edge/requests/send.ts";
-import {
-  findRegisterViolation,
-  type RegisterOperation,
-  type RegisterRequest,
-} from "../../harness/register.ts";
-import { demand } from "../../sim/oracle/violation.ts";
+import type { RegisterOperation, RegisterRequest } from "../../harness/register.ts";
+import { demandLinearizable } from "../check/linearizable.ts";
 import type { Code } from "../check/errors.ts";
 import type { Client } from "../client.ts";
 import { urlOf } from "../fronts.ts";
@@ -33,6 +29,8 @@ interface Message {
 
 export interface Protocol {
   readonly port: "http" | "etcd";
+  /** The prefix of its keys in the store, which move together. */
+  readonly keys: string;
   readonly read: Message;
   found(response: Uint8Array): Found;
   /** With `before`, only if the key is still as it was found. */
@@ -59,6 +57,7 @@ const etcdCodes: Readonly<Record<string, Code>> = {
 export const protocols: Readonly<Record<"etcd" | "deno", Protocol>> = {
   etcd: {
     port: "etcd",
+    keys: "etcd/",
     read: { path: "/v3/kv/range", body: JSON.stringify({ key: etcdKey }) },
     found(response) {
       const [entry] = JSON.parse(textOf(response)).kvs ?? [];
@@ -76,6 +75,7 @@ export const protocols: Readonly<Record<"etcd" | "deno", Protocol>> = {
   },
   deno: {
     port: "http",
+    keys: "deno/world/",
     read: {
       path: "/v1/deno/world/snapshot_read",
       body: pb.encode(deno.SnapshotRead, { ranges: [{ start: denoKey, end: Uint8Array.of(3), limit: 1 }] }),
@@ -142,8 +142,7 @@ export class Adapter implements Users {
   }
 
   check(): void {
-    const violation = findRegisterViolation(this.#history);
-    demand(violation === null, "linearizable", () => `the key of the ${this.#name} clients is ${violation}`);
+    demandLinearizable(this.#kit.world, this.#protocol.keys, this.#history);
   }
 
   async #get(client: Client): Promise<Found | null> {

@@ -72,6 +72,10 @@ export class Backups implements Users {
     while (!await this.#save(client, false)) await client.pause(20);
   }
 
+  checkSoFar(): void {
+    this.check();
+  }
+
   check(): void {
     for (const { saved, calledAt, answeredAt, who } of this.#taken) {
       const { position } = saved.head;

@@ -8,6 +8,7 @@ import type { Logs, Machine, StateMachine } from "../../../edge/state_machine/ap
 import { LoggedStateMachine } from "../../../edge/state_machine/state_machine.ts";
 import { bank, type Command, partitionOf, type Result } from "../../../examples/bank/bank.ts";
 import { Mortal } from "../../harness/mortal.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { demandAcyclic } from "../check/cycles.ts";
 import type { Client } from "../client.ts";
@@ -82,7 +83,16 @@ export class Bank implements Users {
     })();
   }
 
+  checkSoFar(): void {
+    this.#check(false);
+  }
+
   check(): void {
+    this.#check(true);
+  }
+
+  /** Until the end, a call may be applied in only some of its partitions. */
+  #check(isFinal: boolean): void {
     const orders = partitions.map((partition) => this.#orderOf(partition));
     const placed = this.#calls.map((call) => {
       const { who, command: { number }, outcome } = call;
@@ -96,7 +106,9 @@ export class Bank implements Users {
         unknown: ["", call.partitions.join()],
       };
       demand(
-        allowed[outcome].includes(lists),
+        isFinal
+          ? allowed[outcome].includes(lists)
+          : new Set(appends.map(({ list }) => list)).size === appends.length,
         "bank",
         () =>
           `call ${number} of ${who} to ${call.partitions} has the outcome ${outcome}, and is applied in [${lists}]`,
@@ -266,7 +278,11 @@ export class Bank implements Users {
     const { world } = this.#kit;
     world.say(() => `${client.name} is told ${error.outcome}: ${error.message}`);
     const isOutage = error.facts["reason"] === undefined && outageCodes.includes(error.code);
-    demand(isOutage || world.faults.dataLoss.mayLoseWrites, "bank", () => `${client.name}: ${error.message}`);
+    demand(
+      isOutage || world.losses.any && excused("struck-workload"),
+      "bank",
+      () => `${client.name}: ${error.message}`,
+    );
     return error;
   }
 }

@@ -1,6 +1,7 @@
 /** Measures TTLs, leases and delays in true time. They must not depend on what a minority of the clocks shows. */
 import type { Millis } from "../../../core/ids.ts";
 import { unixMillis } from "../../../edge/runtime.ts";
+import { excused } from "../../search/excusing.ts";
 import { wallStart } from "../../sim/clocks.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Versions } from "../check/versions.ts";
@@ -42,7 +43,9 @@ export class Durations implements Users {
     const dueAt = client.now + shortMs;
     const offMs = expiresAtMs - unixMillis(wallStart) - dueAt;
     demand(
-      [0, ...this.#unknownErrors()].some((errorMs) => Math.abs(offMs - errorMs) < lateMsMax),
+      Math.abs(offMs) < lateMsMax ||
+        this.#unknownErrors().some((errorMs) => Math.abs(offMs - errorMs) < lateMsMax) &&
+          excused("unconfirmed-time"),
       "durations",
       () => `n${client.node} reports an expiry that is off by ${offMs} ms`,
     );

@@ -42,6 +42,10 @@ export class EagerUsers implements Users {
     return this.reads.visit(node);
   }
 
+  checkSoFar(): void {
+    this.check();
+  }
+
   check(): void {
     this.reads.check();
   }

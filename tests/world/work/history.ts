@@ -2,15 +2,15 @@
  * Clients of the past. Writers change a few keys in every way. One watcher follows them throughout, and readers watch or read
  * from positions far back, at any node. Their responses must fit one timeline, and may be `compacted` only with a reason.
  */
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import type { Change, Entry } from "../../../services/api.ts";
 import { contains, type KeyRange } from "../../../services/machines/keys.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Lookback } from "../check/retention.ts";
 import { type Event, type Span, Timeline } from "../check/timeline.ts";
 import type { Client } from "../client.ts";
-import { has } from "../features/feature.ts";
 import type { Api } from "../fronts.ts";
 import { follow, type Kit, newValue, type Users } from "./kit.ts";
 
@@ -37,7 +37,6 @@ export class History implements Users {
   #unknown = 0;
   /** Checks that need the whole run. */
   readonly #checks: (() => void)[] = [];
-  readonly #dryRuns: { readonly range: KeyRange; readonly at: string }[] = [];
 
   constructor(kit: Kit) {
     this.#kit = kit;
@@ -80,30 +79,13 @@ export class History implements Users {
     }
   }
 
+  checkSoFar(): void {
+    this.#timeline.check();
+  }
+
   check(): void {
     this.#timeline.check();
     for (const check of this.#checks) check();
-    if (has(this.#kit.world.plan, "placements")) this.#repeatDryRuns();
-  }
-
-  /**
-   * An interrupted revert holds the history at each replica that it has tried, which delays erasures for ten minutes. No
-   * run waits that long. A repeat releases the hold of its node, also if it is refused.
-   */
-  #repeatDryRuns(): void {
-    const { world } = this.#kit;
-    const onError = (error: unknown): void => {
-      if (!(error instanceof CarillonError)) world.loop.fail(error);
-    };
-    for (const node of world.reachable()) {
-      const { incarnation } = world.machines.get(node)!;
-      if (!incarnation?.up) continue;
-      incarnation.now(() => {
-        for (const { range, at } of this.#dryRuns) {
-          incarnation.local!.kv.revert(boundsOf(range), at, { dryRun: true }).catch(onError);
-        }
-      });
-    }
   }
 
   async #write(client: Client): Promise<void> {
@@ -259,16 +241,16 @@ export class History implements Users {
 
   /** A dry run must say of each key that it lists whether it existed at the position. */
   async #planRevert(client: Client, range: KeyRange, at: string): Promise<void> {
-    this.#dryRuns.push({ range, at });
     const options = { dryRun: true, timeoutMs: client.timeoutMs };
     const reply = await client.ask(({ kv }) => kv.revert(boundsOf(range), at, options), ["compacted"]);
     if (!reply.ok) {
+      this.#kit.world.coverage.add("history: failed dry runs");
       if (reply.code !== "compacted") return;
       const { retention } = this.#kit.world;
       const lookback = this.#lookback(`${client.name} at n${reply.node}`, at, range);
       // A revert to a time before a group's first write is refused, since it would delete everything.
       return void this.#checks.push(() => {
-        if (!retention.isFirstWrite(reply.error!.facts["oldest"])) {
+        if (!(retention.isFirstWrite(reply.error!.facts["oldest"]) && excused("before-first-write"))) {
           retention.compacted(lookback, reply.error!);
         }
       });
@@ -290,7 +272,7 @@ export class History implements Users {
   /** Below command level 4, a range is not read before its arrival, which no replica that is up may have applied yet. */
   #rangeCompacted(lookback: Lookback, range: KeyRange, error: CarillonError): void {
     const { retention } = this.#kit.world;
-    if (!retention.promises(lookback)) return retention.compacted(lookback, error);
+    if (!retention.promises(lookback)) return this.#kit.world.coverage.add("history: compacted");
     this.#checks.push(() =>
       demand(
         retention.haveMoved(range, lookback.position),

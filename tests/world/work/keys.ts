@@ -6,6 +6,7 @@
  */
 import type { NodeId } from "../../../core/ids.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
+import { excused } from "../../search/excusing.ts";
 import type { Client } from "../client.ts";
 import type { Incarnation, Machine } from "../machine.ts";
 
@@ -43,7 +44,7 @@ export class Keys {
   mayRepeat(key: Key): boolean {
     const isRemembered = this.#since(key) < this.#remembered;
     if (isRemembered) key.isRepeated = true;
-    return isRemembered;
+    return isRemembered || !excused("evicted-idempotency-keys");
   }
 
   #hasRoom(): boolean {

@@ -13,8 +13,6 @@ import type { Incarnation } from "../machine.ts";
 
 /** Clients of one kind, and the checks of their responses. */
 export interface Users {
-  /** Whether `finish` also runs after acknowledged writes may have been lost. */
-  readonly outlastsLoss?: boolean;
   /** Whether `finish` also runs before the nodes must converge, so that the other kinds see its last writes. */
   readonly finishesFirst?: boolean;
   readonly counts?: Readonly<Record<string, number>>;
@@ -25,6 +23,8 @@ export interface Users {
   /** After healing, runs the requests that every node must be able to serve, and reads the final state. */
   finish(client: Client): Promise<void>;
   check(): void;
+  /** Runs just before the first loss, with calls in flight: the part of `check` that needs no final reads. */
+  checkSoFar?(): void;
   /** Runs last, and has a deadline of its own, since files may take longer than all other work. */
   checkDisks?(): Promise<void>;
 }

@@ -55,7 +55,15 @@ export class Lists implements Users {
     }
   }
 
+  checkSoFar(): void {
+    this.#check(false);
+  }
+
   check(): void {
+    this.#check(true);
+  }
+
+  #check(isFinal: boolean): void {
     const keys = Array.from({ length: this.#generation + 1 }, (_, generation) => generation).flatMap((
       generation,
     ) => Array.from({ length: lists }, (_, index) => `a-list-${generation}-${index}`));
@@ -79,7 +87,9 @@ export class Lists implements Users {
       return { who, appends: [], reads: lengths, calledAt, answeredAt };
     });
     const appends = this.#appends.flatMap(({ who, key, element, calledAt, answeredAt }): Transaction[] => {
-      const at = places.get(key)!.get(element);
+      // An acknowledged element that no scan has shown yet follows all that they have.
+      const at = places.get(key)!.get(element) ??
+        (isFinal || answeredAt === Infinity ? undefined : finals.get(key)!.length);
       demand(
         at !== undefined || answeredAt === Infinity,
         "lists",

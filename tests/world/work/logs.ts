@@ -4,6 +4,7 @@
  */
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import { spanningGroup } from "../../../core/topology.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { demandAcyclic, type Transaction } from "../check/cycles.ts";
 import type { Expected } from "../check/errors.ts";
@@ -76,7 +77,7 @@ export class Logs implements Users {
   }
 
   async finish(client: Client): Promise<void> {
-    for (const { name, group } of this.#names) {
+    for (const { name, group } of this.#checked()) {
       await this.#create(client, name, group);
       await this.#append(client, [name], false);
       const values: string[] = [];
@@ -100,10 +101,59 @@ export class Logs implements Users {
     }
   }
 
+  /** Without the final logs, the responses must agree on each offset, and fit one order in time. */
+  checkSoFar(): void {
+    const acknowledged = this.#appends.flatMap(({ who, logs, values, firsts }) =>
+      (firsts ?? []).map((from, index) => ({ who, log: logs[index]!, from, values }))
+    );
+    const places = new Map(this.#names.map(({ name }) => [name, new Map<string, number>()]));
+    const records = new Map<string, string>();
+    for (const { who, log, from, values } of [...acknowledged, ...this.#reads, ...this.#tailed]) {
+      for (const [behind, value] of values.entries()) {
+        const offset = from + behind;
+        const [other, place] = [
+          records.get(`${log} ${offset}`) ?? value,
+          places.get(log)!.get(value) ?? offset,
+        ];
+        const say = (what: string) => () =>
+          `${who} has ${value.slice(0, 11)} at ${offset} of ${log}, ${what}`;
+        demand(other === value, "log", say(`where another client has ${other.slice(0, 11)}`));
+        demand(place === offset, "exactly-once", say(`which is also at ${place}`));
+        demand(!this.#refused.has(value), "outcome", say("whose append certainly had no effect"));
+        records.set(`${log} ${offset}`, value);
+        places.get(log)!.set(value, offset);
+      }
+    }
+    demandAcyclic(this.#transactions(places), "appends and reads of logs");
+  }
+
   check(): void {
-    for (const { name } of this.#names) this.#checkLog(name);
-    for (const append of this.#appends) if (append.logs.length > 1) this.#checkAtomic(append);
-    demandAcyclic(this.#transactions(), "appends and reads of logs");
+    const { losses, coverage } = this.#kit.world;
+    const names = this.#checked().map(({ name }) => name);
+    for (const name of names) {
+      this.#checkLog(name);
+      if (losses.any) coverage.add("checked despite a loss: logs to the end");
+    }
+    for (const append of this.#appends) {
+      if (append.logs.length > 1 && append.logs.every((log) => names.includes(log))) {
+        this.#checkAtomic(append);
+      }
+    }
+    // The old content of the log that is trimmed is no longer known.
+    const places = names.filter((name) => name !== this.#names.at(-1)!.name).map((log) =>
+      [log, new Map(this.#finals.get(log)!.values.map((value, index) => [value, index]))] as const
+    );
+    demandAcyclic(this.#transactions(new Map(places)), "appends and reads of logs");
+  }
+
+  /** The logs that no loss has struck, and that share no append with a struck one. */
+  #checked(): readonly { readonly name: string; readonly group: string }[] {
+    const { losses } = this.#kit.world;
+    const struck = this.#names.filter(({ name, id }) => losses.strikesLog(name, id)).map(({ name }) => name);
+    const split = this.#appends.flatMap(({ logs }) => logs.some((log) => struck.includes(log)) ? logs : []);
+    return this.#names.filter(({ name }) =>
+      !(struck.includes(name) ? excused("struck-data") : split.includes(name) && excused("split-commands"))
+    );
   }
 
   async #use(client: Client): Promise<void> {
@@ -159,7 +209,12 @@ export class Logs implements Users {
 
   /** Some logs that one append can reach. */
   #several(client: Client): string[] {
-    const chosen = client.prng.sample(this.#names, client.prng.between(2, 3));
+    const { loss, wipe } = this.#kit.world.plan;
+    // So that each group which survives a recovery has a log that the loss cannot reach.
+    const shared = this.#names.filter(({ name }) =>
+      (loss ?? wipe) === undefined || name.startsWith("second-")
+    );
+    const chosen = client.prng.sample(shared, client.prng.between(2, 3));
     const reachable = this.#kit.world.plan.topology.order.merge === "ts" ||
       spanningGroup(this.#kit.world.plan.topology, [...new Set(chosen.map(({ id }) => id))]) !== null;
     return (reachable ? chosen : chosen.filter(({ id }) => id === chosen[0]!.id)).map(({ name }) => name);
@@ -397,23 +452,17 @@ export class Logs implements Users {
     return index < 0 ? -1 : first + index;
   }
 
-  /** Leaves out the log that is trimmed, because its old content is no longer known. */
-  #transactions(): Transaction[] {
-    const whole = new Set(this.#names.slice(0, -1).map(({ name }) => name));
-    const places = new Map(
-      [...whole].map((
-        log,
-      ) => [log, new Map(this.#finals.get(log)!.values.map((value, index) => [value, index]))]),
-    );
+  /** `places`: by log, the offset of each value. */
+  #transactions(places: ReadonlyMap<string, ReadonlyMap<string, number>>): Transaction[] {
     const appends = this.#appends.flatMap(({ who, logs, values, calledAt, answeredAt }): Transaction[] => {
-      const found = logs.filter((log) => whole.has(log)).flatMap((log) =>
+      const found = logs.filter((log) => places.has(log)).flatMap((log) =>
         values.map((value) => ({ list: log, at: places.get(log)!.get(value) ?? -1 })).filter(({ at }) =>
           at >= 0
         )
       );
       return found.length === 0 ? [] : [{ who, appends: found, reads: [], calledAt, answeredAt }];
     });
-    const reads = this.#reads.filter(({ log }) => whole.has(log)).map((
+    const reads = this.#reads.filter(({ log }) => places.has(log)).map((
       { who, log, tail, calledAt, answeredAt },
     ): Transaction => ({
       who,

@@ -10,6 +10,7 @@ import { spanningGroup } from "../../../core/topology.ts";
 import type { DeliveryEvent } from "../../../services/api.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { multicastService } from "../../../services/machines/command.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
 import type { Incarnation } from "../machine.ts";
@@ -36,11 +37,11 @@ interface Listener {
   upTo: string;
 }
 
-/** A `compacted` that is justified only if the listener lacks a message up to `oldest`, or one of `lastEvicted`. */
+/** A `compacted` that is justified only if the listener lacks a message up to `oldest`. */
 interface Eviction {
   readonly listener: Listener;
   readonly oldest: string;
-  /** By the replicas at that time. If the journal still has it, a replica cannot tell whether the trimmed part had another. */
+  /** The last message that each replica had evicted at that time. */
   readonly lastEvicted: readonly string[];
 }
 
@@ -86,6 +87,10 @@ export class Messages implements Users {
   async finish(client: Client): Promise<void> {
     for (const group of this.#names) while (!(await this.#send(client, [group])));
     while (!this.#allHeard(client.node)) await client.pause(20);
+  }
+
+  checkSoFar(): void {
+    this.check();
   }
 
   check(): void {
@@ -225,10 +230,18 @@ export class Messages implements Users {
     }).catch((error) => world.loop.fail(error));
   }
 
-  get #mayEvict(): boolean {
-    const { plan, faults } = this.#kit.world;
+  #mayEvict(listener: Listener): boolean {
+    const { plan, retention } = this.#kit.world;
     return plan.serviceLimits.retainedMessages < defaultServiceLimits.retainedMessages ||
-      faults.counts["full-disk"] !== undefined;
+      retention.wasFull(this.#groupsOf(listener), listener.upTo);
+  }
+
+  /** The groups that order its messages. */
+  #groupsOf({ groups }: Listener): GroupId[] {
+    const { plan, topology } = this.#kit.world;
+    return [...plan.topology.groups, ...topology.groups].filter(({ name, spans }) =>
+      groups.includes(name) || spans.length > 0
+    ).map(({ id }) => id);
   }
 
   /** A checkpoint passes the gap on to the group's other replicas. */
@@ -239,17 +252,17 @@ export class Messages implements Users {
   }
 
   #judge(listener: Listener, error: CarillonError): void {
-    const { faults, wipes, retention: { messagesSince: since } } = this.#kit.world;
+    const { losses, retention: { messagesSince: since } } = this.#kit.world;
     const { who, from, upTo } = listener;
     const oldest = error.facts["oldest"] as string;
     const isEviction = error.message.includes("no longer retained") || error.message.includes("duplicates");
-    if (!isEviction && (faults.dataLoss.mayLoseWrites || wipes?.hasStruck)) return;
+    if (this.#groupsOf(listener).some((group) => losses.reaches(group)) && excused("lost-history")) return;
     const why = () =>
       `${who} gets \`compacted\` after ${upTo || (from === null ? "now" : "start")}: ${error.message}`;
     demand(isEviction && (upTo !== "" || from === null), "retention", why);
     // Then a replica may not know which messages it lacks.
-    if (this.#isDamaged(listener) || since === null || upTo < since) return;
-    demand(this.#mayEvict, "retention", why);
+    if ((this.#isDamaged(listener) || since === null || upTo < since) && excused("unknown-messages")) return;
+    demand(this.#mayEvict(listener) && excused("bounded-messages"), "retention", why);
     const isTrimmed = error.message.includes("no longer retained") && upTo < oldest;
     this.#evictions.push({ listener, oldest, lastEvicted: isTrimmed ? this.#lastEvicted(listener) : [] });
   }
@@ -268,16 +281,22 @@ export class Messages implements Users {
     { listener: { who, groups, upTo }, oldest, lastEvicted }: Eviction,
     marks: Map<string, string>,
   ): void {
-    const hasMissed = [...this.#sent].some(([mark, sent]) => {
-      const position = sent.position || marks.get(mark);
-      // A spanning group evicts its messages together, whichever groups they address.
-      return (!this.#chains || this.#reaches(groups, sent.groups)) && !this.#refused.has(mark) &&
-        (position === undefined || position > upTo && (position <= oldest || lastEvicted.includes(position)));
-    });
+    const hasMissed = (isEvicted: (position: string) => boolean): boolean =>
+      [...this.#sent].some(([mark, sent]) => {
+        const position = sent.position || marks.get(mark);
+        // A spanning group evicts its messages together, whichever groups they address.
+        return (!this.#chains || this.#reaches(groups, sent.groups)) && !this.#refused.has(mark) &&
+          (position === undefined || position > upTo && isEvicted(position));
+      });
     demand(
-      hasMissed,
+      hasMissed((position) => position <= oldest),
       "retention",
-      () => `${who} got \`compacted\`, and missed nothing from ${upTo} to ${oldest}`,
+      () =>
+        `${who} got \`compacted\`, and missed nothing from ${upTo} to ${oldest}${
+          hasMissed((position) => lastEvicted.includes(position))
+            ? "; a replica has evicted a later message, which the journal still has"
+            : ""
+        }`,
     );
   }
 
@@ -298,7 +317,7 @@ export class Messages implements Users {
     const { who, upTo } = listener;
     if (
       upTo === "" && listener.from === "" &&
-      (this.#mayEvict || this.#isDamaged(listener) || this.#hasSentEarly)
+      (this.#mayEvict(listener) || this.#isDamaged(listener) || this.#hasSentEarly)
     ) {
       // It begins at the oldest retained message. The suffix excludes a message at the position of `caught-up`.
       listener.from = event.kind === "message" ? event.position : `${event.position}+`;

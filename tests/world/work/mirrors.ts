@@ -21,7 +21,6 @@ interface Mirror {
 }
 
 export class Mirrors implements Users {
-  readonly outlastsLoss = true;
   readonly #kit: Kit;
   readonly #mirrors: Mirror[] = [];
 

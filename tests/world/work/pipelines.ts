@@ -21,6 +21,7 @@ export class Pipelines implements Users {
       const { prng } = client;
       const keys = Array.from({ length: width }, (_, at) => `${"azn"[index % 3]}-piped-${index}-${at}`);
       this.#keys.push(...keys);
+      this.#kit.versions.writtenAlone(keys);
       while (!client.closing) {
         await client.pause(Math.max(20, this.#kit.thinkMs));
         if (prng.chance(0.2)) client.moveOn();

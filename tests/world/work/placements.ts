@@ -6,6 +6,7 @@ import type { NodeId } from "../../../core/ids.ts";
 import { allGroups, hasRole } from "../../../core/topology.ts";
 import { holdMs } from "../../../edge/storage/checkpoints/provider.ts";
 import { prefixEnd } from "../../../services/machines/keys.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
@@ -139,7 +140,10 @@ export class Placements implements Users {
     // The journal is not trimmed while a group lacks the majority of its replicas.
     const isMost = (nodes: readonly NodeId[]): boolean =>
       2 * nodes.filter((node) => world.reachable().includes(node)).length > nodes.length;
-    if (!allGroups(world.topology).every(({ learners }) => isMost(learners))) return;
+    if (
+      !allGroups(world.topology).every(({ learners }) => isMost(learners)) &&
+      excused("erasure-without-majority")
+    ) return;
     this.counts.valuesLookedFor += this.#sent.size;
     // A state transfer pins data files and the log, for a time that does not shrink with that of an erasure.
     const hasServed = [...world.machines.values()].some(({ incarnation }) =>

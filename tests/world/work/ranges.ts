@@ -56,6 +56,10 @@ export class Ranges implements Users {
     while (await this.#scan(client) === null) await client.pause(20);
   }
 
+  checkSoFar(): void {
+    this.check();
+  }
+
   check(): void {
     for (const { who, position, numbers } of this.#seen) {
       for (const [number, commit] of this.#commits) {

@@ -3,15 +3,11 @@
  * linearizable, and all responses must pass the checks in check/versions.ts.
  */
 import type { Entry, IdempotentOptions, Kv, ReadOptions, WriteResult } from "../../../services/api.ts";
-import {
-  findRegisterViolation,
-  type RegisterAnswer,
-  type RegisterOperation,
-  type RegisterRequest,
-} from "../../harness/register.ts";
-import { demand } from "../../sim/oracle/violation.ts";
+import type { RegisterAnswer, RegisterOperation, RegisterRequest } from "../../harness/register.ts";
+import { demandLinearizable } from "../check/linearizable.ts";
 import { demandStrict, type Timed } from "../check/strict.ts";
 import type { Versions } from "../check/versions.ts";
+import { excused } from "../../search/excusing.ts";
 import type { Client, Reply } from "../client.ts";
 import { groupOfKey, type Kit, newValue, type Users } from "./kit.ts";
 
@@ -41,6 +37,7 @@ export class Registers implements Users {
       Array.from({ length: count }, (_, index) => `${index % 2 === 0 ? "a" : "z"}-${prefix}${index}`);
     this.#keys = names("r");
     this.#deletable = names("d");
+    kit.versions.writtenAlone([...this.#keys, ...this.#deletable]);
   }
 
   begin(count: number): Promise<void>[] {
@@ -66,8 +63,7 @@ export class Registers implements Users {
     if (this.#kit.world.plan.topology.order.merge === "ts") demandStrict(this.#writes);
     for (const [key, history] of this.#histories) {
       this.searched++;
-      const violation = findRegisterViolation(history.slice(0, operationsMax));
-      demand(violation === null, "linearizable", () => `${JSON.stringify(key)} is ${violation}`);
+      demandLinearizable(this.#kit.world, key, history.slice(0, operationsMax));
     }
   }
 
@@ -154,6 +150,7 @@ export class Registers implements Users {
       const verb = prng.pick(["put", "insert", "update"] as const);
       return void await this.#write(client, key, value, (kv, options) => kv[verb](key, value, options));
     }
+    using _ = this.#versions.deleting(key, client.now);
     const reply = await client.ask(({ kv }) => kv.delete(key, { timeoutMs: client.timeoutMs }));
     if (!reply.ok && reply.outcome === "unknown") this.#versions.unknownDeletion(key, reply.calledAt);
     if (!reply.ok || !reply.value.ok) return;
@@ -223,13 +220,15 @@ export class Registers implements Users {
       if (reply.ok) {
         const { value: result } = reply;
         if (result.ok) {
-          this.#writes.push({
-            who: client.name,
-            position: result.version,
-            calledAt,
-            answeredAt: reply.answeredAt,
-            isStrict,
-          });
+          if (!(world.losses.strikes(key) && excused("struck-data"))) {
+            this.#writes.push({
+              who: client.name,
+              position: result.version,
+              calledAt,
+              answeredAt: reply.answeredAt,
+              isStrict,
+            });
+          }
           this.#versions.write(key, result.version, value, client.name);
           this.#versions.tell({
             ...reply,

@@ -5,6 +5,7 @@
  */
 import type { Millis } from "../../../core/ids.ts";
 import type { CallOptions, Entry, ReadOptions, Session, Transaction } from "../../../services/api.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client, Reply } from "../client.ts";
 import type { Kit, Users } from "./kit.ts";
@@ -178,7 +179,12 @@ export class RelaxedReads implements Users {
   /** Throws a violation on a torn view, which `transact` must not pass on. */
   async #idsIn(tx: Transaction): Promise<string[]> {
     const [first, second] = [idsOf(await tx.get(this.#tallies[0]!)), idsOf(await tx.get(this.#tallies[1]!))];
-    this.#demand(`${first}` === `${second}`, "transact", () => `the tallies differ: ${first} and ${second}`);
+    this.#demand(
+      this.#tallies,
+      `${first}` === `${second}`,
+      "transact",
+      () => `the tallies differ: ${first} and ${second}`,
+    );
     return first;
   }
 
@@ -188,13 +194,15 @@ export class RelaxedReads implements Users {
     const reply = await client.ask((api) =>
       api.transact(async (tx) => {
         const [ids, total] = [await this.#idsIn(tx), countOf(await tx.get(this.#total))];
-        this.#demand(total === ids.length, "transact", () => `${ids.length} functions have counted ${total}`);
+        this.#demand([...this.#tallies, this.#total], total === ids.length, "transact", () =>
+          `${ids.length} functions have counted ${total}`);
         return ids;
       }, { timeoutMs: client.timeoutMs })
     );
     for (const [id, outcome] of reply.ok ? before : []) {
       const times = reply.ok ? reply.value.filter((one) => one === id).length : 0;
       this.#demand(
+        this.#tallies,
         outcome === "unknown" ? times <= 1 : times === (outcome === "applied" ? 1 : 0),
         "transact",
         () => `function ${id} had the outcome ${outcome}, and was applied ${times} times`,
@@ -240,6 +248,7 @@ export class RelaxedReads implements Users {
       this.counts.readOnlyFunctions++;
       const lead = reply.value[0]! - reply.value[1]!;
       this.#demand(
+        steps,
         (lead === 0 || lead === 1) && reply.value.every((count, index) => count >= least[index]!),
         "transact",
         () => `a function reads the steps ${reply.value} in run ${runs}, after ${least} were acknowledged`,
@@ -268,10 +277,17 @@ export class RelaxedReads implements Users {
     for (const [name, level] of reply.value) {
       const read = `${client.name} at n${node} reads ${name} at ${level} from ${calledAt} ms`;
       const own = seen.get(name) ?? "";
-      this.#demand(this.#shows(name, level, own), "session", () => `${read}, although it has seen ${own}`);
+      const related = name === log ? null : registers.includes(name) ? registers : this.#tallies;
+      this.#demand(
+        related,
+        this.#shows(name, level, own),
+        "session",
+        () => `${read}, although it has seen ${own}`,
+      );
       if (boundMs === undefined) continue;
       const due = this.#levelAt(name, calledAt - boundMs);
       this.#demand(
+        related,
         this.#shows(name, level, due),
         "staleness",
         () => `${read}, although ${due} was acknowledged more than ${boundMs} ms earlier`,
@@ -313,8 +329,11 @@ export class RelaxedReads implements Users {
       this.#deletions.some((one) => one.name === name && (one.position ?? least) >= least);
   }
 
-  #demand(holds: boolean, oracle: string, message: () => string): void {
-    demand(holds || this.#kit.world.faults.dataLoss.mayLoseWrites, oracle, message);
+  /** `keys`: those that are written together. Null for the log, which may be in any group. */
+  #demand(keys: readonly string[] | null, holds: boolean, oracle: string, message: () => string): void {
+    const { losses } = this.#kit.world;
+    const isStruck = keys?.some((key) => losses.strikes(key)) ?? losses.any;
+    demand(holds || isStruck && excused("struck-data"), oracle, message);
   }
 }
 

@@ -40,6 +40,10 @@ export class Sequences implements Users {
     ]).flat();
   }
 
+  checkSoFar(): void {
+    this.check();
+  }
+
   async finish(): Promise<void> {}
 
   /** A scan takes effect after it and all writes that it shows have begun, and before any that it misses has ended. */

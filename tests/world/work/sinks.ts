@@ -6,6 +6,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Mirror, MirrorChange, MirrorSink } from "../../../edge/mirror/api.ts";
 import { RunningMirror } from "../../../edge/mirror/mirror.ts";
 import type { Entry, Kv, ScanOptions } from "../../../services/api.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client, Source } from "../client.ts";
 import { outsideClock } from "../runtime.ts";
@@ -37,7 +38,6 @@ interface Commit {
 }
 
 export class Sinks implements Users {
-  readonly outlastsLoss = true;
   readonly counts = { sinkCommits: 0, sinkLoads: 0, sinkRenewals: 0, sinkScans: 0 };
   readonly #kit: Kit;
   readonly #programs: Program[] = [];
@@ -45,6 +45,8 @@ export class Sinks implements Users {
   /** By key: the positions of its writes, and whether each was a put. */
   readonly #writes = new Map(ownKeys.map((key) => [key, new Map<string, boolean>()]));
   readonly #mayBeDeleted = new Set<string>();
+  /** The keys of the deletion that awaits its response. */
+  #deleting: readonly string[] = [];
   #renewals = 1;
 
   constructor(kit: Kit) {
@@ -92,7 +94,8 @@ export class Sinks implements Users {
         if (!entries.every((entry, at) => isSame(entry, before[at]))) continue;
         for (const [at, key] of keys.entries()) {
           demand(
-            isSame(entries[at], copy.get(key)),
+            // The loss of a region is announced, and splits no replicas.
+            isSame(entries[at], copy.get(key)) || this.#kit.world.wipes === null && this.#isExcused(),
             "watch",
             () =>
               `${program.client.name} has synced, and has "${key}" as ${
@@ -105,8 +108,12 @@ export class Sinks implements Users {
     }
   }
 
+  checkSoFar(): void {
+    this.check();
+  }
+
   check(): void {
-    if (this.#kit.world.faults.dataLoss.mayLoseWrites) return;
+    if (this.#isExcused()) return;
     for (const { who, prefix, position, versions } of this.#commits) {
       for (const key of ownKeys.filter((key) => key.startsWith(prefix))) {
         const writes = this.#writes.get(key)!;
@@ -114,12 +121,17 @@ export class Sinks implements Users {
         const expected = last !== undefined && writes.get(last) ? last : undefined;
         const version = versions.get(key);
         demand(
-          version === expected || version === undefined && this.#mayBeDeleted.has(key),
+          version === expected ||
+            version === undefined && (this.#mayBeDeleted.has(key) || this.#deleting.includes(key)),
           "watch",
           () => `${who} committed "${key}" at ${version} for ${position}, where the store had ${expected}`,
         );
       }
     }
+  }
+
+  #isExcused(): boolean {
+    return ownKeys.some((key) => this.#kit.world.losses.strikes(key)) && excused("struck-workload");
   }
 
   async #write(client: Client): Promise<void> {
@@ -137,6 +149,7 @@ export class Sinks implements Users {
       }
       const isPut = prng.chance(0.75);
       const value = isPut ? newValue(this.#kit.world, { keys }) : null;
+      this.#deleting = isPut ? [] : keys;
       const reply = await client.ask((api) => {
         const txn = api.txn();
         for (const key of keys) {
@@ -145,6 +158,7 @@ export class Sinks implements Users {
         }
         return txn.commit(options);
       });
+      this.#deleting = [];
       for (const key of keys) {
         if (reply.ok && reply.value.ok) this.#writes.get(key)!.set(reply.value.position, isPut);
         else if (!reply.ok && !isPut && reply.outcome === "unknown") this.#mayBeDeleted.add(key);
@@ -154,14 +168,18 @@ export class Sinks implements Users {
 
   /** Compares recent commits with a scan, which includes the keys of other kinds. */
   async #audit(client: Client): Promise<void> {
-    const { faults } = this.#kit.world;
+    const { losses } = this.#kit.world;
     for (let audited = 0; !client.closing; await client.pause(4 * this.#kit.thinkMs)) {
       if (audited === this.#commits.length) continue;
       audited = this.#commits.length;
       const { who, prefix, position: at, versions } = this.#commits.at(-1)!;
       const options = { prefix, at, keysOnly: true, timeoutMs: client.timeoutMs };
       const reply = await client.ask(({ kv }) => Array.fromAsync(kv.list(options)), ["compacted"]);
-      if (!reply.ok || faults.dataLoss.mayLoseWrites) continue;
+      if (
+        !reply.ok ||
+        losses.groupsOf({ from: prefix, to: `${prefix}\xff` }).some((id) => losses.reaches(id)) &&
+          excused("split-commands")
+      ) continue;
       this.counts.sinkScans++;
       const stored = new Map(reply.value.map(({ key, version }) => [key, version]));
       // The history omits old keep-alives of etcd's leases.
@@ -224,14 +242,10 @@ export class Sinks implements Users {
       const position = cursor.split(".")[1]!;
       this.counts.sinkCommits++;
       this.#commits.push({ who: client.name, prefix, position, versions });
-      for (
-        let slot = 0;
-        slot < slots && prefix === "" && !this.#kit.world.faults.dataLoss.mayLoseWrites;
-        slot++
-      ) {
+      for (let slot = 0; slot < slots && prefix === ""; slot++) {
         const [a, z] = pairOf(slot).map((key) => versions.get(key));
         demand(
-          a === z,
+          a === z || this.#isExcused(),
           "watch",
           () => `${client.name} committed half a transaction at ${position}: ${a} and ${z}`,
         );
@@ -261,7 +275,8 @@ export class Sinks implements Users {
       else {
         const version = copy.get(change.key)?.version;
         demand(
-          !isExact || version === change.version,
+          !isExact || version === change.version ||
+            this.#kit.world.losses.strikes(change.key) && excused("struck-data") || this.#isExcused(),
           "watch",
           () => `a sink has "${change.key}" at ${version}, and gets a renewal of ${change.version}`,
         );

@@ -4,6 +4,7 @@
  */
 import type { Millis } from "../../../core/ids.ts";
 import { groupName, type Topology } from "../../../core/topology.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
@@ -39,7 +40,6 @@ interface Append {
 }
 
 export class Survivals implements Users {
-  readonly outlastsLoss = true;
   readonly #kit: Kit;
   readonly #etcd: Adapter;
   readonly #puts: Put[] = [];
@@ -85,7 +85,7 @@ export class Survivals implements Users {
       for (const put of client.prng.shuffle([...some]).slice(0, pastReads)) await this.#readPast(client, put);
     }
     for (const keys of this.#tallies) {
-      const intact = keys.filter((key) => !this.#wipes.mayHaveLost(key, 0));
+      const intact = keys.filter((key) => !(this.#wipes.mayHaveLost(key, 0) && excused("split-commands")));
       const counts = await this.#insist(client, `a read of ${keys}`, async (api) => {
         const txn = api.txn();
         for (const key of keys) txn.get(key);
@@ -166,10 +166,10 @@ export class Survivals implements Users {
     isFound: boolean,
     { name, node, pinned: isFinal }: Client,
   ): void {
-    const isExcused = this.#wipes.mayHaveLost(key, calledAt) &&
+    const mayBeLost = this.#wipes.mayHaveLost(key, calledAt) &&
       (isFound || !isFinal || !this.#wipes.isRestored(key));
     demand(
-      state === "unknown" || isFound === (state === "present") || isExcused,
+      state === "unknown" || isFound === (state === "present") || mayBeLost && excused("only-lost-copies"),
       "recovery",
       () =>
         `${name} at n${node} ${
@@ -204,7 +204,8 @@ export class Survivals implements Users {
     });
     for (const { log, offset, text, calledAt } of this.#appends) {
       demand(
-        log !== name || texts.get(offset) === text || this.#wipes.mayHaveLost(log, calledAt),
+        log !== name || texts.get(offset) === text ||
+          this.#wipes.mayHaveLost(log, calledAt) && excused("only-lost-copies"),
         "recovery",
         () =>
           `${log} has ${texts.get(offset)} at ${offset}, instead of ${text}, appended at ${

@@ -39,6 +39,10 @@ export class Transfers implements Users {
     while (!await this.#sum(client) || !await this.#read(client)) await client.pause(20);
   }
 
+  checkSoFar(): void {
+    this.#order.checkSoFar();
+  }
+
   check(): void {
     this.#order.check();
   }

@@ -67,6 +67,10 @@ export class Watches implements Users {
     }
   }
 
+  checkSoFar(): void {
+    this.check();
+  }
+
   check(): void {
     for (const history of this.#histories) this.#checkHistory(history);
   }

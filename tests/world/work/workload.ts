@@ -3,9 +3,12 @@
  * data.
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
+import { excused } from "../../search/excusing.ts";
+import type { Violation } from "../../sim/oracle/violation.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { Versions } from "../check/versions.ts";
 import { Client } from "../client.ts";
+import { has } from "../features/feature.ts";
 import type { Api } from "../fronts.ts";
 import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
@@ -15,6 +18,7 @@ import { Bank } from "./bank.ts";
 import { Counts } from "./counts.ts";
 import { Durations } from "./durations.ts";
 import { EagerUsers } from "./eager_users.ts";
+import { footprints, strikesKind } from "./footprints.ts";
 import { FullRestore } from "./full_restore.ts";
 import { History } from "./history.ts";
 import { LogDeletions } from "./log_deletions.ts";
@@ -92,7 +96,7 @@ export class Workload implements Kit {
   readonly world: World;
   readonly prng: Prng;
   readonly keys: Keys;
-  readonly versions = new Versions();
+  readonly versions: Versions;
   readonly thinkMs: Millis;
   finished = false;
   /** Empty until the clients begin. */
@@ -104,6 +108,7 @@ export class Workload implements Kit {
     const { work, bursts, safetyMs, serviceLimits } = world.plan;
     this.world = world;
     this.prng = prng;
+    this.versions = new Versions(world);
     this.keys = new Keys(world, serviceLimits.idempotencyKeys);
     const busyMs = bursts.reduce((sum, { from, until }) => sum + Math.min(until, safetyMs) - from, 0);
     const clients = Object.values(work.clients).reduce((sum, count) => sum + count, 0);
@@ -122,7 +127,14 @@ export class Workload implements Kit {
   }
 
   begin(): void {
-    for (const [kind, count] of Object.entries(this.world.plan.work.clients) as [Kind, number][]) {
+    const { plan } = this.world;
+    // Only keys that are never rewritten show which writes a loss has taken. `history-bound` must know all writes.
+    const mayLose = (plan.loss ?? plan.wipe) !== undefined || plan.durability === "async";
+    const clients = {
+      ...plan.work.clients,
+      ...mayLose && !has(plan, "history-bound") && { "write-once": 1 },
+    };
+    for (const [kind, count] of Object.entries(clients) as [Kind, number][]) {
       const users = kinds[kind](this);
       this.#users.push([kind, users]);
       this.#loops.push(
@@ -141,16 +153,17 @@ export class Workload implements Kit {
   finish(): void {
     const end = async (): Promise<void> => {
       await Promise.all(this.#loops);
-      if (this.world.faults.dataLoss.mayLoseWrites) return await this.#finishAnew();
+      const { losses, plan } = this.world;
+      if (losses.any) await this.#visitAll();
       const all = this.world.reachable();
       const prng = this.prng.split("visitors");
-      const nodes = prng.chance(everyNodeChance)
-        ? all
-        : prng.sample(all, this.world.plan.visitors ?? all.length);
-      const writers = this.#users.filter(([, users]) => users.finishesFirst);
+      const visitors = losses.any ? 1 : prng.chance(everyNodeChance) ? null : plan.visitors ?? all.length;
+      const nodes = visitors === null ? all : prng.sample(all, visitors);
+      const checked = this.#checked();
+      const writers = checked.filter(([, users]) => users.finishesFirst);
       await Promise.all(nodes.map((node) => this.#finish(node, writers)));
       await this.#awaited("all nodes to converge", this.#converge());
-      await Promise.all(nodes.map((node) => this.#finish(node, this.#users)));
+      await Promise.all(nodes.map((node) => this.#finish(node, checked)));
       await this.#awaited("all nodes to converge again", this.#converge());
       await this.#awaited("no command to be pending", this.#settle());
       this.finished = true;
@@ -165,11 +178,39 @@ export class Workload implements Kit {
   /** Checks all responses against each other, after the run. */
   check(): void {
     this.versions.check();
-    for (const [, users] of this.#users) users.check();
+    for (const [kind, users] of this.#checked()) {
+      users.check();
+      if (this.world.losses.any && kind in footprints) {
+        this.world.coverage.add("checked despite a loss: workloads to the end");
+      }
+    }
+  }
+
+  /** Checks the responses up to now, while calls are in flight. */
+  checkSoFar(): void {
+    this.versions.check();
+    for (const [, users] of this.#users) {
+      if (users.checkSoFar === undefined) continue;
+      users.checkSoFar();
+      this.world.coverage.add("checked despite a loss: workloads up to it");
+    }
   }
 
   async checkDisks(): Promise<void> {
-    for (const [, users] of this.#users) await users.checkDisks?.();
+    for (const [, users] of this.#checked()) await users.checkDisks?.();
+  }
+
+  /** Whether the oracle belongs to clients whose data a loss has struck. */
+  excuses({ oracle }: Violation): boolean {
+    return this.#users.some(([kind]) => footprints[kind]?.oracles.includes(oracle) && this.#isExcused(kind));
+  }
+
+  #checked(): (readonly [Kind, Users])[] {
+    return this.#users.filter(([kind]) => !this.#isExcused(kind));
+  }
+
+  #isExcused(kind: Kind): boolean {
+    return strikesKind(this.world.losses, kind) && excused("struck-workload");
   }
 
   async #finish(node: NodeId, some: readonly (readonly [Kind, Users])[]): Promise<void> {
@@ -184,10 +225,8 @@ export class Workload implements Kit {
     while (!this.world.samples.converged) await this.world.loop.sleep(50);
   }
 
-  /**
-   * Even after data loss, every node must accept a write, apply the writes of all nodes, and converge with the others.
-   */
-  async #finishAnew(): Promise<void> {
+  /** Even after a loss, every node must accept a write in every group. */
+  async #visitAll(): Promise<void> {
     const { world } = this;
     const visits = world.reachable().map((node) => {
       const client = new Client(
@@ -200,11 +239,6 @@ export class Workload implements Kit {
       return this.#awaited(`n${node} to accept a write and read it back`, this.#visitAnew(client));
     });
     await Promise.all(visits);
-    const lasting = this.#users.filter(([, users]) => users.outlastsLoss);
-    await this.#finish(this.prng.split("visitors").pick(world.reachable()), lasting);
-    await this.#awaited("all nodes to converge", this.#converge());
-    await this.#awaited("no command to be pending", this.#settle());
-    this.finished = true;
   }
 
   /** Writes a key of its own in each partition, and sends a message to each group. */
