@@ -5,14 +5,13 @@
 import { expect } from "bun:test";
 import type { Carillon } from "../../mod.ts";
 import { allServe, clusterConfig, join, newMachine, succeed, voters } from "../harness/operator.ts";
+import { sample } from "../harness/exhaustive.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { builtCommand, RealCluster } from "../harness/real_cluster.ts";
 import { elapse } from "../harness/until.ts";
 import { checkNotes } from "./check.ts";
 import { acknowledged, startLoad } from "./scenarios.ts";
-import { reachesLevel } from "../upgrade/kit.ts";
-
-const commit = "a419f3e2";
+import { peerReleases, reachesLevel } from "../upgrade/kit.ts";
 
 /** Counts with compare-and-set, and appends each number once. Returns what has to be there in the end. */
 async function count(client: Carillon, isOver: () => boolean): Promise<number> {
@@ -32,64 +31,66 @@ async function count(client: Carillon, isOver: () => boolean): Promise<number> {
   return number;
 }
 
-needsRelease(commit, "d04397d")(
-  `a cluster of ${commit} is upgraded under load and grows to five nodes in two regions`,
-  async () => {
-    await using older = await OlderRelease.of(commit);
-    const command = builtCommand();
-    await using cluster = await RealCluster.start({ command: older.command });
-    const [n1, n2, n3] = cluster.nodes as [
-      typeof cluster.nodes[0],
-      typeof cluster.nodes[0],
-      typeof cluster.nodes[0],
-    ];
-    for (const node of cluster.nodes) await reachesLevel(node, 3);
-    const load = await startLoad(cluster, 5);
-    await using first = await OlderRelease.of("d04397d");
-    const library = await first.library();
-    await using client = await library.open(cluster.nodes.map(({ url }) => url));
-    await client.log("numbers").create();
-    let isOver = false;
-    const counted = count(client, () => isOver);
-    // Its failure is reported when it is awaited.
-    counted.catch(() => {});
+for (const { commit, level } of sample(1, peerReleases)) {
+  needsRelease(commit, "d04397d")(
+    `a cluster of ${commit} is upgraded under load and grows to five nodes in two regions`,
+    async () => {
+      await using older = await OlderRelease.of(commit);
+      const command = builtCommand();
+      await using cluster = await RealCluster.start({ command: older.command });
+      const [n1, n2, n3] = cluster.nodes as [
+        typeof cluster.nodes[0],
+        typeof cluster.nodes[0],
+        typeof cluster.nodes[0],
+      ];
+      for (const node of cluster.nodes) await reachesLevel(node, level);
+      const load = await startLoad(cluster, 5);
+      await using first = await OlderRelease.of("d04397d");
+      const library = await first.library();
+      await using client = await library.open(cluster.nodes.map(({ url }) => url));
+      await client.log("numbers").create();
+      let isOver = false;
+      const counted = count(client, () => isOver);
+      // Its failure is reported when it is awaited.
+      counted.catch(() => {});
 
-    for (const node of [n1, n2, n3]) {
-      node.signal("SIGTERM");
-      expect(await node.exited()).toBe(0);
-      node.start(command);
-      await node.ready();
-      await acknowledged(cluster, load, 50, 20_000);
-    }
+      for (const node of [n1, n2, n3]) {
+        node.signal("SIGTERM");
+        expect(await node.exited()).toBe(0);
+        node.start(command);
+        await node.ready();
+        await acknowledged(cluster, load, 50, 20_000);
+      }
 
-    for (const name of ["n4", "n5"]) {
-      const node = await newMachine(cluster, name, { command });
-      await join(n1, node, { region: "second" });
-      await node.ready();
-    }
-    await succeed(n1, "groups set main --acceptors n1,n2,n3,n4,n5");
-    load.move(cluster.nodes.map(({ url }) => url));
-    await acknowledged(cluster, load, 200, 20_000);
-    expect(await voters(cluster)).toBe("n1,n2,n3,n4,n5");
-    expect((await clusterConfig(n1)).nodes.map(({ region }) => region)).toEqual([
-      "local",
-      "local",
-      "local",
-      "second",
-      "second",
-    ]);
+      for (const name of ["n4", "n5"]) {
+        const node = await newMachine(cluster, name, { command });
+        await join(n1, node, { region: "second" });
+        await node.ready();
+      }
+      await succeed(n1, "groups set main --acceptors n1,n2,n3,n4,n5");
+      load.move(cluster.nodes.map(({ url }) => url));
+      await acknowledged(cluster, load, 200, 20_000);
+      expect(await voters(cluster)).toBe("n1,n2,n3,n4,n5");
+      expect((await clusterConfig(n1)).nodes.map(({ region }) => region)).toEqual([
+        "local",
+        "local",
+        "local",
+        "second",
+        "second",
+      ]);
 
-    isOver = true;
-    const numbers = await counted;
-    expect(numbers).toBeGreaterThan(50);
-    const { records, tail } = await client.log("numbers").read({ from: 0, limit: 1_000 });
-    expect(tail).toBe(numbers);
-    expect(records.map((record) => record.text())).toEqual(
-      Array.from({ length: Math.min(numbers, 1_000) }, (_, index) => `${index + 1}`),
-    );
-    await load.stop();
-    await checkNotes(cluster.nodes, load.notes);
-    await allServe(cluster, "upgraded");
-  },
-  180_000,
-);
+      isOver = true;
+      const numbers = await counted;
+      expect(numbers).toBeGreaterThan(50);
+      const { records, tail } = await client.log("numbers").read({ from: 0, limit: 1_000 });
+      expect(tail).toBe(numbers);
+      expect(records.map((record) => record.text())).toEqual(
+        Array.from({ length: Math.min(numbers, 1_000) }, (_, index) => `${index + 1}`),
+      );
+      await load.stop();
+      await checkNotes(cluster.nodes, load.notes);
+      await allServe(cluster, "upgraded");
+    },
+    180_000,
+  );
+}

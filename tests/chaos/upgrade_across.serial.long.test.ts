@@ -6,7 +6,7 @@ import { builtCommand, type RealNode } from "../harness/real_cluster.ts";
 import { Regions, restart } from "../harness/regions.ts";
 import { rideOut, startPairs } from "../harness/outage/outage.ts";
 import { describeIncident } from "../harness/outage/timings.ts";
-import { reachesLevel, statusAt } from "../upgrade/kit.ts";
+import { peerReleases, reachesLevel, statusAt } from "../upgrade/kit.ts";
 import { sample } from "../harness/exhaustive.ts";
 
 type Upgrade = (nodes: readonly RealNode[], progress: () => Promise<unknown>) => Promise<void>;
@@ -30,7 +30,11 @@ const allAtOnce: Upgrade = async (nodes, progress) => {
   await Promise.all(nodes.map((node) => node.ready()));
 };
 
-const upgrades = [["a419f3e2", nodeByNode(3)], ["3731bca9", allAtOnce], ["c2bd5cb", allAtOnce]] as const;
+const upgrades = [
+  ...peerReleases.map(({ commit, level }) => [commit, nodeByNode(level)] as const),
+  ["3731bca9", allAtOnce],
+  ["c2bd5cb", allAtOnce],
+] as const;
 
 for (const [commit, upgrade] of sample(1, upgrades)) {
   needsRelease(commit)(

@@ -10,7 +10,7 @@ import { withTrail } from "../../services/call/peers/trail.ts";
 import { bundleBytesMax } from "../../services/call/peers/transport.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
-import { heldAtLevel3 } from "../harness/held.ts";
+import { heldAtLevel } from "../harness/held.ts";
 import { reaching } from "../harness/marks.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";
 import { settled } from "../harness/sequencer.ts";
@@ -241,7 +241,7 @@ test.each([3, 4])(
     const kinds = level === 3 ? ["call", "call"] : ["calls"];
     const groups = [{ name: "eu", acceptors: ["n1"], learners: ["n1"], keys: [{ from: "" }] }];
     const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }], groups }));
-    await using cluster = await Cluster.start(topology, level === 3 ? heldAtLevel3() : {});
+    await using cluster = await Cluster.start(topology, heldAtLevel(level));
     const client = await cluster.client("n2");
     await times(2, () => client.kv.put("a", "1"));
     await cluster.sleep(2_000);

@@ -163,12 +163,12 @@ export class Cluster implements AsyncDisposable {
     await Promise.all((nodes.length > 0 ? nodes : this.ids).map((node) => this.node(node).ready(45_000)));
   }
 
-  /** Resolves when all nodes are ready, and know that all run this release. */
-  async settled(): Promise<void> {
+  /** Resolves when all nodes are ready, and know that all have this command level. */
+  async settled(level: number = currentLevel): Promise<void> {
     await this.ready();
     await until(
-      "all nodes have the latest command level",
-      () => this.ids.every((node) => this.at(node).commandLevel() === currentLevel),
+      `all nodes have command level ${level}`,
+      () => this.ids.every((node) => this.at(node).commandLevel() === level),
     );
   }
 

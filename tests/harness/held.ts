@@ -3,10 +3,10 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { ClusterOptions } from "./cluster.ts";
 
-export const holdFile = "hold-level-3";
+export const holdFile = (level: number): string => `hold-level-${level}`;
 
 /** Only the first directory that is opened gets the file. */
-export function heldAtLevel3(): Pick<ClusterOptions, "durability" | "runtime"> {
+export function heldAtLevel(level: number): Pick<ClusterOptions, "durability" | "runtime"> {
   let isPlaced = false;
   return {
     durability: "sync",
@@ -14,7 +14,7 @@ export function heldAtLevel3(): Pick<ClusterOptions, "durability" | "runtime"> {
       ...own,
       async openDisk(path) {
         const disk = await own.openDisk(path);
-        if (!isPlaced) writeFileSync(join(path, holdFile), "");
+        if (!isPlaced) writeFileSync(join(path, holdFile(level)), "");
         isPlaced = true;
         return disk;
       },

@@ -1,25 +1,29 @@
-/** An upgrade from 0.2.0 by hand, which is held, rolled back and finished. */
+/** An upgrade by hand from the executable of an earlier release, which is held, rolled back and finished. */
 import { expect } from "bun:test";
 import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { open } from "../../mod.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { ownCopy } from "../harness/operator.ts";
 import { runProgram } from "../harness/program.ts";
 import { RealCluster } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
-import { reachesLevel, restart, statusAt, stop } from "./kit.ts";
+import { peerReleases, reachesLevel, restart, statusAt, stop } from "./kit.ts";
+import { useLevel4 } from "./level_4_calls.ts";
 
-const release = "a419f3e2";
+const upgrades = peerReleases.flatMap((release) => [1, 3].map((size) => ({ ...release, size })));
 
-for (const size of [1, 3]) {
-  needsRelease(release)(
-    `a held upgrade can be rolled back with all data, in a cluster of ${size}`,
+for (const { version, commit, level: held, size } of upgrades) {
+  needsRelease(commit)(
+    `a held upgrade from ${version} can be rolled back with all data, in a cluster of ${size}`,
     async () => {
-      await using older = await OlderRelease.of(release);
+      await using older = await OlderRelease.of(commit);
+      const executable = join(older.directory, "carillon");
+      older.compile(executable);
       await using cluster = await RealCluster.start({
         nodes: size,
-        commands: Array(size).fill(older.command),
+        commands: Array(size).fill([executable]),
       });
       const { nodes } = cluster;
       const first = nodes[0]!;
@@ -45,14 +49,15 @@ for (const size of [1, 3]) {
         runProgram(["upgrade", "finish", "--url", first.url]);
       await client.log("steps").create();
       await write("old");
-      await check(3);
+      await check(held);
 
       expect(await runProgram(["upgrade", "hold", first.directory])).toMatchObject({ code: 0 });
       for (const node of nodes) await restart([node]);
       for (const node of nodes) {
-        await until(`${node.name} holds`, async () => (await statusAt(node))?.heldLevel === 3);
+        await until(`${node.name} holds`, async () => (await statusAt(node))?.heldLevel === held);
       }
       await write("held");
+      if (held >= 4) await useLevel4(client, "tenant/");
       if (size > 1) {
         await stop(first);
         for (const name of readdirSync(first.directory).filter((one) => one !== "node.key")) {
@@ -72,22 +77,25 @@ for (const size of [1, 3]) {
           () => readdirSync(directory).some((one) => /^checkpoint-.*(?<!\.part)$/.test(one)),
         );
       }
-      await check(3);
+      await check(held);
 
       for (const node of nodes.toReversed()) {
-        await restart([node], older.command);
-        expect((await finish()).stderr).toMatch(/must be upgraded first|runs an earlier release/);
+        await restart([node], [executable]);
+        const { stdout, stderr } = await finish();
+        // A node of 0.3.0 knows no higher level than its own.
+        if (node === first && held >= 4) expect(stdout).toMatch(/level\W+4/i);
+        else expect(stderr).toMatch(/must be upgraded first|runs an earlier release/);
         await write(`back at ${node.name}`);
       }
-      await check(3);
+      await check(held);
       expect(nodes.map(({ output }) => output).join()).not.toMatch(/damaged|diverged/);
 
       for (const node of nodes) await restart([node]);
-      await check(3);
+      await check(held);
       expect(await finish()).toMatchObject({ code: 0 });
-      await check(4);
+      await check(currentLevel);
       await stop(first);
-      first.start(older.command);
+      first.start([executable]);
       expect(await first.exited()).toBe(2);
     },
     180_000,

@@ -6,13 +6,14 @@ import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { Cluster } from "../harness/cluster.ts";
-import { heldAtLevel3, holdFile as file } from "../harness/held.ts";
+import { heldAtLevel, holdFile } from "../harness/held.ts";
 import { reaching } from "../harness/marks.ts";
 import { until } from "../harness/until.ts";
+import { useLevel4 } from "./level_4_calls.ts";
 
-async function held(names: readonly string[]): Promise<Cluster> {
+async function held(names: readonly string[], level = 3): Promise<Cluster> {
   const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })) }));
-  const cluster = await Cluster.start(topology, heldAtLevel3());
+  const cluster = await Cluster.start(topology, heldAtLevel(level));
   await cluster.ready();
   return cluster;
 }
@@ -23,7 +24,8 @@ async function expectLevels(cluster: Cluster, wanted: readonly unknown[]): Promi
   await cluster.sleep(5_000);
   for (const name of cluster.names) {
     const { commandLevel, heldLevel } = await cluster.node(name).status();
-    expect<unknown>([commandLevel, heldLevel, existsSync(join(cluster.directory(name), file))]).toEqual(
+    const isStored = [3, 4].some((level) => existsSync(join(cluster.directory(name), holdFile(level))));
+    expect<unknown>([commandLevel, heldLevel, isStored]).toEqual(
       wanted,
     );
   }
@@ -74,6 +76,17 @@ test("an upgrade is not finished while a node is down, unless that node is lost"
   await until("n2 has the level", () => cluster.at("n2").commandLevel() === currentLevel);
   // Its file holds nothing any more.
   await cluster.open("n3");
+  await expectLevels(cluster, [currentLevel, undefined, false]);
+});
+
+test("a cluster that is held at level 4 has the features of 0.3.0, and no later ones", async () => {
+  await using cluster = await held(["n1", "n2", "n3"], 4);
+  await expectLevels(cluster, [4, 4, true]);
+  await useLevel4(cluster.node("n2"), "a/");
+  await expect(cluster.at("n2").context.upgraded.check(() => "do it", {}, 5)).rejects.toThrow(
+    "held at command level 4",
+  );
+  await cluster.node("n3").admin.finishUpgrade();
   await expectLevels(cluster, [currentLevel, undefined, false]);
 });
 

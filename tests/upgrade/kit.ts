@@ -6,6 +6,12 @@ import { until } from "../harness/until.ts";
 
 export const current = testedBinary ?? sourceCommand;
 
+/** The releases that can run beside this one, newest first. */
+export const peerReleases = [
+  { version: "0.3.0", commit: "1c42a026", level: 4 },
+  { version: "0.2.0", commit: "a419f3e2", level: 3 },
+] as const;
+
 /** Null while the node does not respond. */
 export function statusAt({ url }: RealNode): Promise<ClusterStatus | null> {
   return fetch(`${url}/v1/cluster`).then((response) => response.ok ? response.json() : null, () => null);

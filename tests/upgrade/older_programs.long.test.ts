@@ -6,6 +6,7 @@ import { expect } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { sample } from "../harness/exhaustive.ts";
 import { needsRelease } from "../harness/older_release.ts";
 
 const root = join(import.meta.dir, "../..");
@@ -47,6 +48,21 @@ const releases = [{
   tests: ["edge/client", "edge/client_again", "edge/open", "chaos/once", "chaos/watch"],
   different: differentFrom010,
 }, {
+  commit: "1c42a026",
+  tests: sample(6, [
+    "library/counters",
+    "library/destructive",
+    "library/reused_arguments",
+    "edge/client/client",
+    "edge/client/names",
+    "edge/client/probe",
+    "edge/mirror/mirror",
+    "library/sessions",
+    "library/state_machine/calls",
+    "library/transact_writes",
+  ]),
+  different: {},
+}, {
   commit: "a419f3e2",
   tests: [
     "library/counters",
@@ -59,7 +75,7 @@ const releases = [{
   different: differentFrom020,
 }];
 
-for (const release of releases) {
+for (const release of sample(2, releases)) {
   needsRelease(release.commit)(
     `the library tests of ${release.commit} pass, except for the known differences`,
     () => runTestsOf(release),
@@ -75,11 +91,14 @@ function runTestsOf({ commit, tests, different }: typeof releases[number]): void
     expect(archive.exitCode, archive.stderr.toString()).toBe(0);
     expect(Bun.spawnSync(["tar", "-x", "-C", folder], { stdin: archive.stdout }).exitCode).toBe(0);
     if (tests.includes("chaos/watch")) pinWriter(join(folder, "tests/chaos/watch.test.ts"));
-    for (const name of ["core", "services", "edge", "mod.ts", "client.ts", "server.ts", "node_modules"]) {
+    if (commit === "1c42a026") acceptLaterLevels(join(folder, "tests/harness/cluster.ts"));
+    const entryPoints = ["mod.ts", "client.ts", "server.ts", "mirror.ts", "state-machine.ts"];
+    for (const name of ["core", "services", "edge", "node_modules", ...entryPoints]) {
       symlinkSync(join(root, name), join(folder, name));
     }
     const { stderr } = Bun.spawnSync([process.execPath, "test", "--timeout", "60000", ...files], {
       cwd: folder,
+      env: { ...process.env, TEST_EXHAUSTIVE: "0" },
     });
     const output = stderr.toString();
     const names = (result: string): string[] =>
@@ -95,6 +114,11 @@ function runTestsOf({ commit, tests, different }: typeof releases[number]): void
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
+}
+
+/** That harness waits for exactly the command level of its release. */
+function acceptLaterLevels(file: string): void {
+  writeFileSync(file, readFileSync(file, "utf8").replace("commandLevel() === 4", "commandLevel() >= 4"));
 }
 
 /** That test awaits a write that it never repeats, so its writer must not move to the node that it kills. */

@@ -1,4 +1,4 @@
-/** Nodes of 0.2.0 and of this release serve each other's calls and streams, at every step of a rolling upgrade. */
+/** Nodes of an earlier release and of this one serve each other's calls and streams, at every step of a rolling upgrade. */
 import { expect } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -10,6 +10,7 @@ import { ask, type Name, names, secrets } from "../harness/forwarding.ts";
 import { RecordedCluster } from "../harness/recorded_cluster.ts";
 import { until } from "../harness/until.ts";
 import { protocols } from "../world/work/adapters.ts";
+import { peerReleases } from "./kit.ts";
 
 /** Each group is named after the prefix of its keys. No node has both, and n3 has neither. */
 const groups = [
@@ -135,52 +136,54 @@ async function useAdapters(cluster: RecordedCluster, at: Name): Promise<void> {
   await node.kv.deleteRange({ start: "c" });
 }
 
-needsRelease("a419f3e2")("every kind of call works at every node during a rolling upgrade", async () => {
-  await using older = await OlderRelease.of("a419f3e2");
-  const { open: openOlder } = await older.library();
-  const root = mkdtempSync(join(tmpdir(), "carillon-peers-"));
-  using _ = { [Symbol.dispose]: () => rmSync(root, { recursive: true, force: true }) };
-  await using cluster = await RecordedCluster.start({
-    groups,
-    releases: { n1: openOlder, n2: openOlder, n3: openOlder },
-    options: (name) => ({
-      data: join(root, name),
-      durability: "async",
-      etcd: { host: "127.0.0.1", port: 0 },
-    }),
-  });
-  const hasLevel = (level: number): Promise<boolean> =>
-    Promise.all([...cluster.nodes.values()].map((node) => node.status()))
-      .then((all) => all.every(({ commandLevel }) => commandLevel === level));
-  await until("the cluster has level 3", () => hasLevel(3));
+for (const { version, commit, level } of peerReleases) {
+  needsRelease(commit)(`every kind of call works at every node beside ${version}`, async () => {
+    await using older = await OlderRelease.of(commit);
+    const { open: openOlder } = await older.library();
+    const root = mkdtempSync(join(tmpdir(), "carillon-peers-"));
+    using _ = { [Symbol.dispose]: () => rmSync(root, { recursive: true, force: true }) };
+    await using cluster = await RecordedCluster.start({
+      groups,
+      releases: { n1: openOlder, n2: openOlder, n3: openOlder },
+      options: (name) => ({
+        data: join(root, name),
+        durability: "async",
+        etcd: { host: "127.0.0.1", port: 0 },
+      }),
+    });
+    const hasLevel = (): Promise<boolean> =>
+      Promise.all([...cluster.nodes.values()].map((node) => node.status()))
+        .then((all) => all.every(({ commandLevel }) => commandLevel === level));
+    await until(`the cluster has level ${level}`, hasLevel);
 
-  // First the older n3 gathers from both releases, then the current one does.
-  for (const upgraded of ["n2", "n3"] as const) {
-    await cluster.nodes.get(upgraded)!.close();
-    await cluster.open(upgraded);
-    await cluster.connected();
-    for (const name of names) {
-      await using client = await open(cluster.url(name), { token: secrets.token });
-      await useEverything(cluster.nodes.get(name)!, `${upgraded}-${name}-embedded`);
-      await useEverything(client, `${upgraded}-${name}-client`);
-      await useHttp(cluster, name);
-      await useAdapters(cluster, name);
-    }
-    const { admin } = cluster.nodes.get("n3")!;
-    const { kv } = cluster.nodes.get("n1")!;
-    await kv.put("a-moved/key", "moved");
-    await cluster.nodes.get("n1")!.log("moved").create({ group: "a" });
-    for (const group of ["b", "a"]) {
-      await admin.moveKeys(group, { prefix: "a-moved/" });
-      await admin.moveLogs(group, { name: "moved" });
-      await until("the moves have ended", async () => (await admin.config()).pending.length === 0);
-      for (const node of cluster.nodes.values()) {
-        expect((await node.kv.get("a-moved/key"))?.text()).toBe("moved");
-        expect((await node.log("moved").info()).group).toBe(group);
+    // First the older n3 gathers from both releases, then the current one does.
+    for (const upgraded of ["n2", "n3"] as const) {
+      await cluster.nodes.get(upgraded)!.close();
+      await cluster.open(upgraded);
+      await cluster.connected();
+      for (const name of names) {
+        await using client = await open(cluster.url(name), { token: secrets.token });
+        await useEverything(cluster.nodes.get(name)!, `${upgraded}-${name}-embedded`);
+        await useEverything(client, `${upgraded}-${name}-client`);
+        await useHttp(cluster, name);
+        await useAdapters(cluster, name);
       }
+      const { admin } = cluster.nodes.get("n3")!;
+      const { kv } = cluster.nodes.get("n1")!;
+      await kv.put("a-moved/key", "moved");
+      await cluster.nodes.get("n1")!.log("moved").create({ group: "a" });
+      for (const group of ["b", "a"]) {
+        await admin.moveKeys(group, { prefix: "a-moved/" });
+        await admin.moveLogs(group, { name: "moved" });
+        await until("the moves have ended", async () => (await admin.config()).pending.length === 0);
+        for (const node of cluster.nodes.values()) {
+          expect((await node.kv.get("a-moved/key"))?.text()).toBe("moved");
+          expect((await node.log("moved").info()).group).toBe(group);
+        }
+      }
+      await kv.delete("a-moved/key");
+      await cluster.nodes.get("n1")!.log("moved").delete();
+      expect(await hasLevel()).toBe(true);
     }
-    await kv.delete("a-moved/key");
-    await cluster.nodes.get("n1")!.log("moved").delete();
-    expect(await hasLevel(3)).toBe(true);
-  }
-}, 240_000);
+  }, 240_000);
+}

@@ -2,15 +2,14 @@
 import { expect, test } from "bun:test";
 import { type Carillon, open } from "../../mod.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
+import { sample } from "../harness/exhaustive.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { newMachine, succeed } from "../harness/operator.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
 import { untilVotingIsRecorded } from "../harness/voting.ts";
-import { reachesLevel, restart, statusAt } from "./kit.ts";
-
-/** With their command levels. */
-const releases = [["a419f3e2", 3]] as const;
+import { peerReleases, reachesLevel, restart, statusAt } from "./kit.ts";
+import { useLevel4 } from "./level_4_calls.ts";
 
 /** Every node lacks a group, so calls are forwarded, gathered and delegated. */
 const groups = [
@@ -52,7 +51,7 @@ async function useEverything(client: Carillon, round: number): Promise<void> {
   await client.multicast(["a", "z"], text);
 }
 
-for (const [commit, level] of releases) {
+for (const { commit, level } of sample(1, peerReleases)) {
   needsRelease(commit)(
     `a cluster of ${commit} serves all calls through both releases, and rolls back`,
     async () => {
@@ -94,6 +93,10 @@ for (const [commit, level] of releases) {
       await restart([n3]);
       await useAll();
       for (const node of [n1, n2, n3, n4]) await reachesLevel(node, level);
+      if (level >= 4) {
+        await using upgraded = await open(n3.url);
+        await Promise.all([useLevel4(first, "a/tenant/"), useLevel4(upgraded, "z/tenant/")]);
+      }
       for (const node of [n4, n1]) await restart([node]);
       for (const node of cluster.nodes) await reachesLevel(node, currentLevel);
       await useAll();

@@ -4,6 +4,7 @@ import { withMeta } from "../../../edge/cluster/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { NewRegion } from "../../../edge/cluster/regions/arguments.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
+import { heldAtLevel } from "../../harness/held.ts";
 import { nodesIn } from "./regional.ts";
 
 export const tenant = (at: number) => `fra/t${String(at).padStart(4, "0")}/`;
@@ -18,12 +19,18 @@ export class Balanced implements AsyncDisposable {
   }
 
   /** The regions have no shards yet. */
-  static async start(counts: Record<string, number>, options: ClusterOptions = {}): Promise<Balanced> {
+  static async start(
+    counts: Record<string, number>,
+    options: ClusterOptions = {},
+    heldLevel?: number,
+  ): Promise<Balanced> {
     const regions = Object.keys(counts).map((name) => ({ name }));
     const cpuSeconds = new Map<string, number>();
+    const held = heldLevel === undefined ? {} : heldAtLevel(heldLevel);
     let opening = "";
     const cluster = await Cluster.start(withMeta(parseCluster({ nodes: nodesIn(counts), regions })), {
       delayMs: () => 0.2,
+      ...held,
       ...options,
       options(name) {
         opening = name;
@@ -32,12 +39,12 @@ export class Balanced implements AsyncDisposable {
       runtime(runtime) {
         const name = opening;
         return {
-          ...runtime,
+          ...held.runtime?.(runtime) ?? runtime,
           resources: { ...runtime.resources, mainThreadSeconds: () => cpuSeconds.get(name) ?? 0 },
         };
       },
     });
-    await cluster.settled();
+    await cluster.settled(heldLevel);
     return new Balanced(cluster, cpuSeconds);
   }
 

@@ -68,6 +68,14 @@ test(
   }),
 );
 
+test("a new shard is filled while an upgrade is held at level 4", async () => {
+  await using region = await Balanced.start({ fra: 6 }, fast, 4);
+  await region.write(100, 2);
+  await region.set({ shards: "auto" });
+  await region.filled(2);
+  expect(await region.node.status()).toMatchObject({ commandLevel: 4, heldLevel: 4 });
+});
+
 test.each([[[3]], [[2, 3]]])("shards that are added in the steps %j end up even", async (steps) => {
   await using region = await Balanced.start({ fra: 9 }, fast);
   const keys = await region.write(100, 5);

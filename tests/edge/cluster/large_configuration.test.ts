@@ -5,7 +5,7 @@ import { assertChange } from "../../../edge/cluster/invariants.ts";
 import { advanceMove, startMove, switchKeys } from "../../../edge/cluster/keys.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import * as text from "../../../services/memory/text.ts";
-import { heldAtLevel3 } from "../../harness/held.ts";
+import { heldAtLevel } from "../../harness/held.ts";
 import { until } from "../../harness/until.ts";
 import { fra, iad, move, twoSites } from "./two_sites.ts";
 
@@ -24,7 +24,7 @@ test("the work of starting and of moving a tenant grows with the number of tenan
 
 const serviceLimits = { valueBytesMax: 16 << 10 };
 /** The ranges are in the document until the upgrade is finished. */
-const held = () => twoSites({ serviceLimits, ...heldAtLevel3() }, undefined, 3);
+const held = () => twoSites({ serviceLimits, ...heldAtLevel(3) }, undefined, 3);
 const tenant = (at: number): string => `t/${at}${"0".repeat(1_000)}/`;
 
 test("a move that would overfill the configuration is refused, and moving a tenant back makes room", async () => {

@@ -17,7 +17,7 @@ import type { Disk } from "../../../edge/runtime.ts";
 import { open } from "../../../mod.ts";
 import { Partitions } from "../../../services/call/partitions.ts";
 import { Cluster } from "../../harness/cluster.ts";
-import { heldAtLevel3 } from "../../harness/held.ts";
+import { heldAtLevel } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
 import { testSeed } from "../../harness/seed.ts";
 import { until } from "../../harness/until.ts";
@@ -174,7 +174,7 @@ test("format 2 opens, but not with a damaged or missing layer", async () => {
 test("ranges leave the document only after a held upgrade, and survive restarts, a lost disk and a repair", async () => {
   // Their layer has two parts.
   await using cluster = await Cluster.start(withTenants(3_500), {
-    ...heldAtLevel3(),
+    ...heldAtLevel(3),
     serviceLimits: { inlineRangeBytes: 100 },
   });
   await cluster.ready();
