@@ -1,14 +1,17 @@
 /** Injects the plan's faults, and heals them at the end, except for a permanent fault. */
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
+import { excused } from "../search/excusing.ts";
 import { harmless } from "./datagrams.ts";
 import { type Fault, type FaultKind, type Moment, pathsOf, reachedBy, type Victim } from "./fault.ts";
 import type { Promises } from "./check/promises.ts";
 import type { Samples } from "./check/samples.ts";
-import { policyIn, shardsIn } from "./check/shards.ts";
+import { shardsIn } from "./check/shards.ts";
 import type { Coverage } from "./coverage.ts";
 import { DataLoss } from "./data_loss.ts";
 import type { Machine } from "./machine.ts";
+import { has } from "./features/feature.ts";
 import { MarkTriggers } from "./mark_triggers.ts";
 import { type Network, outside } from "./network.ts";
 import type { Operator } from "./operator.ts";
@@ -136,28 +139,33 @@ export class Faults {
     }
   }
 
-  #leavePermanentFault(): void {
-    const { plan, machines, network, samples } = this.#world;
-    if (plan.permanentFault === "none") return;
-    // A node that is new or has lost its directory votes only after it has reached all others, so none may stay down.
-    if (!samples.founded || !this.dataLoss.allRecovered) return;
-    // Nor is a configuration stored without all nodes, and a region repairs itself only once it is.
-    const { topology } = this.#world;
+  /** Whether the fault model promises progress if the node never returns. `allVote`: no node is new or recovering. */
+  canSpare(node: NodeId, allVote: boolean): boolean {
+    const { machines, samples, plan, topology: { groups, meta } } = this.#world;
+    if (!(samples.founded && allVote) && excused("not-voting-yet")) return false;
+    const running = [...machines.values()].flatMap(({ incarnation }) => incarnation?.up ? [incarnation] : []);
     if (
-      plan.sharding !== undefined &&
-      !("version" in topology && topology.version && policyIn(topology)?.shards)
-    ) return;
-    // While a shard's votes move, both its old and its new acceptors need their quorums.
-    const voting = plan.sharding === undefined
-      ? []
-      : [...machines.values()].flatMap(({ incarnation }) => incarnation?.node?.wholeView().groups ?? []);
+      running.every(({ services }) => services!.commandLevel() < currentLevel) &&
+      excused("unfinished-upgrade")
+    ) return false;
+    const left = (acceptors: readonly NodeId[]): number =>
+      acceptors.filter((one) => one !== node && !this.broken.has(one)).length;
+    const isNeeded = [...groups, meta!].some(({ acceptors, q1, q2 }) => left(acceptors) < Math.max(q1, q2)) ||
+      // While votes move, the old acceptors need their quorum too.
+      running.some(({ node }) =>
+        node!.wholeView().groups.some(({ acceptors }) => 2 * left(acceptors) <= acceptors.length)
+      ) ||
+      // An order in progress may give any two nodes two of three votes.
+      this.broken.size > 0 && plan.orders.length > 0;
+    return !(isNeeded && excused("last-quorum"));
+  }
+
+  #leavePermanentFault(): void {
+    const { plan, machines, network } = this.#world;
+    if (plan.permanentFault === "none") return;
+    const { allRecovered } = this.dataLoss;
     for (const node of this.#prng.shuffle([...machines.keys()])) {
-      const left = (acceptors: readonly NodeId[]): number =>
-        acceptors.filter((one) => one !== node && !this.broken.has(one)).length;
-      const { groups, meta } = this.#world.topology;
-      if ([...groups, meta!].some(({ acceptors, q1, q2 }) => left(acceptors) < Math.max(q1, q2))) continue;
-      if (voting.some(({ acceptors }) => 2 * left(acceptors) <= acceptors.length)) continue;
-      if (this.broken.size > 0 && this.#prng.chance(0.5)) continue;
+      if (!this.canSpare(node, allRecovered) || this.broken.size > 0 && this.#prng.chance(0.5)) continue;
       this.broken.add(node);
       this.#world.coverage.add(`permanent faults: ${plan.permanentFault}`);
       if (plan.permanentFault === "dead") this.#world.crash(machines.get(node)!, "power");
@@ -233,6 +241,7 @@ export class Faults {
     const machine = machines.get(
       "target" in fault && fault.target !== 0 ? fault.target : this.#coordinator(group),
     )!;
+    if (this.#emptiesFounder(fault, machine) && excused("founder-with-old-file")) return;
     if (!this.dataLoss.isTolerable(fault, machine)) return;
     this.counts[fault.kind] = (this.counts[fault.kind] ?? 0) + 1;
     this.#world.say(() => `fault ${fault.kind}${"target" in fault ? ` n${machine.id}` : ""}`);
@@ -320,6 +329,12 @@ export class Faults {
         for (const each of machines.values()) each.incarnation?.node?.orderer.handover(fault.group, fault.to);
         return;
     }
+  }
+
+  #emptiesFounder({ kind }: Fault, { id }: Machine): boolean {
+    const { plan } = this.#world;
+    return id === 1 && has(plan, "growth") &&
+      (kind === "wipe" || kind === "flip" || kind === "crash" && plan.durability === "memory");
   }
 
   #groupOf(choice: number): GroupId {

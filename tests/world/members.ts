@@ -1,12 +1,15 @@
-/** An operator who invites machines: to grow one node into regions, to add one, after which another may leave, or to resize a region. */
+/** An operator who invites and removes machines: to grow one node into regions, to replace one, or to resize a region. */
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import { type Change, invite, removeNode, replaceNode } from "../../edge/cluster/changes.ts";
 import type { ClusterDocument } from "../../edge/cluster/document.ts";
 import { canVote } from "../../edge/cluster/refusals.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
+import { excused } from "../search/excusing.ts";
+import { owedChanges } from "./check/changes.ts";
 import { shardedRegion, type Sharding } from "./features/shards.ts";
-import { insist, owedChanges } from "./orders.ts";
+import { insist } from "./orders.ts";
+import { remembers } from "./superblock.ts";
 import { regions } from "./work/survivals.ts";
 import type { World } from "./world.ts";
 
@@ -19,6 +22,14 @@ export interface Membership {
   readonly departure: { readonly at: Millis; readonly how: "removed" | "replaced" | "lost" } | null;
 }
 
+/** A machine fails for good, as soon after `at` as every group can spare it. */
+export interface Death {
+  readonly at: Millis;
+  readonly node: NodeId;
+  /** Without this, it stays a member, unless the plan's membership replaces it. */
+  readonly removedAt?: Millis;
+}
+
 const lookMs: Millis = 100;
 
 export class Members {
@@ -26,17 +37,30 @@ export class Members {
   /** What each invited node starts with. */
   readonly #invitations = new Map<NodeId, ClusterDocument>();
   readonly #departed = new Set<NodeId>();
+  /** The machines whose invitation no node has accepted. */
+  readonly #uninvited = new Set<NodeId>();
   #hasOptedIn = false;
+  #tasks = 0;
 
   constructor(world: World) {
     this.#world = world;
   }
 
   begin(): void {
-    const { loop, plan: { membership, sharding } } = this.#world;
-    if (sharding !== undefined) this.#resize(sharding).catch((error) => loop.fail(error));
-    if (sharding?.optInAt !== undefined) this.#optIn(sharding).catch((error) => loop.fail(error));
-    if (membership !== undefined) this.#joinAndLeave(membership).catch((error) => loop.fail(error));
+    const { loop, plan: { membership, sharding, death } } = this.#world;
+    const run = (task: Promise<void>): void => {
+      this.#tasks++;
+      task.then(() => this.#tasks--, (error) => loop.fail(error));
+    };
+    if (sharding !== undefined) run(this.#resize(sharding));
+    if (sharding?.optInAt !== undefined) run(this.#optIn(sharding));
+    if (membership !== undefined) run(this.#joinAndLeave(membership));
+    if (death !== undefined) run(this.#die(death));
+  }
+
+  /** Whether the operator has further orders to give. */
+  get isChanging(): boolean {
+    return this.#tasks > 0;
   }
 
   /** Whether the operator has yet to give the region its shards. */
@@ -47,13 +71,13 @@ export class Members {
   /** Grows the first node into the plan's regions, as in docs/start/multi-region.md. */
   async grow(): Promise<void> {
     const { operator, plan: { topology } } = this.#world;
-    const control = () => operator.at(1).components.agent.control;
     for (const { name, prefix } of regions) {
       await this.#join(topology.nodes.filter(({ id, region }) => region === name && this.isAbsent(id)));
-      // It is refused until the first node has reached the new ones.
-      await operator.until(`region ${name}`, () => control().addRegion(name, { prefix }, false), [
-        "bad-request",
-      ]);
+      await insist(
+        this.#world,
+        `region ${name}`,
+        async (control) => (await control.addRegion(name, { prefix }, false)).pending,
+      );
     }
     for (const { name, group: _, ...policy } of topology.regions!) {
       await this.#retry(`the policy of ${name}`, setRegion(name, policy));
@@ -68,8 +92,9 @@ export class Members {
   }
 
   departs(node: NodeId): boolean {
-    const { membership, sharding } = this.#world.plan;
+    const { membership, sharding, death } = this.#world.plan;
     return node === membership?.peer && membership.departure !== null ||
+      node === death?.node && death.removedAt !== undefined || this.#uninvited.has(node) ||
       sharding?.removals?.some((removal) => removal.node === node) === true;
   }
 
@@ -83,11 +108,41 @@ export class Members {
     this.#world.crash(this.#world.machines.get(node)!, "power");
   }
 
+  async #die({ at, node, removedAt }: Death): Promise<void> {
+    const world = this.#world;
+    const { loop, faults, coverage } = world;
+    await loop.sleep(at);
+    while (!world.isHealed && !faults.canSpare(node, this.#allVote)) await loop.sleep(lookMs);
+    if (!world.isHealed) {
+      faults.broken.add(node);
+      this.switchOff(node);
+      coverage.add("permanent faults: early death");
+    }
+    if (removedAt === undefined) return;
+    await loop.sleep(Math.max(0, removedAt - world.elapsedMs));
+    if (await this.#retry(`n${node} is removed`, removeNode(`n${node}`))) {
+      coverage.add("members: removed when dead");
+    }
+  }
+
+  /** Whether every member votes where it should, and still would after a restart. */
+  get #allVote(): boolean {
+    return [...this.#world.machines.values()].every(({ id, disk, incarnation }) =>
+      this.isAbsent(id) || incarnation?.up && remembers(disk) &&
+        incarnation.node!.wholeView().groups.every(({ acceptors, voting }) =>
+          voting || !acceptors.includes(id)
+        )
+    );
+  }
+
   async #join(nodes: Topology["nodes"]): Promise<void> {
     const { loop, machines, coverage } = this.#world;
-    const show = () => this.#retry("show the cluster", (document) => document);
+    const show = async () => (await this.#retry("show the cluster", (document) => document))!;
     for (const { id, ...node } of nodes) {
-      await this.#retry(`invite ${node.name}`, invite({ ...node, listing: "cj1_simulated" }));
+      if (!await this.#retry(`invite ${node.name}`, invite({ ...node, listing: "cj1_simulated" }))) {
+        for (const { id } of nodes) this.#uninvited.add(id);
+        return;
+      }
       this.#invitations.set(id, await show());
       this.#world.start(machines.get(id)!);
       coverage.add("members: joined");
@@ -100,17 +155,19 @@ export class Members {
     const newcomer = plan.topology.nodes.at(-1)!;
     await loop.sleep(invitedAt);
     await this.#join([newcomer]);
-    if (departure === null) return;
+    if (departure === null || this.isAbsent(newcomer.id)) return;
     const { at, how } = departure;
     await loop.sleep(Math.max(0, at - this.#world.elapsedMs));
     if (how === "lost") {
       // An initial member that cannot vote yet needs all others to gain its vote, so two votes would be missing.
-      while (!faults.dataLoss.allRecovered) await loop.sleep(lookMs);
+      while (!faults.dataLoss.allRecovered && excused("not-voting-yet")) await loop.sleep(lookMs);
       this.switchOff(peer);
     }
     await this.#retry(
       `n${peer} is ${how}`,
-      (how === "removed" ? removeOrReplace : replaceNode)(`n${peer}`, newcomer.name),
+      how === "removed"
+        ? removeOrReplace(this.#world, `n${peer}`, newcomer.name)
+        : replaceNode(`n${peer}`, newcomer.name),
     );
     coverage.add(`members: ${how}`);
   }
@@ -135,25 +192,27 @@ export class Members {
     }
   }
 
-  async #retry(what: string, change: Change): Promise<ClusterDocument> {
-    let made: ClusterDocument;
+  /** Returns null if the order was given up. */
+  async #retry(what: string, change: Change): Promise<ClusterDocument | null> {
+    let made: ClusterDocument | null = null;
     await insist(this.#world, what, async (control) => {
       let next: ClusterDocument;
       const { pending } = await control.change((document, down) => next = change(document, down), false);
       made ??= next!;
       return pending;
     });
-    return made!;
+    return made;
   }
 }
 
 /** Replaces the node if the cluster needs its replicas or its vote. */
-function removeOrReplace(name: string, successor: string): Change {
+function removeOrReplace({ operator }: World, name: string, successor: string): Change {
   return (document, down) => {
     try {
       return removeNode(name)(document, down);
     } catch (error) {
-      if (!/try: carillon nodes replace|is the only (acceptor|learner)/.test(String(error))) throw error;
+      if (!/is the only (acceptor|learner)/.test(String(error))) throw error;
+      operator.orders.judge(`${name} is removed`, String(error), document);
       return replaceNode(name, successor)(document, down);
     }
   };

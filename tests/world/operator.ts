@@ -17,6 +17,7 @@ import type { ClusterAgent } from "../../edge/node/cluster_agent.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Expected } from "./check/errors.ts";
+import { Orders } from "./check/orders.ts";
 import { urlOf } from "./fronts.ts";
 import { outsideClock } from "./runtime.ts";
 import { type BackupFile, chunksOf } from "./work/saved.ts";
@@ -26,7 +27,9 @@ export type Flags = Readonly<Record<string, string | boolean>>;
 
 /** The operator tries to recover without waiting until the nodes can tell who is lost. */
 export const earlyRecovery: Expected = [
-  /^Cannot recover( yet)?: .*Nothing was changed/,
+  /^Cannot recover yet: .*Nothing was changed/,
+  /^Cannot recover: .*(cannot be reached either|is lost too|is reachable|every group has a quorum|is known to be lost yet)/,
+  /^Cannot recover: .*(no other node has a copy|whose copies are all lost)/,
   /but then a node refused \(Cannot recover: /,
 ];
 
@@ -39,12 +42,14 @@ export class Operator {
   readonly unanswered = new Set<
     { readonly what: string; readonly at: Millis; readonly member: ClusterAgent | undefined }
   >();
+  readonly orders: Orders;
   readonly #world: World;
   readonly #prng: Prng;
 
   constructor(world: World, prng: Prng) {
     this.#world = world;
     this.#prng = prng;
+    this.orders = new Orders(world);
   }
 
   /** Repeats `act` while it fails or returns false. */

@@ -1,6 +1,6 @@
-/** An operator who changes the cluster through the real administration code. Every change must eventually complete. */
+/** An operator who changes the cluster through the real administration code. check/orders.ts judges the responses. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Millis } from "../../core/ids.ts";
+import type { Millis, NodeId } from "../../core/ids.ts";
 import type { KeyRange, Shape } from "../../core/topology.ts";
 import { type Change, drainNode, setGroup } from "../../edge/cluster/changes.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
@@ -12,9 +12,12 @@ import { canVote, groupNamed, namesOf } from "../../edge/cluster/refusals.ts";
 import type { RegionUpdate } from "../../edge/cluster/regions/arguments.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
+import type { Give } from "./check/orders.ts";
 import { secondShard } from "./features/changes.ts";
 import type { Plan } from "./plan.ts";
 import type { World } from "./world.ts";
+
+export { owedChanges } from "./check/changes.ts";
 
 interface Move {
   /** The target, which is added if it is new. */
@@ -51,11 +54,6 @@ type OrderSpec =
   | { readonly kind: "add-global"; readonly prefix: string }
   | { readonly kind: "remove-global"; readonly prefix: string; readonly group: string };
 
-/** Returns what the change waits for. */
-type Give = (control: ClusterControl) => Promise<readonly string[]>;
-
-/** Delay before the operator retries, possibly at another node. */
-const retryMs: Millis = 100;
 const shuttlePollMs: Millis = 50;
 
 export function beginOrders(world: World): void {
@@ -66,10 +64,12 @@ export function beginOrders(world: World): void {
 }
 
 /** Whether a node may come to vote in a group in which its configuration file gives it no vote. */
-export function mayGainVotes({ orders, founding, loss, wipe, sharding, topology, work }: Plan): boolean {
+export function mayGainVotes(
+  { orders, founding, loss, wipe, sharding, death, topology, work }: Plan,
+): boolean {
   const isNew = (group: string): boolean => topology.groups.every(({ name }) => name !== group);
   // Once the configuration is stored, policies move votes by themselves.
-  return (founding ?? loss ?? wipe ?? sharding) !== undefined ||
+  return (founding ?? loss ?? wipe ?? sharding ?? death?.removedAt) !== undefined ||
     topology.regions?.some(({ shards }) => shards !== undefined) ||
     work.clients.placements !== undefined && topology.regions !== undefined ||
     orders.some((order) =>
@@ -77,79 +77,14 @@ export function mayGainVotes({ orders, founding, loss, wipe, sharding, topology,
     );
 }
 
-/** The incomplete changes, as the remaining nodes see them. */
-export function owedChanges(world: World): string[] {
-  const staying = world.reachable();
-  const configs = staying.map((node) => world.machines.get(node)!.incarnation?.member?.control.config());
-  return staying.flatMap((node, index) => {
-    const config = configs[index];
-    if (config === undefined) return [`n${node} to start`];
-    const members = config.nodes.filter(({ id, state }) =>
-      state !== "invited" && !world.faults.broken.has(id)
-    ).map(({ id }) => id);
-    return [
-      ...config.pending,
-      ...[...world.operator.unanswered].filter(({ member }) =>
-        member === world.machines.get(node)!.incarnation!.member
-      ).map(({ what }) => `${what} has no response`),
-      ...members.join() === staying.join() ? [] : [`the members are ${members}`],
-      ...configs.some((other) => other && other.version > config.version) ? ["the configuration is old"] : [],
-    ].map((sentence) => `n${node}, where ${sentence}`);
-  });
-}
-
-/** Repeats the command until a node accepts it. A node that crashes meanwhile never responds. */
-export async function insist(world: World, what: string, give: Give): Promise<void> {
-  let isAccepted = false;
-  while (!isAccepted) {
-    const given = orderOnce(world, what, async (control) => {
-      const pending = await give(control);
-      isAccepted = true;
-      return pending;
-    });
-    await Promise.race([given, world.loop.sleep(10 * retryMs)]);
-    if (!isAccepted) await world.loop.sleep(retryMs + 1);
-  }
-}
-
-/** Sends the command to one node after another, until one accepts it or the faults have been healed. */
-async function order(world: World, what: string, give: Give): Promise<void> {
-  if (await orderOnce(world, what, give) || world.isHealed) return;
-  world.loop.queue.after(retryMs, () => void order(world, what, give));
-}
-
-/** Returns false if another attempt might succeed. */
-async function orderOnce(world: World, what: string, give: Give): Promise<boolean> {
-  const { queue } = world.loop;
-  const members = world.reachable().map((node) => world.machines.get(node)!).flatMap(({ incarnation }) =>
-    incarnation?.up ? [incarnation.member!] : []
-  );
-  const member = members[Math.floor(queue.now) % Math.max(1, members.length)];
-  // Orders are drawn blindly. For example, one move cannot take keys from several groups.
-  const attempt = { who: `an operator (${what})`, calledAt: queue.now, expects: ["bad-request"] } as const;
-  const given = { what, at: queue.now, member };
-  world.operator.unanswered.add(given);
-  try {
-    if (member === undefined) return false;
-    const pending = await give(member.control);
-    world.say(() => `an operator has ordered: ${what}; pending: ${pending}`);
-    return true;
-  } catch (error) {
-    if (!(error instanceof CarillonError)) {
-      world.loop.fail(error);
-      return true;
-    }
-    world.errors.judge(attempt, error);
-    if (/need all nodes to run/.test(error.message)) world.coverage.add("upgrades: shards refused");
-    return error.code === "bad-request";
-  } finally {
-    world.operator.unanswered.delete(given);
-  }
+/** Repeats the command until a node accepts it. Returns false if a broken node prevents that, which fails the run at its end. */
+export function insist(world: World, what: string, give: Give): Promise<boolean> {
+  return world.operator.orders.give({ what, give });
 }
 
 function schedule(world: World, afterMs: Millis, spec: OrderSpec): void {
   const give = async (control: ClusterControl): Promise<readonly string[]> => {
-    const { pending } = await carryOut(control, spec);
+    const { pending } = await carryOut(control, spec, world.faults.broken);
     world.coverage.add(`orders: ${spec.kind}`);
     if (spec.kind === "move-keys" && spec.cancelAfterMs !== undefined) {
       schedule(world, spec.cancelAfterMs, { ...spec, kind: "cancel-keys" });
@@ -158,7 +93,9 @@ function schedule(world: World, afterMs: Millis, spec: OrderSpec): void {
     }
     return pending;
   };
-  world.loop.queue.after(afterMs, () => void order(world, JSON.stringify(spec), give));
+  world.operator.orders.give({ what: JSON.stringify(spec), give, subject: spec, afterMs }).catch((error) =>
+    world.loop.fail(error)
+  );
 }
 
 /** `seen`: the newest version of the configuration so far. Each leads to at most one order. */
@@ -177,16 +114,23 @@ function shuttle(world: World, spec: Shuttle, seen = -1): void {
   world.loop.queue.after(shuttlePollMs, () => shuttle(world, spec, seen));
 }
 
-async function carryOut(control: ClusterControl, spec: OrderSpec): ReturnType<ClusterControl["change"]> {
+/** The operator gives no new role to a node that is `broken`. */
+async function carryOut(
+  control: ClusterControl,
+  spec: OrderSpec,
+  broken: ReadonlySet<NodeId>,
+): ReturnType<ClusterControl["change"]> {
   const change = (made: Change) => control.change(made, false);
+  const membersAmong = ({ nodes }: ClusterDocument, names: readonly string[]): string[] =>
+    names.filter((name) => nodes.some((node) => node.name === name && canVote(node) && !broken.has(node.id)));
   switch (spec.kind) {
     case "move-keys":
-      await provideGroup(control, spec.group);
-      return change(startMove(spec.from, spec.to, spec.group));
+      await provideGroup(control, spec.group, broken);
+      return moveKeys(control, spec, spec.group);
     case "cancel-keys":
       return change(cancelMoves(spec.from, spec.to, spec.group));
     case "move-logs":
-      await provideGroup(control, spec.group);
+      await provideGroup(control, spec.group, broken);
       return control.moveLogs(spec.selection, undefined, spec.group, false);
     case "cancel-logs":
       return change(cancelLogMoves(spec.selection, spec.group));
@@ -215,26 +159,46 @@ async function carryOut(control: ClusterControl, spec: OrderSpec): ReturnType<Cl
   }
 }
 
-async function provideGroup(control: ClusterControl, group: string): Promise<void> {
+/** A single move, as `keys split` starts it, or a job if the keys are in several groups. */
+async function moveKeys(
+  control: ClusterControl,
+  range: KeyRange,
+  group: string,
+): ReturnType<ClusterControl["change"]> {
+  try {
+    return await control.change(startMove(range.from, range.to, group), false);
+  } catch (error) {
+    if (!isRefusal(error, /belong to several groups/)) throw error;
+    return control.moveKeys(range, group, false, false);
+  }
+}
+
+async function provideGroup(
+  control: ClusterControl,
+  group: string,
+  broken: ReadonlySet<NodeId>,
+): Promise<void> {
   const { nodes, groups } = control.config();
   if (group === secondShard || groups.some(({ name }) => name === group)) return;
   // Rotated, so that the groups have different coordinators.
-  const acceptors = nodes.slice(0, 3).map((_, at, some) => some[(at + groups.length) % some.length]!.name);
+  const acceptors = nodes.filter(({ id }) => !broken.has(id)).slice(0, 3).map((_, at, some) =>
+    some[(at + groups.length) % some.length]!.name
+  );
   await control.addGroup(group, { acceptors }, false);
 }
 
 async function retire(control: ClusterControl, group: string): ReturnType<ClusterControl["change"]> {
   const { groups } = control.config();
   const range = groups.find(({ name }) => name === group)?.keys[0];
-  if (range !== undefined) return control.change(startMove(range.from, range.to, groups[0]!.name), false);
+  if (range !== undefined) return moveKeys(control, range, groups[0]!.name);
   try {
     return await control.removeGroup(group, false);
   } catch (error) {
-    if (!(error instanceof CarillonError) || error.code !== "bad-request") throw error;
+    if (!isRefusal(error, /has the log/)) throw error;
     return control.moveLogs({ prefix: "" }, group, groups[0]!.name, false);
   }
 }
 
-function membersAmong({ nodes }: ClusterDocument, names: readonly string[]): string[] {
-  return names.filter((name) => nodes.some((node) => node.name === name && canVote(node)));
+function isRefusal(error: unknown, reason: RegExp): boolean {
+  return error instanceof CarillonError && reason.test(error.message);
 }

@@ -19,7 +19,7 @@ import type { Fault } from "./fault.ts";
 import { choose, type Wishes } from "./features/all.ts";
 import { withQuota } from "./features/mixture.ts";
 import type { Sharding } from "./features/shards.ts";
-import type { Membership } from "./members.ts";
+import type { Death, Membership } from "./members.ts";
 import type { NetworkFaults } from "./network.ts";
 import type { Order } from "./orders.ts";
 import { type Burst, stretched } from "./stretch.ts";
@@ -89,6 +89,7 @@ export interface Plan {
   readonly faults: readonly Fault[];
   readonly orders: readonly Order[];
   readonly membership?: Membership;
+  readonly death?: Death;
   readonly sharding?: Sharding;
   /** The cluster is held at the previous command level, until an operator begins to finish the upgrade at this time. */
   readonly upgradedAt?: Millis;

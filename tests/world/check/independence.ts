@@ -4,6 +4,7 @@ import type { GroupSpec, Topology } from "../../../core/topology.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import { hasLeftFirstGroup } from "../../../services/log/catalog_calls.ts";
 import { hasCatalog } from "../../harness/catalog.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { Client } from "../client.ts";
@@ -20,13 +21,22 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
   const others = world.reachable().filter((node) => !away.includes(node));
   const survives = ({ acceptors, q1, q2 }: GroupSpec): boolean =>
     acceptors.filter((node) => others.includes(node)).length >= Math.max(q1, q2);
-  if (!survives(meta!)) return;
   const hasMoved = (node: NodeId): boolean => {
     const services = machines.get(node)!.incarnation?.services;
     return services != null && hasLeftFirstGroup(services.context);
   };
-  if (!survives(groups[0]!) && keepsCatalog(world.topology) && !others.some(hasMoved)) return;
+  const losesCatalog =
+    (!survives(meta!) || !survives(groups[0]!) && keepsCatalog(world.topology) && !others.some(hasMoved)) &&
+    excused("catalog-in-lost-region");
+  const group = prng.pick(groups.slice(1).filter(survives)).name;
+  if (losesCatalog) {
+    await operator.until("the log", () => operator.at(others[0]!).log("probe").create({ group }));
+  }
   for (const node of others) {
+    if (losesCatalog) {
+      await operator.until("the log", () => operator.at(node).log("probe").append("x"));
+      continue;
+    }
     await operator.until("the catalog", () => {
       const { services } = operator.at(node).components;
       // A replica of the first group has the catalog before its move too, which faults can delay until now.
@@ -45,7 +55,6 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
   const clients = others.map((node) =>
     new Client(world, `prober ${node}`, prng.split(`${node}`), timeoutMs, node)
   );
-  const group = prng.pick(groups.slice(1).filter(survives)).name;
   const steps: Record<string, (api: Api, options: CallOptions) => Promise<unknown>> = {
     create: (api, options) => api.log("probe").create({ group, ...options }),
     append: (api, options) => api.log("probe").append("x", options),
@@ -53,7 +62,7 @@ export async function checkIndependence(world: World, prng: Prng): Promise<void>
     info: (api, options) => api.log("probe").info(options),
     delete: (api, options) => api.log("probe").delete({ idempotencyKey: "probe", ...options }),
   };
-  for (const [kind, step] of Object.entries(steps)) {
+  for (const [kind, step] of Object.entries(losesCatalog ? { append: steps.append! } : steps)) {
     for (let turn = prng.int(clients.length);; turn++) {
       if ((await clients[turn % clients.length]!.ask((api) => step(api, { timeoutMs }))).ok) break;
       demand(

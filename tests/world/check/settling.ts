@@ -10,11 +10,13 @@ import type { Prng } from "../../sim/prng.ts";
 import { Client } from "../client.ts";
 import { has } from "../features/feature.ts";
 import { shardedRegion, windowMs } from "../features/shards.ts";
-import { owedChanges } from "../orders.ts";
+import { insist } from "../orders.ts";
 import { tenants } from "../work/routed.ts";
 import type { World } from "../world.ts";
+import { owedChanges, stuckRemovals } from "./changes.ts";
+import { decisiveHost } from "./hosts.ts";
 import { ownerOf } from "./residency.ts";
-import { shardsIn, survivesHost } from "./shards.ts";
+import { shardsIn } from "./shards.ts";
 
 const shapeMs: Millis = 30_000;
 /** The balancer judges by six windows. */
@@ -30,14 +32,19 @@ export async function checkSettling(world: World, prng: Prng): Promise<void> {
     const { kv } = operator.at(prng.pick(world.reachable()));
     return Promise.all(tenants.map((tenant) => kv.put(`${tenant}steady`, "steady")));
   });
+  const stopBalancing = (): Promise<boolean> =>
+    insist(
+      world,
+      "balance off",
+      async (control) => (await control.change(setRegion(shardedRegion, { balance: false }), false)).pending,
+    );
+  // Without all nodes, only an operator's change stores the configuration.
+  const isStored = (world.topology as ClusterDocument).version > 0;
+  if (!isStored && world.faults.broken.size > 0 && !await stopBalancing()) return;
   await shape(world);
   if (has(plan, "balancing")) await checkMovesEnd(world);
   // The remaining checks compare replicas and count keys.
-  const control = () => operator.at(prng.pick(world.reachable())).components.agent.control;
-  await operator.until(
-    "balance off",
-    () => control().change(setRegion(shardedRegion, { balance: false }), false),
-  );
+  await stopBalancing();
   await shape(world);
   if (prng.chance(0.4)) await checkWithoutConfiguration(world, prng);
 }
@@ -70,6 +77,15 @@ function flawOf(world: World): string | null {
         "; ",
       )
     }`;
+  const stillborn = groups.find(({ acceptors, epoch, keys }) =>
+    epoch === undefined && keys.length === 0 &&
+    2 * acceptors.filter((node) => broken.has(node)).length > acceptors.length
+  );
+  if (stillborn !== undefined) {
+    return flaw(`the new shard ${stillborn.name} was given to nodes that had just failed`);
+  }
+  // The run fails for that at its end.
+  if (stuckRemovals(world).some((group) => groups.includes(group))) return null;
   if (emptying !== undefined) return flaw("a shard is being emptied");
   if (shards === undefined) return groups.length > 1 ? flaw("it still has shards") : null;
   const fitting = Math.max(1, Math.floor(members.length / 3));
@@ -93,7 +109,9 @@ function flawOf(world: World): string | null {
   }
   if (!fit(groups.length)) return null;
   if (new Set(replicas.flat()).size < replicas.flat().length) return flaw("a node has two shards");
-  return groups.every((group) => survivesHost(document, group)) ? null : flaw("a shard depends on one host");
+  return groups.every((group) => decisiveHost(world.plan.sharding!.domains, group) === undefined)
+    ? null
+    : flaw("a shard depends on one host");
 }
 
 /** Invariant 6. At first, all the load is on one shard. */

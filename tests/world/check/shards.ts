@@ -2,9 +2,10 @@
  * Judges every configuration that a node of a cluster with shards adopts, and the step to it from the one before. What the
  * plan's operator has not ordered was automatic. It shares no code with the product's assertions (docs/design/scaling.md).
  */
-import type { GroupId, NodeId } from "../../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import type { GroupSpec, KeyRange, Topology } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document.ts";
+import { silentIn } from "../../../edge/cluster/placement.ts";
 import { prefixRange } from "../../../edge/cluster/prefixes.ts";
 import type { RegionPolicy } from "../../../edge/cluster/regions/policy.ts";
 import type { RunningNode } from "../../../edge/node/start_node.ts";
@@ -12,6 +13,7 @@ import { demand } from "../../sim/oracle/violation.ts";
 import { has } from "../features/feature.ts";
 import { shardedRegion, tenantsPrefix } from "../features/shards.ts";
 import type { World } from "../world.ts";
+import { checkHosts, spareVotes } from "./hosts.ts";
 import { ownerOf } from "./residency.ts";
 
 export type Snapshot = Pick<
@@ -21,15 +23,14 @@ export type Snapshot = Pick<
 
 /** A boundary that matches lies inside a tenant, the keys of etcd, or those of a lock. */
 const inseparable = new RegExp(`^${tenantsPrefix}[^/]*/.|^etcd/.|\\.lock/.`, "s");
-/** What can make a healthy member look silent. */
-const outages = ["a restart", "a partition", "a stall", "a bad network"] as const;
-/** For this long, a node that has failed may still be given a new shard. */
-const undetectedMs = 1_000;
+const pollMs: Millis = 100;
 
 export class ShardChanges {
   readonly counts = { shardsCreated: 0, shardsRemoved: 0, shardVotesMoved: 0, shardKeysMoved: 0 };
   readonly #world: World;
   readonly #snapshots = new Map<number, Snapshot>();
+  /** For each node that has been silent or full, the newest version when that was first seen. */
+  readonly #failedAt = new Map<NodeId, number>();
 
   constructor(world: World) {
     this.#world = world;
@@ -43,8 +44,8 @@ export class ShardChanges {
       const snapshot: Snapshot = { ...topology as ClusterDocument };
       configure();
       if (!(snapshot.version > 0)) return;
+      if (this.#snapshots.size === 0) loop.queue.after(0, () => this.#watchFailures());
       this.#snapshots.set(snapshot.version, snapshot);
-      this.#keepNewQuorums(snapshot);
       // The node would catch a violation, and adopt the configuration again.
       try {
         upgrade.adopted(snapshot);
@@ -55,18 +56,15 @@ export class ShardChanges {
     };
   }
 
-  /** A repair needs its shard's quorum. So a permanent fault is undone if it has hit most nodes of a shard that was about to be created. */
-  #keepNewQuorums({ version, groups }: Snapshot): void {
-    const world = this.#world;
-    const { faults: { broken }, machines, network, plan, loop } = world;
-    const isLost = groups.some(({ id, acceptors }) =>
-      this.#snapshots.get(version - 1)?.groups.every((old) => old.id !== id) &&
-      2 * acceptors.filter((node) => broken.has(node)).length >= acceptors.length
-    );
-    if (!isLost || world.elapsedMs > plan.safetyMs + undetectedMs) return;
-    if (plan.permanentFault === "cut") network.mendAll();
-    else for (const node of broken) loop.queue.after(0, () => world.start(machines.get(node)!));
-    broken.clear();
+  #watchFailures(): void {
+    const { machines, loop } = this.#world;
+    for (const { id, disk, incarnation } of machines.values()) {
+      const failed = incarnation?.up && !disk.full ? silentIn(incarnation.node!.view()) : [id];
+      for (const node of failed) {
+        if (!this.#failedAt.has(node)) this.#failedAt.set(node, Math.max(...this.#snapshots.keys()));
+      }
+    }
+    loop.queue.after(pollMs, () => this.#watchFailures());
   }
 
   /** Whether both groups have been shards of the region at the same time. */
@@ -86,6 +84,10 @@ export class ShardChanges {
       this.#checkResidency(after, require);
       this.#checkSurvival(before, after, require);
       this.#count(before, after);
+    }
+    for (const [at, after] of all.slice(1).entries()) {
+      const failed = [...this.#failedAt].flatMap(([node, version]) => version <= after.version ? [node] : []);
+      checkHosts(this.#world.plan.sharding!.domains, all[at]!, after, new Set(failed));
     }
   }
 
@@ -123,7 +125,7 @@ export class ShardChanges {
 
   /** Invariant 2. */
   #checkSurvival(before: Snapshot, after: Snapshot, require: (holds: boolean, what: string) => void): void {
-    const { members, plan, errors: { causes } } = this.#world;
+    const { members, plan } = this.#world;
     const gone = before.nodes.find(({ id }) => after.nodes.every((node) => node.id !== id || node.isLeaving));
     require(gone === undefined || members.departs(gone.id), `removes ${gone?.name}`);
     for (const group of [...shardsIn(after), after.meta]) {
@@ -133,13 +135,7 @@ export class ShardChanges {
       const isOrdered = has(plan, "policies") || policyIn(before)!.survive !== policyIn(after)!.survive;
       if (old === undefined || old.acceptors.some((node) => members.departs(node)) || isOrdered) continue;
       // Five votes become three when a region gets shards, or when the configuration has fewer nodes.
-      const dropped = old.acceptors.filter((node) => !group.acceptors.includes(node));
       require(spareVotes(group) >= Math.min(1, spareVotes(old)), `leaves ${group.name} without a spare vote`);
-      const mayRepair = dropped.length > 0 && outages.some((cause) => causes.lastAt(cause) > -Infinity);
-      require(
-        survivesHost(after, group) || !survivesHost(after, old) || mayRepair || has(plan, "drains"),
-        `lets one host stop ${group.name}`,
-      );
     }
   }
 
@@ -184,14 +180,4 @@ export function policyIn({ regions = [] }: Pick<Snapshot, "regions" | "groups">)
 
 function policyWith({ regions = [] }: Snapshot, id: GroupId): RegionPolicy | undefined {
   return regions.find(({ group, moreGroups = [] }) => group === id || moreGroups.includes(id));
-}
-
-function spareVotes({ acceptors, q1, q2 }: GroupSpec): number {
-  return acceptors.length - Math.max(q1, q2);
-}
-
-export function survivesHost({ nodes }: Pick<Snapshot, "nodes">, group: GroupSpec): boolean {
-  const hostOf = (node: NodeId): string => nodes.find(({ id }) => id === node)?.host ?? `n${node}`;
-  const hosts = group.acceptors.map(hostOf);
-  return hosts.every((lost) => hosts.filter((host) => host === lost).length <= spareVotes(group));
 }

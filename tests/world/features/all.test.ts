@@ -26,7 +26,7 @@ test("seeds draw every feature, and cross the main ones", () => {
       expect(countOf(name, other), `${name} with ${other}`).toBe(0);
     }
   }
-});
+}, 30_000);
 
 test("every feature gives a plan by itself", () => {
   for (const name of featureNames) expect(drawPlan(1, { only: [name] }).features).toContain(name);
@@ -47,6 +47,7 @@ test("`with` and `without` hold in every seed", () => {
 });
 
 test("features that cannot run together are refused with the reason", () => {
-  expect(() => draws(1, { with: ["async", "black-out"] })).toThrow("async excludes black-out, because");
+  expect(() => draws(1, { with: ["async", "black-out"] })).toThrow("--withdraw unsynced-writes");
+  expect(() => draws(1, { with: ["async", "diskless"] })).toThrow("diskless excludes async, because");
   expect(() => draws(1, { with: ["single-node", "cut"] })).toThrow("cut needs peers");
 });

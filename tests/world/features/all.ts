@@ -3,6 +3,7 @@ import type { Prng } from "../../sim/prng.ts";
 import { excused, isExcuse } from "../../search/excusing.ts";
 import { changes } from "./changes.ts";
 import { confined } from "./confined.ts";
+import { deadNode } from "./dead_node.ts";
 import { conditions, faults } from "./faults.ts";
 import type { Feature, Layout } from "./feature.ts";
 import { layouts } from "./layouts.ts";
@@ -34,7 +35,7 @@ const sections: readonly (readonly [readonly Feature[], factors: readonly number
   [changes, [0, 1, 1, 1, 1.5]],
   [shards, [1]],
   [recoveries, [1]],
-  [[...conditions, ...faults], [0, 0.5, 0.5, 1, 1, 1, 1, 1, 1, 2]],
+  [[...conditions, ...faults, ...deadNode], [0, 0.5, 0.5, 1, 1, 1, 1, 1, 1, 2]],
   [[confined, shuttles, placements], [1]],
 ];
 const favouredChance = 0.4;

@@ -73,7 +73,6 @@ export const changes: readonly Feature[] = [
     chance: 0.06,
     traits: ["region policies", "timestamps"],
     excludes: {
-      "the first node's file lists only itself, so without its data it would begin a new cluster": losses,
       "clients need the groups that it adds": ["bootstrap"],
       "its nodes have joined already": ["join"],
     },
@@ -101,7 +100,7 @@ export const changes: readonly Feature[] = [
     name: "departure",
     chance: 0.09,
     needs: ["join"],
-    excludes: { "a node that has lost data needs all other acceptors to vote again": losses },
+    excludes: { "departure-during-loss": losses },
     apply(plan, prng) {
       const { membership, safetyMs, topology: { groups } } = plan;
       const keepsQuorums = !has(plan, "policies") &&
@@ -214,7 +213,9 @@ export const changes: readonly Feature[] = [
         const update = {
           localReads: reads,
           replicas: reads === "all" ? reads : prng.pick(["home", "all", ["g2"]] as const),
-          survive: has(plan, ...losses) || prng.chance(0.5) ? "region" : "node",
+          survive: has(plan, ...losses, "rot", "dead-node", "permanent-fault") || prng.chance(0.5)
+            ? "region"
+            : "node",
         } as const;
         return { at, kind: "policy", region: name, update };
       }),

@@ -3,6 +3,7 @@ import type { NodeId } from "../../../core/ids.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { drawFaults, type Fault, type TimedKind } from "../fault.ts";
 import type { Plan } from "../plan.ts";
+import { secondAbsence } from "./dead_node.ts";
 import { type Feature, has, moments } from "./feature.ts";
 import { someOf } from "./settings.ts";
 import { writeLoss } from "./write_loss.ts";
@@ -10,17 +11,7 @@ import { writeLoss } from "./write_loss.ts";
 const hourMs = 3_600_000;
 const peers = { traits: ["peers"] } as const;
 const redundancy = { traits: ["redundancy"] } as const;
-const reconfiguring = [
-  "global-data",
-  "join",
-  "key-moves",
-  "log-moves",
-  "group-removal",
-  "replicas",
-  "votes",
-  "policies",
-  "drains",
-];
+const lossOfOne = { ...redundancy, excludes: { "loss-beside-write-loss": ["write-loss"] } } as const;
 
 export const conditions: readonly Feature[] = [
   {
@@ -79,10 +70,7 @@ export const conditions: readonly Feature[] = [
     chance: 0.07,
     ...redundancy,
     excludes: {
-      "a change of the cluster may wait for every node": [
-        ...reconfiguring,
-        ...["region-loss", "independence", "upgrade", "shard-growth", "shard-counts", "shard-shrinking"],
-      ],
+      ...secondAbsence,
       "fewer-than-all-acceptors": ["diskless", "write-loss"],
     },
     apply: (_, prng) => ({ permanentFault: prng.pick(["dead", "cut"]) }),
@@ -117,19 +105,15 @@ export const faults: readonly Feature[] = [
   kind("full-disk", 0.08),
   kind("failed-sync", 0.08, { favours: ["slow-disk"] }),
   kind("failed-write", 0.06),
-  kind("wipe", 0.11, redundancy),
+  kind("wipe", 0.11, lossOfOne),
   kind("flip", 0.08, {
     ...redundancy,
-    excludes: {
-      "a node may find the damage only when it restarts, while a second one is away": [
-        "region-loss",
-        "independence",
-      ],
-    },
+    excludes: { "latent-damage": ["region-loss", "independence"] },
   }),
-  kind("cut-tail", 0.04, redundancy),
+  kind("cut-tail", 0.04, lossOfOne),
   kind("spoil", 0.05, { needs: ["short-logs"] }),
-  kind("rot", 0.06, { ...peers, needs: ["small-files"], favours: ["scrubs"] }),
+  // A file on the disk of a former replica is of no help, so the group needs further replicas.
+  kind("rot", 0.06, { ...redundancy, needs: ["small-files"], favours: ["scrubs"] }),
   kind("client-cut", 0.2, { needs: ["remote"] }),
   // Processes are back while their clients are still waiting.
   pattern(

@@ -104,6 +104,20 @@ test("whole hosts fail, one at a time", () => {
   expect(times).toEqual(times.toSorted((a, b) => a - b));
 });
 
+test("a node dies early, and is replaced after the others have restarted, or beside moves", () => {
+  for (const plans of ranges) {
+    expect(having(plans, "dead-node", "key-moves").length).toBeGreaterThan(1);
+    const { death, membership, faults, founding } = having(plans, "rolling-restart", "join").find((
+      { orders },
+    ) => orders.length === 0)!;
+    const restarted = faults.flatMap((fault) =>
+      fault.kind === "crash" && death!.at < fault.at && fault.at < membership!.invitedAt ? [fault.target] : []
+    );
+    expect(founding!.nodes.filter(({ id }) => !restarted.includes(id))).toEqual([]);
+    expect(membership!.peer).toBe(death!.node);
+  }
+});
+
 test("about two in five confine their faults to one node or region", () => {
   const plans = ranges.flat().filter((plan) => !has(plan, "single-node"));
   expect(having(plans, "confined").length / plans.length).toBeWithin(0.3, 0.5);

@@ -5,6 +5,7 @@
 import { assert } from "../../../core/assert.ts";
 import type { PlanOptions } from "../plan.ts";
 import { canChoose } from "./all.ts";
+import { changes } from "./changes.ts";
 
 type Row = readonly [seeds: number, options: PlanOptions];
 
@@ -12,6 +13,14 @@ export const period = 100;
 
 /** The region has its shards from the file, and keeps its size. */
 const unchanged = ["opt-in", "upgrade", "shard-growth", "shard-shrinking", "shard-counts"];
+/** Without these, the cluster still runs from its file when the operator deals with a dead node. */
+const otherChanges = [...changes.map(({ name }) => name).filter((name) => name !== "join"), "placements"];
+/** On six or more nodes, these would take much of the CPU time of all seeds. The free draws still cross them. */
+const costly = ["busy", "crowd", "fast-heartbeats", "default-timers", "real-cipher", "shuttles", "scrubs"];
+const large = (names: readonly string[], without: readonly string[]): PlanOptions => ({
+  with: names,
+  without: [...without, ...costly.filter((name) => !names.includes(name))],
+});
 /** The outage begins in the first 40 % of the time, and lasts to its end. */
 const calmOutage = (...names: string[]): PlanOptions => ({
   only: [...names, "pipelines", "local-groups", "region-outage"],
@@ -23,14 +32,17 @@ const rows: readonly Row[] = [
   [1, { with: ["single-node", "default-timers"] }],
   [3, { with: ["one-region", "default-timers"] }],
   [2, { with: ["stretched-group", "default-timers"] }],
-  [1, { with: ["deployed-regions", "default-timers"], without: ["growth", "region-loss"] }],
-  [1, { with: ["deployed-regions"], without: ["growth"] }],
-  [1, { with: ["deployed-hosts", "shards", "default-timers"], without: unchanged }],
-  // Machines that fail for long.
-  [2, {
-    with: ["deployed-hosts", "host-outages"],
-    without: [...unchanged, "at-step", "repairs", "balancing"],
-  }],
+  [1, large(["deployed-regions", "default-timers"], ["growth", "region-loss"])],
+  [1, large(["deployed-regions"], ["growth"])],
+  [1, large(["deployed-hosts", "shards", "default-timers"], unchanged)],
+  // Machines that fail for long, or together.
+  [1, { only: ["deployed-hosts", "host-outages", "registers"] }],
+  [1, large(["host-outages"], [...unchanged, "repairs"])],
+  [1, { with: ["one-region", "rolling-restart", "join"], without: [...otherChanges, "bootstrap"] }],
+  [1, { with: ["rolling-restart"], without: [...otherChanges, "join"] }],
+  [2, { with: ["dead-node", "key-moves"] }],
+  [1, { with: ["dead-node", "join"] }],
+  [3, { with: ["write-loss", "key-moves"] }],
   // Nothing else is wrong, so the other regions have no excuse.
   [2, calmOutage("regions", "registers")],
   [2, calmOutage("regions")],
@@ -48,9 +60,9 @@ const rows: readonly Row[] = [
   [2, { with: ["wipe"] }],
   [1, { with: ["region-loss"] }],
   [1, { with: ["closed-restore"] }],
-  [1, { with: ["at-step", "upgrade"] }],
-  [1, { with: ["at-step", "lost-members"] }],
-  [1, { with: ["at-step", "shards", "region-loss"] }],
+  [1, large(["at-step", "upgrade"], ["hosts-in-regions"])],
+  [1, large(["at-step", "lost-members"], ["hosts-in-regions", "upgrade"])],
+  [1, large(["at-step", "shards", "region-loss"], [...unchanged, "balancing", "long-silences"])],
 ];
 
 const byRemainder = spread(rows);

@@ -7,7 +7,6 @@ export const placements: Feature = {
   chance: 0.05,
   traits: ["timestamps", "independent groups"],
   favours: ["small-files", "short-logs", "votes", "replicas"],
-  excludes: { "the older protocol gives every group the whole command": ["legacy-commit"] },
   apply: (plan, prng) => ({
     ...withClients(plan, { placements: prng.between(2, 3) }),
     checkpoints: {

@@ -3,17 +3,14 @@ import { checkLimits, defaultLimits } from "../../../core/limits.ts";
 import type { Prng } from "../../sim/prng.ts";
 import type { Feature } from "./feature.ts";
 
+/** These cut the power or drop unsynced writes, whether or not the other nodes have them. */
 const needsSync = {
-  "only `sync` keeps acknowledged writes through these": [
+  "unsynced-writes": [
     "black-out",
     "clocks-back",
     "failed-sync",
-    "failed-write",
-    "full-disk",
-    "wipe",
     "flip",
     "spoil",
-    "cut-tail",
     "rot",
     "region-loss",
     "independence",
@@ -92,7 +89,11 @@ export const settings: readonly Feature[] = [
     chance: 0.03,
     traits: ["redundancy"],
     favours: ["crash"],
-    excludes: { ...needsSync, "a node has one durability": ["async"] },
+    excludes: {
+      ...needsSync,
+      "a node has one durability": ["async"],
+      "it has no disk": ["failed-write", "full-disk", "wipe", "cut-tail"],
+    },
     apply: () => ({ durability: "memory" }),
   },
   // Runs are the same with both ciphers, event by event.
@@ -104,14 +105,8 @@ export const settings: readonly Feature[] = [
     needs: ["transfers"],
     favours: ["counts", "messages", "hasty"],
     excludes: {
-      "its appends are atomic only while logs stay in place, and no node proposes them any more": [
-        "log-moves",
-      ],
-      "a replica waits for their outcome until a node with all their groups returns": [
-        "region-loss",
-        "independence",
-      ],
-      "a replica stops before one whose outcome the other group has evicted": ["few-idempotency-keys"],
+      "the releases that propose such commands cannot move logs": ["log-moves", "placements", "shards"],
+      "unvoted-command-in-outage": ["independence"],
     },
     apply: (_, prng) => ({ unvoted: prng.pick([0.4, 1]) }),
   },
@@ -245,7 +240,7 @@ export const settings: readonly Feature[] = [
     name: "few-idempotency-keys",
     chance: 0.3,
     excludes: {
-      "their idempotency keys would evict those that other clients rely on": [
+      "uncounted-idempotency-keys": [
         "bank",
         "deno-kv",
         "eager-reads",

@@ -55,7 +55,6 @@ export const shards: readonly Feature[] = [
     favours: ["at-mark", "backups", "skew", "watches", "fail-over", "etcd"],
     excludes: {
       "its regions begin with one node": ["growth"],
-      "logs move, and its appends are atomic only while they stay in place": ["legacy-commit"],
     },
     leastMs: 5_000,
     apply(plan, prng) {
@@ -156,7 +155,7 @@ export const shards: readonly Feature[] = [
     chance: 0.25,
     ...ofShards,
     excludes: {
-      "a node that has lost data needs all other acceptors to vote again": losses,
+      "departure-during-loss": losses,
       "they could remove the same node": ["departure"],
     },
     leastMs: 7_000,

@@ -36,7 +36,7 @@ const kinds: readonly Feature[] = [
   workload("durations", 0.03, [1, 1], {
     ...timed,
     excludes: {
-      "durations hold only while most clocks are right": ["clock-step", "clocks-back", "far-skew", "drift"],
+      "many-wrong-clocks": ["clock-step", "clocks-back", "far-skew", "drift"],
     },
   }),
   workload("etcd", 0.12, [2, 2], timed),

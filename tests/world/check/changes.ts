@@ -1,0 +1,66 @@
+/** Every change that the cluster has accepted must complete after healing. */
+import { allGroups, type GroupSpec } from "../../../core/topology.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document.ts";
+import { excused } from "../../search/excusing.ts";
+import { demand } from "../../sim/oracle/violation.ts";
+import type { World } from "../world.ts";
+import { isInvited } from "./refusals.ts";
+
+/** The incomplete changes, as the operator and the remaining nodes see them. */
+export function owedChanges(world: World): string[] {
+  if (world.closing) world.operator.orders.check();
+  const staying = world.reachable();
+  const configs = staying.map((node) => world.machines.get(node)!.incarnation?.member?.control.config());
+  const atNodes = staying.flatMap((node, index) => {
+    const config = configs[index];
+    if (config === undefined) return [`n${node} to start`];
+    const members = config.nodes.filter(({ id, state }) =>
+      state !== "invited" && !world.faults.broken.has(id)
+    ).map(({ id }) => id);
+    return [
+      ...config.pending.filter((sentence) => !needsBroken(world, sentence)),
+      ...members.join() === staying.join() ? [] : [`the members are ${members}`],
+      ...configs.some((other) => other && other.version > config.version) ? ["the configuration is old"] : [],
+    ].map((sentence) => `n${node}, where ${sentence}`);
+  });
+  return [
+    ...Array.from(world.operator.orders.open, ({ what }) => `the response to ${what}`),
+    ...atNodes,
+    ...world.members.isChanging ? ["the operator to change the members"] : [],
+  ];
+}
+
+/** The empty groups whose removal all nodes have acknowledged, except broken ones that stay members. */
+export function stuckRemovals(world: World): GroupSpec[] {
+  const { nodes, groups } = world.topology as ClusterDocument;
+  return groups.filter(({ closed }) => {
+    const silent = nodes.filter((node) => closed?.includes(node.id) === false && !isInvited(node));
+    return silent.length > 0 &&
+      silent.every(({ id, isLeaving }) => world.faults.broken.has(id) && !isLeaving);
+  });
+}
+
+export function checkRemovals(world: World): void {
+  const [stuck] = stuckRemovals(world);
+  demand(
+    stuck === undefined,
+    "changes",
+    () => `the removal of the empty group ${stuck!.name} waits only for the broken minority`,
+  );
+}
+
+/** Whether the run must continue without this pending change. `checkRemovals` reports a stuck removal at its end. */
+function needsBroken(world: World, sentence: string): boolean {
+  const { broken } = world.faults;
+  if (broken.size === 0) return false;
+  if (stuckRemovals(world).some(({ name }) => sentence.startsWith(`group ${name} is removed`))) return true;
+  if (sentence.endsWith("as soon as all nodes are online and upgraded")) return excused("unstored-policy");
+  const group = allGroups(world.topology).find(({ name }) => sentence.includes(`group ${name} waits until`));
+  if (group === undefined) return false;
+  const { acceptors, learners, next } = group;
+  const awaited = sentence.includes("online")
+    ? acceptors
+    : next?.learners.filter((node) => !learners.includes(node) || next.learners.length < 3) ?? [];
+  return awaited.some((node) => broken.has(node) && !world.members.departs(node)) &&
+    excused("role-of-broken-node");
+}

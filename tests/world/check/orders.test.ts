@@ -1,0 +1,67 @@
+/** The oracle of orders, against the product's refusals and against wrong ones. */
+import { expect, spyOn, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
+import { type Change, removeNode } from "../../../edge/cluster/changes.ts";
+import { ClusterControl } from "../../../edge/cluster/control.ts";
+import { type ClusterDocument, initialDocument } from "../../../edge/cluster/document.ts";
+import { advanceMove, cancelMoves, startMove } from "../../../edge/cluster/keys.ts";
+import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
+import { removeGroup } from "../../../edge/cluster/removal.ts";
+import { written } from "../features/layouts.ts";
+import { drawPlan } from "../plan.ts";
+import { runPlan } from "../run.ts";
+import { validReason } from "./refusals.ts";
+
+const documentWith = (...groups: { acceptors?: string[] }[]): ClusterDocument =>
+  initialDocument(written(["local", "local", "local"], groups), {});
+const calm = documentWith({}, {}, {});
+const moving = startMove("a", "c", "g2")(calm);
+const elsewhere = startMove("c", "d", "g2")(calm);
+const movingLogs = (prefix: string): ClusterDocument => startLogMoves({ prefix }, [1], "g2")(calm);
+const subject = { kind: "cancel-keys", from: "b", to: "c", group: "g2", selection: { name: "orders" } };
+
+test.each<[string, Change, ClusterDocument, ClusterDocument]>([
+  ["unknown group", startMove("b", "c", "g3"), documentWith({}, {}), calm],
+  ["moving keys", startMove("b", "c", "g3"), moving, elsewhere],
+  ["cleanup", startMove("b", "c", "g3"), cancelMoves("a", "c", "g2")(moving), moving],
+  [
+    "late cancellation",
+    cancelMoves("b", "c", "g2"),
+    advanceMove(moving.openMoves![0]!, "committed")(moving),
+    moving,
+  ],
+  ["moving logs", startLogMoves(subject.selection, [1], "g3"), movingLogs("o"), movingLogs("p")],
+  ["busy group", removeGroup("g2"), moving, calm],
+  ["only acceptor", removeNode("n1"), documentWith({ acceptors: ["n1"] }), calm],
+])("the reason %p is valid only where it holds", (reason, change, refusing, other) => {
+  let message = "";
+  try {
+    change(refusing);
+  } catch (error) {
+    message = String(error);
+  }
+  expect([refusing, other].map((document) => validReason(message, document, subject))).toEqual([
+    reason,
+    undefined,
+  ]);
+});
+
+test.each([
+  ['there is no node "n1"', /gives no reason to refuse/],
+  ["it is Friday", /gives no reason to refuse/],
+  [
+    "n1 cannot be reached, and a new group needs all its acceptors to be up",
+    /no node accepts .* after healing/,
+  ],
+])("a run fails if its order is always refused because %s", async (reason, message) => {
+  using _ = spyOn(ClusterControl.prototype, "change").mockImplementation(() =>
+    Promise.reject(new CarillonError("bad-request", `Cannot change the cluster: ${reason}`))
+  );
+  const plan = drawPlan(1, { only: ["single-node"], seconds: 0.1 });
+  const { failure } = await runPlan({
+    ...plan,
+    work: { ...plan.work, clients: {} },
+    orders: [{ at: 0, kind: "drain", node: "n1", isDrained: true }],
+  });
+  expect(failure).toMatchObject({ check: "orders", message: expect.stringMatching(message) });
+}, 30_000);
