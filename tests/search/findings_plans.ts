@@ -1,4 +1,72 @@
 /** The open findings about plans. */
 import type { Finding } from "./finding.ts";
 
-export const ofPlans: readonly Finding[] = [];
+export const ofPlans: readonly Finding[] = [
+  {
+    name: "dead-node-cannot-be-removed",
+    summary:
+      "A cluster runs from its file, one node dies, and the others restart. Every change is then refused, because the first one requires that the process has heard from all nodes (config_store.ts).",
+    harm: "lasting",
+    oracle: "orders",
+    message:
+      /^no node accepts .* without the broken minority: Cannot change the cluster yet: .* cannot be reached, or must be upgraded first/,
+    counted: [],
+    seen: {
+      commit: "0b254654",
+      target: { simulator: "world", only: ["rolling-restart"] },
+      seed: 2,
+      message:
+        "no node accepts n1 is removed without the broken minority: Cannot change the cluster yet: n1 cannot be reached, or must be upgraded first; nothing was changed",
+      plan: [
+        "features: one-region,registers,dead-node,rolling-restart",
+        '1600.0 crash how="kill" target=2 downMs=20',
+        '2000.0 crash how="kill" target=3 downMs=20',
+      ],
+    },
+  },
+
+  {
+    name: "group-removal-waits-for-dead-node",
+    summary:
+      "An empty group is not removed while any member is down, because every node must acknowledge the removal (reconciler.ts).",
+    harm: "lasting",
+    oracle: "changes",
+    message: /^the removal of the empty group \S+ waits only for the broken minority$/,
+    counted: [],
+    seen: {
+      commit: "0b254654",
+      target: { simulator: "world", only: ["dead-node", "group-removal"] },
+      seed: 1,
+      message: "the removal of the empty group spare waits only for the broken minority",
+      plan: [
+        "features: one-region,registers,group-removal,dead-node",
+        '230.0 order {"kind":"move-keys","from":"n","to":"o","group":"spare"}',
+        '841.1 order {"kind":"retire","group":"spare"}',
+        '1146.1 order {"kind":"retire","group":"spare"}',
+      ],
+    },
+  },
+
+  {
+    name: "repair-gives-one-host-a-quorum",
+    summary:
+      "While one of three hosts is away, a repair moves its votes to a host that has one already. They move back only some time after its return, so the failure of the next host stops the group.",
+    harm: "transient",
+    oracle: "hosts",
+    message:
+      /^an automatic change lets host \S+ stop .*, to replace a failed voter, with 0 healthy candidates on other hosts$/,
+    counted: ["features: shards"],
+    seen: {
+      commit: "0b254654",
+      target: { simulator: "world", only: ["deployed-hosts", "host-outages"] },
+      seed: 2,
+      message:
+        "an automatic change lets host h1 stop g1: version 11 moves its votes from [1,2,3] to [2,3,5], to replace a failed voter, with 0 healthy candidates on other hosts",
+      plan: [
+        "features: deployed-hosts,routed,shards,host-outages",
+        '1589.8 crash how="power" target=1 downMs=5516.42',
+        '1589.8 crash how="power" target=4 downMs=5516.42',
+      ],
+    },
+  },
+];
