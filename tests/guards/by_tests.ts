@@ -1,6 +1,6 @@
 /** Tries a mutant with the tests that hit its guard. */
 import { basename } from "node:path";
-import type { Copy } from "./copy.ts";
+import { type Copy, limitMsOf } from "./copy.ts";
 import { idOf, type Mutant } from "./guard.ts";
 import { runTests, type Selection, type Test } from "./test_run.ts";
 
@@ -53,7 +53,9 @@ async function tryBatch(copy: Copy, mutant: Mutant, batch: readonly Test[]): Pro
   const file = files.at(-1) ?? batch[0]!.file;
   const endOf = async (tests: readonly Test[], applied: Mutant | null): Promise<string> =>
     (await runTests(copy, selectionOf(tests), applied)).end;
-  if (end === "killed" && await endOf(batch, null) === "passed") return `${file}, which does not end`;
+  if (end === "killed" && await isEndless(copy, mutant, selectionOf(batch))) {
+    return `${file}, which does not end`;
+  }
   const ofFile = batch.filter((test) => test.file === file);
   const named = ofFile.filter(({ name }) => name === failed?.name);
   const suspects = named.length > 0 ? named : ofFile;
@@ -66,6 +68,15 @@ async function tryBatch(copy: Copy, mutant: Mutant, batch: readonly Test[]): Pro
   return suspects.length === 0
     ? null
     : tryBatch(copy, mutant, batch.filter((test) => !suspects.includes(test)));
+}
+
+/** Whether the mutation is why these tests were killed. They may also just be slower than in the baseline, whose process was warm. */
+async function isEndless(copy: Copy, mutant: Mutant, selection: Selection): Promise<boolean> {
+  const beganMs = copy.cpuMs;
+  if ((await runTests(copy, selection, null)).end !== "passed") return false;
+  const expectedMs = copy.cpuMs - beganMs;
+  return 2 * expectedMs < limitMsOf(selection.expectedMs) ||
+    (await runTests(copy, { ...selection, expectedMs }, mutant)).end === "killed";
 }
 
 function selectionOf(tests: readonly Test[]): Selection {

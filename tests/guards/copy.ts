@@ -47,9 +47,14 @@ export function environmentOf(mutant: Mutant | null): Record<string, string> {
   };
 }
 
-/** Has the kernel kill the command when it has used several times the CPU time that it is expected to need. */
+/** The CPU time after which a run counts as endless. */
+export function limitMsOf(expectedMs: number): number {
+  return 8_000 + 4 * expectedMs;
+}
+
+/** Has the kernel kill the command at that limit. */
 export function limited(command: readonly string[], expectedMs: number): string[] {
-  const seconds = Math.ceil(8 + 4 * expectedMs / 1_000);
+  const seconds = Math.ceil(limitMsOf(expectedMs) / 1_000);
   return ["sh", "-c", `ulimit -c 0; ulimit -t ${seconds}; exec "$@"`, "sh", ...command];
 }
 

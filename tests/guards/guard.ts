@@ -54,7 +54,9 @@ export function guardsIn(path: string, source: string): Guard[] {
       });
     }
     const name = node.type === "ClassDeclaration" ? null : node["id"] ?? node["key"];
-    for (const child of childrenOf(node)) visit(child, within || (isNode(name) ? textOf(name) : ""));
+    for (const child of childrenOf(node)) {
+      visit(child, within || (isNode(name) ? textOf(name).split(":")[0]! : ""));
+    }
   };
   visit(parseProgram(source), "");
   return guards;

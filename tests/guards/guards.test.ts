@@ -18,7 +18,7 @@ const source = `class A {
     if (a === 1) refuse("no");
   }
 }
-const b = () => { if ([1].some((c) => { if (c) throw c; })) return; };`;
+const b: B = () => { if ([1].some((c) => { if (c) throw c; })) return; };`;
 
 test("a guard leaves early and has no else, and its key stays when lines shift", () => {
   for (const text of [source, `\n\n${source}`]) {
