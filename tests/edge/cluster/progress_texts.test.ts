@@ -1,0 +1,51 @@
+/** What an operator reads about changes in progress. */
+import { expect, test } from "bun:test";
+import type { ClusterDocument, KeyMove } from "../../../edge/cluster/document.ts";
+import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
+import { logMoveStatuses, moveStatuses } from "../../../edge/cluster/move_status.ts";
+import { pendingChanges } from "../../../edge/cluster/pending.ts";
+import { stuckVerdict } from "../../../edge/cluster/regions/balance/explain.ts";
+import { survivesText, writeText } from "../../../edge/cluster/regions/text.ts";
+import { stub } from "../../harness/stubs.ts";
+import { keyMove, plain, sharded, viewOf } from "./documents.ts";
+import { withFields } from "./regional.ts";
+
+test.each<[Partial<KeyMove>, string]>([
+  [{}, "are moving to group b"],
+  [{ stage: "committed", isOver: true }, "have moved; the old copies are being deleted"],
+  [{ stage: "cancelled" }, "stay in group a, which is reclaiming them"],
+  [{ stage: "reclaimed" }, "stay in group a; their copies in group b are being deleted"],
+])("the keys of a move at %j %s", (fields, text) => {
+  const [status] = moveStatuses({ ...plain, openMoves: [{ ...keyMove, ...fields }] }, viewOf(plain));
+  expect(status!.description).toBe(`all keys from "c" before "d" ${text}`);
+});
+
+test("a blocked move of one log names it, and the command that cancels it", () => {
+  const document = startLogMoves({ name: "-l" }, [1], "b")(plain);
+  expect(logMoveStatuses(document, viewOf(plain, [], { 2: { missing: [2] } }))[0]!.description).toBe(
+    'the records of log "-l" are moving to group b; group b has no quorum; to cancel: carillon log cancel b -- -l',
+  );
+});
+
+test.each<[string[], ClusterDocument]>([
+  [[], { ...sharded, lostGroups: [{ id: 9, name: "z", until: 0 }] }],
+  [["region fra is removed as soon as its keys and logs have moved"], withFields(sharded, { successor: 9 })],
+  [["region fra is adapting the number of its shards"], withFields(sharded, { shards: 1 })],
+  [["shard fra.2 is removed as soon as its keys and logs have moved"], withFields(sharded, { emptying: 2 })],
+])("pending: %j", (sentences, document) => {
+  expect(pendingChanges(document, viewOf(document))).toEqual(sentences);
+});
+
+test.each([
+  [1, 100, "Shard fra is busy, but no other shard has room"],
+  [2, 1, "Shard fra.2 is filled once the region has data"],
+  [2, 100, "Shard fra.2 is empty, but it has no room"],
+])("a balancer that is stuck at shard %d with %d keys reports: %s", (shard, count, text) => {
+  expect(stuckVerdict(sharded.groups, { kind: "stuck", shard, why: "full" }, count).description).toStartWith(
+    text,
+  );
+});
+
+test("a region without a group has no cost of writes, and nothing that it survives", () => {
+  expect([writeText(stub({ write: null })), survivesText(stub({ survives: null }))]).toEqual([null, null]);
+});
