@@ -1,9 +1,9 @@
 /** Calls that are refused below command level 4. A cluster that is mixed with 0.3.0, or held at its level, must serve them. */
 import { expect } from "bun:test";
-import type { CarillonWithAdmin } from "../../mod.ts";
+import type { Carillon, Purging } from "../../mod.ts";
 
 /** Leaves no key with the prefix. */
-export async function useLevel4(db: CarillonWithAdmin, prefix: string): Promise<void> {
+export async function useLevel4(db: Carillon & Purging, prefix: string): Promise<void> {
   const key = `${prefix}cart`;
   await db.kv.put(key, "old", { ttlMs: 600_000 });
   const { expiresAtMs } = (await db.kv.get(key))!;
