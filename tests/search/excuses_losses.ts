@@ -38,6 +38,11 @@ export const ofLosses = {
     sentence:
       "The command refuses while a node is neither reachable nor named in `--lose`, and while a missing node is still connected to a survivor.",
   },
+  "repair-after-unsynced-move": {
+    covers:
+      "If the power has failed before a move was synced, an operator repairs the cluster before the final reads.",
+    finding: "async-move-loses-old-keys",
+  },
   "struck-data": {
     covers:
       "From a loss on, responses about a key, log or move of a struck group are not compared with others. Synced writes still are.",

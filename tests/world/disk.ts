@@ -41,7 +41,7 @@ export interface DiskFaults {
 }
 
 export interface DiskEvents {
-  /** These bytes of a file have become durable. */
+  /** These bytes of the journal have become durable. A data file alone does not restore a value. */
   onSafe(bytes: Uint8Array): void;
   /** A process has asked to write these bytes. */
   onWritten?(bytes: Uint8Array): void;
@@ -297,7 +297,8 @@ export class SimDisk {
   #sync(incarnation: Incarnation, name: string, file: File, done: Done): void {
     const upTo = [...file.dirty];
     const { now: beganAt } = incarnation.machine.loop.queue;
-    incarnation.after(this.#syncMs(name.startsWith("journal-")), () => {
+    const isJournal = name.startsWith("journal-");
+    incarnation.after(this.#syncMs(isJournal), () => {
       if (this.failSync) {
         this.failSync = false;
         // The kernel marks these pages clean, although they were not written.
@@ -307,10 +308,10 @@ export class SimDisk {
       file.unsynced = file.unsynced.filter((at) => at > beganAt);
       const safe = upTo.filter((sector) => file.dirty.delete(sector));
       for (const sector of safe) file.safe.set(sector, sectorOf(file, sector));
-      if (name.startsWith("journal-") && this.#young.push({ file, sectors: safe }) > youngSyncs) {
-        this.#young.shift();
+      if (isJournal) {
+        if (this.#young.push({ file, sectors: safe }) > youngSyncs) this.#young.shift();
+        this.#tellSafe(file, safe);
       }
-      this.#tellSafe(file, safe);
       done(null);
     });
   }

@@ -57,6 +57,10 @@ export class Losses {
     return this.events.some(({ kind }) => kind === "power failure");
   }
 
+  get hasInterruptedMove(): boolean {
+    return this.moves.some((move) => this.events.some((event) => interrupts(event, move)));
+  }
+
   get moves(): ObservedMove[] {
     return [...this.#moves.values()];
   }

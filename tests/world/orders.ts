@@ -17,8 +17,6 @@ import { secondShard } from "./features/changes.ts";
 import type { Plan } from "./plan.ts";
 import type { World } from "./world.ts";
 
-export { owedChanges } from "./check/changes.ts";
-
 interface Move {
   /** The target, which is added if it is new. */
   readonly group: string;

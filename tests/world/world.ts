@@ -16,6 +16,7 @@ import { asUnvoted } from "../harness/unvoted.ts";
 import { demand, Violation } from "../sim/oracle/violation.ts";
 import { Buggify } from "./buggify.ts";
 import type { Client } from "./client.ts";
+import { owedChanges } from "./check/changes.ts";
 import { checkBackupMatches, checkCluster, checkNoFailedMoves } from "./check/cluster.ts";
 import { Acknowledged } from "./check/durable.ts";
 import { Errors } from "./check/errors.ts";
@@ -39,7 +40,7 @@ import { type Incarnation, Machine } from "./machine.ts";
 import { Members } from "./members.ts";
 import { addressOf, Network } from "./network.ts";
 import { Operator } from "./operator.ts";
-import { beginOrders, mayGainVotes, owedChanges } from "./orders.ts";
+import { beginOrders, mayGainVotes } from "./orders.ts";
 import type { Plan } from "./plan.ts";
 import { simulatedRuntime } from "./runtime.ts";
 import { ShardSteps } from "./shard_steps.ts";
@@ -156,8 +157,8 @@ export class World {
 
   /** Whether the configuration changes during the run. */
   get #changes(): boolean {
-    const { orders, founding, loss, wipe, sharding } = this.plan;
-    return orders.length > 0 || (founding ?? loss ?? wipe ?? sharding) !== undefined ||
+    const { orders, founding, loss, wipe, sharding, death } = this.plan;
+    return orders.length > 0 || (founding ?? loss ?? wipe ?? sharding ?? death) !== undefined ||
       has(this.plan, "placements");
   }
 
@@ -225,6 +226,10 @@ export class World {
       await this.#complete("the settling of the shards", () => checkSettling(this, begin), 5 * convergeMsMax);
     }
     await this.#completeChanges();
+    if (this.losses.hasInterruptedMove && excused("repair-after-unsynced-move")) {
+      const repair = () => this.operator.at(begin.pick(this.reachable())).admin.repair();
+      await this.#complete("the repair of the moves", () => this.operator.until("a repair", repair));
+    }
     if (has(this.plan, "independence")) {
       await this.#complete("the outage", () => checkIndependence(this, begin));
     }
@@ -254,6 +259,7 @@ export class World {
     if (has(this.plan, "placements")) {
       await this.#complete("the search of the disks", () => this.work.checkDisks(), 3 * convergeMsMax);
     }
+    this.operator.orders.check();
   }
 
   get #hasFormed(): boolean {

@@ -8,7 +8,6 @@ import { isInvited } from "./refusals.ts";
 
 /** The incomplete changes, as the operator and the remaining nodes see them. */
 export function owedChanges(world: World): string[] {
-  if (world.closing) world.operator.orders.check();
   const staying = world.reachable();
   const configs = staying.map((node) => world.machines.get(node)!.incarnation?.member?.control.config());
   const atNodes = staying.flatMap((node, index) => {

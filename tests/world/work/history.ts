@@ -241,10 +241,10 @@ export class History implements Users {
 
   /** A dry run must say of each key that it lists whether it existed at the position. */
   async #planRevert(client: Client, range: KeyRange, at: string): Promise<void> {
+    this.#kit.world.retention.revertTargets.add(at);
     const options = { dryRun: true, timeoutMs: client.timeoutMs };
     const reply = await client.ask(({ kv }) => kv.revert(boundsOf(range), at, options), ["compacted"]);
     if (!reply.ok) {
-      this.#kit.world.coverage.add("history: failed dry runs");
       if (reply.code !== "compacted") return;
       const { retention } = this.#kit.world;
       const lookback = this.#lookback(`${client.name} at n${reply.node}`, at, range);
