@@ -5,6 +5,7 @@ import type { Lag, Wipe } from "../wipes.ts";
 import { regions } from "../work/survivals.ts";
 import { type Feature, has } from "./feature.ts";
 import { withClients } from "./workloads.ts";
+import { youngGroups } from "./young_groups.ts";
 
 export const recoveries: readonly Feature[] = [
   {
@@ -48,6 +49,7 @@ export const recoveries: readonly Feature[] = [
     },
     apply: (plan) => withClients(plan, { restore: 1 }),
   },
+  youngGroups,
   // See check/independence.ts.
   { name: "independence", chance: 0.12, traits: ["region policies"], apply: () => ({}) },
 ];
