@@ -4,6 +4,7 @@
  */
 import type { Epoch, Quorums } from "../../core/epoch.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
+import { excused } from "../search/excusing.ts";
 import type { Host } from "./host.ts";
 import type { Network } from "./network.ts";
 import { indispensable, type PermanentFault, type Plan } from "./plan.ts";
@@ -230,7 +231,9 @@ export class Faults {
   }
 
   #crashOne(prng: Prng): void {
-    const up = [...this.#hosts.values()].filter((host) => host.up && this.#mayForget(host.id));
+    const up = [...this.#hosts.values()].filter((host) =>
+      host.up && (this.#mayForget(host.id) || !excused("diskless-crash"))
+    );
     if (up.length === 0) return;
     this.counts.crashes++;
     const host = prng.pick(up);

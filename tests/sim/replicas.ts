@@ -11,6 +11,7 @@ import type { GroupId, Instance, Millis, NodeId } from "../../core/ids.ts";
 import { majority } from "../../core/quorum.ts";
 import { groupById, groupsReaching, hasRole, replicates, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
+import { excused } from "../search/excusing.ts";
 import type { Host } from "./host.ts";
 import { LostCheckpoints } from "./lost_checkpoints.ts";
 import type { Oracles } from "./oracles.ts";
@@ -377,7 +378,7 @@ export class Replicas {
         replica.fetching = false;
         const copies = [...this.#all.values()].flat().filter(({ name }) => name === replica.name);
         const lost = replica.lost.irreplaceable(copies.map(({ durable }) => durable));
-        if (lost !== null) this.#install(host, replica, lost);
+        if (lost !== null && excused("diskless-checkpoint")) this.#install(host, replica, lost);
         else if (replica.subscription === 0) this.#subscribe(host, replica);
         return;
       }

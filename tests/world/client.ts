@@ -6,7 +6,8 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { Prng } from "../sim/prng.ts";
-import { type Code, type Expected, isExpected } from "./check/errors.ts";
+import { Uses } from "./check/availability.ts";
+import { type Attempt, type Code, type Expected, isExpected } from "./check/errors.ts";
 import type { Api } from "./fronts.ts";
 import type { Incarnation } from "./machine.ts";
 import type { World } from "./world.ts";
@@ -127,9 +128,12 @@ export class Client {
 
   /** Calls the current node. After a failure, the client switches to a random one. `expects` needs no fault. */
   ask<T>(call: (api: Api) => Promise<T>, expects?: Expected): Promise<Reply<T>> {
-    return this.#isEmbedded
-      ? this.askEmbedded(call, expects)
-      : this.askAs(this.#world.fronts.token, call, expects);
+    if (!this.#isEmbedded) return this.askAs(this.#world.fronts.token, call, expects);
+    return this.#ask(
+      "embedded",
+      expects,
+      (node, uses) => this.#callEmbedded((api) => call(uses.of(api)), node, expects),
+    );
   }
 
   /** For what only a node's own process can do or see. */
@@ -139,42 +143,61 @@ export class Client {
 
   /** Calls through the real client, with this token. */
   askAs<T>(token: string | undefined, call: (api: Api) => Promise<T>, expects?: Expected): Promise<Reply<T>> {
-    return this.#ask(this.#world.plan.fronts.batch ? "batching client" : "client", expects, async (node) => {
-      const calledAt = this.now;
-      try {
-        const value = await call(this.#remote(token));
-        return { ok: true, value, node, calledAt, answeredAt: this.now };
-      } catch (error) {
-        if (!(error instanceof CarillonError)) throw error;
-        return {
-          ok: false,
-          code: error.code,
-          outcome: outcomeOf(error),
-          error,
-          node,
-          calledAt,
-          answeredAt: this.now,
-        };
-      }
-    });
+    return this.#ask(
+      this.#world.plan.fronts.batch ? "batching client" : "client",
+      expects,
+      async (node, uses) => {
+        const calledAt = this.now;
+        try {
+          const value = await call(uses.of(this.#remote(token)));
+          return { ok: true, value, node, calledAt, answeredAt: this.now };
+        } catch (error) {
+          if (!(error instanceof CarillonError)) throw error;
+          return {
+            ok: false,
+            code: error.code,
+            outcome: outcomeOf(error),
+            error,
+            node,
+            calledAt,
+            answeredAt: this.now,
+          };
+        }
+      },
+    );
   }
 
   get #isEmbedded(): boolean {
     return !this.#isRemote || this.embeddings > 0;
   }
 
+  get #failsOver(): boolean {
+    return this.#world.plan.fronts.failsOver && !this.pinned;
+  }
+
   #remote(token?: string): Api {
-    const { fronts, plan } = this.#world;
-    return fronts.client(plan.fronts.failsOver && !this.pinned ? "all" : this.#node, token);
+    return this.#world.fronts.client(this.#failsOver ? "all" : this.#node, token);
   }
 
   async #ask<T>(
     front: string,
     expects: Expected | undefined,
-    call: (node: NodeId) => Promise<Reply<T>>,
+    call: (node: NodeId, uses: Uses) => Promise<Reply<T>>,
   ): Promise<Reply<T>> {
     if (!this.#world.reachable().includes(this.#node)) this.moveOn();
-    const reply = await call(this.#node);
+    const { errors, fronts, isHealed } = this.#world;
+    const uses = new Uses();
+    const reply = await call(this.#node, uses);
+    const { node, calledAt } = reply;
+    const attempt: Attempt = {
+      who: `${this.name} at n${node}`,
+      calledAt,
+      expects,
+      embeddedIn: front === "embedded" ? node : undefined,
+      nodes: this.#failsOver || uses.isUnused ? fronts.addressedSince(calledAt) : [node],
+      key: uses.soleKey,
+    };
+    errors.ended(attempt, reply.ok, !isHealed);
     const isAnswer = reply.ok || reply.error !== null && isExpected(expects ?? [], reply.error);
     this.#failures = isAnswer ? 0 : this.#failures + 1;
     this.#world.answered(this, front, isAnswer ? "ok" : reply.code);
@@ -182,16 +205,7 @@ export class Client {
     this.#world.say(() =>
       `${this.name} at n${reply.node} is told ${reply.outcome}: ${reply.error?.message ?? reply.code}`
     );
-    const { node, calledAt, code, error } = reply;
-    this.#world.errors.judge(
-      {
-        who: `${this.name} at n${node}`,
-        calledAt,
-        expects,
-        embeddedIn: front === "embedded" ? node : undefined,
-      },
-      error ?? { code, message: "no response" },
-    );
+    errors.judge(attempt, reply.error ?? { code: reply.code, message: "no response" });
     this.moveOn();
     // Some retries should still reach the node that has the first attempt.
     if (this.#node === node) this.moveOn();

@@ -158,7 +158,7 @@ export class Connection implements Socket {
         if (response.status !== 200) this.#tell(`the peer answered ${response.status}`);
         else this.#events.onOpen();
         if (!this.#open || this.#network.buggify.strikes("stillborn-stream") === null) return;
-        this.#network.breaks++;
+        this.#network.breaks.push([this.#client.machine.id, this.#machine.id]);
         this.reset();
       }));
     if (response.status === 200) void this.#awaitEnd(response.body!.getReader());

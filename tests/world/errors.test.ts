@@ -32,8 +32,8 @@ async function unexplained(...steps: readonly Story[]): Promise<string | null> {
 
 const failure = (code: ErrorCode): Promise<never> => Promise.reject(new CarillonError(code, "Cannot do it"));
 const wait = (ms: Millis): Story => ({ loop }) => loop.sleep(ms);
-const cut: Story = ({ network }) => network.cut(1, 2);
-const mend: Story = ({ network }) => network.mendAll();
+const stall: Story = ({ machines }) => machines.get(1)!.disk.slowMs = 20;
+const heal: Story = ({ machines }) => machines.get(1)!.disk.slowMs = 0;
 const loseWrites: Story = ({ losses }) =>
   losses.record({ kind: "power failure", at: 0, groups: [1], unsyncedSince: 0 });
 
@@ -60,26 +60,26 @@ test("a timeout in a calm cluster is a violation, unless the caller has hardly w
 });
 
 test("a fault explains errors until shortly after its end", async () => {
-  expect(await unexplained(cut, mend, wait(1_000), call("no-quorum"))).toBeNull();
-  expect(await unexplained(cut, mend, wait(11_000), call("no-quorum"))).toBe("no-quorum");
+  expect(await unexplained(stall, wait(100), heal, wait(1_000), call("no-quorum"))).toBeNull();
+  expect(await unexplained(stall, wait(100), heal, wait(3_500), call("no-quorum"))).toBe("no-quorum");
 });
 
 test("a fault explains only the codes that fit it", async () => {
   for (const code of ["disk-full", "closed", "bad-position", "bad-request", "internal"] as const) {
-    expect(await unexplained(cut, loseWrites, call(code))).toBe(code);
+    expect(await unexplained(stall, loseWrites, call(code))).toBe(code);
   }
 });
 
 test("a caller gets only the errors that it asks for, even after it has stopped waiting", async () => {
   expect(await unexplained(call("not-found", 0, ["not-found"]))).toBeNull();
   expect(await unexplained(call("trimmed", 0, ["not-found"]))).toBe("trimmed");
-  expect(await unexplained(cut, call("internal", 4_500), wait(1_000))).toBe("internal");
+  expect(await unexplained(stall, call("internal", 4_500), wait(1_000))).toBe("internal");
 });
 
-test("a stream that has caught up outlasts a partition, and never just ends", async () => {
-  expect(await unexplained(cut, stream("put", "unreachable"))).toBeNull();
-  expect(await unexplained(cut, stream("caught-up", "unreachable"))).toBe("unreachable");
-  expect(await unexplained(cut, stream("put", null))).toBe("ended");
+test("a stream that has caught up outlasts a fault, and never just ends", async () => {
+  expect(await unexplained(stall, stream("put", "unreachable"))).toBeNull();
+  expect(await unexplained(stall, stream("caught-up", "unreachable"))).toBe("unreachable");
+  expect(await unexplained(stall, stream("put", null))).toBe("ended");
 });
 
 test("an operator's error and an exception that a node survives are violations", async () => {

@@ -5,6 +5,7 @@ import { currentLevel } from "../../services/call/command_levels.ts";
 import { excused } from "../search/excusing.ts";
 import { harmless } from "./datagrams.ts";
 import { type Fault, type FaultKind, type Moment, pathsOf, reachedBy, type Victim } from "./fault.ts";
+import type { Errors } from "./check/errors.ts";
 import type { Promises } from "./check/promises.ts";
 import type { Samples } from "./check/samples.ts";
 import { shardsIn } from "./check/shards.ts";
@@ -28,6 +29,7 @@ export interface FaultEnvironment {
   readonly network: Network;
   readonly fronts: { readonly network: Network };
   readonly machines: ReadonlyMap<NodeId, Machine>;
+  readonly errors: Errors;
   readonly samples: Samples;
   readonly promises: Promises;
   readonly faults: Faults;
@@ -179,7 +181,11 @@ export class Faults {
 
   #inject(fault: Fault, ending: Ending = this.#inTime): void {
     if (fault.kind === "at-step") return this.#aim(fault);
-    if (fault.kind !== "at-mark") return this.#carryOut(fault, ending);
+    if (fault.kind !== "at-mark") {
+      this.#carryOut(fault, ending);
+      // It may end before the next poll.
+      return this.#world.errors.causes.observe(false);
+    }
     const strike = ({ id }: Machine, mark: string): void =>
       // In a separate event, because the process is still running code.
       this.later(0, () => {

@@ -42,6 +42,8 @@ export class Fronts {
   readonly #prng: Prng;
   readonly #clients = new Map<string, Api>();
   readonly #nodes = new Set<LocalNode>();
+  /** When a client last sent a request to each node. */
+  readonly #addressedAt = new Map<NodeId, Millis>();
   #credentials: readonly TokenCredential[] = [{
     name: "data",
     hash: hashOf(tokens.scoped),
@@ -121,9 +123,16 @@ export class Fronts {
     const pass = this.network.pass();
     return (url, outgoing) => {
       this.#world.coverage.requested(outgoing.method, url);
+      this.#addressedAt.set(Number(/(\d+):\d+/.exec(url)![1]), this.#world.loop.queue.now);
       const response = pass(url, outgoing);
       return has(this.#world.plan, "wrong-hints") ? response.then((one) => this.#falsify(one)) : response;
     };
+  }
+
+  /** The nodes that a client that fails over may have tried. Undefined if it has sent nothing, and so waits for earlier calls. */
+  addressedSince(time: Millis): NodeId[] | undefined {
+    const nodes = [...this.#addressedAt].flatMap(([node, at]) => at >= time ? node : []);
+    return nodes.length === 0 ? undefined : nodes;
   }
 
   /** Gives half of the hints other nodes, all keys, or a version from the future. */

@@ -54,8 +54,8 @@ type Locate = (host: string, port: number) => NodeId | null;
 
 export class Network {
   faults: NetworkFaults;
-  /** How often a fault has cut a path or reset connections. */
-  breaks = 0;
+  /** The paths that faults have cut or reset. The oracle of errors removes those that it has seen. */
+  readonly breaks: (readonly [NodeId, NodeId])[] = [];
   readonly buggify: Buggify;
   readonly datagrams: Datagrams;
   readonly #loop: Loop;
@@ -132,7 +132,7 @@ export class Network {
   }
 
   cut(from: NodeId, to: NodeId): void {
-    this.breaks++;
+    this.breaks.push([from, to]);
     const path = `${from} ${to}`;
     this.#cuts.set(path, (this.#cuts.get(path) ?? 0) + 1);
   }
@@ -162,7 +162,7 @@ export class Network {
 
   /** Resets the connections between two machines. Bytes in flight are lost. */
   breakBetween(a: NodeId, b: NodeId): void {
-    this.breaks++;
+    this.breaks.push([a, b]);
     for (const connection of [...this.#connections]) {
       if (connection.joins(a, b)) connection.reset();
     }
@@ -194,15 +194,15 @@ export class Network {
   /** Draws the delay of a packet that is not retransmitted. */
   travel(prng: Prng, from: NodeId, to: NodeId): Millis {
     const { delayMinMs, delayTypicalMs } = this.faults;
-    return delayMinMs + prng.longTail(delayTypicalMs) + (this.#extraMs.get(`${from} ${to}`) ?? 0);
+    return delayMinMs + prng.longTail(delayTypicalMs) + this.extraMs(from, to);
   }
 
   isCut(from: NodeId, to: NodeId): boolean {
     return this.#cuts.has(`${from} ${to}`);
   }
 
-  get hasCuts(): boolean {
-    return this.#cuts.size > 0;
+  extraMs(from: NodeId, to: NodeId): Millis {
+    return this.#extraMs.get(`${from} ${to}`) ?? 0;
   }
 
   /** The delay that has been added to the slowest path. */

@@ -7,19 +7,16 @@ import { defaultLimits } from "../../../core/limits.ts";
 import { metaId } from "../../../core/topology.ts";
 import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
-import type { FaultKind } from "../fault.ts";
+import { outside } from "../network.ts";
 import type { World } from "../world.ts";
+import { Availability } from "./availability.ts";
 
 export type Cause =
   /** A process is down, starting or stopping. */
   | "a restart"
-  /** A path between nodes is cut, or a connection is reset. */
-  | "a partition"
+  /** Any node, or any path between nodes, is unhealthy. This explains no error. */
+  | "a disturbance"
   | "a cut to the clients"
-  /** A machine is paused, or its disk is slow. */
-  | "a stall"
-  /** Paths between nodes lose packets, or have little bandwidth or much delay. */
-  | "a bad network"
   | "a wrong clock"
   | "a handover"
   | "a full disk"
@@ -28,7 +25,6 @@ export type Cause =
   | "a change"
   /** Some node does not have the current command level yet. */
   | "an upgrade"
-  | "lost writes"
   /** Its limit is small, or nodes do not store it yet. */
   | "a short history"
   /** The history of moved keys has gone with their old group, or may have been erased there. */
@@ -45,35 +41,24 @@ export type Cause =
   | "an abandoned call";
 
 const pollMs: Millis = 50;
-/** Faults that may leave no state for a poll to see. */
-const brief: Partial<Record<FaultKind, Cause>> = {
-  "handover": "a handover",
-  "full-disk": "a full disk",
-  "pause": "a stall",
-  "slow-disk": "a stall",
-  "slow-replica": "a stall",
-  "slow-path": "a bad network",
-  "clock-step": "a wrong clock",
-};
-/** The workloads can saturate a path with less bandwidth. */
-const ampleBytesPerMs = 10_000;
+const everywhere: NodeId = 0;
 /** The longest delay of buggify.ts. Any call may meet two, such as a slow sync and the late response to a new stream. */
 const hiccupMs: Millis = 500;
-/** A few rounds of disk_registry.ts. */
-const unawareMs: Millis = 3_000;
 /** A call may have several steps, each of which is forwarded, waits for earlier commands and is ordered. */
 const roundsPerCall = 20;
 
 export class Causes {
+  readonly availability: Availability;
   readonly #world: World;
-  readonly #lastAt = new Map<Cause, Millis>();
-  readonly #downAt = new Map<NodeId, Millis>();
+  readonly #lastAt = new Map<Cause, Map<NodeId, Millis>>();
   /** The counters as of the last poll. */
   readonly #counters = new Map<string, number>();
   #roundMs: Millis = 0;
+  #isChanging = false;
 
   constructor(world: World) {
     this.#world = world;
+    this.availability = new Availability(world);
   }
 
   begin(polls: number = 0): void {
@@ -84,10 +69,13 @@ export class Causes {
   /** The cluster has formed undisturbed, so its start explains nothing from now on. */
   formed(): void {
     this.observe(true);
-    for (const cause of ["a restart", "a change", "a short history", "an erasure"] as const) {
+    for (
+      const cause of ["a restart", "a disturbance", "a change", "a short history", "an erasure"] as const
+    ) {
       this.#lastAt.delete(cause);
     }
-    this.#downAt.clear();
+    this.availability.disturbances.clear();
+    this.observe(false);
     const views = [...this.#world.machines.values()].flatMap(({ incarnation }) =>
       incarnation?.node?.orderer.view().groups ?? []
     );
@@ -98,13 +86,12 @@ export class Causes {
     this.#note("an abandoned call", true);
   }
 
-  lastAt(cause: Cause): Millis {
-    return this.#lastAt.get(cause) ?? -Infinity;
-  }
-
-  /** Like `lastAt("a restart")`, for one node. */
-  downAt(node: NodeId): Millis {
-    return this.#downAt.get(node) ?? -Infinity;
+  /** `nodes`: only at one of these, or in the whole cluster. */
+  lastAt(cause: Cause, nodes?: readonly NodeId[]): Millis {
+    const places = [...this.#lastAt.get(cause) ?? []];
+    return Math.max(
+      ...places.flatMap(([node, at]) => node === everywhere || (nodes?.includes(node) ?? true) ? at : []),
+    );
   }
 
   /** How long a call may take without any fault, given the run's distances, disks and limits. */
@@ -120,14 +107,12 @@ export class Causes {
     const { faults, plan, retention, residency } = this.#world;
     this.#observeMachines(readsConfigs);
     this.#observeNetworks();
-    for (const [kind, cause] of Object.entries(brief)) {
-      this.#note(cause, this.#hasGrown(kind, faults.counts[kind as FaultKind] ?? 0));
-    }
+    this.availability.observe(this.#isChanging);
+    this.#note("a disturbance", this.availability.disturbances.lastAt === this.#world.loop.queue.now);
+    this.#note("a handover", this.#hasGrown("handovers", faults.counts.handover ?? 0));
+    this.#note("a wrong clock", this.#hasGrown("clock steps", faults.counts["clock-step"] ?? 0));
     // Damage stays until somebody reads it.
-    this.#note(
-      "a damaged file",
-      (faults.counts.rot ?? faults.counts.flip ?? faults.counts.spoil) !== undefined,
-    );
+    for (const node of faults.dataLoss.flipped) this.#note("a damaged file", true, node);
     this.#note(
       "a short history",
       plan.serviceLimits.historyBytes < defaultServiceLimits.historyBytes || retention.since === null,
@@ -139,7 +124,6 @@ export class Causes {
       erasesEarly && this.#lastAt.has("a change") || residency.counts.groupsRemoved > 0,
     );
     this.#note("an upgrade", !this.#world.upgrade.isOver);
-    this.#note("lost writes", faults.dataLoss.mayLoseWrites);
     this.#note(
       "few parked commands",
       plan.serviceLimits.parkedCommands < defaultServiceLimits.parkedCommands,
@@ -152,42 +136,37 @@ export class Causes {
   #observeMachines(readsConfigs: boolean): void {
     const { machines, plan, loop: { queue: { now } } } = this.#world;
     const walls: number[] = [];
-    for (const { id, incarnation, incarnations, paused, stalledGroups, disk, clock } of machines.values()) {
+    if (readsConfigs) this.#isChanging = false;
+    for (const { id, incarnation, incarnations, disk, clock } of machines.values()) {
       const isDown = this.#hasGrown(`starts ${id}`, incarnations) || !incarnation?.up || incarnation.leaving;
-      if (isDown) this.#downAt.set(id, now);
-      // A wiped node learns of its loss only after the put of its registration has timed out.
-      const isUnaware = this.#world.wipes?.hasStruck === true && now - this.downAt(id) < unawareMs &&
-        incarnation?.node?.standing === "unconfirmed";
-      this.#note("a restart", isDown || isUnaware);
-      this.#note("a stall", paused || disk.slowMs > 0 || stalledGroups.length > 0);
-      this.#note("a full disk", disk.full);
+      this.#note("a restart", isDown, id);
+      this.#note("a full disk", disk.full, id);
       walls.push(clock.now(now).wall);
       if (isDown || !readsConfigs) continue;
       const { version, pending } = incarnation.local!.components.agent.control.config();
+      this.#isChanging ||= pending.length > 0;
       this.#note("a change", this.#hasGrown(`version ${id}`, version) || pending.length > 0);
     }
     this.#note("a wrong clock", Math.max(...walls) - Math.min(...walls) > 1_000 * plan.limits.stallMs);
   }
 
   #observeNetworks(): void {
-    const { network, fronts, plan: { link, disk, tickMs, topology, limits } } = this.#world;
-    const { loss, bytesPerMs, datagrams, delayMinMs, delayTypicalMs } = network.faults;
-    this.#note("a partition", this.#hasGrown("breaks", network.breaks) || network.hasCuts);
-    this.#note(
-      "a cut to the clients",
-      this.#hasGrown("client breaks", fronts.network.breaks) || fronts.network.hasCuts,
-    );
-    const dropsDatagrams = link !== "h2" && datagrams.loss + datagrams.corrupt + datagrams.late > 0;
-    // `longTail` has a mean of 3 times its argument, and a maximum of 50 times.
-    const looksDead = 50 * delayTypicalMs + network.extraMsMax > limits.stallMs;
-    this.#note("a bad network", loss > 0 || dropsDatagrams || bytesPerMs < ampleBytesPerMs || looksDead);
+    const { network, fronts, machines, plan: { disk, tickMs, topology } } = this.#world;
+    const { delayMinMs, delayTypicalMs } = network.faults;
+    const broken = fronts.network.breaks.splice(0).flat();
+    for (const id of machines.keys()) {
+      const isCut = fronts.network.isCut(id, outside) || fronts.network.isCut(outside, id);
+      this.#note("a cut to the clients", isCut || broken.includes(id), id);
+    }
+    // `longTail` has a mean of 3 times its argument.
     const hopMs = delayMinMs + 3 * delayTypicalMs + network.extraMsMax + tickMs;
     const skipMs = topology.order.merge === "rr" ? topology.skipIntervalMs : 0;
     this.#roundMs = Math.max(this.#roundMs, 3 * hopMs + disk.syncMinMs + 3 * disk.syncTypicalMs + skipMs);
   }
 
-  #note(cause: Cause, isInForce: boolean): void {
-    if (isInForce) this.#lastAt.set(cause, this.#world.loop.queue.now);
+  #note(cause: Cause, isInForce: boolean, node: NodeId = everywhere): void {
+    if (!isInForce) return;
+    this.#lastAt.set(cause, (this.#lastAt.get(cause) ?? new Map()).set(node, this.#world.loop.queue.now));
   }
 
   #hasGrown(counter: string, value: number): boolean {

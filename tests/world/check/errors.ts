@@ -1,12 +1,16 @@
 /**
- * Every error needs an explanation: the caller has asked for it, or a cause that fits its code was in force during the call
- * or shortly before. All failed calls and ended streams of clients, adapters and operators come here.
+ * Every error needs an explanation: the caller has asked for it, or a cause that fits its code has reached the call's
+ * nodes or groups, during the call or shortly before. All failed calls and ended streams of clients, adapters and operators come here.
  */
 import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
+import type { ExcuseName } from "../../search/excuses.ts";
+import { excused } from "../../search/excusing.ts";
 import { Violation } from "../../sim/oracle/violation.ts";
 import type { World } from "../world.ts";
+import type { Scope } from "./availability.ts";
 import { type Cause, Causes } from "./causes.ts";
+import { settleMs } from "./disturbances.ts";
 
 /**
  * An embedded client also finds its process down (`refused`), sees it end (`reset`), or stops waiting (`patience`).
@@ -17,9 +21,8 @@ export type Code = ErrorCode | "refused" | "reset" | "patience" | "unavailable" 
 /** The errors that a caller asks for, by code or by message. */
 export type Expected = readonly (Code | RegExp)[];
 
-export interface Attempt {
+export interface Attempt extends Scope {
   readonly who: string;
-  readonly calledAt: Millis;
   /** Default `call`. */
   readonly kind?: keyof typeof explanations;
   /** The node in whose process the caller runs. */
@@ -32,31 +35,59 @@ export interface Failure {
   readonly message: string;
 }
 
-/** `haste`: the caller has waited for less than a call may take. `its restart`: that of the caller's node, if it has one. */
-type Explanation = Cause | "haste" | "its restart";
+/**
+ * `no quorum` and `a fail-over`: see availability.ts. `an outage`: no quorum for some time.
+ * `haste`: the caller has waited for less than a call may take.
+ * `a recovery`: one of its groups has lost writes, and the cluster has not settled since.
+ */
+type Explanation =
+  | Exclude<Cause, "a disturbance">
+  | "no quorum"
+  | "an outage"
+  | "a fail-over"
+  | "haste"
+  | "lost writes"
+  | "a recovery";
 type Table = Partial<Record<Code, readonly Explanation[]>>;
 
-/** What can keep a group from deciding, or a replica from following it. */
-const outage: readonly Cause[] = [
-  "a restart",
-  "a partition",
-  "a stall",
-  "a bad network",
-  "a full disk",
+const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
+  "no quorum": "quorum-disturbed",
+  "an outage": "no-quorum",
+  "a fail-over": "fail-over",
+  "haste": "short-timeout",
+  "lost writes": "error-after-loss",
+  "a recovery": "recovery-in-progress",
+  "a restart": "node-down",
+  "a cut to the clients": "client-cut",
+  "a wrong clock": "wrong-clock",
+  "a handover": "leadership-transfer",
+  "a full disk": "full-disk",
+  "a damaged file": "damaged-file",
+  "a change": "change-in-progress",
+  "an upgrade": "upgrade-in-progress",
+  "a short history": "short-history",
+  "an erasure": "error-after-erasure",
+  "the older protocol": "unvoted-retry",
+  "a short lease": "short-lease",
+  "the founding": "bootstrap",
+  "a short log": "skipped-result",
+  "frequent checkpoints": "checkpoint-backlog",
+  "few parked commands": "parking-full",
+  "an abandoned call": "abandoned-call",
+};
+
+/** What can keep a group from deciding for a moment, or a replica from following it. */
+const pause: readonly Explanation[] = [
+  "no quorum",
+  "a recovery",
+  "a fail-over",
   "a change",
+  "a handover",
   "a short lease",
 ];
-const delay: readonly Explanation[] = [
-  ...outage,
-  "a cut to the clients",
-  "a handover",
-  "a wrong clock",
-  "a damaged file",
-  "lost writes",
-  "haste",
-  "a short log",
-];
-const lostHistory: readonly Cause[] = [
+const slowness: readonly Explanation[] = [...pause, "a wrong clock", "a damaged file"];
+const delay: readonly Explanation[] = [...slowness, "a cut to the clients", "haste", "a short log"];
+const lostHistory: readonly Explanation[] = [
   "a short history",
   "an erasure",
   "a full disk",
@@ -67,24 +98,17 @@ const ofCalls = {
   "timeout": delay,
   "patience": delay,
   "behind": delay,
-  "in-progress": [...outage, "a cut to the clients", "an abandoned call"],
-  "no-quorum": [...outage, "a handover", "a wrong clock", "lost writes"],
-  "unreachable": [...outage, "a cut to the clients"],
-  "joining": [...outage, "lost writes"],
-  "overloaded": [...outage, "a handover", "a wrong clock"],
-  "unavailable": [
-    ...outage,
-    "a short log",
-    "a handover",
-    "a wrong clock",
-    "a damaged file",
-    "lost writes",
-  ],
+  "in-progress": [...pause, "a cut to the clients", "an abandoned call"],
+  "no-quorum": ["an outage", "a recovery"],
+  "unreachable": [...pause, "a cut to the clients"],
+  "joining": pause,
+  "overloaded": [...pause, "a wrong clock"],
+  "unavailable": [...slowness, "a short log"],
   "disk-full": ["a full disk"],
-  "closed": ["its restart"],
-  "draining": ["its restart"],
-  "refused": ["its restart"],
-  "reset": ["its restart"],
+  "closed": ["a restart"],
+  "draining": ["a restart"],
+  "refused": ["a restart"],
+  "reset": ["a restart"],
   "compacted": lostHistory,
   "not-found": ["lost writes"],
   "past-tail": ["lost writes"],
@@ -101,7 +125,7 @@ const explanations = {
   },
   /** A node's stream that knows its position waits through outages, unless the node loses or withholds its replica. */
   "established stream": {
-    "closed": ["its restart"],
+    "closed": ["a restart"],
     "unreachable": ["a change"],
     "no-quorum": ["a change"],
     "joining": ["lost writes"],
@@ -129,8 +153,6 @@ const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   ],
   // The real client throttles itself after nodes have refused its calls as overloaded.
   [/calls of this client are waiting for the cluster/, ["frequent checkpoints", "few parked commands"]],
-  // Votes are late while a group waits for its clock.
-  [/an earlier command on the same data waits for/, ["a wrong clock", "a damaged file"]],
   [/this group has lost writes that it depends on/, ["lost writes"]],
   // One group has lost its record of the idempotency key. Or it has none yet, since a retry without votes cannot be
   // parked behind the first attempt. No supported node sends such a retry.
@@ -139,14 +161,12 @@ const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/revision has been compacted.*(lost when the group was given up|lost in a recovery)/, ["lost writes"]],
 ];
 
-/**
- * How long after its end a cause explains errors of new calls. A link gives up a silent connection or attempt within 5 s
- * (http2/lane.ts), and dials again within 1 s (backoff.ts). Only then can elections and catch-up begin.
- */
-const reconnectMs: Millis = 5_000 + 1_000;
-/** A read lease runs out in 1.5 s, an election takes a lease of 1.3 s, and a full disk is reported for 3 s. */
-const settleMs: Millis = 4_000;
-const breaksLinks: readonly Cause[] = ["a restart", "a partition", "a bad network"];
+/** With the code `no-quorum`, after a multi-group command has been undecided for 1.25 s, whatever has delayed it. */
+const blocked = "an earlier command on the same data waits for";
+/** Nodes refuse calls after 1.6 s of silence, counted from a heartbeat that may be 250 ms old, by a clock that may be fast. */
+const outageMsMin: Millis = 1_000;
+/** A node reports a full disk for 3 s, and checks it once a second. */
+const lingerMs: Millis = settleMs + 1_000;
 
 export function isExpected(expects: Expected, { code, message }: Failure): boolean {
   return expects.some((one) => typeof one === "string" ? one === code : one.test(message));
@@ -163,13 +183,30 @@ export class Errors {
 
   /** Fails the run unless something explains the failure. */
   judge(attempt: Attempt, failure: Failure): void {
-    const { loop, coverage } = this.#world;
-    const explanation = this.#explain(attempt, failure);
+    const isExplained = isExpected(attempt.expects ?? [], failure) || this.#explain(attempt, failure);
     if (["timeout", "patience", "cancelled"].includes(failure.code)) this.causes.abandoned();
-    if (explanation !== undefined) return coverage.add(`errors explained by: ${explanation}`);
+    if (isExplained) return;
+    const { loop } = this.#world;
     const { who, calledAt, kind = "call" } = attempt;
     const what = `the ${kind} of ${who} from ${Math.round(calledAt)} to ${Math.round(loop.queue.now)} ms`;
-    loop.fail(new Violation("errors", `nothing explains ${failure.code} for ${what}: ${failure.message}`));
+    const faults = this.causes.availability.disturbances.describe(calledAt);
+    const sentence = `nothing explains ${failure.code} for ${what} (${faults}): ${failure.message}`;
+    loop.fail(new Violation("errors", sentence));
+  }
+
+  /** A client's call has ended. This counts how much the oracle has demanded, and judges a late success like a timeout. */
+  ended(attempt: Attempt, hasSucceeded: boolean, beganInFaults: boolean): void {
+    const { coverage } = this.#world;
+    if (beganInFaults) {
+      const isExcusable = this.#fitting(attempt, { code: "no-quorum", message: blocked })
+        .some((one) => this.#applies(one, attempt));
+      coverage.add(
+        `calls before healing: ${isExcusable ? "no-quorum is excusable" : "no-quorum is a violation"}`,
+      );
+    }
+    if (hasSucceeded && this.causes.availability.isLocal(attempt) && !this.#applies("haste", attempt)) {
+      this.judge(attempt, { code: "timeout", message: "it has succeeded, but too late" });
+    }
   }
 
   /** Judges what a `catch` has caught, and returns it. Rethrows anything but an error for users. */
@@ -188,27 +225,55 @@ export class Errors {
     });
   }
 
-  #explain(attempt: Attempt, failure: Failure): string | undefined {
-    const { code, message } = failure;
-    const { expects = [], kind = "call" } = attempt;
-    if (isExpected(expects, failure)) return "the caller";
-    const table: Table = explanations[kind];
-    const special = kind.endsWith("call") ? byMessage.find(([pattern]) => pattern.test(message))?.[1] : [];
-    const fitting = [...table[code] ?? [], ...special ?? []];
-    const find = (): Explanation | undefined => fitting.find((one) => this.#applies(one, attempt));
-    if (find() === undefined) this.causes.observe(true);
+  #explain(attempt: Attempt, failure: Failure): boolean {
+    const fitting = this.#fitting(attempt, failure);
+    const find = (): boolean => fitting.some((one) => this.#applies(one, attempt) && excused(excuseOf[one]));
+    if (find()) return true;
+    this.causes.observe(true);
     return find();
   }
 
-  #applies(explanation: Explanation, { calledAt, embeddedIn }: Attempt): boolean {
-    const { causes } = this;
-    if (explanation === "haste") return this.#world.loop.queue.now - calledAt < causes.calmCallMs;
-    if (explanation === "its restart") {
-      return (embeddedIn === undefined ? causes.lastAt("a restart") : causes.downAt(embeddedIn)) >=
-        calledAt - settleMs;
+  #fitting(attempt: Attempt, { code, message }: Failure): readonly Explanation[] {
+    const { kind = "call" } = attempt;
+    const table: Table = explanations[kind];
+    if (!kind.endsWith("call")) return table[code] ?? [];
+    const isBlocked = message.includes(blocked) && !this.causes.availability.isLocal(attempt);
+    const special = isBlocked ? slowness : byMessage.find(([pattern]) => pattern.test(message))?.[1];
+    return [...table[code] ?? [], ...special ?? []];
+  }
+
+  #applies(explanation: Explanation, attempt: Attempt): boolean {
+    const { causes, causes: { availability } } = this;
+    const { calledAt, embeddedIn } = attempt;
+    const scope = embeddedIn === undefined ? attempt : { ...attempt, nodes: [embeddedIn] };
+    const isRecent = (cause: Cause, nodes?: readonly NodeId[]): boolean =>
+      calledAt <= causes.lastAt(cause, nodes) + lingerMs;
+    switch (explanation) {
+      case "no quorum":
+        return availability.lacksQuorum(scope);
+      case "an outage":
+        return availability.lacksQuorum(scope, outageMsMin);
+      case "a fail-over":
+        return availability.meetsFailOver(scope);
+      case "haste":
+        return this.#world.loop.queue.now - calledAt < causes.calmCallMs;
+      case "lost writes": {
+        const { dataLoss } = this.#world.faults;
+        return dataLoss.mayLoseWrites &&
+          (!availability.isLocal(scope) ||
+            availability.groupsOf(scope).some((id) => dataLoss.mayHaveLost(id)));
+      }
+      case "a recovery":
+        return this.#applies("lost writes", attempt) &&
+          (isRecent("a change") || availability.meetsDisturbance(scope));
+      case "a change":
+        return isRecent(explanation) && availability.meetsChange(scope);
+      case "a restart":
+        return isRecent(explanation, scope.nodes);
+      case "a cut to the clients":
+        return embeddedIn === undefined && isRecent(explanation, scope.nodes);
+      default:
+        return isRecent(explanation, availability.nodesOf(scope));
     }
-    if (explanation === "a cut to the clients" && embeddedIn !== undefined) return false;
-    const lastAt = causes.lastAt(explanation);
-    return calledAt <= lastAt + settleMs + (breaksLinks.includes(explanation) ? reconnectMs : 0);
   }
 }

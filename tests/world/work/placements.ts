@@ -22,7 +22,6 @@ interface Written {
 const prefixes = ["b-home1/", "y-home2/", "b-home3/"];
 /** It lies between two of them. */
 const staying = "b-home2/k";
-const outages = ["a restart", "a partition", "a stall", "a bad network", "a full disk"] as const;
 const erasedWithinMs = 12_000;
 
 export class Placements implements Users {
@@ -107,7 +106,7 @@ export class Placements implements Users {
     // A purge waits for each replica, but not for one that is cut off or slow.
     const { causes } = this.#kit.world.errors;
     const hasWaited = reply.answeredAt - reply.calledAt < Math.min(2_000, timeoutMs / 2) &&
-      outages.every((cause) => causes.lastAt(cause) < reply.calledAt - 1_000);
+      causes.lastAt("a disturbance") < reply.calledAt - 1_000;
     if (purged.length === 0 || !hasWaited) return;
     const { key, value, version: at } = client.prng.pick(purged);
     client.moveOn();
