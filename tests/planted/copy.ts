@@ -1,6 +1,7 @@
 /** Runs a command again in the copy of the checkout that has the planted bugs. */
 import { join } from "node:path";
 import process from "node:process";
+import { rerun } from "../harness/rerun.ts";
 import { allRules, readBug } from "./bugs.ts";
 import { switchVariable, updateTree } from "./tree.ts";
 
@@ -12,10 +13,5 @@ export async function rerunPlanted(rule: string | null, script: string): Promise
   if (rule === null || process.env[switchVariable] === rule) return null;
   const { folder, errors } = updateTree(allRules.map(readBug));
   if (errors.has(rule)) throw new Error(errors.get(rule));
-  const child = Bun.spawn([process.execPath, join(folder, script), ...process.argv.slice(2)], {
-    stdio: ["ignore", "inherit", "inherit"],
-    env: { ...process.env, [switchVariable]: rule },
-  });
-  for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => child.kill(signal));
-  return await child.exited;
+  return await rerun(join(folder, script), { [switchVariable]: rule });
 }

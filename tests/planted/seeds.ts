@@ -1,5 +1,7 @@
 /** Tries a planted bug with seeds, and estimates how many it needs. */
 import { CommandLine } from "../harness/arguments.ts";
+import { findingOf } from "../search/finding.ts";
+import { findings } from "../search/findings.ts";
 import type { Task } from "../search/simulators.ts";
 import { readTarget, type Target, targetFlags } from "../search/target.ts";
 import { type Result, runTasks } from "../search/workers.ts";
@@ -48,13 +50,14 @@ export async function trySeeds(
     await runTasks(poolWith(rule), all.slice(tally.seeds), (result) => {
       tally.seeds++;
       tally.cpuMs += result.cpuMs;
-      if (result.failure !== null) failed.push(result);
-      return result.failure === null && !isEnough(tally);
+      // The gate would not fail for an open finding, so that is no detection.
+      if (result.failure !== null && findingOf(result, findings) === undefined) failed.push(result);
+      return failed.length === 0 && !isEnough(tally);
     });
     await runTasks(poolWith(""), failed.map(({ task }) => task), (baseline) => {
       tally.cpuMs += baseline.cpuMs;
       if (baseline.failure === null) tally.hits.push(...failed);
-      else tally.violations.push(baseline);
+      else if (findingOf(baseline, findings) === undefined) tally.violations.push(baseline);
       return true;
     });
   }

@@ -20,12 +20,12 @@ const usage = `npm run world|sim|regions|leases -- [OPTIONS]
   --workers N       number of processes (default: 1)
   --compiled        compiles the simulators first, which pays from about twenty seeds on
   --planted RULE    switches on this bug of tests/planted
+  --withdraw A,B    runs world or sim without these excuses of tests/search/excuses.ts
 
 world:
   --with A,B        always draws these layouts, features or faults
   --only A,B        draws only these, and what they need
   --without A,B     never draws these
-  --withdraw A,B    runs without these excuses of tests/search/excuses.ts
   --seconds S       virtual seconds with faults (default: drawn)
   --long            two minutes (or --seconds) of bursts and idle periods
   --link DRIVER     h2, udp or auto (default: drawn)

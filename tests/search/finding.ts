@@ -28,6 +28,10 @@ export interface Sighting {
   readonly plan: readonly string[];
 }
 
+export function blocksRelease({ harm }: Finding): boolean {
+  return harm !== "transient";
+}
+
 export function findingOf(
   { task, failure, counts }: Omit<Result, "cpuMs">,
   open: readonly Finding[],

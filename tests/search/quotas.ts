@@ -1,4 +1,4 @@
-/** How much CI searches: a little over ten minutes on two cores. */
+/** How many seeds the gate and the search run, and what they must cover. */
 import type { Quota } from "./verdict.ts";
 
 const each = (count: number, names: readonly string[]): Record<string, number> =>
@@ -34,12 +34,28 @@ const ofWorld: readonly string[] = [
   ...under("runtime faults", ["late-answer", "full-socket", "told-refused"]),
 ];
 
-export const quotas: readonly Quota[] = [
+/** It requires only what every draw has, so that bad luck fails no change. */
+export const gateQuotas: readonly Quota[] = [
+  {
+    simulator: "world",
+    seeds: 100,
+    repeated: 4,
+    least: { calls: 30_000, acknowledged: 5_000, faults: 250, statesMet: 10_000 },
+  },
+  { simulator: "sim", seeds: 100, repeated: 10, least: { deliveries: 10_000, crashes: 1 } },
+  { simulator: "regions", seeds: 600, repeated: 10, least: each(100, ["applied", "delegated", "cuts"]) },
+  { simulator: "leases", seeds: 500, repeated: 10, least: { leased: 2_000, transactions: 150 } },
+];
+
+export const searchQuotas: readonly Quota[] = [
   {
     simulator: "world",
     seeds: 500,
-    repeated: 40,
+    repeated: 20,
     least: { calls: 200_000, acknowledged: 35_000, faults: 2_500, statesMet: 80_000, ...each(1, ofWorld) },
+    atMost: {
+      "calls before healing: no-quorum is excusable": "calls before healing: no-quorum is a violation",
+    },
   },
   { simulator: "sim", seeds: 400, repeated: 20, least: { deliveries: 60_000, crashes: 30 } },
   {

@@ -1,7 +1,8 @@
 /** Adds up the results of a search, and prints what it has found and covered. */
-import { currentCommit } from "./commit.ts";
+import { excuseNames } from "./excusing.ts";
 import { type Finding, findingOf, type Sighting } from "./finding.ts";
 import { declaredMarks, scenarioMarks } from "./marks.ts";
+import { currentCommit } from "./source.ts";
 import { commandOf } from "./target.ts";
 import type { Result } from "./workers.ts";
 
@@ -72,21 +73,35 @@ export class Report {
     console.log(`\nseed ${seed} violates "${check}": ${message}`);
     if (check === "exception" || check === "assertion") console.log(stack);
     console.log(`replay: ${commandOf(target, ...this.#replayFlags, `--seed ${seed} --trace`)}`);
-    if (plan !== undefined) {
-      const seen: Sighting = { commit: currentCommit(), target, seed, message, plan };
+    const open = findingOf(result, this.#findings)?.name;
+    if (plan === undefined && target.simulator === "world") {
+      if (open === undefined) {
+        console.log(`shrink: ${commandOf(target, ...this.#replayFlags, `--seed ${seed} --shrink`)}`);
+      }
+    } else {
+      const seen: Sighting = { commit: currentCommit(), target, seed, message, plan: plan ?? [] };
       console.log(
         `For tests/search/findings.ts:\nseen: ${
           JSON.stringify(seen, null, 2).replace(/^( +)"(\w+)":/gm, "$1$2:")
         },`,
       );
     }
-    const open = findingOf(result, this.#findings)?.name;
     if (open === undefined) this.failedSeeds.push(seed);
     else this.openSeeds.set(open, [...this.openSeeds.get(open) ?? [], seed]);
     console.log(
       `(${open === undefined ? "fail" : "open"}) ${this.#name}, seed ${seed}${open ? `: ${open}` : ""}`,
     );
   }
+}
+
+/** Prints the entries of both lists that no seed has needed, since they may be obsolete. */
+export function reportUnneeded(reports: readonly Report[], findings: readonly Finding[]): void {
+  const excuses = excuseNames.filter((name) =>
+    reports.every((report) => report.total(`excuses: ${name}`) === 0)
+  );
+  const unmet = findings.filter(({ name }) => reports.every(({ openSeeds }) => !openSeeds.has(name)));
+  console.log(`\nExcuses that never applied: ${excuses.join(", ") || "none"}`);
+  console.log(`Open findings that no seed met: ${unmet.map(({ name }) => name).join(", ") || "none"}`);
 }
 
 /** Prints the marks that no seed has reached, and returns those of them that no scenario reaches either. */

@@ -6,6 +6,7 @@ import { join } from "node:path";
 import process from "node:process";
 import { reaching } from "../harness/marks.ts";
 import { contentHash } from "./content.ts";
+import type { Finding } from "./finding.ts";
 import { conclude, judge } from "./verdict.ts";
 import { type Pool, runTasks, tasksOf } from "./workers.ts";
 
@@ -31,6 +32,19 @@ function scripted(change = ""): Pool {
 const lostWrite =
   `result.failure = { check: "durable", message: "an acknowledged write is lost", stack: "" }`;
 
+const lostInMove =
+  `${lostWrite}, result.failure.message += " in a move", result.counts["features: async"] = 1`;
+const violation = ["world finds no violation"];
+const finding: Finding = {
+  name: "lost-in-move",
+  summary: "A move loses a write.",
+  harm: "lost data",
+  oracle: "durable",
+  message: /is lost in a move/,
+  counted: ["features: async"],
+  seen: { commit: "00000000", target: { simulator: "world" }, seed: 99, message: "", plan: [] },
+};
+
 test.each([
   ["nothing is wrong", "", "", []],
   ["every seed loses a write, also from source", lostWrite, lostWrite, ["world finds no violation"]],
@@ -38,12 +52,36 @@ test.each([
   ["a worker exits with 0", "if (seed === 3) process.exit(0)", "", ["world finds no violation"]],
   ["a digest differs", "", `if (seed === 2) result.digest = "1"`, ["world runs the same from source"]],
   ["nothing happens", "if (seed > 2) result.counts = {}", "", ["world covers enough"]],
+  ["a seed meets an open finding", `if (seed === 4) ${lostInMove}`, "", []],
+  [
+    "another seed loses a write beside it",
+    `if (seed === 3) ${lostInMove}; if (seed === 4) ${lostWrite}`,
+    "",
+    violation,
+  ],
+  ["only the message differs from the finding", `if (seed === 4) ${lostInMove}, ${lostWrite}`, "", violation],
+  ["only the oracle differs", `if (seed === 4) ${lostInMove}, result.failure.check = "state"`, "", violation],
+  [
+    "only the features differ",
+    `if (seed === 4) ${lostInMove}, result.counts["features: async"] = 0`,
+    "",
+    violation,
+  ],
+  ["too much is excused", "if (seed === 4) result.counts.excused = 5", "", ["world covers enough"]],
   ["a mark is missed", "result.counts = { calls: 1 }", "result.counts = { calls: 1 }", [
     "a seed or scenario reaches every mark",
   ]],
 ])("the verdict when %s", async (_, compiled, source, failed) => {
   const verdict = await judge({
-    quotas: [{ simulator: "world", from: 1, seeds: 4, repeated: 2, least: { calls: 3 } }],
+    quotas: [{
+      simulator: "world",
+      from: 1,
+      seeds: 4,
+      repeated: 2,
+      least: { calls: 3 },
+      atMost: { excused: "calls" },
+    }],
+    findings: [finding],
     compiled: scripted(compiled),
     source: scripted(source),
     marks: ["a: b"],

@@ -4,6 +4,7 @@ import { aims } from "../sim/aims.ts";
 import { Prng } from "../sim/prng.ts";
 import { choose, featureNames } from "../world/features/all.ts";
 import { countExcuses, excuseNames } from "./excusing.ts";
+import { npmRun } from "./source.ts";
 
 export const simulators = ["world", "sim", "regions", "leases"] as const;
 export type Simulator = typeof simulators[number];
@@ -31,7 +32,7 @@ export const targetFlags = {
 
 const flagsBySimulator: Readonly<Record<Simulator, readonly string[]>> = {
   world: ["with", "only", "without", "withdraw", "seconds", "long", "link"],
-  sim: ["aim"],
+  sim: ["aim", "withdraw"],
   regions: ["apart", "crossing"],
   leases: [],
 };
@@ -80,5 +81,5 @@ export function commandOf({ simulator, ...options }: Target, ...more: readonly s
   const flags = Object.entries(options).map(([flag, value]) =>
     value === true ? `--${flag}` : `--${flag} ${value}`
   );
-  return ["npm run", simulator, "--", ...flags, ...more].join(" ");
+  return [npmRun, simulator, "--", ...flags, ...more].join(" ");
 }

@@ -1,7 +1,7 @@
 /** Runs a search with several simulators, and decides whether it passes. */
 import { isDeepStrictEqual } from "node:util";
 import type { Finding } from "./finding.ts";
-import { Report, reportMarks } from "./report.ts";
+import { Report, reportMarks, reportUnneeded } from "./report.ts";
 import { commandOf, type Simulator } from "./target.ts";
 import { type Pool, type Result, runTasks, tasksOf } from "./workers.ts";
 
@@ -12,6 +12,8 @@ export interface Quota {
   readonly repeated: number;
   /** The least total of each count, so that seeds cannot pass because nothing happens in them. */
   readonly least: Readonly<Record<string, number>>;
+  /** For a count, another that it must not exceed. */
+  readonly atMost?: Readonly<Record<string, string>>;
 }
 
 export interface Search {
@@ -34,7 +36,7 @@ export async function judge(
 ): Promise<Verdict> {
   const verdict = new Map<string, readonly string[]>();
   const reports: Report[] = [];
-  for (const { simulator, from, seeds, repeated, least } of quotas) {
+  for (const { simulator, from, seeds, repeated, least, atMost = {} } of quotas) {
     console.log(
       `\n${commandOf({ simulator }, ...replayFlags, `--from ${from} --seeds ${seeds} --compiled`)}`,
     );
@@ -54,11 +56,17 @@ export async function judge(
     );
     verdict.set(
       `${simulator} covers enough`,
-      Object.entries(least).filter(([name, count]) => report.total(name) < count)
-        .map(([name, count]) => `"${name}" was counted ${report.total(name)} times, but needs ${count}`),
+      [
+        ...Object.entries(least).filter(([name, count]) => report.total(name) < count)
+          .map(([name, count]) => `"${name}" was counted ${report.total(name)} times, but needs ${count}`),
+        ...Object.entries(atMost).filter(([name, other]) => report.total(name) > report.total(other))
+          .map(([name, other]) => `"${name}" was counted more often than "${other}"`),
+      ],
     );
     verdict.set(`${simulator} runs the same from source`, await differences(source, toRepeat));
   }
+  reportUnneeded(reports, findings);
+  if (marks.length === 0) return verdict;
   return verdict.set("a seed or scenario reaches every mark", reportMarks(reports, marks));
 }
 

@@ -76,7 +76,7 @@ describe.if(process.platform === "linux")("CI", () => {
 
   test("counts every kind of failure, and goes on", () => {
     const { code, output } = run("run", {
-      "npm run search": "echo '5 passed, 10 failed'",
+      "npm run gate": "echo '5 passed, 10 failed'",
       "bun --print": "exit 1",
       "npm test": "printf ' 3 pass\n 0 fail\n'; exit 1",
       "bun tools/test.ts long": "echo 'no count'",
@@ -89,9 +89,12 @@ describe.if(process.platform === "linux")("CI", () => {
     expect(code).toBe(1);
   });
 
-  test.each(["planted", "wire -- fuzz", "search"])("fails a release if `npm run %s` fails", (script) => {
-    const { code, output } = run("release", { [`npm run ${script}`]: "sleep 0.3; exit 1" });
-    expect(output).toEndWith(" passed, 1 failed\n");
-    expect(code).toBe(1);
-  });
+  test.each(["planted", "wire -- fuzz", "search", "findings"])(
+    "fails a release if `npm run %s` fails",
+    (script) => {
+      const { code, output } = run("release", { [`npm run ${script}`]: "sleep 0.3; exit 1" });
+      expect(output).toEndWith(" passed, 1 failed\n");
+      expect(code).toBe(1);
+    },
+  );
 });
