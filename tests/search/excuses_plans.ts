@@ -12,7 +12,8 @@ const oneLoss = {
 
 export const ofPlans = {
   "last-quorum": {
-    covers: "A node does not stay broken if a group needs it for a quorum, or an order may yet make it so.",
+    covers:
+      "A node does not stay broken if a group needs it for a quorum, and no policy leaves a group to one node that may fail for good or lose data.",
     ...quorum,
   },
   "second-absence": {

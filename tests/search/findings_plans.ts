@@ -69,4 +69,39 @@ export const ofPlans: readonly Finding[] = [
       ],
     },
   },
+
+  {
+    name: "new-shard-on-dead-nodes",
+    summary:
+      "A shard that is given to nodes which have just failed never has a quorum. A repair needs that quorum, and nothing replaces the empty shard.",
+    harm: "lasting",
+    oracle: "shards",
+    message: /^the region does not settle: the new shard \S+ was given to nodes that had just failed/,
+    counted: ["features: permanent-fault"],
+    seen: {
+      commit: "0b254654",
+      target: { simulator: "world", only: ["hosts", "lost-members"], seconds: 1 },
+      seed: 2,
+      message:
+        "the region does not settle: the new shard g1.2 was given to nodes that had just failed: g1 votes at 2,3,4 and is at 2,3,4; g1.2 votes at 4,5,6 and is at 4",
+      plan: ["features: hosts,routed,shards,lost-members,permanent-fault"],
+    },
+  },
+
+  {
+    name: "unvoted-command-blocks-recovery",
+    summary:
+      "A give-up never ends in a run with the multi-group commands of 0.1.1. This fits an undecided one whose outcome only the lost nodes could tell (docs/reference/protocol.md#commands-in-old-journals).",
+    harm: "lasting",
+    oracle: "recovery",
+    message: /^still waiting for the recovery$/,
+    counted: ["features: legacy-commit", "marks: give-up: an empty group replaces the lost one"],
+    seen: {
+      commit: "0b254654",
+      target: { simulator: "world", only: ["legacy-commit", "region-loss"], seconds: 0 },
+      seed: 24,
+      message: "still waiting for the recovery",
+      plan: ["features: regions,transfers,legacy-commit,region-loss"],
+    },
+  },
 ];

@@ -53,6 +53,7 @@ export class Faults {
   /** Nodes that stay broken after healing. */
   readonly broken = new Set<NodeId>();
   readonly dataLoss: DataLoss;
+  healedAt: Millis = Infinity;
   #over = false;
   #triggers: MarkTriggers | null = null;
   #endSlowReplicas = (): void => {};
@@ -118,6 +119,7 @@ export class Faults {
   /** Ends all faults for a quorum of every group, and for all other nodes unless the plan has a permanent fault. */
   heal(): void {
     this.#over = true;
+    this.healedAt = this.#world.loop.queue.now;
     this.#triggers?.close();
     const { machines, network, plan } = this.#world;
     network.mendAll();

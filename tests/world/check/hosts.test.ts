@@ -1,4 +1,4 @@
-/** Three hosts have two nodes each: n1 and n4, n2 and n5, n3 and n6. The configurations name no hosts. */
+/** Three hosts have two nodes each: n1 and n4, n2 and n5, n3 and n6. */
 import { expect, test } from "bun:test";
 import { initialDocument } from "../../../edge/cluster/document.ts";
 import { drawPlan } from "../plan.ts";
@@ -8,6 +8,7 @@ import type { Snapshot } from "./shards.ts";
 const { topology, sharding } = drawPlan(1, { only: ["deployed-hosts", "shards"] });
 const votingAt = (...acceptors: number[]): Snapshot => ({
   ...initialDocument(topology, {}),
+  nodes: topology.nodes.map((node) => ({ ...node, keys: [], ...sharding!.domains[node.id] })),
   groups: [{ ...topology.groups[0]!, acceptors, q1: 2, q2: 2 }],
 });
 const [spread, crowded] = [votingAt(1, 2, 3), votingAt(1, 2, 4)];
@@ -18,6 +19,11 @@ test("no failure excuses a quorum on one host, and the message tells whether the
   expect(step(spread, crowded, 3, 6)).toThrow(/host h0 stop g1.*to replace a failed voter, with 0 healthy/);
   expect(step(spread, crowded, 3)).toThrow("to replace a failed voter, with 1 healthy");
   expect(step(spread, crowded)).toThrow("although no voter has failed");
+});
+
+test("the hosts count even before the nodes have announced them", () => {
+  const { nodes } = initialDocument(topology, {});
+  expect(step({ ...spread, nodes }, { ...crowded, nodes })).toThrow("before n1 has announced its host");
 });
 
 test("a change passes if it keeps the votes apart, finds them together, or is an operator's", () => {

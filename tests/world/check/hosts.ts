@@ -22,19 +22,15 @@ export function checkHosts(
     const old = [...before.groups, before.meta].find(({ id }) => id === group.id);
     const host = decisiveHost(domains, group);
     const wasSafe = old === undefined ? shards.includes(group.id) : decisiveHost(domains, old) === undefined;
-    demand(host === undefined || !wasSafe, "hosts", () => {
-      const others = after.nodes.filter((node) =>
-        node.id in domains && !group.acceptors.includes(node.id) && !failed.has(node.id) &&
-        !node.isDrained && !node.isLeaving && !isInvited(node) &&
-        votesOn(domains, group, hostOf(domains, node.id)) < spareVotes(group)
-      );
-      const hasFailed = old?.acceptors.some((node) => failed.has(node) && !group.acceptors.includes(node));
-      return `an automatic change lets host ${host} stop ${group.name}: version ${after.version} moves its votes from ` +
+    demand(
+      host === undefined || !wasSafe,
+      "hosts",
+      () =>
+        `an automatic change lets host ${host} stop ${group.name}: version ${after.version} moves its votes from ` +
         `[${old?.acceptors ?? ""}] to [${group.acceptors}], ${
-          hasFailed ? "to replace a failed voter" : "although no voter has failed"
-        }, ` +
-        `with ${others.length} healthy candidates on other hosts`;
-    });
+          circumstances(domains, after, group, old, failed)
+        }`,
+    );
   }
 }
 
@@ -47,6 +43,27 @@ export function decisiveHost(domains: Domains, group: GroupSpec): string | undef
 
 export function spareVotes({ acceptors, q1, q2 }: GroupSpec): number {
   return acceptors.length - Math.max(q1, q2);
+}
+
+function circumstances(
+  domains: Domains,
+  { nodes }: Snapshot,
+  group: GroupSpec,
+  old: GroupSpec | undefined,
+  failed: ReadonlySet<NodeId>,
+): string {
+  const unknown = nodes.find(({ id, host }) =>
+    host === undefined && group.acceptors.includes(id) && domains[id]?.host === decisiveHost(domains, group)
+  );
+  if (unknown !== undefined) return `before ${unknown.name} has announced its host`;
+  const others = nodes.filter((node) =>
+    node.id in domains && !group.acceptors.includes(node.id) && !failed.has(node.id) &&
+    !node.isDrained && !node.isLeaving && !isInvited(node) &&
+    votesOn(domains, group, hostOf(domains, node.id)) < spareVotes(group)
+  );
+  const hasFailed = old?.acceptors.some((node) => failed.has(node) && !group.acceptors.includes(node));
+  const why = hasFailed ? "to replace a failed voter" : "although no voter has failed";
+  return `${why}, with ${others.length} healthy candidates on other hosts`;
 }
 
 /** What only an operator changes. */

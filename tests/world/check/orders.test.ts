@@ -1,5 +1,6 @@
 /** The oracle of orders, against the product's refusals and against wrong ones. */
 import { expect, spyOn, test } from "bun:test";
+import { readFileSync } from "node:fs";
 import { CarillonError } from "../../../core/errors.ts";
 import { type Change, removeNode } from "../../../edge/cluster/changes.ts";
 import { ClusterControl } from "../../../edge/cluster/control.ts";
@@ -10,7 +11,7 @@ import { removeGroup } from "../../../edge/cluster/removal.ts";
 import { written } from "../features/layouts.ts";
 import { drawPlan } from "../plan.ts";
 import { runPlan } from "../run.ts";
-import { validReason } from "./refusals.ts";
+import { reasons, validReason } from "./refusals.ts";
 
 const documentWith = (...groups: { acceptors?: string[] }[]): ClusterDocument =>
   initialDocument(written(["local", "local", "local"], groups), {});
@@ -19,6 +20,14 @@ const moving = startMove("a", "c", "g2")(calm);
 const elsewhere = startMove("c", "d", "g2")(calm);
 const movingLogs = (prefix: string): ClusterDocument => startLogMoves({ prefix }, [1], "g2")(calm);
 const subject = { kind: "cancel-keys", from: "b", to: "c", group: "g2", selection: { name: "orders" } };
+
+test("the manual gives every reason", () => {
+  const page = readFileSync(new URL("../../../docs/operating/cluster-changes.md", import.meta.url), "utf8")
+    .replace(/\s+/g, " ");
+  expect(Object.values(reasons).map(({ manual }) => manual).filter((words) => !page.includes(words))).toEqual(
+    [],
+  );
+});
 
 test.each<[string, Change, ClusterDocument, ClusterDocument]>([
   ["unknown group", startMove("b", "c", "g3"), documentWith({}, {}), calm],

@@ -24,6 +24,8 @@ const quietMs: Millis = 10 * windowMs;
 const steadyMsMax: Millis = 20_000;
 /** Longer than a lease and an election. */
 const outageMs: Millis = 2_500;
+/** For this long, the others may not have noticed that a node has failed. */
+const undetectedMs: Millis = 1_500;
 
 export async function checkSettling(world: World, prng: Prng): Promise<void> {
   const { operator, plan } = world;
@@ -77,7 +79,8 @@ function flawOf(world: World): string | null {
         "; ",
       )
     }`;
-  const stillborn = groups.find(({ acceptors, epoch, keys }) =>
+  const stillborn = groups.find(({ id, acceptors, epoch, keys }) =>
+    world.shardChanges.addedAt.get(id)! < world.faults.healedAt + undetectedMs &&
     epoch === undefined && keys.length === 0 &&
     2 * acceptors.filter((node) => broken.has(node)).length > acceptors.length
   );

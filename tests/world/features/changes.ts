@@ -2,6 +2,7 @@
 import type { KeyRange } from "../../../core/topology.ts";
 import { isGlobal, type LocalReads } from "../../../edge/cluster/regions/policy.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
+import { excused } from "../../search/excusing.ts";
 import type { Prng } from "../../sim/prng.ts";
 import type { Order } from "../orders.ts";
 import type { Plan } from "../plan.ts";
@@ -213,7 +214,8 @@ export const changes: readonly Feature[] = [
         const update = {
           localReads: reads,
           replicas: reads === "all" ? reads : prng.pick(["home", "all", ["g2"]] as const),
-          survive: has(plan, ...losses, "rot", "dead-node", "permanent-fault") || prng.chance(0.5)
+          survive: has(plan, ...losses, "rot", "dead-node", "permanent-fault") && excused("last-quorum") ||
+              prng.chance(0.5)
             ? "region"
             : "node",
         } as const;
