@@ -104,4 +104,22 @@ export const ofPlans: readonly Finding[] = [
       plan: ["features: regions,transfers,legacy-commit,region-loss"],
     },
   },
+
+  {
+    name: "votes-move-before-hosts-are-known",
+    summary:
+      "Nodes announce their hosts one by one, and each announcement places votes as if the remaining nodes were alone on theirs. One host can so get a quorum, until its nodes have announced it.",
+    harm: "transient",
+    oracle: "hosts",
+    message: /^an automatic change lets host \S+ stop .*, before \S+ has announced its host$/,
+    counted: ["features: shards"],
+    seen: {
+      commit: "587f237c",
+      target: { simulator: "world", only: ["hosts", "lost-members"], seconds: 1 },
+      seed: 11,
+      message:
+        "an automatic change lets host h1 stop +cluster: version 6 moves its votes from [1,2,3,5,6] to [1,2,5], before n2 has announced its host",
+      plan: ["features: hosts,routed,shards,lost-members,permanent-fault"],
+    },
+  },
 ];
