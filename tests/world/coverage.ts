@@ -1,4 +1,5 @@
 /** Counts what the clients of a run have exercised. A name `TOPIC: WHAT` has a topic. */
+import type { Millis } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import { ownerOf } from "./check/residency.ts";
@@ -6,6 +7,8 @@ import type { World } from "./world.ts";
 
 export class Coverage {
   readonly counts: Record<string, number> = { peerRequests: 0, crossGroupCommits: 0 };
+  /** When a node first proposed a multi-group command. */
+  firstMultiGroupAt: Millis = Infinity;
   readonly #world: World;
 
   constructor(world: World) {
@@ -33,6 +36,11 @@ export class Coverage {
       const undelivered = underLease(subscription);
       this.add(undelivered === null ? "unleased" : "leased");
       return undelivered;
+    };
+    const { multiGroup, multiGroup: { propose } } = orderer;
+    multiGroup.propose = (attempt, refused) => {
+      this.firstMultiGroupAt = Math.min(this.firstMultiGroupAt, this.#world.loop.queue.now);
+      propose(attempt, refused);
     };
     const send = peers.send.bind(peers);
     peers.send = (...request) => {

@@ -237,7 +237,9 @@ export class Errors {
     const { kind = "call" } = attempt;
     const table: Table = explanations[kind];
     if (!kind.endsWith("call")) return table[code] ?? [];
-    const isBlocked = message.includes(blocked) && !this.causes.availability.isLocal(attempt);
+    const { coverage, loop } = this.#world;
+    const isBlocked = message.includes(blocked) && !this.causes.availability.isLocal(attempt) &&
+      coverage.firstMultiGroupAt + outageMsMin <= loop.queue.now;
     const special = isBlocked ? slowness : byMessage.find(([pattern]) => pattern.test(message))?.[1];
     return [...table[code] ?? [], ...special ?? []];
   }
