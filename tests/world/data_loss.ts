@@ -290,9 +290,6 @@ export class DataLoss {
     machine.disk.wipe();
     this.wipedAt.set(machine.id, machine.loop.queue.now);
     this.#world.promises.forgotten(machine.id);
-    if ([...this.wipedAt.keys()].filter((node) => this.#mayBeFounder(node)).length > 1) {
-      this.#world.coverage.add("losses: disks of two founders of a new group");
-    }
   }
 
   #othersHaveRecovered(machine: Machine | null): boolean {
@@ -311,21 +308,6 @@ export class DataLoss {
           view.group === group && view.epoch >= epoch && (view.voting || !view.acceptors.includes(id))
         )
       )
-    );
-  }
-
-  /** Of a group that is being added. */
-  #mayBeFounder(id: NodeId): boolean {
-    const { machines, plan, operator } = this.#world;
-    const running = [...machines.values()].flatMap(({ incarnation }) => incarnation?.up ? [incarnation] : []);
-    const views = running.flatMap(({ node }) => node!.wholeView().groups);
-    const isNew = (group: GroupId): boolean =>
-      plan.topology.groups.every((one) => one.id !== group) &&
-      views.every((view) => view.group !== group || view.logBallot === 0);
-    return running.some(({ local, member }) =>
-      local!.components.topology.groups.some((group) => group.acceptors.includes(id) && isNew(group.id)) ||
-      // The order may have named its founders before the wipe.
-      [...operator.unanswered].some((order) => order.member === member && order.at < this.wipedAt.get(id)!)
     );
   }
 

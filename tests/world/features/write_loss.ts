@@ -1,5 +1,4 @@
 /** Power failures that may lose acknowledged writes. */
-import type { Millis } from "../../../core/ids.ts";
 import { prefixRange } from "../../../edge/cluster/prefixes.ts";
 import { isGlobal } from "../../../edge/cluster/regions/policy.ts";
 import type { Prng } from "../../sim/prng.ts";
@@ -18,26 +17,29 @@ export const writeLoss: Feature = {
   needs: ["async"],
   leastMs: 3_000,
   apply(plan, prng) {
-    const aimed = has(plan, "key-moves") && prng.chance(0.7) ? unsyncedMove(plan, prng.split("move")) : plan;
-    const quietUntil = aimed === plan ? 0 : powerFailsAt(plan);
-    return {
-      ...aimed,
-      faults: [...aimed.faults, ...powerFailures(plan, prng, quietUntil)].sort((a, b) => a.at - b.at),
-    };
+    const faults = [...plan.faults, ...powerFailures(plan, prng)].sort((a, b) => a.at - b.at);
+    return has(plan, "key-moves") && prng.chance(0.7)
+      ? afterUnsyncedMove({ ...plan, faults }, prng)
+      : { faults };
   },
 };
 
-/** Keys that have long been synced move to a group whose syncs stall. Then all machines lose power. */
-function unsyncedMove(plan: Plan, prng: Prng): Plan {
+/**
+ * Keys that have long been synced move to a group whose syncs stall. Then all machines lose power. The other faults begin only
+ * then, since the move would rarely complete among them.
+ */
+function afterUnsyncedMove(plan: Plan, prng: Prng): Plan {
   const topology = apart(plan);
   const group = prng.pick(targetsOf(plan));
   const target = topology.groups.find(({ name }) => name === group);
-  const [at, endsAt] = [0.25 * powerFailsAt(plan), powerFailsAt(plan)];
+  const [at, endsAt] = [0.15 * plan.safetyMs, 0.6 * plan.safetyMs];
   const stalls = (target ?? topology.meta!).acceptors.map((node): Fault => (
     { at, kind: "slow-disk", target: node, byMs: endsAt, lastsMs: endsAt - at }
   ));
   const moves = oncePrefixes.filter((prefix) => ownerOf(topology, prefix) !== target?.id)
     .map((prefix): Order => ({ at, kind: "move-keys", ...prefixRange(prefix), group }));
+  // A later step of a clock may undo an earlier one.
+  const later = plan.faults.filter((fault) => fault.at > endsAt || fault.kind === "clock-step");
   return {
     ...plan,
     topology,
@@ -45,16 +47,12 @@ function unsyncedMove(plan: Plan, prng: Prng): Plan {
     // A journal waits for its sync at the end of a segment.
     segmentBytes: 1 << 23,
     orders: [...plan.orders, ...moves],
-    faults: [...plan.faults, ...stalls, {
+    faults: [...later, ...stalls, {
       at: endsAt,
       kind: "black-out",
       downMs: topology.nodes.map(() => prng.range(5, 100)),
     }],
   };
-}
-
-function powerFailsAt({ safetyMs }: Plan): Millis {
-  return 0.6 * safetyMs;
 }
 
 /** Regions get the default policy, under which their groups share no journal. */
@@ -70,9 +68,9 @@ function apart(plan: Plan): Plan["topology"] {
 }
 
 /** With `async`, several or all nodes lose power together. Writes that a quorum has lost are rolled back. */
-function powerFailures({ topology, safetyMs }: Plan, prng: Prng, from: Millis): Fault[] {
+function powerFailures({ topology, safetyMs }: Plan, prng: Prng): Fault[] {
   // Give the restarted nodes time to continue without the one that kept its power.
-  let quietUntil = from;
+  let quietUntil = 0;
   const all = (["outage", "black-out"] as const).flatMap((kind) =>
     drawFaults(prng, topology, safetyMs, kind)
   );
