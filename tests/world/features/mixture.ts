@@ -16,7 +16,17 @@ const unchanged = ["opt-in", "upgrade", "shard-growth", "shard-shrinking", "shar
 /** Without these, the cluster still runs from its file when the operator deals with a dead node. */
 const otherChanges = [...changes.map(({ name }) => name).filter((name) => name !== "join"), "placements"];
 /** On six or more nodes, these would take much of the CPU time of all seeds. The free draws still cross them. */
-const costly = ["busy", "crowd", "fast-heartbeats", "default-timers", "real-cipher", "shuttles", "scrubs"];
+const costly = [
+  "busy",
+  "crowd",
+  "fast-heartbeats",
+  "default-timers",
+  "real-cipher",
+  "shuttles",
+  "scrubs",
+  "frequent-checkpoints",
+  "placements",
+];
 const large = (names: readonly string[], without: readonly string[]): PlanOptions => ({
   with: names,
   without: [...without, ...costly.filter((name) => !names.includes(name))],
