@@ -74,6 +74,13 @@ describe("the repairer", () => {
     expect(scene.repairs).toHaveLength(repairs);
     expect(scene.configStore.newest.groups[1] === document.groups[1]).toBe(repairs === 0);
   });
+
+  test("does not call the configuration group before a repair is due", async () => {
+    const scene = new Scene(document);
+    scene.configStore.down = [victim];
+    await new Repairer(stub(scene)).sample(document);
+    expect(scene.configStore.changes).toBe(0);
+  });
 });
 
 describe("the keeper", () => {

@@ -16,6 +16,7 @@ import {
 import { type ClusterDocument, movesOf, withGroupReplaced } from "../../../edge/cluster/document.ts";
 import { checkRoom } from "../../../edge/cluster/document_size.ts";
 import { giveUpGroups, markFenced, settleLoss } from "../../../edge/cluster/give_up.ts";
+import { assertChange } from "../../../edge/cluster/invariants.ts";
 import { formatInvitation, parseInvitation } from "../../../edge/cluster/invitation.ts";
 import {
   addGroup,
@@ -49,6 +50,7 @@ import {
 import { checkNotPlaced } from "../../../edge/cluster/refusals.ts";
 import { addRegion, endRegion, removeRegion, setRegion } from "../../../edge/cluster/regions/changes.ts";
 import { addGlobal, removeGlobal } from "../../../edge/cluster/regions/global.ts";
+import { checkingLeases } from "../../../edge/cluster/regions/leases.ts";
 import { globalPolicy } from "../../../edge/cluster/regions/policy.ts";
 import { stepShards } from "../../../edge/cluster/regions/shards.ts";
 import { closeGroup, endRemoval, removeGroup } from "../../../edge/cluster/removal.ts";
@@ -344,4 +346,19 @@ test("a shard is not emptied while the queue of jobs is full", () => {
   const jobs = Array(moveJobsMax).fill({ id: 1, from: "a", to: "b", target: 1, started: 0, ranges: 0 });
   const document = { ...withFields(sharded, { shards: 1, emptying: 2 }), moveJobs: jobs };
   expect(stepShards(document, document.regions![0]!, [], allUp)).toBe(document);
+});
+
+test("only a region with local reads needs what leases need", () => {
+  const check = checkingLeases(() => 2, (same) => same);
+  const document = roundRobin(founded({ fra: 1 }, { regions: [{ name: "fra" }] }));
+  expect(check(document)).toBe(document);
+  expect(() => check(withFields(document, { localReads: "home" }))).toThrow("local reads need cluster.merge");
+});
+
+test("no change may remove a shard that is in use", () => {
+  const closed = (at: number) => withGroupReplaced(sharded, { ...sharded.groups[at]!, closed: [] });
+  assertChange(sharded, closed(1));
+  for (const wrong of [closed(0), withFields(closed(1), { emptying: 2 })]) {
+    expect(() => assertChange(sharded, wrong)).toThrow("would be removed while it is in use");
+  }
 });

@@ -1,13 +1,14 @@
 /** A node reads the stored configuration while that changes, is damaged, or has a newer format. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
+import { metaId } from "../../../core/topology.ts";
 import { ChangeQueue } from "../../../edge/cluster/change_queue.ts";
 import { dismiss, drainNode } from "../../../edge/cluster/changes.ts";
 import { ConfigEntries, contentsOf, withoutEffect } from "../../../edge/cluster/config_entries.ts";
 import { readSaved } from "../../../edge/cluster/config_file.ts";
 import { ConfigStore } from "../../../edge/cluster/config_store.ts";
-import { type ClusterDocument, documentKey } from "../../../edge/cluster/document.ts";
-import { jsonOf, pack } from "../../../edge/cluster/range_layers.ts";
+import { type ClusterDocument, documentKey, withGroupReplaced } from "../../../edge/cluster/document.ts";
+import { jsonOf, pack, unpack } from "../../../edge/cluster/range_layers.ts";
 import { Turns } from "../../../edge/cluster/turns.ts";
 import { checkedText } from "../../../edge/formats/checked_text.ts";
 import type { Disk } from "../../../edge/runtime.ts";
@@ -15,7 +16,7 @@ import type { Entry } from "../../../services/api.ts";
 import { failure } from "../../harness/failure.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
 import { platformOn, stub } from "../../harness/stubs.ts";
-import { plain } from "./documents.ts";
+import { plain, viewOf } from "./documents.ts";
 
 const entryOf = (version: number, json: object = { ...plain, version }) =>
   stub<Entry>({ key: documentKey, version: `${version}`, json: () => json });
@@ -154,4 +155,56 @@ test("a claim or a layer whose response is lost has changed nothing, and other e
 test("a node whose turn has come does not wait", async () => {
   const turns = new Turns(stub({}), () => expect.unreachable(), new AbortController().signal);
   expect(await turns.wait()).toBeUndefined();
+});
+
+/** Every read fails, and the watch waits for a voter that this node does not know. */
+function storeThatFails(error: Error) {
+  const clock = new ManualClock();
+  const logged: string[] = [];
+  const store = new ConfigStore(stub({
+    kv: { get: () => Promise.reject(error), watch: () => new ReadableStream() },
+    self: 1,
+    topology: plain,
+    saved: null,
+    view: () => viewOf(plain, [], { [metaId]: { acceptors: [9], missing: [2, 3] } }),
+    after: platformOn(clock).clock.after,
+    log: (sentence: string) => logged.push(sentence),
+  }));
+  return { store, clock, logged };
+}
+
+test.each(
+  [
+    ["no-quorum", "has no quorum, because n2, n3 cannot be reached"],
+    ["closed", "Cannot get the key"],
+  ] as const,
+)("a read that fails with %s reports: %s", async (code, message) => {
+  await expect(storeThatFails(new CarillonError(code, "Cannot get the key")).store.current()).rejects.toThrow(
+    message,
+  );
+});
+
+test("a node that looks for unknown voters logs a bug, but not an outage", async () => {
+  for (
+    const [error, lines] of [[new CarillonError("timeout", "Cannot get"), 0], [
+      new TypeError("a bug"),
+      1,
+    ]] as const
+  ) {
+    const { store, clock, logged } = storeThatFails(error);
+    store.start();
+    await clock.pass(2_000);
+    expect(logged).toHaveLength(lines);
+  }
+});
+
+test("ranges keep their identity when their recent edits are read again", () => {
+  const edited = withGroupReplaced(layered.document, {
+    ...plain.groups[2]!,
+    keys: [{ from: "x", to: null }],
+  });
+  const known = pack({ ...edited, version: 2 }, layered, 1_000);
+  expect(unpack(jsonOf(known), known.contents!, known)!.document.groups[2]!.keys).toBe(
+    known.document.groups[2]!.keys,
+  );
 });

@@ -5,6 +5,7 @@ import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
 import { logMoveStatuses, moveStatuses } from "../../../edge/cluster/move_status.ts";
 import { pendingChanges } from "../../../edge/cluster/pending.ts";
 import { stuckVerdict } from "../../../edge/cluster/regions/balance/explain.ts";
+import { emptyingProblem } from "../../../edge/cluster/regions/shards.ts";
 import { survivesText, writeText } from "../../../edge/cluster/regions/text.ts";
 import { stub } from "../../harness/stubs.ts";
 import { keyMove, plain, sharded, viewOf } from "./documents.ts";
@@ -48,4 +49,15 @@ test.each([
 
 test("a region without a group has no cost of writes, and nothing that it survives", () => {
   expect([writeText(stub({ write: null })), survivesText(stub({ survives: null }))]).toEqual([null, null]);
+});
+
+test("the emptying of a shard counts as stopped only once its failed move is cleaned up", () => {
+  const failed: ClusterDocument = {
+    ...withFields(sharded, { emptying: 2, attempt: { job: 1, ranges: 1, targets: [1] } }),
+    failedMoves: [{ kind: "keys", number: 1, job: 1, message: "" }],
+  };
+  const policy = failed.regions![0]!;
+  expect(emptyingProblem(failed, policy)).toStartWith("shard fra.2 is not being emptied");
+  const openMoves = [{ ...keyMove, source: 2, target: 1, stage: "cancelled" } as const];
+  expect(emptyingProblem({ ...failed, openMoves }, policy)).toBeNull();
 });

@@ -5,7 +5,7 @@ import type { Context } from "../../../services/call/context.ts";
 import { IdempotencyCopier } from "../../../services/call/idempotency_copier.ts";
 import type { PeerCall } from "../../../services/call/peers/operations.ts";
 import { Moves } from "../../../services/machines/kv/moves.ts";
-import { ownKeys } from "../../../services/move/keys/holdings.ts";
+import { hasKeysToMerge, ownKeys } from "../../../services/move/keys/holdings.ts";
 import { moveKeys, reclaimKeys } from "../../../services/move/keys/mover.ts";
 import { needLeft } from "../../../services/move/keys/need.ts";
 import { orderAfter } from "../../../services/move/keys/step_order.ts";
@@ -148,5 +148,12 @@ test.each(["keys", "logs"])(
       .mockImplementationOnce(() => kind === "keys" ? reclaimKeys(context, keys) : logMover.reclaim(task));
     if (kind === "keys") expect(await moveKeys(context, keys, signal)).toBeUndefined();
     else expect(await logMover.move(task, signal)).toBe("over");
+  },
+);
+
+test.each([true, false])(
+  "the search for keys to merge ends with the page that decides it: %p",
+  async (found) => {
+    expect(await hasKeysToMerge(responding(["a1", found]), { group: 1, after: start }, move)).toBe(found);
   },
 );
