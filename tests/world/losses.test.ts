@@ -1,5 +1,6 @@
 /** A loss excuses only what it can reach: the checks still fail for the time before it, for other groups and for synced writes. */
 import { expect, test } from "bun:test";
+import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { metaId } from "../../core/topology.ts";
 import type { ClusterDocument } from "../../edge/cluster/document.ts";
@@ -9,6 +10,7 @@ import { findings } from "../search/findings.ts";
 import { Violation } from "../sim/oracle/violation.ts";
 import { demandLinearizable } from "./check/linearizable.ts";
 import { ListOrder } from "./check/list_order.ts";
+import { judgeFailedRecovery } from "./check/refused_recovery.ts";
 import { judgeMissing } from "./check/synced.ts";
 import { written } from "./features/layouts.ts";
 import { drawPlan } from "./plan.ts";
@@ -152,4 +154,10 @@ test("no finding stands for a lost write whose key has not moved, or whose move 
     expect(findingOf({ task, failure: { check, message, stack: "" }, counts }, findings)).toBeUndefined();
   }
   expect(missing(losePower(move(newWorld(), 60), 1), [10, 20, 20])?.message).toContain("was not synced");
+});
+
+test("a recovery may be refused only shortly after a fault", () => {
+  const refusal = new CarillonError("bad-request", "Cannot recover: n3 is reachable");
+  judgeFailedRecovery(refusal, 1_000);
+  expect(() => judgeFailedRecovery(refusal, 8_000)).toThrow("is refused");
 });
