@@ -56,7 +56,10 @@ export async function reach(
     if (!(error instanceof CarillonError) || error.code !== "timeout" && error.code !== "no-quorum") {
       throw error;
     }
-    down = leaderless();
+    // A group may have its quorum, and merely be electing a coordinator.
+    down = leaderless().filter((name) =>
+      orderer.topology.groups.some((group) => group.name === name && orderer.outage(group.id) !== null)
+    );
     if (down.length > 0) return { groups: down, isDown: true };
     return { groups: names, isDown: error.code !== "timeout", cause: error };
   } finally {
