@@ -42,10 +42,12 @@ export class Availability {
   }
 
   /** Whether the call needs only the groups that have its key. Groups wait for each other if they are merged or lack commit votes. */
-  isLocal({ key }: Scope): boolean {
-    const { unvoted, topology: { groups } } = this.#world.plan;
-    return key !== undefined && unsharedKeys.test(key) && unvoted === 0 &&
-      groups.every(({ spans }) => spans.length === 0);
+  isLocal({ key, calledAt }: Scope): boolean {
+    const { coverage, plan: { unvoted, topology: { groups } } } = this.#world;
+    if (key === undefined || !unsharedKeys.test(key)) return false;
+    if (unvoted > 0 || groups.some(({ spans }) => spans.length > 0)) return false;
+    // The step of a move can queue behind a multi-group command on another key of its range.
+    return coverage.firstMultiGroupAt === Infinity || this.#roles!.groupsOf(key, calledAt).length <= 1;
   }
 
   groupsOf(scope: Scope): GroupId[] {

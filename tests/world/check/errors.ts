@@ -146,6 +146,8 @@ const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/yet: the upgrade is held at command level|need all nodes to run 0\.3\.0/, ["an upgrade"]],
   [/^Cannot change the cluster yet: .* cannot be reached/, ["the founding"]],
   [/a checkpoint has to be written first/, ["frequent checkpoints"]],
+  // A backup does not wait as long as other calls do before it gives up on a group.
+  [/^Cannot make a (whole )?backup: groups? .* no quorum/, ["no quorum"]],
   // These are timeouts that name what they waited for.
   [
     /not every group has passed its position in time|^Cannot make a whole backup: (a command waits|the conf)/,
@@ -237,11 +239,16 @@ export class Errors {
     const { kind = "call" } = attempt;
     const table: Table = explanations[kind];
     if (!kind.endsWith("call")) return table[code] ?? [];
-    const { coverage, loop } = this.#world;
-    const isBlocked = message.includes(blocked) && !this.causes.availability.isLocal(attempt) &&
-      coverage.firstMultiGroupAt + outageMsMin <= loop.queue.now;
+    const isBlocked = message.includes(blocked) && this.#mayBeBlocked(attempt);
     const special = isBlocked ? slowness : byMessage.find(([pattern]) => pattern.test(message))?.[1];
     return [...table[code] ?? [], ...special ?? []];
+  }
+
+  #mayBeBlocked(attempt: Attempt): boolean {
+    const { coverage, loop } = this.#world;
+    // A replica also takes a command's age from timestamps, which jump with the clocks.
+    const ageMs = this.#applies("a wrong clock", attempt) ? 0 : outageMsMin;
+    return !this.causes.availability.isLocal(attempt) && coverage.firstMultiGroupAt + ageMs <= loop.queue.now;
   }
 
   #applies(explanation: Explanation, attempt: Attempt): boolean {

@@ -4,7 +4,7 @@
  */
 import type { Millis } from "../../../core/ids.ts";
 import { demand } from "../../sim/oracle/violation.ts";
-import type { Client } from "../client.ts";
+import { Client } from "../client.ts";
 import { follow, type Kit, type Users } from "./kit.ts";
 import { regions } from "./survivals.ts";
 
@@ -42,12 +42,12 @@ export class Mirrors implements Users {
     return [];
   }
 
-  async finish(client: Client): Promise<void> {
+  async finish({ name, prng, node, timeoutMs }: Client): Promise<void> {
+    // The timeout applies to each page. With one key on a page, a list has hundreds of them.
+    const client = new Client(this.#kit.world, name, prng, 3 * timeoutMs, node);
     for (const { prefix, versions, client: { name } } of this.#mirrors) {
       for (const deadline = client.now + catchUpMs;; await client.pause(300)) {
-        const reply = await client.ask(({ kv }) =>
-          Array.fromAsync(kv.list({ prefix, timeoutMs: client.timeoutMs }))
-        );
+        const reply = await client.ask(({ kv }) => Array.fromAsync(kv.list({ prefix, timeoutMs })));
         if (!reply.ok) continue;
         const stored = new Map(reply.value.map(({ key, version }) => [key, version]));
         const key = [...stored.keys(), ...versions.keys()].find((key) =>
