@@ -27,7 +27,8 @@ const entries: Readonly<Record<Simulator, string>> = {
 };
 
 /** A corrected oracle must face the seeds that it failed on. The clients in `work` are mostly oracles too. */
-const oracles = /\/tests\/((world\/(check|work)|sim\/oracle)\/[^/]+|sim\/oracles\.ts|search\/excus\w+\.ts)$/;
+const oracles =
+  /\/tests\/((world\/(check|work)|sim\/oracle)\/[^/]+|sim\/oracles\.ts|search\/excus(es|ing)\.ts)$/;
 
 /** The command line imports these, but no simulator runs them. */
 const deployment = /\/edge\/cli\/(commands\/)?(deploy|rollout)[./]/;

@@ -3,10 +3,314 @@
  * draws no new seeds. CONTRIBUTING.md says when an entry may be added or removed.
  */
 import type { Finding } from "./finding.ts";
-import { ofLosses } from "./findings_losses.ts";
-import { ofPlans } from "./findings_plans.ts";
 
 export const findings: readonly Finding[] = [
-  ...ofLosses,
-  ...ofPlans,
+  {
+    name: "async-move-loses-old-keys",
+    summary:
+      "Under `async`, a move deletes the source's copies before the target has synced its own. A power failure then loses keys of any age, or leaves them unreadable until a repair.",
+    harm: "lost data",
+    oracle: "synced",
+    message: /; its move from group \d+ to \d+ was not synced when the power failed$/,
+    counted: ["features: async", "losses: unsynced moves"],
+    seen: {
+      commit: "03b49d31",
+      target: {
+        simulator: "world",
+        only: [
+          "regions",
+          "write-loss",
+          "key-moves",
+          "write-once",
+        ],
+      },
+      seed: 2,
+      message:
+        'writer of a-once- misses "a-once-1", which a quorum had synced at 506 ms, after a power failure at 2300 ms; its move from group 1 to 2 was not synced when the power failed',
+      plan: [
+        "features: regions,write-once,async,key-moves,write-loss",
+        "450.0 slow-disk target=2 byMs=1800 lastsMs=1350",
+        '450.0 order {"kind":"move-keys","from":"a-once-","to":"a-once.","group":"g2"}',
+        "1800.0 black-out downMs=[47.080287917051464,47.5367250747513,80.4061588877812]",
+      ],
+    },
+  },
+  {
+    name: "removed-node-serves-over-udp",
+    summary:
+      "Only an HTTP/2 link tells a node that a recovery has removed it. With `udp` alone, one that returns keeps serving its old data.",
+    harm: "wrong answer",
+    oracle: "recovery",
+    message: /^n\d+ was named as lost, and serves \S+; its links are udp$/,
+    counted: ["features: quorum-loss"],
+    seen: {
+      commit: "03b49d31",
+      target: {
+        simulator: "world",
+        only: [
+          "quorum-loss",
+          "write-once",
+        ],
+        link: "udp",
+      },
+      seed: 204,
+      message: "n4 was named as lost, and serves g1; its links are udp",
+      plan: [
+        "features: quorum-loss,write-once",
+      ],
+    },
+  },
+  {
+    name: "needless-compacted-for-listener",
+    summary:
+      "A replica knows only its last eviction. So a listener at a trimmed position gets `compacted`, although the journal has all its messages.",
+    harm: "transient",
+    oracle: "retention",
+    message:
+      /missed nothing from \w+ to \w+; a replica has evicted a later message, which the journal still has$/,
+    counted: ["features: messages"],
+    seen: {
+      commit: "03b49d31",
+      target: {
+        simulator: "world",
+        only: [
+          "groups",
+          "messages",
+          "pipelines",
+          "short-history",
+          "short-logs",
+          "frequent-checkpoints",
+          "crash",
+        ],
+      },
+      seed: 52,
+      message:
+        "n3's other listener got `compacted`, and missed nothing from 00246139e2fd08000100 to 00246139f6137b0003ff; a replica has evicted a later message, which the journal still has",
+      plan: [
+        "features: groups,pipelines,messages,frequent-checkpoints,short-logs,short-history,crash",
+        '32.0 crash how="stop" target=4 downMs=526.67',
+        '91.7 crash how="stop" target=0 downMs=1.76',
+        '237.9 crash how="kill" target=0 downMs=9.59',
+        '384.5 crash how="power" target=0 downMs=173.23',
+        '679.7 crash how="stop" target=0 downMs=23.89',
+        '766.5 crash how="power" target=0 downMs=73.38',
+        '899.1 crash how="power" target=3 downMs=1393.9',
+        '1360.8 crash how="kill" target=0 downMs=19.09',
+      ],
+    },
+  },
+  {
+    name: "async-move-hangs",
+    summary:
+      "Under `async`, a power failure can roll back steps of a move in its source, its target or the configuration. The move then does not end, and nodes may keep different configurations.",
+    harm: "lasting",
+    oracle: "changes",
+    message:
+      /^still waiting for .*n\d+, where [^;]* (are moving to group|have moved; the old copies|stay in group) /,
+    counted: ["features: async", "losses: unsynced moves"],
+    seen: {
+      commit: "e9e592c0",
+      target: {
+        simulator: "world",
+        only: [
+          "one-region",
+          "write-loss",
+          "key-moves",
+          "write-once",
+        ],
+      },
+      seed: 9,
+      message:
+        'still waiting for n1, where all keys from "z-" are moving to group g2; n2, where all keys from "z-" are moving to group g2; n3, where all keys from "z-" are moving to group g2',
+      plan: [
+        "features: one-region,write-once,async,key-moves,write-loss",
+        '190.6 order {"kind":"move-keys","from":"m","to":"o","group":"g2"}',
+        "450.0 slow-disk target=1 byMs=1800 lastsMs=1350",
+        '699.4 order {"kind":"move-keys","from":"b","to":"u","group":"g2"}',
+        '858.4 order {"kind":"move-keys","from":"m","to":"o","group":"g1"}',
+        '1741.7 order {"kind":"move-keys","from":"z-","to":null,"group":"g2"}',
+        "1800.0 black-out downMs=[22.34804701525718,91.88762335688807,40.13432904961519]",
+      ],
+    },
+  },
+  {
+    name: "group-begins-with-one-vote",
+    summary:
+      "Global data that is added while one of three regions is away begins with one acceptor, so it does not survive the loss of one disk.",
+    harm: "lasting",
+    oracle: "redundancy",
+    message: /^the added group global has begun with one vote, /,
+    counted: [],
+    seen: {
+      commit: "e9e592c0",
+      target: {
+        simulator: "world",
+        only: [
+          "regions",
+          "young-groups",
+          "write-once",
+        ],
+      },
+      seed: 4,
+      message: "the added group global has begun with one vote, and loses it with the data of n1",
+      plan: [
+        "features: regions,write-once,young-groups,wipe",
+        "635.7 wipe target=3 downMs=4016.47",
+        '1800.0 order {"kind":"add-global","prefix":"north/young/"}',
+        "1802.5 wipe target=3 downMs=5",
+        "2866.3 wipe target=0 downMs=11.28",
+      ],
+    },
+  },
+  {
+    name: "dry-run-delays-erasure",
+    summary:
+      "A revert that fails or meets a move, even a dry run, can keep its hold on the history for ten minutes. Erasures wait for it.",
+    harm: "lasting",
+    oracle: "erasure",
+    message: /"waitsFor":"history".*; a dry run of a revert still holds its history$/,
+    counted: ["features: history"],
+    seen: {
+      commit: "e9e592c0",
+      target: {
+        simulator: "world",
+        only: [
+          "regions",
+          "history",
+          "placements",
+          "key-moves",
+          "crash",
+          "slow-path",
+        ],
+      },
+      seed: 17,
+      message:
+        'n3 has <home 0> of y-home2/0, which has moved to g1, in checkpoint-g3-0024613a0b8ecc0002ff; its erasure: {"forMs":12273.09347365822,"waitsFor":"history"}; a dry run of a revert still holds its history',
+      plan: [
+        "features: regions,history,key-moves,crash,slow-path,placements",
+        '1.8 order {"kind":"move-keys","from":"m","to":"o","group":"g2"}',
+        "29.9 slow-path from=3 to=1 byMs=100 lastsMs=26.04",
+        '113.6 order {"kind":"move-keys","from":"a-","to":"b","group":"g2"}',
+        '242.4 order {"kind":"move-keys","from":"a-","to":"b","group":"g3"}',
+        '351.2 order {"kind":"move-keys","from":"a-","to":"b","group":"g3"}',
+        "616.4 slow-path from=3 to=1 byMs=400 lastsMs=386.35",
+        '859.3 crash how="power" target=0 downMs=725.47',
+      ],
+    },
+  },
+  {
+    name: "dead-node-cannot-be-removed",
+    summary:
+      "A cluster runs from its file, one node dies, and the others restart. Every change is then refused, because the first one requires that the process has heard from all nodes (config_store.ts).",
+    harm: "lasting",
+    oracle: "orders",
+    message:
+      /^no node accepts .* without the broken minority: Cannot change the cluster yet: .* cannot be reached, or must be upgraded first/,
+    counted: [],
+    seen: {
+      commit: "0b254654",
+      target: { simulator: "world", only: ["rolling-restart"] },
+      seed: 2,
+      message:
+        "no node accepts n1 is removed without the broken minority: Cannot change the cluster yet: n1 cannot be reached, or must be upgraded first; nothing was changed",
+      plan: [
+        "features: one-region,registers,dead-node,rolling-restart",
+        '1600.0 crash how="kill" target=2 downMs=20',
+        '2000.0 crash how="kill" target=3 downMs=20',
+      ],
+    },
+  },
+  {
+    name: "group-removal-waits-for-dead-node",
+    summary:
+      "An empty group is not removed while any member is down, because every node must acknowledge the removal (reconciler.ts).",
+    harm: "lasting",
+    oracle: "changes",
+    message: /^the removal of the empty group \S+ waits only for the broken minority$/,
+    counted: [],
+    seen: {
+      commit: "0b254654",
+      target: { simulator: "world", only: ["dead-node", "group-removal"] },
+      seed: 1,
+      message: "the removal of the empty group spare waits only for the broken minority",
+      plan: [
+        "features: one-region,registers,group-removal,dead-node",
+        '230.0 order {"kind":"move-keys","from":"n","to":"o","group":"spare"}',
+        '841.1 order {"kind":"retire","group":"spare"}',
+        '1146.1 order {"kind":"retire","group":"spare"}',
+      ],
+    },
+  },
+  {
+    name: "repair-gives-one-host-a-quorum",
+    summary:
+      "While one of three hosts is away, a repair moves its votes to a host that has one already. They move back only some time after its return, so the failure of the next host stops the group.",
+    harm: "transient",
+    oracle: "hosts",
+    message:
+      /^an automatic change lets host \S+ stop .*, to replace a failed voter, with 0 healthy candidates on other hosts$/,
+    counted: ["features: shards"],
+    seen: {
+      commit: "0b254654",
+      target: { simulator: "world", only: ["deployed-hosts", "host-outages"] },
+      seed: 2,
+      message:
+        "an automatic change lets host h1 stop g1: version 11 moves its votes from [1,2,3] to [2,3,5], to replace a failed voter, with 0 healthy candidates on other hosts",
+      plan: [
+        "features: deployed-hosts,routed,shards,host-outages",
+        '1589.8 crash how="power" target=1 downMs=5516.42',
+        '1589.8 crash how="power" target=4 downMs=5516.42',
+      ],
+    },
+  },
+  {
+    name: "new-shard-on-dead-nodes",
+    summary:
+      "A shard that is given to nodes which have just failed never has a quorum. A repair needs that quorum, and nothing replaces the empty shard.",
+    harm: "lasting",
+    oracle: "shards",
+    message: /^the region does not settle: the new shard \S+ was given to nodes that had just failed/,
+    counted: ["features: permanent-fault"],
+    seen: {
+      commit: "0b254654",
+      target: { simulator: "world", only: ["hosts", "lost-members"], seconds: 1 },
+      seed: 2,
+      message:
+        "the region does not settle: the new shard g1.2 was given to nodes that had just failed: g1 votes at 2,3,4 and is at 2,3,4; g1.2 votes at 4,5,6 and is at 4",
+      plan: ["features: hosts,routed,shards,lost-members,permanent-fault"],
+    },
+  },
+  {
+    name: "unvoted-command-blocks-recovery",
+    summary:
+      "A give-up never ends in a run with the multi-group commands of 0.1.1. This fits an undecided one whose outcome only the lost nodes could tell (docs/reference/protocol.md#commands-in-old-journals).",
+    harm: "lasting",
+    oracle: "recovery",
+    message: /^still waiting for the recovery$/,
+    counted: ["features: legacy-commit", "marks: give-up: an empty group replaces the lost one"],
+    seen: {
+      commit: "0b254654",
+      target: { simulator: "world", only: ["legacy-commit", "region-loss"], seconds: 0 },
+      seed: 24,
+      message: "still waiting for the recovery",
+      plan: ["features: regions,transfers,legacy-commit,region-loss"],
+    },
+  },
+  {
+    name: "votes-move-before-hosts-are-known",
+    summary:
+      "Nodes announce their hosts one by one, and each announcement places votes as if the remaining nodes were alone on theirs. One host can so get a quorum, until its nodes have announced it.",
+    harm: "transient",
+    oracle: "hosts",
+    message: /^an automatic change lets host \S+ stop .*, before \S+ has announced its host$/,
+    counted: ["features: shards"],
+    seen: {
+      commit: "587f237c",
+      target: { simulator: "world", only: ["hosts", "lost-members"], seconds: 1 },
+      seed: 11,
+      message:
+        "an automatic change lets host h1 stop +cluster: version 6 moves its votes from [1,2,3,5,6] to [1,2,5], before n2 has announced its host",
+      plan: ["features: hosts,routed,shards,lost-members,permanent-fault"],
+    },
+  },
 ];
