@@ -4,7 +4,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { metaId } from "../../../core/topology.ts";
 import { drainNode, setMetaVoters } from "../../../edge/cluster/changes.ts";
 import { type ClusterDocument, movesOf, withGroupReplaced } from "../../../edge/cluster/document.ts";
-import { advanceMove } from "../../../edge/cluster/keys.ts";
+import { advanceMove, endMove, startMove, switchKeys } from "../../../edge/cluster/keys.ts";
 import { MoveDriver } from "../../../edge/cluster/move_driver.ts";
 import { PrefixPlacer } from "../../../edge/cluster/prefix_placer.ts";
 import { Reconciler } from "../../../edge/cluster/reconciler.ts";
@@ -18,7 +18,7 @@ import { MoveMismatch } from "../../../services/call/move_steps.ts";
 import { failure } from "../../harness/failure.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
 import { platformOn, stub } from "../../harness/stubs.ts";
-import { keyMove, moving, plain, roundRobin, sharded, Store, viewOf } from "./documents.ts";
+import { after, keyMove, moving, plain, roundRobin, sharded, Store, viewOf } from "./documents.ts";
 import { copied, founded, withFields } from "./regional.ts";
 
 const unreachable = new CarillonError("unreachable", "Cannot call the node");
@@ -210,6 +210,20 @@ describe("the balancer", () => {
     const { movesAfter } = balancing((node, { withKeys }) => {
       if (withKeys && node === 1) throw unreachable;
     });
+    expect(await movesAfter(5_000)).toBe(0);
+  });
+
+  test("waits without an error while no replica of its filled shards responds", async () => {
+    const { movesAfter, configStore } = balancing(() => {
+      throw unreachable;
+    });
+    configStore.newest = after(
+      sharded,
+      startMove("c", "d", "fra.2"),
+      advanceMove(keyMove, "committed"),
+      switchKeys(keyMove),
+      endMove(keyMove),
+    );
     expect(await movesAfter(5_000)).toBe(0);
   });
 

@@ -51,6 +51,7 @@ import { checkNotPlaced } from "../../../edge/cluster/refusals.ts";
 import { addRegion, endRegion, removeRegion, setRegion } from "../../../edge/cluster/regions/changes.ts";
 import { addGlobal, removeGlobal } from "../../../edge/cluster/regions/global.ts";
 import { checkingLeases } from "../../../edge/cluster/regions/leases.ts";
+import { planRoles } from "../../../edge/cluster/regions/plan.ts";
 import { globalPolicy } from "../../../edge/cluster/regions/policy.ts";
 import { stepShards } from "../../../edge/cluster/regions/shards.ts";
 import { closeGroup, endRemoval, removeGroup } from "../../../edge/cluster/removal.ts";
@@ -259,6 +260,15 @@ test("a recovery gives no new epoch to a group that it does not affect", () => {
 test("the logs of a job follow only its own keys", () => {
   const logs = { ...logMove, selection: { prefix: "c" }, withKeys: true, job: 1 } as const;
   expect([1, 2].map((job) => follows(logs, { ...keyMove, job }))).toEqual([true, false]);
+});
+
+test("a group that cannot vote in three regions gets one remote copy, and no second", () => {
+  const policy = { name: "fra", survive: "region", replicas: "home" } as const;
+  const nodes = ["fra", "iad", "sin"].map((region, at) => ({ id: at + 1, region, isDrained: at > 0 }));
+  for (const learners of [[1], [1, 2]]) {
+    expect(planRoles(policy, { nodes, declared: ["fra"], current: { acceptors: [1], learners } }))
+      .toEqual({ acceptors: [1], learners: [1, 2] });
+  }
 });
 
 test("a spanning group opens without a position of its own", () => {

@@ -181,6 +181,16 @@ test("a repair that fails does not prevent the next, unless it is a bug", async 
   }
 });
 
+test("a healthy cluster is checked in one pass", async () => {
+  using spies = new DisposableStack();
+  const inspections = invariants.map((invariant) =>
+    spies.use(spyOn(invariant, "inspect").mockResolvedValue([]))
+  );
+  const context = { after: (_: number, callback: () => void) => callback() };
+  await new ClusterCheck(stub({ services: { context }, configStore: null, topology: plain })).check();
+  for (const inspect of inspections) expect(inspect).toHaveBeenCalledTimes(1);
+});
+
 test("a silent group is asked once, and a node that closes does not call it silent", async () => {
   let calls = 0;
   const askTwice = (code: "timeout" | "closed") =>

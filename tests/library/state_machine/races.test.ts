@@ -267,6 +267,14 @@ describe("a call", () => {
     expect((await Promise.all([send(), clock.pass(100)]))[0]).toEqual([0]);
   });
 
+  test("that is refused does not block the next", async () => {
+    const { send, commands, clock } = sending();
+    commands.before = () =>
+      commands.appends === 1 && Promise.reject(new CarillonError("forbidden", "Cannot append"));
+    await failure(send());
+    expect((await Promise.all([send(), clock.pass(1_000)]))[0]).toEqual([0]);
+  });
+
   test("may be applied after an unexpected error, and is not if it was cancelled before", async () => {
     const { send, commands } = sending();
     commands.before = () => Promise.reject(new TypeError("a bug"));
