@@ -16,8 +16,8 @@ import { type Repair, Repairer, sampleMs } from "../../../edge/cluster/regions/r
 import type { Context } from "../../../services/call/context.ts";
 import { MoveMismatch } from "../../../services/call/move_steps.ts";
 import { failure } from "../../harness/failure.ts";
+import { fake, platformOn } from "../../harness/fakes.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
-import { platformOn, stub } from "../../harness/stubs.ts";
 import { after, keyMove, moving, plain, roundRobin, sharded, Store, viewOf } from "./documents.ts";
 import { copied, founded, withFields } from "./regional.ts";
 
@@ -69,7 +69,7 @@ describe("the repairer", () => {
     scene.configStore.down = [victim];
     scene.groups[metaId] = { coordinates: 0 };
     prepare(scene);
-    const repairer = new Repairer(stub(scene));
+    const repairer = new Repairer(fake(scene));
     for (let samples = 0; samples < 2; samples++) await repairer.sample(document);
     expect(scene.repairs).toHaveLength(repairs);
     expect(scene.configStore.newest.groups[1] === document.groups[1]).toBe(repairs === 0);
@@ -78,7 +78,7 @@ describe("the repairer", () => {
   test("does not call the configuration group before a repair is due", async () => {
     const scene = new Scene(document);
     scene.configStore.down = [victim];
-    await new Repairer(stub(scene)).sample(document);
+    await new Repairer(fake(scene)).sample(document);
     expect(scene.configStore.changes).toBe(0);
   });
 });
@@ -92,7 +92,7 @@ describe("the keeper", () => {
   const growing = founded({ fra: 6 }, { regions: [{ name: "fra", shards: "auto" }] });
   const changesWithin = async (polls: number, scene: Scene) => {
     const { document, newest } = scene.configStore;
-    const keeper = new RegionKeeper(stub(scene));
+    const keeper = new RegionKeeper(fake(scene));
     while (polls-- > 0) await keeper.poll(document);
     return scene.configStore.newest !== newest;
   };
@@ -148,7 +148,7 @@ describe("the keeper", () => {
         ...seen,
         peers: seen.peers.map((peer) => ({ ...peer, rttMs: peer.node === 2 ? 900 : null })),
       });
-      const keeper = new RegionKeeper(stub({ self: 1, configStore, view }));
+      const keeper = new RegionKeeper(fake({ self: 1, configStore, view }));
       while (samples-- > 0) await keeper.sample(document);
       return configStore.newest.regions![0]?.roundTrips;
     };
@@ -188,7 +188,7 @@ describe("the balancer", () => {
       });
     };
     const balancer = new Balancer(
-      stub({ ...scene, usageAt, isUpgrading: () => false, logs: () => Promise.resolve([]) }),
+      fake({ ...scene, usageAt, isUpgrading: () => false, logs: () => Promise.resolve([]) }),
     );
     balancer.wake();
     const movesAfter = async (ms: number) => {
@@ -267,7 +267,7 @@ describe("the balancer", () => {
   });
 
   test("is reported as unknown if it does not respond, unless the caller has cancelled", async () => {
-    const context = stub<Context>({ peers: { call: () => Promise.reject(unreachable) } });
+    const context = fake<Context>({ peers: { call: () => Promise.reject(unreachable) } });
     expect(await balanceReports(context, sharded, undefined)).toMatchObject([{ state: "unknown" }]);
     await expect(balanceReports(context, sharded, AbortSignal.abort())).rejects.toBe(unreachable);
   });
@@ -278,7 +278,7 @@ describe("the driver of moves", () => {
     scene: Scene,
     services = {},
   ) => [
-    ...new MoveDriver(stub({ ...scene, services, newAttempt: () => 1 })).tasks(scene.configStore.document),
+    ...new MoveDriver(fake({ ...scene, services, newAttempt: () => 1 })).tasks(scene.configStore.document),
   ];
 
   test.each<[string, number, (scene: Scene) => unknown]>([
@@ -308,7 +308,7 @@ describe("the driver of moves", () => {
     let tries = 0;
     const moveKeys = () => ++tries === 1 ? Promise.reject(unreachable) : new Promise(() => {});
     const services = { ...scene.services, moveKeys };
-    const reconciler = new Reconciler(stub({ ...scene, services, facts: () => ({}), newAttempt: () => 1 }));
+    const reconciler = new Reconciler(fake({ ...scene, services, facts: () => ({}), newAttempt: () => 1 }));
     const counts = [];
     for (const ms of [1, 1, pollMs, pollMs]) {
       reconciler.wake();
@@ -329,7 +329,7 @@ describe("the reconciler", () => {
     const scene = Object.assign(new Scene(setMetaVoters(founded({ fra: 3, iad: 1, sin: 1 }), [1, 2, 3])), {
       groups,
     });
-    const reconciler = new Reconciler(stub({ ...scene, facts: () => ({}) }));
+    const reconciler = new Reconciler(fake({ ...scene, facts: () => ({}) }));
     reconciler.wake();
     reconciler.wake();
     await scene.clock.pass(polls * pollMs);
@@ -339,7 +339,7 @@ describe("the reconciler", () => {
 
 describe("the placer", () => {
   const placerOn = (scene: Scene) =>
-    new PrefixPlacer(stub({ ...scene, topology: plain, homesOf: () => Promise.resolve([]) }));
+    new PrefixPlacer(fake({ ...scene, topology: plain, homesOf: () => Promise.resolve([]) }));
 
   test("refuses a call that is cancelled already, or follows its close", async () => {
     const placer = placerOn(new Scene(plain));

@@ -57,7 +57,7 @@ import { stepShards } from "../../../edge/cluster/regions/shards.ts";
 import { closeGroup, endRemoval, removeGroup } from "../../../edge/cluster/removal.ts";
 import { close, closing, open } from "../../../edge/cluster/restoring.ts";
 import { addGroups } from "../../../edge/cluster/spanning.ts";
-import { stub } from "../../harness/stubs.ts";
+import { fake } from "../../harness/fakes.ts";
 import {
   after,
   allUp,
@@ -190,7 +190,7 @@ test.each<[string, ClusterDocument, Change]>([
   ["ending a batch that has advanced", committed, endBatch(logMove, false)],
   ["starting a log move again", moving, startLogMoves({ prefix: "l" }, [1], "b")],
   ["following a prefix that no log can have", plain, followKeys("a b", [1], "b")],
-  ["settling the logs of a job that has ended", plain, settleLogs(stub({ id: 1 }), [1])],
+  ["settling the logs of a job that has ended", plain, settleLogs(fake({ id: 1 }), [1])],
   ["ending a region that is not being removed", regional, endRegion("iad")],
   ["ending a region whose keys are moving", withoutIad, endRegion("iad")],
   ["removing a region again", withoutIad, removeRegion("iad", {})],
@@ -215,7 +215,7 @@ test.each<[string, unknown]>([
   ['has survive = "zone"', [{ name: "fra", survive: "zone" }]],
   ['has replicas = "iad"', [{ name: "fra", replicas: "iad" }]],
 ])("refused in a file: %s", (reason, regions) => {
-  expect(() => founded({ fra: 1 }, stub({ regions }))).toThrow(reason);
+  expect(() => founded({ fra: 1 }, fake({ regions }))).toThrow(reason);
 });
 
 test("keys that no group of a file owns do not become global", () => {

@@ -18,7 +18,7 @@ import { affectedCall, undecidedCall } from "../../../services/losses/decisions.
 import { storedName } from "../../../services/machines/log/command.ts";
 import type { HeldLog } from "../../../services/move/logs/holdings.ts";
 import { failure } from "../../harness/failure.ts";
-import { stub } from "../../harness/stubs.ts";
+import { fake } from "../../harness/fakes.ts";
 import { moving, plain, roundRobin, Store, viewOf } from "./documents.ts";
 
 /** By the name of a peer call. A group that returns null is silent. */
@@ -36,7 +36,7 @@ function passWith(
     upgraded: { supports: () => true },
     peers: { call: (call: { name: string }, groups: number[]) => ask(call, groups[0]!) },
   };
-  return stub({
+  return fake({
     document,
     configStore,
     context,
@@ -56,7 +56,7 @@ function logs(home: number, copies: Record<number, Partial<HeldLog> | null>): Re
   };
 }
 
-const repairLog = (pass: Pass) => Array.fromAsync(logOwnership.repair(pass, [stub({ subject: "l" })]));
+const repairLog = (pass: Pass) => Array.fromAsync(logOwnership.repair(pass, [fake({ subject: "l" })]));
 
 test.each<[string, Responses, ClusterDocument, string[]]>([
   ["is in its home", logs(1, { 1: {} }), plain, []],
@@ -123,7 +123,7 @@ test.each([
   ["are in a group that falls silent", [{ name: "c", participants: [1, 99] }], null],
 ])("parked commands are not aborted if they %s", async (_, undecided, affected) => {
   const pass = passWith({ [undecidedCall.name]: () => undecided, [affectedCall.name]: () => affected });
-  expect(await Array.fromAsync(parked.repair(pass, [stub({ group: 1 })]))).toEqual([]);
+  expect(await Array.fromAsync(parked.repair(pass, [fake({ group: 1 })]))).toEqual([]);
 });
 
 test("the check ignores a node that does not respond, but not a bug", async () => {
@@ -156,7 +156,7 @@ async function repairWith(
     );
   }
   const context = { after: (_: number, callback: () => void) => callback(), peers };
-  return await new ClusterCheck(stub({ services: { context }, configStore: null, topology: plain })).repair();
+  return await new ClusterCheck(fake({ services: { context }, configStore: null, topology: plain })).repair();
 }
 
 test("nothing else is repaired beside a split or an outdated configuration, and a futile repair is not repeated", async () => {
@@ -187,7 +187,7 @@ test("a healthy cluster is checked in one pass", async () => {
     spies.use(spyOn(invariant, "inspect").mockResolvedValue([]))
   );
   const context = { after: (_: number, callback: () => void) => callback() };
-  await new ClusterCheck(stub({ services: { context }, configStore: null, topology: plain })).check();
+  await new ClusterCheck(fake({ services: { context }, configStore: null, topology: plain })).check();
   for (const inspect of inspections) expect(inspect).toHaveBeenCalledTimes(1);
 });
 
@@ -217,8 +217,8 @@ test("no keys are repaired once a key move has begun", async () => {
 
 test("a restore opens without a node that does not respond, but not after a bug", async () => {
   const adopted = (error: Error) =>
-    new RestoreSteps(stub(passWith({ "restore.adopted": () => Promise.reject(error) })), () => viewOf(plain))
-      .untilAdopted(stub(plain));
+    new RestoreSteps(fake(passWith({ "restore.adopted": () => Promise.reject(error) })), () => viewOf(plain))
+      .untilAdopted(fake(plain));
   await adopted(new CarillonError("timeout", "Cannot call"));
   await expect(adopted(new TypeError("a bug"))).rejects.toThrow("a bug");
 });

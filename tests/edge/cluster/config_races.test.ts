@@ -14,12 +14,12 @@ import { checkedText } from "../../../edge/formats/checked_text.ts";
 import type { Disk } from "../../../edge/runtime.ts";
 import type { Entry } from "../../../services/api.ts";
 import { failure } from "../../harness/failure.ts";
+import { fake, platformOn } from "../../harness/fakes.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
-import { platformOn, stub } from "../../harness/stubs.ts";
 import { plain, viewOf } from "./documents.ts";
 
 const entryOf = (version: number, json: object = { ...plain, version }) =>
-  stub<Entry>({ key: documentKey, version: `${version}`, json: () => json });
+  fake<Entry>({ key: documentKey, version: `${version}`, json: () => json });
 const layered = pack({ ...plain, version: 1 }, { document: plain }, 1);
 
 /** Reads and the watch both take the next of `entries`. An adoption takes 10 ms. */
@@ -27,7 +27,7 @@ function storeWith(...entries: Entry[]) {
   const clock = new ManualClock();
   const { after } = platformOn(clock).clock;
   const events: unknown[] = [];
-  const store = new ConfigStore(stub({
+  const store = new ConfigStore(fake({
     kv: {
       get: () => Promise.resolve(entries.shift()),
       async *watch() {
@@ -81,7 +81,7 @@ test("a document whose layers have been replaced gives way to its successor", as
   const old = entryOf(1, jsonOf(layered));
   const load = (latest: Entry) => {
     const kv = { get: (key: string) => Promise.resolve(key === documentKey ? latest : null) };
-    return new ConfigEntries(stub({ kv, adopted: () => null })).load(old, {});
+    return new ConfigEntries(fake({ kv, adopted: () => null })).load(old, {});
   };
   expect((await load(entryOf(2)))!.document.version).toBe(2);
   await expect(load(old)).rejects.toThrow("its key ranges are incomplete");
@@ -89,17 +89,17 @@ test("a document whose layers have been replaced gives way to its successor", as
 });
 
 test("readers of one version share its document, and later ones do not parse it", async () => {
-  const entries = new ConfigEntries(stub({ adopted: () => null }));
+  const entries = new ConfigEntries(fake({ adopted: () => null }));
   const [first, second] = await Promise.all([entries.load(entryOf(1), {}), entries.load(entryOf(1), {})]);
   expect(second).toBe(first);
-  expect(await entries.load(stub({ version: "1" }), {})).toBe(first);
+  expect(await entries.load(fake({ version: "1" }), {})).toBe(first);
 });
 
 test.each([
   ["was written by a newer version", { format: 99 }],
   ["permission denied", jsonOf(layered)],
 ])("a saved configuration is not called damaged: %s", async (message, document) => {
-  const disk = stub<Disk>({
+  const disk = fake<Disk>({
     list: () => ["cluster", `cluster-${layered.ranges!.layers[0]!.name}`],
     size: () => 0,
     read: (file: string) =>
@@ -115,7 +115,7 @@ test.each(["before it is submitted", "while its batch loads"])(
   async (when) => {
     const stop = new AbortController();
     if (when.startsWith("before")) stop.abort();
-    const queue = new ChangeQueue(stub({
+    const queue = new ChangeQueue(fake({
       turns: { release() {} },
       load() {
         stop.abort();
@@ -134,7 +134,7 @@ test.each(["before it is submitted", "while its batch loads"])(
 
 test("changes that do nothing, or are refused, write no new version", async () => {
   const written: ClusterDocument[] = [];
-  const queue = new ChangeQueue(stub({
+  const queue = new ChangeQueue(fake({
     turns: { release() {} },
     load: () => ({ document: plain, version: null }),
     stamp: (document: ClusterDocument) => document,
@@ -153,7 +153,7 @@ test("a claim or a layer whose response is lost has changed nothing, and other e
 });
 
 test("a node whose turn has come does not wait", async () => {
-  const turns = new Turns(stub({}), () => expect.unreachable(), new AbortController().signal);
+  const turns = new Turns(fake({}), () => expect.unreachable(), new AbortController().signal);
   expect(await turns.wait()).toBeUndefined();
 });
 
@@ -161,7 +161,7 @@ test("a node whose turn has come does not wait", async () => {
 function storeThatFails(error: Error) {
   const clock = new ManualClock();
   const logged: string[] = [];
-  const store = new ConfigStore(stub({
+  const store = new ConfigStore(fake({
     kv: { get: () => Promise.reject(error), watch: () => new ReadableStream() },
     self: 1,
     topology: plain,

@@ -6,7 +6,7 @@ import { type ClusterDocument, initialDocument, movesOf, withMeta } from "../../
 import { startMove } from "../../../edge/cluster/keys.ts";
 import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
 import { addGroups } from "../../../edge/cluster/spanning.ts";
-import { stub } from "../../harness/stubs.ts";
+import { fake } from "../../harness/fakes.ts";
 import { copied, founded, withShard } from "./regional.ts";
 
 export const allUp = new Map(Array.from({ length: 9 }, (_, at) => [at + 1, 1]));
@@ -45,7 +45,7 @@ export function after(document: ClusterDocument, ...changes: readonly Change[]):
 }
 
 export function roundRobin(document: ClusterDocument): ClusterDocument {
-  return { ...document, order: stub({ merge: "rr" }) };
+  return { ...document, order: fake({ merge: "rr" }) };
 }
 
 /** Node 1 coordinates every group. `fields` overrides what it sees of a group, by id. */
@@ -54,7 +54,7 @@ export function viewOf(
   down: readonly number[] = [],
   fields: Readonly<Record<number, object>> = {},
 ): NodeView {
-  return stub({
+  return fake({
     incarnation: 1,
     groups: allGroups(document).map(({ id, acceptors, epoch }) => ({
       group: id,

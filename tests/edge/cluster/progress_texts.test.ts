@@ -7,7 +7,7 @@ import { pendingChanges } from "../../../edge/cluster/pending.ts";
 import { stuckVerdict } from "../../../edge/cluster/regions/balance/explain.ts";
 import { emptyingProblem } from "../../../edge/cluster/regions/shards.ts";
 import { survivesText, writeText } from "../../../edge/cluster/regions/text.ts";
-import { stub } from "../../harness/stubs.ts";
+import { fake } from "../../harness/fakes.ts";
 import { keyMove, plain, sharded, viewOf } from "./documents.ts";
 import { withFields } from "./regional.ts";
 
@@ -48,7 +48,7 @@ test.each([
 });
 
 test("a region without a group has no cost of writes, and nothing that it survives", () => {
-  expect([writeText(stub({ write: null })), survivesText(stub({ survives: null }))]).toEqual([null, null]);
+  expect([writeText(fake({ write: null })), survivesText(fake({ survives: null }))]).toEqual([null, null]);
 });
 
 test("the emptying of a shard counts as stopped only once its failed move is cleaned up", () => {

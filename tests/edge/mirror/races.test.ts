@@ -7,8 +7,8 @@ import { mapSink } from "../../../edge/mirror/map_sink.ts";
 import { RunningMirror } from "../../../edge/mirror/mirror.ts";
 import type { Entry, ScanOptions } from "../../../services/api.ts";
 import { failure } from "../../harness/failure.ts";
+import { fake, platformOn } from "../../harness/fakes.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
-import { platformOn, stub } from "../../harness/stubs.ts";
 
 const at = (position: number) => String(position).padStart(20, "0");
 const entry = (key: string, version: number) => ({
@@ -36,7 +36,7 @@ function mirrorOf(scan: (options: ScanOptions) => object = onePage, sink?: Mirro
         signal.addEventListener("abort", () => controller.error(signal.reason));
       },
     });
-  const mirror = new RunningMirror(platformOn(clock), stub({ kv: { scan, watch } }), {}, sink ?? map, {
+  const mirror = new RunningMirror(platformOn(clock), fake({ kv: { scan, watch } }), {}, sink ?? map, {
     onStatus() {},
   });
   /** The latest watch delivers these events. Returns the committed keys with their versions. */
@@ -112,7 +112,7 @@ test("the cursor of an empty copy proves nothing, so the range is loaded again",
 
 test("wrong arguments are refused, and bounds may be bytes", async () => {
   const create = (carillon: object, range = {}, options = {}) =>
-    new RunningMirror(platformOn(new ManualClock()), stub(carillon), range, new Map(), options);
+    new RunningMirror(platformOn(new ManualClock()), fake(carillon), range, new Map(), options);
   const carillon = { kv: { watch() {} } };
   expect(() => create(Promise.resolve(carillon))).toThrow("await open()");
   expect(() => create(carillon, {}, { heartbeatMs: 99 })).toThrow("at least 100");

@@ -16,8 +16,8 @@ import { Snapshotter } from "../../../edge/state_machine/snapshotter.ts";
 import { start } from "../../../edge/state_machine/start.ts";
 import { LoggedStateMachine } from "../../../edge/state_machine/state_machine.ts";
 import { failure } from "../../harness/failure.ts";
+import { fake, platformOn } from "../../harness/fakes.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
-import { platformOn, stub } from "../../harness/stubs.ts";
 
 const progress = { next: 1, bytes: 1, last: "" };
 const idle = { apply() {}, snapshot: () => [1], restore() {} };
@@ -73,13 +73,13 @@ function scene() {
     snapshots: new MemoryLog(),
     notices: new MemoryLog(),
   };
-  const carillon = stub<Logs>({ log: (name: string) => logs[name.slice(2) as keyof typeof logs] });
+  const carillon = fake<Logs>({ log: (name: string) => logs[name.slice(2) as keyof typeof logs] });
   const stop = new AbortController();
   const reported: string[] = [];
   const report = ({ message }: Error) => reported.push(message);
-  const context = stub<Context>({ carillon, partition: "p", logs, platform, signal: stop.signal, report });
+  const context = fake<Context>({ carillon, partition: "p", logs, platform, signal: stop.signal, report });
   const callOf = (terms: Partial<CallTerms> = {}) =>
-    new Call(platform.clock, stub({ id: "c", partitions: ["p"], timeoutMs: 1_000, ...terms }));
+    new Call(platform.clock, fake({ id: "c", partitions: ["p"], timeoutMs: 1_000, ...terms }));
   return { ...logs, clock, platform, carillon, stop, reported, context, callOf };
 }
 
@@ -87,7 +87,7 @@ describe("a snapshot", () => {
   function snapshotting(replica: object = {}) {
     const parts = scene();
     const defaults = { machine: idle, snapshotEvery: 1, settle: () => progress, verify() {}, wake() {} };
-    const snapshotter = new Snapshotter(parts.context, stub({ ...defaults, ...replica }), null);
+    const snapshotter = new Snapshotter(parts.context, fake({ ...defaults, ...replica }), null);
     /** Returns whether the log then has a complete snapshot. */
     const take = async (afterMs = 0) => {
       await parts.clock.pass(afterMs);
@@ -164,7 +164,7 @@ describe("a snapshot", () => {
 describe("a replica notices", () => {
   /** Settles when the results from `from` on are recorded. */
   function record(context: Context, from: number, next: number, ...texts: string[]) {
-    const recorder = new ResultRecorder(context, from, stub({ next, position: "" }));
+    const recorder = new ResultRecorder(context, from, fake({ next, position: "" }));
     for (const text of texts) recorder.add(text);
     return Promise.race([recorder.run(), recorder.settle()]);
   }
@@ -214,7 +214,7 @@ describe("a replica notices", () => {
   test("that another replica has sent another value, and sends no more", async () => {
     const { context, commands } = scene();
     commands.before = () => Promise.reject(new CarillonError("key-reused", "Cannot append"));
-    const exchanger = new Exchanger(context, stub({}), stub({ has: () => false }));
+    const exchanger = new Exchanger(context, fake({}), fake({ has: () => false }));
     const open = () => ({
       id: "c",
       offset: 0,
@@ -244,7 +244,7 @@ describe("a call", () => {
     const sender = new Sender(
       parts.carillon,
       parts.platform,
-      () => stub(parts.commands),
+      () => fake(parts.commands),
       (call, name, offset) => call.receive(name, offset),
     );
     const send = (terms: Partial<CallTerms> = {}) => {
@@ -293,7 +293,7 @@ describe("a call", () => {
       options.after === "lost"
         ? Promise.reject(new CarillonError("compacted", "Cannot read"))
         : results.read(options);
-    const receiver = new Receiver("p", stub({ results: { read } }), platform.clock);
+    const receiver = new Receiver("p", fake({ results: { read } }), platform.clock);
     const [lost, kept] = [callOf(), callOf()];
     receiver.await(lost, 0, "lost");
     receiver.await(kept, 1, "kept");
@@ -309,7 +309,7 @@ describe("a call", () => {
 test("wrong arguments are refused", async () => {
   const { carillon, platform } = scene();
   const create = (logs: object, ...partitions: string[]) =>
-    new LoggedStateMachine(stub(logs), { partitions }, platform);
+    new LoggedStateMachine(fake(logs), { partitions }, platform);
   expect(() => create(Promise.resolve(carillon), "p")).toThrow("await open");
   expect(() => create(carillon)).toThrow("name its partitions");
   await expect(create(carillon, "p").serve("p", idle, { snapshotEvery: 0, signal: AbortSignal.abort() }))

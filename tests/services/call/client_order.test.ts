@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { ClientOrder } from "../../../services/call/client_order.ts";
-import { stub } from "../../harness/stubs.ts";
+import { fake } from "../../harness/fakes.ts";
 
 test("a write does not overtake a waiting one whose timer is late", async () => {
   let [now, latest] = [0, 0];
-  const order = new ClientOrder(stub({
+  const order = new ClientOrder(fake({
     mono: () => now,
     after: () => () => {},
     orderer: {

@@ -16,7 +16,7 @@ import { LogVerifier, notArrived } from "../../../services/move/logs/verify_move
 import { plain } from "../../edge/cluster/documents.ts";
 import { twoSites } from "../../edge/cluster/two_sites.ts";
 import { failure } from "../../harness/failure.ts";
-import { stub } from "../../harness/stubs.ts";
+import { fake } from "../../harness/fakes.ts";
 
 const { signal } = new AbortController();
 const move = { from: "a", to: "b", number: 1, attempt: 1, source: 1, target: 2 };
@@ -35,7 +35,7 @@ function responding(responses: unknown[], level = 4): Context {
     extent: () => ({ first: 0, next: 1 }),
     read: () => [{ position: start, type: "", bytes: new Uint8Array() }],
   };
-  return stub({
+  return fake({
     upgraded: { supports: (needed: number) => needed <= level, held: null },
     orderer: { topology: plain, self: 9, subscriptions: [] },
     replicas: { log: () => ({ machine }) },
@@ -98,7 +98,7 @@ test("a record that a group has trimmed, or never had, has no position", async (
 test("a large range is measured in several calls", async () => {
   const page = Array(4_096).fill(["a", 0]);
   let [pages, calls] = [65, 0];
-  const context: Context = stub({
+  const context: Context = fake({
     after: (_: number, callback: () => void) => callback(),
     replicas: {
       kv: (group: number) => ({
@@ -121,7 +121,7 @@ test("equal copies are not verified if the hand-over was undone, or another atte
   using hasLeft = spyOn(Moves.prototype, "hasLeft").mockReturnValue(true);
   using check = spyOn(Moves.prototype, "check").mockReturnValue(null);
   expect(await compare()).toBeNull();
-  check.mockReturnValueOnce(stub({ kind: "overtaken" }));
+  check.mockReturnValueOnce(fake({ kind: "overtaken" }));
   expect((await failure(compare())).code).toBe("in-progress");
   hasLeft.mockReturnValue(false);
   expect((await failure(compare())).code).toBe("in-progress");

@@ -3,7 +3,7 @@ import type { Platform } from "../../edge/util/timer.ts";
 import type { ManualClock } from "./manual_clock.ts";
 
 /** Stands for a `T` of which the test uses only these members. */
-export function stub<T>(members: object): T {
+export function fake<T>(members: object): T {
   return members as T;
 }
 
