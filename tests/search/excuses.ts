@@ -107,13 +107,12 @@ export const excuses = {
   "unvoted-retry": {
     covers:
       "The refusal of a retry that not all groups remember, in plans with the multi-group commands of 0.1.1.",
-    page: "operating/upgrading.md",
-    sentence: "exchanges no data with a node of 0.1",
+    page: "reference/protocol.md",
+    sentence: "0.1.0 and 0.1.1 proposed multi-group commands on which the groups do not vote.",
   },
   "bootstrap": {
     covers: "The refusal of a change in a cluster's first 4 s, if a node has yet to see another.",
-    page: "operating/cluster-changes.md",
-    sentence: "The first change needs all nodes up.",
+    finding: "dead-node-cannot-be-removed",
   },
   "skipped-result": {
     covers: "A timeout in a plan whose logs are so short that a healthy replica may need a checkpoint.",
@@ -169,7 +168,7 @@ export const excuses = {
   },
   "only-lost-copies": {
     covers:
-      "After a recovery, a write from before the loss may be missing if its group lost its quorum, or if it has moved from or to such a group.",
+      "After a recovery, a write from before the loss may be missing if its group lost its quorum, if it has moved from or to such a group, or if the configuration may have lost the end of its move.",
     page: "operating/manual-recovery.md",
     sentence: "Acknowledged writes that only the lost nodes stored are lost, and nothing can list them.",
   },
@@ -189,6 +188,13 @@ export const excuses = {
     covers:
       "If the power has failed before a move was synced, an operator repairs the cluster before the final reads.",
     finding: "async-move-loses-old-keys",
+  },
+  "repair-after-power-loss": {
+    covers:
+      "After a power failure that may have lost writes, an operator repairs the cluster before its final check.",
+    page: "reference/lost-history.md",
+    sentence:
+      'The cluster has no record of a `recover --lose` or a restore under 0.2.0, or of a power loss with `durability = "async"`.',
   },
   "struck-data": {
     covers:
@@ -367,9 +373,18 @@ export const excuses = {
   "unstored-policy": {
     covers:
       "While a node is broken, a file's policy of shards takes effect only with the operator's first change.",
-    page: "operating/cluster-changes.md",
-    sentence:
-      "As soon as all nodes are up, a cluster whose file has `shards` or `replaceAfter` stores its configuration",
+    finding: "dead-node-cannot-be-removed",
+  },
+  "ordered-placement": {
+    covers:
+      "One host may get a quorum in the version in which an operator changes the members or a policy, or gives up a group.",
+    page: "design/placement.md",
+    sentence: "and prefers in this order: 1. a host that the group does not use yet;",
+  },
+  "long-placement": {
+    covers: "A timeout of `place` after its move has begun. The move must still end after healing.",
+    page: "building/tenants.md",
+    sentence: "The cluster carries out the move, and `place` only waits for it",
   },
   "unheard-acceptor": {
     covers:

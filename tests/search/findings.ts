@@ -106,7 +106,7 @@ export const findings: readonly Finding[] = [
     harm: "lasting",
     oracle: "changes",
     message:
-      /^still waiting for .*n\d+, where [^;]* (are moving to group|have moved; the old copies|stay in group) /,
+      /^still waiting for .*n\d+, where [^;]* (are moving to group|have moved; the old copies|stay in group) .*, or one that it follows, was not synced when the power failed$/,
     counted: ["features: async", "losses: unsynced moves"],
     seen: {
       commit: "e9e592c0",
@@ -140,7 +140,7 @@ export const findings: readonly Finding[] = [
     harm: "lasting",
     oracle: "redundancy",
     message: /^the added group global has begun with one vote, /,
-    counted: [],
+    counted: ["planned orders: add-global"],
     seen: {
       commit: "e9e592c0",
       target: {
@@ -206,7 +206,7 @@ export const findings: readonly Finding[] = [
     oracle: "orders",
     message:
       /^no node accepts .* without the broken minority: Cannot change the cluster yet: .* cannot be reached, or must be upgraded first/,
-    counted: [],
+    counted: ["permanent faults: of any kind"],
     seen: {
       commit: "0b254654",
       target: { simulator: "world", only: ["rolling-restart"] },
@@ -227,7 +227,7 @@ export const findings: readonly Finding[] = [
     harm: "lasting",
     oracle: "changes",
     message: /^the removal of the empty group \S+ waits only for the broken minority$/,
-    counted: [],
+    counted: ["permanent faults: of any kind"],
     seen: {
       commit: "0b254654",
       target: { simulator: "world", only: ["dead-node", "group-removal"] },
@@ -283,10 +283,10 @@ export const findings: readonly Finding[] = [
   {
     name: "unvoted-command-blocks-recovery",
     summary:
-      "A give-up never ends in a run with the multi-group commands of 0.1.1. This fits an undecided one whose outcome only the lost nodes could tell (docs/reference/protocol.md#commands-in-old-journals).",
+      "A give-up never ends while a replica waits for a multi-group command of 0.1.1 whose outcome only the lost nodes could tell (docs/reference/protocol.md#commands-in-old-journals).",
     harm: "lasting",
     oracle: "recovery",
-    message: /^still waiting for the recovery$/,
+    message: /^still waiting for the recovery; a replica waits for the outcome of an unvoted command$/,
     counted: ["features: legacy-commit", "marks: give-up: an empty group replaces the lost one"],
     seen: {
       commit: "0b254654",

@@ -34,9 +34,10 @@ test("an excuse is counted, unless it is withdrawn", () => {
 });
 
 test("every finding has its own name, a commit, a plan, and a pattern that matches what was seen", () => {
-  const problems = findings.flatMap(({ name, message, seen }, index) =>
+  const problems = findings.flatMap(({ name, message, counted, seen }, index) =>
     Object.entries({
       "its name is taken": findings.findIndex((one) => one.name === name) < index,
+      "it names no count that its defect needs": counted.length === 0,
       "commit first, and shrink again": !/^[0-9a-f]{8,}$/.test(seen.commit),
       "it lacks the plan that --shrink prints": seen.target.simulator === "world" && seen.plan.length === 0,
       "its pattern does not match seen.message": seen.message.search(message) < 0,

@@ -4,12 +4,13 @@
  */
 import type { Ballot, GroupId, Instance, Millis, NodeId } from "../../core/ids.ts";
 import type { GroupView } from "../../core/view.ts";
+import { KvMachine } from "../../services/machines/kv/machine.ts";
 import { excused } from "../search/excusing.ts";
 import { Violation } from "../sim/oracle/violation.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Fault } from "./fault.ts";
 import type { FaultEnvironment } from "./faults.ts";
-import { interrupts, Losses, type LossEvent } from "./losses.ts";
+import { interrupts, Losses, type LossEvent, type ObservedMove } from "./losses.ts";
 import type { Machine } from "./machine.ts";
 import { remembers } from "./superblock.ts";
 import { has } from "./features/feature.ts";
@@ -139,12 +140,32 @@ export class DataLoss {
     const { plan, loop, coverage } = this.#world;
     if (machines.length === 0 || !has(plan, "write-loss")) return;
     const { losses } = this;
-    const unsyncedSince = Math.min(...machines.map(({ disk }) => disk.unsyncedSince));
-    const groups = machines.flatMap(({ id }) => losses.groupsAt(id));
-    const event: LossEvent = { kind: "power failure", at: loop.queue.now, groups, unsyncedSince };
+    const unsyncedSince = new Map<GroupId, Millis>();
+    for (const { id, disk } of machines) {
+      for (const group of losses.groupsAt(id)) {
+        unsyncedSince.set(group, Math.min(unsyncedSince.get(group) ?? Infinity, disk.unsyncedSince));
+      }
+    }
+    const groups = [...unsyncedSince.keys()];
+    const handedOver = losses.moves.filter((move) => this.#hasHandedOver(move));
+    const event: LossEvent = { kind: "power failure", at: loop.queue.now, groups, unsyncedSince, handedOver };
     losses.record(event);
     if (losses.moves.some((move) => interrupts(event, move))) coverage.add("losses: unsynced moves");
-    if (losses.configuredAt >= unsyncedSince) coverage.add("losses: unsynced configurations");
+    if (losses.configuredAt >= Math.min(...unsyncedSince.values())) {
+      coverage.add("losses: unsynced configurations");
+    }
+  }
+
+  #hasHandedOver(move: ObservedMove): boolean {
+    if (!("from" in move)) return false;
+    return move.wasCommitted ||
+      [...this.#world.machines.values()].some(({ incarnation }) =>
+        incarnation?.services?.replicas.some(({ sections }) =>
+          sections.some(({ state }) =>
+            state instanceof KvMachine && state.moves.hasHandedOver({ ...move, attempt: 0 })
+          )
+        )
+      );
   }
 
   /** Whether the group may have lost acknowledged writes by now, its own or its part of a move or a multi-group command. */

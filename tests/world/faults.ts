@@ -171,6 +171,7 @@ export class Faults {
     for (const node of this.#prng.shuffle([...machines.keys()])) {
       if (!this.canSpare(node, allRecovered) || this.broken.size > 0 && this.#prng.chance(0.5)) continue;
       this.broken.add(node);
+      this.#world.coverage.add("permanent faults: of any kind");
       this.#world.coverage.add(`permanent faults: ${plan.permanentFault}`);
       if (plan.permanentFault === "dead") this.#world.crash(machines.get(node)!, "power");
     }

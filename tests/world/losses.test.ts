@@ -14,6 +14,7 @@ import { judgeFailedRecovery } from "./check/refused_recovery.ts";
 import { judgeMissing } from "./check/synced.ts";
 import { written } from "./features/layouts.ts";
 import { drawPlan } from "./plan.ts";
+import { footprints } from "./work/footprints.ts";
 import { World } from "./world.ts";
 
 /** The keys "a", "n" and "z" are in the groups 1, 2 and 3. */
@@ -24,18 +25,24 @@ function newWorld(...workloads: readonly string[]): World {
   return new World({ ...drawPlan(1, { only: workloads }), topology });
 }
 
-function losePower(world: World, group: GroupId): World {
+function losePower(world: World, group: GroupId, handedOver = world.losses.moves): World {
   world.loop.queue.now = lossAt;
-  world.losses.record({ kind: "power failure", at: lossAt, groups: [group], unsyncedSince: 50 });
+  world.losses.record({
+    kind: "power failure",
+    at: lossAt,
+    groups: [group],
+    unsyncedSince: new Map([[group, 50]]),
+    handedOver,
+  });
   return world;
 }
 
 /** Moves the key "a" to group 3. */
-function move(world: World, endsAt: Millis): World {
+function move(world: World, endsAt: Millis, endsAtNode: NodeId = 1): World {
   const openMoves = [{ number: 1, source: 1, target: 3, from: "a", to: "b" }];
   world.losses.configured({ ...topology, version: 1, openMoves } as unknown as ClusterDocument);
   world.loop.queue.now = endsAt;
-  world.losses.configured({ ...topology, version: 2 } as ClusterDocument);
+  world.losses.configured({ ...topology, version: 2 } as ClusterDocument, endsAtNode);
   return world;
 }
 
@@ -154,6 +161,40 @@ test("no finding stands for a lost write whose key has not moved, or whose move 
     expect(findingOf({ task, failure: { check, message, stack: "" }, counts }, findings)).toBeUndefined();
   }
   expect(missing(losePower(move(newWorld(), 60), 1), [10, 20, 20])?.message).toContain("was not synced");
+});
+
+test("a move explains a lost key only after its hand-over, and only if one of its own groups was unsynced", () => {
+  const message = (world: World): string => missing(world, [10, 20, 20])!.message;
+  for (const group of [1, 3, metaId]) {
+    expect(message(losePower(move(newWorld(), 60), group))).toContain("its move");
+  }
+  expect(message(losePower(move(newWorld(), 60), 2))).not.toContain("its move");
+  expect(message(losePower(move(newWorld(), 60), 1, []))).not.toContain("its move");
+});
+
+test("an interrupted move explains only the hang of a move with its keys or its number", () => {
+  const first = { number: 1, source: 1, target: 3, from: "a", to: "b" };
+  const elsewhere = { ...first, from: "c", to: "d" };
+  const hung = [first, { ...first, number: 2 }, elsewhere, { ...elsewhere, number: 2 }];
+  const explained = ({ losses }: World) => hung.map((one) => losses.followsInterruption(one));
+  expect(explained(losePower(move(newWorld(), 60), 1))).toEqual([true, true, true, false]);
+  expect(explained(losePower(move(newWorld(), 60), 2))).not.toContain(true);
+  expect(explained(losePower(move(newWorld(), 40), 1))).not.toContain(true);
+});
+
+test("a recovery of the configuration may take a moved key only if no survivor knew that the move had ended", () => {
+  const recovered = (group: GroupId, endsAtNode: NodeId): Violation | null => {
+    const world = move(newWorld(), 40, endsAtNode);
+    world.losses.record({ kind: "recovery", at: lossAt, groups: [group], topology, gone: [1, 2] });
+    return missing(world, [10, 20, 20]);
+  };
+  expect(recovered(metaId, 3)?.oracle).toBe("synced");
+  expect([recovered(metaId, 1), recovered(1, 3), recovered(3, 3)]).toEqual([null, null, null]);
+});
+
+test("no two workloads are excused by the same oracle's name", () => {
+  const names = Object.values(footprints).flatMap(({ oracles }) => oracles);
+  expect(names).toEqual([...new Set(names)]);
 });
 
 test("a recovery may be refused only shortly after a fault", () => {

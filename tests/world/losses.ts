@@ -7,20 +7,32 @@ import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { allGroups, type KeyRange, metaId, type Topology } from "../../core/topology.ts";
 import { type ClusterDocument, type KeyMove, type LogMove, movesOf } from "../../edge/cluster/document.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
-import { selects } from "../../services/log/selection.ts";
+import { selectionsOverlap, selects } from "../../services/log/selection.ts";
 import { overlap } from "../../services/machines/keys.ts";
 
 export type LossEvent =
   & { readonly at: Millis; readonly groups: readonly GroupId[] }
   & (
-    /** `unsyncedSince`: the oldest write that one of the journals had not synced. */
-    | { readonly kind: "power failure"; readonly unsyncedSince: Millis }
+    | {
+      readonly kind: "power failure";
+      /** By group: the oldest write that the journal of one of its failed members had not synced. */
+      readonly unsyncedSince: ReadonlyMap<GroupId, Millis>;
+      /** The key moves that had reached their hand-over. */
+      readonly handedOver: readonly ObservedMove[];
+    }
     /** `topology`: the roles at that time. `gone`: the nodes whose copies the recovery does without. */
     | { readonly kind: "recovery"; readonly topology: Topology; readonly gone: readonly NodeId[] }
   );
 
-/** `endedAt`: when the first node adopted a configuration in which it had no steps left. */
-export type ObservedMove = (KeyMove | LogMove) & { readonly beganAt: Millis; endedAt: Millis };
+export type ObservedMove = (KeyMove | LogMove) & {
+  readonly beganAt: Millis;
+  readonly firstVersion: number;
+  /** When the first node adopted a configuration in which it had no steps left, and when each node did. */
+  endedAt: Millis;
+  readonly endedAtNode: Map<NodeId, Millis>;
+  /** Some configuration has let the target own the data. */
+  wasCommitted: boolean;
+};
 
 export class Losses {
   readonly events: LossEvent[] = [];
@@ -58,7 +70,11 @@ export class Losses {
   }
 
   get hasInterruptedMove(): boolean {
-    return this.moves.some((move) => this.events.some((event) => interrupts(event, move)));
+    return this.#interruptedMoves.length > 0;
+  }
+
+  get #interruptedMoves(): ObservedMove[] {
+    return this.moves.filter((move) => this.events.some((event) => interrupts(event, move)));
   }
 
   get moves(): ObservedMove[] {
@@ -74,11 +90,11 @@ export class Losses {
   }
 
   /** Observes the node's multi-group commands, and its configurations, which replace the content of `topology`. */
-  started(node: RunningNode, topology: Topology): void {
-    this.configured(topology);
+  started(id: NodeId, node: RunningNode, topology: Topology): void {
+    this.configured(topology, id);
     const configure = node.configure.bind(node);
     node.configure = () => {
-      this.configured(topology);
+      this.configured(topology, id);
       configure();
     };
     const { multiGroup, multiGroup: { propose } } = node.orderer;
@@ -94,7 +110,7 @@ export class Losses {
   }
 
   /** A node has adopted this configuration. */
-  configured(topology: Topology | ClusterDocument): void {
+  configured(topology: Topology | ClusterDocument, by?: NodeId): void {
     for (const { id, keys, acceptors, learners, next, spans } of allGroups(topology)) {
       const known = this.#groups.get(id) ?? { keys: new Map(), nodes: new Set() };
       this.#groups.set(id, known);
@@ -105,7 +121,7 @@ export class Losses {
     for (const { id, successor = id } of topology.lostGroups ?? []) {
       this.#dependents.set(`${id} ${successor}`, [id, successor]);
     }
-    if ("version" in topology) this.#observeMoves(topology);
+    if ("version" in topology) this.#observeMoves(topology, by);
     this.#spread();
   }
 
@@ -163,18 +179,41 @@ export class Losses {
     return this.moves.filter((move) => "from" in move && overlap(move, range));
   }
 
-  #observeMoves(document: ClusterDocument): void {
+  /**
+   * Whether a power failure has interrupted this move, or one that it follows: one of the same data, or one whose number the
+   * configuration has lost.
+   */
+  followsInterruption(move: KeyMove | LogMove): boolean {
+    const { beganAt = Infinity } = this.#moves.get(nameOf(move)) ?? {};
+    return this.#interruptedMoves.some((other) =>
+      "from" in other === "from" in move &&
+      (other.beganAt < beganAt && other.number >= move.number || shareData(other, move))
+    );
+  }
+
+  #observeMoves(document: ClusterDocument, by: NodeId | undefined): void {
     const now = this.#now();
-    const open = [...movesOf(document), ...document.logMoves ?? []].map((move) => {
-      const { number, source, target } = move;
-      const what = "from" in move ? `${move.from} ${move.to}` : JSON.stringify(move.selection);
-      // A configuration that was rolled back uses numbers again.
-      const name = `${number} ${source} ${target} ${what}`;
-      if (!this.#moves.has(name)) this.#moves.set(name, { ...move, beganAt: now, endedAt: Infinity });
-      if ("from" in move) this.#groups.get(target)?.keys.set(what, move);
+    const open = openMovesOf(document).map((move) => {
+      const { source, target } = move;
+      const name = nameOf(move);
+      const observed = this.#moves.get(name) ?? {
+        ...move,
+        beganAt: now,
+        firstVersion: document.version,
+        endedAt: Infinity,
+        endedAtNode: new Map(),
+        wasCommitted: false,
+      };
+      this.#moves.set(name, observed);
+      observed.wasCommitted ||= move.stage === "committed" || move.isOver === true;
+      if ("from" in move) this.#groups.get(target)?.keys.set(`${move.from} ${move.to}`, move);
       this.link([source, target]);
       return name;
     });
+    for (const [name, { firstVersion, endedAtNode }] of this.#moves) {
+      const hasEnded = document.version > firstVersion && !open.includes(name);
+      if (hasEnded && by !== undefined && !endedAtNode.has(by)) endedAtNode.set(by, now);
+    }
     if (document.version <= this.#version) return;
     [this.#version, this.configuredAt] = [document.version, now];
     for (const [name, move] of this.#moves) {
@@ -207,9 +246,27 @@ export function withoutQuorum(topology: Topology, gone: readonly NodeId[]): Grou
 }
 
 /** Whether the power failure may have taken steps of the move. */
-export function interrupts(event: LossEvent, { beganAt, endedAt }: ObservedMove): boolean {
+export function interrupts(event: LossEvent, { source, target, beganAt, endedAt }: ObservedMove): boolean {
   return event.kind === "power failure" && beganAt <= event.at &&
-    event.unsyncedSince <= Math.min(endedAt, event.at);
+    [source, target, metaId].some((group) =>
+      (event.unsyncedSince.get(group) ?? Infinity) <= Math.min(endedAt, event.at)
+    );
+}
+
+export function openMovesOf(document: ClusterDocument): (KeyMove | LogMove)[] {
+  return [...movesOf(document), ...document.logMoves ?? []];
+}
+
+/** A configuration that was rolled back uses numbers again. */
+function nameOf(move: KeyMove | LogMove): string {
+  const what = "from" in move ? `${move.from} ${move.to}` : JSON.stringify(move.selection);
+  return `${move.number} ${move.source} ${move.target} ${what}`;
+}
+
+function shareData(a: KeyMove | LogMove, b: KeyMove | LogMove): boolean {
+  return "from" in a
+    ? "from" in b && overlap(a, b)
+    : "selection" in b && selectionsOverlap(a.selection, b.selection);
 }
 
 function rangeOf(keys: string | KeyRange): KeyRange {

@@ -116,6 +116,7 @@ export class Members {
     if (!world.isHealed) {
       faults.broken.add(node);
       this.switchOff(node);
+      coverage.add("permanent faults: of any kind");
       coverage.add("permanent faults: early death");
     }
     if (removedAt === undefined) return;

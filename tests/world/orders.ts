@@ -56,6 +56,7 @@ const shuttlePollMs: Millis = 50;
 
 export function beginOrders(world: World): void {
   for (const { at, ...spec } of world.plan.orders) {
+    world.coverage.add(`planned orders: ${spec.kind}`);
     if (spec.kind === "shuttle") world.loop.queue.after(at, () => shuttle(world, spec));
     else schedule(world, at, spec);
   }

@@ -13,10 +13,11 @@ import type { RegionUpdate } from "../../edge/cluster/regions/arguments.ts";
 import type { Consistency } from "../../services/api/common.ts";
 import { hasCatalog } from "../harness/catalog.ts";
 import { excused } from "../search/excusing.ts";
-import { demand } from "../sim/oracle/violation.ts";
+import { demand, Violation } from "../sim/oracle/violation.ts";
 import { judgeFailedRecovery } from "./check/refused_recovery.ts";
 import { ownerOf } from "./check/residency.ts";
 import { shardsIn } from "./check/shards.ts";
+import { waitsForUnvoted } from "./check/unvoted.ts";
 import { pathsOf } from "./fault.ts";
 import { has } from "./features/feature.ts";
 import { shardedRegion } from "./features/shards.ts";
@@ -147,7 +148,11 @@ export class Wipes {
     loop.queue.after(0, () => this.#run().catch((error) => loop.fail(error)));
     await loop.run(loop.queue.now + withinMs, () => this.hasStruck);
     if (this.hasStruck) await loop.run(loop.queue.now + withinMs, () => this.#isOver);
-    demand(this.#isOver, "recovery", () => `still waiting for ${operator.stage}`);
+    if (this.#isOver) return;
+    const { stage } = operator;
+    const isBlocked = this.#world.plan.unvoted > 0 && await waitsForUnvoted(loop);
+    const cause = isBlocked ? "; a replica waits for the outcome of an unvoted command" : "";
+    throw new Violation("recovery", `still waiting for ${stage}${cause}`);
   }
 
   async #run(): Promise<void> {

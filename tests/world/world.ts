@@ -16,7 +16,7 @@ import { asUnvoted } from "../harness/unvoted.ts";
 import { demand, Violation } from "../sim/oracle/violation.ts";
 import { Buggify } from "./buggify.ts";
 import type { Client } from "./client.ts";
-import { owedChanges } from "./check/changes.ts";
+import { describeHang, owedChanges } from "./check/changes.ts";
 import { checkBackupMatches, checkCluster, checkNoFailedMoves } from "./check/cluster.ts";
 import { Acknowledged } from "./check/durable.ts";
 import { Errors } from "./check/errors.ts";
@@ -260,6 +260,7 @@ export class World {
       await this.#complete("the search of the disks", () => this.work.checkDisks(), 3 * convergeMsMax);
     }
     this.operator.orders.check();
+    this.shardChanges.checkDeferred();
   }
 
   get #hasFormed(): boolean {
@@ -274,7 +275,7 @@ export class World {
     const { queue } = this.loop;
     const deadline = queue.now + convergeMsMax;
     while (owedChanges(this).length > 0) {
-      demand(queue.now < deadline, "changes", () => `still waiting for ${owedChanges(this).join("; ")}`);
+      demand(queue.now < deadline, "changes", () => describeHang(this));
       await this.#until(queue.now + 2 * pollMs);
     }
   }
@@ -444,7 +445,10 @@ export class World {
         advertised: { ...invitation && { keys: ["ck1_simulated"] }, ...domains && { domains } },
         ...plan.sharding && { balance: plan.sharding.tuning },
         identity: (topology) => {
-          const identity = testIdentity(runtime.cryptography, plan.topology, id);
+          // With the keys of nodes that its file lacks, it would take them for listed peers, and skip its own guard.
+          const isEmptyFounder = topology.nodes.length === 1 && this.faults.dataLoss.wipedAt.has(id);
+          if (isEmptyFounder) this.coverage.add("losses: empty founders with their first file");
+          const identity = testIdentity(runtime.cryptography, isEmptyFounder ? topology : plan.topology, id);
           return this.disaster?.guard(incarnation, identity, topology) ?? identity;
         },
         limits: plan.limits,
@@ -466,7 +470,7 @@ export class World {
     if (!incarnation.alive) return;
     this.#listen(incarnation.machine.id, node);
     this.residency.started(node, topology);
-    this.losses.started(node, topology);
+    this.losses.started(incarnation.machine.id, node, topology);
     if (this.plan.sharding !== undefined) this.shardChanges.started(incarnation.machine.id, node, topology);
     this.coverage.started(node);
     if (has(this.plan, "stream-resets")) resetStreams(this, incarnation, node);

@@ -3,6 +3,7 @@ import { allGroups, type GroupSpec } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import { openMovesOf } from "../losses.ts";
 import type { World } from "../world.ts";
 import { isInvited } from "./refusals.ts";
 
@@ -27,6 +28,18 @@ export function owedChanges(world: World): string[] {
     ...atNodes,
     ...world.members.isChanging ? ["the operator to change the members"] : [],
   ];
+}
+
+/** The message for changes that do not complete. */
+export function describeHang(world: World): string {
+  const move = world.reachable()
+    .flatMap((node) => world.machines.get(node)!.incarnation?.local?.components.topology ?? [])
+    .flatMap((topology) => openMovesOf(topology as ClusterDocument))
+    .find((move) => world.losses.followsInterruption(move));
+  const cause = move
+    ? [`move ${move.number}, or one that it follows, was not synced when the power failed`]
+    : [];
+  return `still waiting for ${[...owedChanges(world), ...cause].join("; ")}`;
 }
 
 /** The empty groups whose removal all nodes have acknowledged, except broken ones that stay members. */

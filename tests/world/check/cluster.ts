@@ -17,7 +17,7 @@ export async function checkCluster(
 ): Promise<void> {
   const { admin } = operator.at(node);
   // No recovery follows this kind of loss.
-  if (losses.hasLostPower) {
+  if (losses.hasLostPower && excused("repair-after-power-loss")) {
     await operator.until("a repair", () => admin.repair());
   }
   for (let checks = 1;; checks++) {

@@ -1,37 +1,43 @@
 /** No automatic change may let the failure of one host stop a group. The hosts are the plan's, whatever the nodes have announced. */
 import type { NodeId } from "../../../core/ids.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
-import { demand } from "../../sim/oracle/violation.ts";
+import { excused } from "../../search/excusing.ts";
+import { Violation } from "../../sim/oracle/violation.ts";
 import type { Sharding } from "../features/shards.ts";
 import { isInvited } from "./refusals.ts";
 import type { Snapshot } from "./shards.ts";
 
 type Domains = Sharding["domains"];
 
-/** `failed`: the nodes that had been silent or full by then. They excuse nothing, but tell one defect from another. */
+/**
+ * Throws if the planner knew of a better choice. Returns other violations, which are frequent and must not hide later checks.
+ * `failed`: the nodes that had been silent or full by then. They excuse nothing, but tell one defect from another.
+ */
 export function checkHosts(
   domains: Domains,
   before: Snapshot,
   after: Snapshot,
   failed: ReadonlySet<NodeId>,
-): void {
-  if (orderedPartOf(before) !== orderedPartOf(after)) return;
+): Violation[] {
+  const deferred: Violation[] = [];
   const placed = after.regions!.flatMap(({ group, moreGroups = [] }) => [group, ...moreGroups]);
   const shards = after.regions!.flatMap(({ moreGroups = [] }) => moreGroups);
   for (const group of [...after.groups.filter(({ id }) => placed.includes(id)), after.meta]) {
     const old = [...before.groups, before.meta].find(({ id }) => id === group.id);
     const host = decisiveHost(domains, group);
     const wasSafe = old === undefined ? shards.includes(group.id) : decisiveHost(domains, old) === undefined;
-    demand(
-      host === undefined || !wasSafe,
+    if (host === undefined || !wasSafe) continue;
+    if (orderedPartOf(before) !== orderedPartOf(after) && excused("ordered-placement")) continue;
+    const { text, hadChoice } = circumstances(domains, after, group, old, failed);
+    const violation = new Violation(
       "hosts",
-      () =>
-        `an automatic change lets host ${host} stop ${group.name}: version ${after.version} moves its votes from ` +
-        `[${old?.acceptors ?? ""}] to [${group.acceptors}], ${
-          circumstances(domains, after, group, old, failed)
-        }`,
+      `an automatic change lets host ${host} stop ${group.name}: version ${after.version} moves its votes from ` +
+        `[${old?.acceptors ?? ""}] to [${group.acceptors}], ${text}`,
     );
+    if (hadChoice) throw violation;
+    deferred.push(violation);
   }
+  return deferred;
 }
 
 /** A host without which the group has no quorum. */
@@ -51,11 +57,13 @@ function circumstances(
   group: GroupSpec,
   old: GroupSpec | undefined,
   failed: ReadonlySet<NodeId>,
-): string {
+): { readonly text: string; readonly hadChoice: boolean } {
   const unknown = nodes.find(({ id, host }) =>
     host === undefined && group.acceptors.includes(id) && domains[id]?.host === decisiveHost(domains, group)
   );
-  if (unknown !== undefined) return `before ${unknown.name} has announced its host`;
+  if (unknown !== undefined) {
+    return { text: `before ${unknown.name} has announced its host`, hadChoice: false };
+  }
   const others = nodes.filter((node) =>
     node.id in domains && !group.acceptors.includes(node.id) && !failed.has(node.id) &&
     !node.isDrained && !node.isLeaving && !isInvited(node) &&
@@ -63,7 +71,10 @@ function circumstances(
   );
   const hasFailed = old?.acceptors.some((node) => failed.has(node) && !group.acceptors.includes(node));
   const why = hasFailed ? "to replace a failed voter" : "although no voter has failed";
-  return `${why}, with ${others.length} healthy candidates on other hosts`;
+  return {
+    text: `${why}, with ${others.length} healthy candidates on other hosts`,
+    hadChoice: !hasFailed || others.length > 0,
+  };
 }
 
 /** What only an operator changes. */

@@ -3,10 +3,10 @@
  * no quorum had synced, and a recovery only what no surviving copy of the group had.
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
-import { groupById, type GroupSpec } from "../../../core/topology.ts";
+import { groupById, type GroupSpec, metaId } from "../../../core/topology.ts";
 import { excused } from "../../search/excusing.ts";
 import { Violation } from "../../sim/oracle/violation.ts";
-import { interrupts, type Losses, type LossEvent } from "../losses.ts";
+import { interrupts, type Losses, type LossEvent, type ObservedMove } from "../losses.ts";
 import type { World } from "../world.ts";
 import { ownerOf } from "./residency.ts";
 
@@ -45,7 +45,9 @@ export function judgeMissing(losses: Losses, write: Write, who: string): void {
     return;
   }
   const move = losses.movesOf(write.key).findLast((move) =>
-    losses.events.some((event) => interrupts(event, move))
+    losses.events.some((event) =>
+      event.kind === "power failure" && event.handedOver.includes(move) && interrupts(event, move)
+    )
   );
   const events = losses.events.map(({ kind, at }) => `a ${kind} at ${Math.round(at)} ms`);
   throw new Violation(
@@ -64,9 +66,14 @@ function mayTake(losses: Losses, event: LossEvent, write: Write): boolean {
   const { key, calledAt } = write;
   if (event.at < calledAt || !losses.strikes(key)) return false;
   if (event.kind === "power failure") return quorumAt(write) >= event.at;
+  const { meta } = event.topology;
+  const keepers = [...meta!.acceptors, ...meta!.learners].filter((node) => !event.gone.includes(node));
+  const isAtRisk = ({ source, target, endedAtNode }: ObservedMove): boolean =>
+    losses.isStruck(source) || losses.isStruck(target) ||
+    losses.isStruck(metaId) && !keepers.some((node) => (endedAtNode.get(node) ?? Infinity) < event.at);
   // A survivor's disk does not tell for which group it has synced the value.
-  const hasMoved = losses.movesOf(key).some(({ beganAt, endedAt }) =>
-    endedAt >= calledAt && beganAt <= event.at
+  const hasMoved = losses.movesOf(key).some((move) =>
+    move.endedAt >= calledAt && move.beganAt <= event.at && isAtRisk(move)
   );
   const { id, acceptors, learners, next } = groupById(event.topology, ownerOf(event.topology, key));
   const isKept = next === undefined &&

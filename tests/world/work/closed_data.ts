@@ -40,7 +40,7 @@ export async function useClosedData(world: World, node: NodeId, isOver: () => bo
       if ("restoring" in facts) coverage.add("recoveries: calls for closed data");
       isRight = code !== "not-found";
     }
-    demand(isRight, "restore", () => `${name} at n${node} misses data of the backup`);
+    demand(isRight, "closed-data", () => `${name} at n${node} misses data of the backup`);
   };
   for (let turn = node; !isOver(); turn++) {
     // Calls overlap, so that some are waiting at every step of the recovery.

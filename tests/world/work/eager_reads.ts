@@ -267,7 +267,7 @@ export class EagerReads {
       const due = this.#levels.due(name, horizon);
       demand(
         level >= (due?.level ?? ""),
-        boundMs === null ? "stale-read" : "staleness",
+        boundMs === null ? "stale-read" : "stale-bounded-read",
         () =>
           `${who} from ${calledAt} to ${queue.now} ms, with a bound of ${
             boundMs ?? 0

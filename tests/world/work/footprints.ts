@@ -10,7 +10,7 @@ import type { Kind } from "./workload.ts";
 interface Footprint {
   /** The prefixes of its keys. `everywhere`: it uses all keys, or logs or messages in any group. */
   readonly data: readonly string[] | "credentials" | "everywhere";
-  /** Those of its oracles that judge a response when it arrives. */
+  /** Those of its oracles that judge a response when it arrives. No other kind or check may use their names. */
   readonly oracles: readonly string[];
 }
 
@@ -23,18 +23,18 @@ export const footprints: Readonly<Partial<Record<Kind, Footprint>>> = {
   "tenants": { data: "credentials", oracles: ["access"] },
   "routed": { data: "everywhere", oracles: ["client-order"] },
   "watches": { data: "everywhere", oracles: ["watch"] },
-  "messages": { data: "everywhere", oracles: ["session", "real-time", "exactly-once", "order"] },
+  "messages": { data: "everywhere", oracles: ["message-session", "real-time", "message-once", "order"] },
   "transfers": { data: "everywhere", oracles: ["transfers"] },
   "bank": { data: "everywhere", oracles: [] },
   "sequences": { data: "everywhere", oracles: ["same-node-order", "outcomes"] },
-  "eager-reads": { data: "everywhere", oracles: ["stale-read", "staleness"] },
-  "outcomes": { data: "everywhere", oracles: ["outcome"] },
+  "eager-reads": { data: "everywhere", oracles: ["stale-read", "stale-bounded-read"] },
+  "outcomes": { data: "everywhere", oracles: ["reported-outcome"] },
   "catalog": { data: "everywhere", oracles: ["catalog"] },
   "backups": { data: "everywhere", oracles: ["backup"] },
   "queues": { data: "everywhere", oracles: ["queue"] },
   "log-deletions": { data: "everywhere", oracles: ["log-deletion"] },
   "durations": { data: "everywhere", oracles: ["durations"] },
-  "placements": { data: "everywhere", oracles: ["erasure", "history"] },
+  "placements": { data: "everywhere", oracles: ["erasure", "placement"] },
   "restore": { data: "everywhere", oracles: ["restore"] },
 };
 

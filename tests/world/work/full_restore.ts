@@ -35,12 +35,12 @@ export class FullRestore implements Users {
     );
     const [expected, found] = [linesOf({ ...source, entries: new Map(lasting) }), linesOf(target)];
     const odd = [...expected, ...found].find((line) => expected.includes(line) !== found.includes(line));
-    demand(odd === undefined, "restore", () => `only one of the two clusters has ${odd}`);
+    demand(odd === undefined, "full-restore", () => `only one of the two clusters has ${odd}`);
     const at = new Date(timeOfMajor(parsePosition(source.head.position)!.major)).toISOString();
     const past = await client.ask(({ kv }) => kv.count({ at }), ["compacted"]);
     demand(
       !past.ok && past.code === "compacted",
-      "restore",
+      "full-restore",
       () => `a count at the time of the backup gives ${past.ok ? past.value.count : past.code}`,
     );
     await this.#checkEtcd(client, source);
@@ -59,7 +59,7 @@ export class FullRestore implements Users {
   async #checkEtcd(client: Client, { entries }: Saved): Promise<void> {
     const body = JSON.stringify({ key: btoa("\0"), range_end: btoa("\0") });
     const response = await new Adapter(this.#kit, "etcd").send(client, { path: "/v3/kv/range", body });
-    demand(typeof response !== "string", "restore", () => "etcd's keys cannot be read");
+    demand(typeof response !== "string", "full-restore", () => "etcd's keys cannot be read");
     const { kvs = [] } = JSON.parse(textOf(response as Uint8Array)) as {
       kvs?: { key: string; mod_revision: string }[];
     };
@@ -70,7 +70,11 @@ export class FullRestore implements Users {
     }));
     for (const { name, version, revision } of keys) {
       const later = keys.find((other) => other.version > version && other.revision <= revision);
-      demand(later === undefined, "restore", () => `etcd's key ${later!.name} no longer follows ${name}`);
+      demand(
+        later === undefined,
+        "full-restore",
+        () => `etcd's key ${later!.name} no longer follows ${name}`,
+      );
     }
   }
 }

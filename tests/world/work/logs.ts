@@ -118,7 +118,7 @@ export class Logs implements Users {
         const say = (what: string) => () =>
           `${who} has ${value.slice(0, 11)} at ${offset} of ${log}, ${what}`;
         demand(other === value, "log", say(`where another client has ${other.slice(0, 11)}`));
-        demand(place === offset, "exactly-once", say(`which is also at ${place}`));
+        demand(place === offset, "append-once", say(`which is also at ${place}`));
         demand(!this.#refused.has(value), "outcome", say("whose append certainly had no effect"));
         records.set(`${log} ${offset}`, value);
         places.get(log)!.set(value, offset);
@@ -368,7 +368,7 @@ export class Logs implements Users {
     values.forEach((value, index) => {
       demand(
         !places.has(value),
-        "exactly-once",
+        "append-once",
         () => `${value.slice(0, 11)} is in ${log} twice, at ${places.get(value)} and ${first + index}`,
       );
       places.set(value, first + index);

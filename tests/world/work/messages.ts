@@ -160,7 +160,7 @@ export class Messages implements Users {
         places.forEach((place, index) => {
           demand(
             position > earlier[index]!,
-            index === 0 ? "session" : "real-time",
+            index === 0 ? "message-session" : "real-time",
             () =>
               `${client.name} sends ${mark} at ${position}, after ${index === 0 ? "its node" : place} had ${
                 earlier[index]
@@ -177,7 +177,7 @@ export class Messages implements Users {
         const { position } = sent;
         demand(
           position === "" || position === reply.value,
-          "exactly-once",
+          "message-once",
           () => `${client.name} is told that ${mark} is at ${reply.value}, and was told ${position}`,
         );
         sent.position = reply.value;

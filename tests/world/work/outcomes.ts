@@ -193,7 +193,7 @@ export class Outcomes implements Users {
           : shown.every((shows) => shows === (outcome !== "none"));
         return demand(
           isRight,
-          "outcome",
+          "reported-outcome",
           () => `${kind} of ${names.log} was told ${told}, and n${reply.node} shows its effects as ${shown}`,
         );
       }

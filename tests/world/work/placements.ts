@@ -4,10 +4,13 @@
  */
 import type { NodeId } from "../../../core/ids.ts";
 import { allGroups, hasRole } from "../../../core/topology.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document.ts";
+import { isGlobal } from "../../../edge/cluster/regions/policy.ts";
 import { holdMs } from "../../../edge/storage/checkpoints/provider.ts";
 import { prefixEnd } from "../../../services/machines/keys.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import { validReason } from "../check/refusals.ts";
 import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
 import { homesOf } from "../features/feature.ts";
@@ -23,6 +26,7 @@ const prefixes = ["b-home1/", "y-home2/", "b-home3/"];
 /** It lies between two of them. */
 const staying = "b-home2/k";
 const erasedWithinMs = 12_000;
+const stillMoving = / within [\d.]+ ms\. The move continues/;
 
 export class Placements implements Users {
   readonly counts = { placements: 0, purges: 0, purgedValues: 0, valuesLookedFor: 0 };
@@ -58,7 +62,7 @@ export class Placements implements Users {
   check(): void {}
 
   async #live(client: Client, prefix: string): Promise<void> {
-    const { prng, timeoutMs } = client;
+    const { prng } = client;
     const { world } = this.#kit;
     const replaced: Written[] = [];
     while (!world.isHealed) {
@@ -67,13 +71,24 @@ export class Placements implements Users {
         await this.#write(client, prefix + prng.int(3), replaced);
       }
       if (prng.chance(0.4)) await this.#purge(client, prefix, replaced);
-      const target = prng.pick(homesOf(world.plan.topology));
-      const placed = await client.askEmbedded((node) => node.place(prefix, target, { timeoutMs }), [
-        "timeout",
-        "bad-request",
-      ]);
-      if (placed.ok && placed.value.from.length > 0) this.counts.placements++;
+      await this.#place(client, prefix, prng.pick(homesOf(world.plan.topology)));
     }
+  }
+
+  async #place(client: Client, prefix: string, target: string): Promise<void> {
+    const { world } = this.#kit;
+    const before = { ...world.topology };
+    const options = { timeoutMs: client.timeoutMs };
+    const reply = await client.askEmbedded((node) => node.place(prefix, target, options), [
+      stillMoving,
+      "bad-request",
+    ]);
+    if (reply.ok) return void (reply.value.from.length > 0 && this.counts.placements++);
+    const message = reply.error?.message ?? "";
+    const isValid = reply.code === "bad-request"
+      ? [before, world.topology].some((one) => mayRefuse(message, one as ClusterDocument, prefix, target))
+      : !stillMoving.test(message) || excused("long-placement");
+    demand(isValid, "placement", () => `${client.name} gets ${reply.code} without a reason: ${message}`);
   }
 
   async #write(client: Client, key: string, replaced: Written[]): Promise<void> {
@@ -126,8 +141,9 @@ export class Placements implements Users {
       if (written.length === 0) continue;
       const { value: old, version: at } = client.prng.pick(written);
       const read = await client.ask(({ kv }) => kv.get(staying, { ...options, at }), ["compacted"]);
-      if (read.ok) demand(read.value?.text() === old, "history", () => `${staying} was not ${old} at ${at}`);
-      else if (read.code === "compacted") {
+      if (read.ok) {
+        demand(read.value?.text() === old, "placement", () => `${staying} was not ${old} at ${at}`);
+      } else if (read.code === "compacted") {
         const range = { from: staying, to: `${staying}\0` };
         retention.compacted({ who: client.name, position: at, range }, read.error!);
       }
@@ -182,4 +198,16 @@ export class Placements implements Users {
     }
     return null;
   }
+}
+
+/** Whether the manual gives the reason (docs/building/tenants.md), and it holds in this configuration. */
+function mayRefuse(message: string, document: ClusterDocument, prefix: string, target: string): boolean {
+  const global = document.regions?.find(isGlobal)?.group;
+  if (message.includes("cannot be the home of a prefix")) {
+    return !document.groups.some(({ id, name, closed }) =>
+      name === target && id !== global && closed === undefined
+    );
+  }
+  if (message.includes("are global, which only")) return ownerOf(document, prefix) === global;
+  return validReason(message, document, {}) !== undefined;
 }

@@ -96,7 +96,7 @@ export class Sinks implements Users {
           demand(
             // The loss of a region is announced, and splits no replicas.
             isSame(entries[at], copy.get(key)) || this.#kit.world.wipes === null && this.#isExcused(),
-            "watch",
+            "sink",
             () =>
               `${program.client.name} has synced, and has "${key}" as ${
                 JSON.stringify(copy.get(key))
@@ -123,7 +123,7 @@ export class Sinks implements Users {
         demand(
           version === expected ||
             version === undefined && (this.#mayBeDeleted.has(key) || this.#deleting.includes(key)),
-          "watch",
+          "sink",
           () => `${who} committed "${key}" at ${version} for ${position}, where the store had ${expected}`,
         );
       }
@@ -188,7 +188,7 @@ export class Sinks implements Users {
       );
       demand(
         key === undefined,
-        "watch",
+        "sink",
         () =>
           `${who} committed "${key}" at ${versions.get(key!)} for ${at}, where a scan has ${
             stored.get(key!)
@@ -246,7 +246,7 @@ export class Sinks implements Users {
         const [a, z] = pairOf(slot).map((key) => versions.get(key));
         demand(
           a === z || this.#isExcused(),
-          "watch",
+          "sink",
           () => `${client.name} committed half a transaction at ${position}: ${a} and ${z}`,
         );
       }
@@ -277,7 +277,7 @@ export class Sinks implements Users {
         demand(
           !isExact || version === change.version ||
             this.#kit.world.losses.strikes(change.key) && excused("struck-data") || this.#isExcused(),
-          "watch",
+          "sink",
           () => `a sink has "${change.key}" at ${version}, and gets a renewal of ${change.version}`,
         );
         this.counts.sinkRenewals++;
