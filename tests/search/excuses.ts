@@ -16,7 +16,7 @@ const oneLoss = {
 export const excuses = {
   // Failed calls: tests/world/check/errors.ts.
   "no-quorum": {
-    covers: "`no-quorum`, once a quorum has been disturbed for 1 s, as the next entry defines it.",
+    covers: "`no-quorum`, as in the next entry, once one of the disturbances is 1 s old.",
     page: "reference/limits.md",
     sentence: "Quorum unreachable | 1.6 s | requests for the group fail with `no-quorum`.",
   },

@@ -1,5 +1,5 @@
 /** Counts what the clients of a run have exercised. A name `TOPIC: WHAT` has a topic. */
-import type { Millis } from "../../core/ids.ts";
+import type { GroupId, Millis } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import { ownerOf } from "./check/residency.ts";
@@ -7,8 +7,8 @@ import type { World } from "./world.ts";
 
 export class Coverage {
   readonly counts: Record<string, number> = { peerRequests: 0, crossGroupCommits: 0 };
-  /** When a node first proposed a multi-group command. */
-  firstMultiGroupAt: Millis = Infinity;
+  /** By group, when a node first proposed a multi-group command to it. */
+  readonly firstMultiGroupAt = new Map<GroupId, Millis>();
   readonly #world: World;
 
   constructor(world: World) {
@@ -39,7 +39,9 @@ export class Coverage {
     };
     const { multiGroup, multiGroup: { propose } } = orderer;
     multiGroup.propose = (attempt, refused) => {
-      this.firstMultiGroupAt = Math.min(this.firstMultiGroupAt, this.#world.loop.queue.now);
+      for (const group of attempt.groups) {
+        if (!this.firstMultiGroupAt.has(group)) this.firstMultiGroupAt.set(group, this.#world.loop.queue.now);
+      }
       propose(attempt, refused);
     };
     const send = peers.send.bind(peers);

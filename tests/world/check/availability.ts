@@ -47,7 +47,8 @@ export class Availability {
     if (key === undefined || !unsharedKeys.test(key)) return false;
     if (unvoted > 0 || groups.some(({ spans }) => spans.length > 0)) return false;
     // The step of a move can queue behind a multi-group command on another key of its range.
-    return coverage.firstMultiGroupAt === Infinity || this.#roles!.groupsOf(key, calledAt).length <= 1;
+    const owners = this.#roles!.groupsOf(key, calledAt);
+    return owners.length <= 1 || !owners.some((group) => coverage.firstMultiGroupAt.has(group));
   }
 
   groupsOf(scope: Scope): GroupId[] {
@@ -64,12 +65,10 @@ export class Availability {
     return !this.isLocal(scope) || this.#specsOf(scope).flat().length > 1;
   }
 
-  /** Whether its node was disturbed, or had no undisturbed quorum and replica of one of its groups. Only a disturbance that
-   * began at least `forMs` ago counts. */
-  lacksQuorum(scope: Scope, forMs: Millis = 0): boolean {
-    const { now } = this.#world.loop.queue;
+  /** Whether its node was disturbed, or had no undisturbed quorum and replica of one of its groups. */
+  lacksQuorum(scope: Scope): boolean {
     const isIntact = (nodes: readonly NodeId[]): boolean =>
-      !this.disturbances.some(nodes, ({ since, until }) => scope.calledAt <= until && since + forMs <= now);
+      !this.disturbances.some(nodes, ({ until }) => scope.calledAt <= until);
     if (isIntact([...this.#world.machines.keys()])) return false;
     if (scope.nodes === undefined || !scope.nodes.every((node) => isIntact([node]))) return true;
     const serves = (node: NodeId, { acceptors, learners, q1, q2 }: GroupSpec): boolean =>
@@ -85,9 +84,13 @@ export class Availability {
     return this.disturbances.some(this.nodesOf(scope), ({ delaysUntil }) => scope.calledAt <= delaysUntil);
   }
 
-  /** The same, also for one that stays silent. */
-  meetsDisturbance(scope: Scope): boolean {
-    return this.disturbances.some(this.nodesOf(scope), ({ until }) => scope.calledAt <= until);
+  /** The same, also for one that stays silent. Only a disturbance that began at least `forMs` ago counts. */
+  meetsDisturbance(scope: Scope, forMs: Millis = 0): boolean {
+    const { now } = this.#world.loop.queue;
+    return this.disturbances.some(
+      this.nodesOf(scope),
+      ({ since, until }) => scope.calledAt <= until && since + forMs <= now,
+    );
   }
 
   #addressed({ nodes }: Scope): readonly NodeId[] {

@@ -146,7 +146,7 @@ const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/yet: the upgrade is held at command level|need all nodes to run 0\.3\.0/, ["an upgrade"]],
   [/^Cannot change the cluster yet: .* cannot be reached/, ["the founding"]],
   [/a checkpoint has to be written first/, ["frequent checkpoints"]],
-  // A backup does not wait as long as other calls do before it gives up on a group.
+  // A backup names a missing quorum as soon as its own timeout ends, or no replica accepts its call.
   [/^Cannot make a (whole )?backup: groups? .* no quorum/, ["no quorum"]],
   // These are timeouts that name what they waited for.
   [
@@ -246,9 +246,12 @@ export class Errors {
 
   #mayBeBlocked(attempt: Attempt): boolean {
     const { coverage, loop } = this.#world;
-    // A replica also takes a command's age from timestamps, which jump with the clocks.
-    const ageMs = this.#applies("a wrong clock", attempt) ? 0 : outageMsMin;
-    return !this.causes.availability.isLocal(attempt) && coverage.firstMultiGroupAt + ageMs <= loop.queue.now;
+    // Without a coordinator, a replica also takes a command's age from timestamps, which jump with the clocks.
+    const ageMs = this.#applies("a wrong clock", attempt) && pause.some((one) => this.#applies(one, attempt))
+      ? 0
+      : outageMsMin;
+    return !this.causes.availability.isLocal(attempt) &&
+      Math.min(...coverage.firstMultiGroupAt.values()) + ageMs <= loop.queue.now;
   }
 
   #applies(explanation: Explanation, attempt: Attempt): boolean {
@@ -261,7 +264,8 @@ export class Errors {
       case "no quorum":
         return availability.lacksQuorum(scope);
       case "an outage":
-        return availability.lacksQuorum(scope, outageMsMin);
+        // With one acceptor long silent, the loss of another's vote leads to refusals immediately.
+        return availability.lacksQuorum(scope) && availability.meetsDisturbance(scope, outageMsMin);
       case "a fail-over":
         return availability.meetsFailOver(scope);
       case "haste":
