@@ -32,12 +32,19 @@ export function blocksRelease({ harm }: Finding): boolean {
   return harm !== "transient";
 }
 
-export function findingOf(
+export function findingOf(result: Omit<Result, "cpuMs">, open: readonly Finding[]): Finding | undefined {
+  return open.find((finding) => mismatches(result, finding).length === 0);
+}
+
+/** What the finding needs, and the run lacks. */
+export function mismatches(
   { task, failure, counts }: Omit<Result, "cpuMs">,
-  open: readonly Finding[],
-): Finding | undefined {
-  return open.find(({ oracle, message, counted, seen }) =>
-    seen.target.simulator === task.target.simulator && oracle === failure?.check &&
-    failure.message.search(message) >= 0 && counted.every((name) => (counts[name] ?? 0) > 0)
-  );
+  { oracle, message, counted, seen: { target: { simulator } } }: Finding,
+): string[] {
+  return [
+    ...simulator === task.target.simulator ? [] : [`the simulator ${simulator}`],
+    ...oracle === failure?.check ? [] : [`the oracle "${oracle}"`],
+    ...failure !== null && failure.message.search(message) >= 0 ? [] : [`a message that matches ${message}`],
+    ...counted.filter((name) => !counts[name]).map((name) => `a count of "${name}"`),
+  ];
 }

@@ -1,8 +1,8 @@
 /** Adds up the results of a search, and prints what it has found and covered. */
 import { excuseNames } from "./excusing.ts";
-import { type Finding, findingOf, type Sighting } from "./finding.ts";
+import { type Finding, findingOf, mismatches, type Sighting } from "./finding.ts";
 import { declaredMarks, scenarioMarks } from "./marks.ts";
-import { currentCommit } from "./source.ts";
+import { currentCommit, keepCopy } from "./source.ts";
 import { commandOf } from "./target.ts";
 import type { Result } from "./workers.ts";
 
@@ -66,25 +66,33 @@ export class Report {
     }
   }
 
+  #printEntry({ task: { target, seed }, failure, plan = [] }: Result): void {
+    // A planted bug is no finding.
+    if (this.#replayFlags.length > 0) return plan.forEach((line) => console.log(line));
+    const seen: Sighting = { commit: currentCommit(), target, seed, message: failure!.message, plan };
+    const fields = JSON.stringify({ oracle: failure!.check, seen }, null, 2).replace(
+      /^( +)"(\w+)":/gm,
+      "$1$2:",
+    );
+    console.log(`For tests/search/findings.ts:${fields.slice(1, -2)},`);
+  }
+
   #reportFailure(result: Result): void {
     const { task: { target, seed }, failure, plan } = result;
     if (failure === null) return;
+    keepCopy();
     const { check, message, stack } = failure;
     console.log(`\nseed ${seed} violates "${check}": ${message}`);
     if (check === "exception" || check === "assertion") console.log(stack);
     console.log(`replay: ${commandOf(target, ...this.#replayFlags, `--seed ${seed} --trace`)}`);
     const open = findingOf(result, this.#findings)?.name;
-    if (plan === undefined && target.simulator === "world") {
-      if (open === undefined) {
-        console.log(`shrink: ${commandOf(target, ...this.#replayFlags, `--seed ${seed} --shrink`)}`);
-      }
-    } else {
-      const seen: Sighting = { commit: currentCommit(), target, seed, message, plan: plan ?? [] };
-      console.log(
-        `For tests/search/findings.ts:\nseen: ${
-          JSON.stringify(seen, null, 2).replace(/^( +)"(\w+)":/gm, "$1$2:")
-        },`,
-      );
+    if (plan !== undefined || target.simulator !== "world") this.#printEntry(result);
+    else if (open === undefined) {
+      console.log(`shrink: ${commandOf(target, ...this.#replayFlags, `--seed ${seed} --shrink`)}`);
+    }
+    for (const finding of open === undefined ? this.#findings : []) {
+      const [only, ...more] = mismatches(result, finding);
+      if (more.length === 0) console.log(`It is not ${finding.name}, which needs ${only}.`);
     }
     if (open === undefined) this.failedSeeds.push(seed);
     else this.openSeeds.set(open, [...this.openSeeds.get(open) ?? [], seed]);

@@ -18,11 +18,12 @@ test.each([0, 1])("a search that exits with %d has had a low priority, and seen 
   writeFileSync(
     join(checkout, "main.ts"),
     `import { getPriority } from "node:os";
-    import { npmRun, rerunInCopy } from "./tests/search/source.ts";
+    import { keepCopy, npmRun, rerunInCopy } from "./tests/search/source.ts";
     const code = await rerunInCopy("main.ts");
     if (code !== null) process.exit(code);
     await Bun.write(process.argv[2], "export default 'after'");
     console.log([(await import("./product.ts")).default, getPriority(), npmRun].join());
+    if (${code} !== 0) keepCopy();
     process.exit(${code})`,
   );
   const { status, stdout } = spawnSync(process.execPath, ["main.ts", join(checkout, "product.ts")], {

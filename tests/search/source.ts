@@ -23,16 +23,31 @@ interface Copy {
 const root = join(import.meta.dir, "../..");
 const notCopied = /^(\..*|node_modules|dist|data)$/;
 const copyFile = "search-copy.json";
+const keptFile = "search-copy.kept";
 /** Null in a checkout. */
 const copy: Copy | null = existsSync(join(root, copyFile))
   ? JSON.parse(readFileSync(join(root, copyFile), "utf8"))
   : null;
 
-/** Ends with `-dirty` if there are uncommitted changes. */
+/** Ends with `-dirty` if uncommitted changes can affect a run. */
 export function currentCommit(): string {
-  const args = ["describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"];
-  return copy?.commit ??
-    (spawnSync("git", args, { cwd: root, encoding: "utf8" }).stdout?.trim() || "unknown");
+  if (copy !== null) return copy.commit;
+  const git = (...args: string[]): string =>
+    spawnSync("git", args, { cwd: root, encoding: "utf8" }).stdout?.trim() ?? "";
+  const changes = git(
+    "status",
+    "--porcelain",
+    "--untracked-files=no",
+    "--",
+    "*.ts",
+    ":!tests/search/findings.ts",
+  );
+  return `${git("rev-parse", "--short=8", "HEAD") || "unknown"}${changes && "-dirty"}`;
+}
+
+/** Call this with a failure, whose replay needs the copy. */
+export function keepCopy(): void {
+  if (copy !== null) writeFileSync(join(copy.folder, keptFile), "");
 }
 
 /** How a printed command begins, so that it runs on this source. */
@@ -53,7 +68,7 @@ export async function rerunInCopy(script: string): Promise<number | null> {
   process.chdir(folder);
   const code = await rerun(join(folder, script));
   process.chdir(root);
-  if (code === 0) rmSync(folder, { recursive: true });
+  if (!existsSync(join(folder, keptFile))) rmSync(folder, { recursive: true });
   else console.error(`The copy stays for the printed commands. To delete it: rm -r "${folder}"`);
   return code;
 }

@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Finding } from "./finding.ts";
 import { Report, reportMarks, reportUnneeded } from "./report.ts";
+import { keepCopy } from "./source.ts";
 import { commandOf, type Simulator } from "./target.ts";
 import { type Pool, type Result, runTasks, tasksOf } from "./workers.ts";
 
@@ -78,6 +79,7 @@ async function differences(pool: Pool, earlier: readonly Result[]): Promise<stri
   await runTasks(pool, earlier.map(({ task }) => task).reverse(), (result) => {
     const { target, seed } = result.task;
     if (!isDeepStrictEqual(essence(result), expected.get(seed))) {
+      keepCopy();
       problems.push(`compare with and without --compiled: ${commandOf(target, `--seed ${seed} --trace`)}`);
     }
     return true;

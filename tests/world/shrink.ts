@@ -24,12 +24,16 @@ export async function shrink(whole: Plan, first: Failure): Promise<Shrunk> {
   return { features: plan.features, faults: plan.faults, orders: plan.orders, failure, runs };
 }
 
-export function describeShrunk({ features, faults, orders }: Shrunk): string[] {
+export function describeShrunk({ features, faults, orders, failure }: Shrunk): string[] {
   const steps = [
     ...faults.map((fault) => ({ at: fault.at, line: describeFault(fault).trim() })),
     ...orders.map(({ at, ...order }) => ({ at, line: `${at.toFixed(1)} order ${JSON.stringify(order)}` })),
   ];
-  return [`features: ${features}`, ...steps.sort((a, b) => a.at - b.at).map(({ line }) => line)];
+  return [
+    `features: ${features}`,
+    ...steps.sort((a, b) => a.at - b.at).map(({ line }) => line),
+    `fails: ${failure.message}`,
+  ];
 }
 
 /** One oracle reports many defects. The first words, apart from names and numbers, tell most of them apart. */
