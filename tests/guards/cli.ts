@@ -48,7 +48,7 @@ const size = commandLine.whole("sample") ?? 40;
 const only = commandLine.oneOf("only", mutations);
 const budgetMs = 1_000 * (commandLine.whole("budget") ?? 15);
 const seeds = commandLine.whole("seeds") ?? 3;
-const givenTests = commandLine.text("tests")?.split(",").map((file) => relative(root, resolve(root, file)));
+const givenTests = commandLine.text("tests")?.split(",").map(fromRoot);
 if (size === 0 || budgetMs === 0) commandLine.complain("--sample and --budget must be at least 1");
 for (const file of givenTests ?? []) {
   if (!/^tests\/.*\.test\.ts$/.test(file) || !existsSync(resolve(root, file))) {
@@ -80,12 +80,21 @@ for (const test of baseline.broken) console.log(`(fail) without a mutation: ${te
 const failures = commandLine.has("unfired") ? printUnfired() : await tryAll();
 exit(failures + baseline.broken.length === 0 ? 0 : 1);
 
+/** npm runs scripts in the root, and names the caller's folder in INIT_CWD. A path may be relative to either. */
+function fromRoot(path: string): string {
+  const typed = resolve(process.env["INIT_CWD"] ?? ".", path);
+  const isNear = typed.startsWith(root) && existsSync(typed.replace(/:\d+$/, ""));
+  return relative(root, isNear ? typed : resolve(root, path)) || ".";
+}
+
 function select(): Guard[] {
   const since = commandLine.text("since");
   try {
     if (commandLine.words.length === 0) return guardsChanged(root, since ?? lastRelease.commit);
     const changed = since === null ? null : new Set(guardsChanged(root, since).map(idOf));
-    return guardsAt(root, commandLine.words).filter((guard) => changed?.has(idOf(guard)) ?? true);
+    return guardsAt(root, commandLine.words.map(fromRoot)).filter((guard) =>
+      changed?.has(idOf(guard)) ?? true
+    );
   } catch (error) {
     return commandLine.complain((error as Error).message);
   }

@@ -1,5 +1,6 @@
 /** A temporary copy of the checkout, with probes in its guards. The checkout can be edited while the copy is in use. */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { dirname, join, relative } from "node:path";
 import { filesIn, write } from "../planted/tree.ts";
 import { guardsIn, idOf, type Mutant, withProbes } from "./guard.ts";
@@ -7,6 +8,8 @@ import { mutantVariable } from "./probe.ts";
 
 export class Copy {
   readonly folder: string;
+  /** For the files of its tests, which a mutation may keep from cleaning up. */
+  readonly temporary: string = mkdtempSync(join(tmpdir(), "carillon-guards-"));
   readonly paths: readonly string[];
   /** The files with probes. */
   readonly probed: readonly string[];
@@ -35,7 +38,7 @@ export class Copy {
   }
 
   [Symbol.dispose](): void {
-    rmSync(this.folder, { recursive: true, force: true });
+    for (const folder of [this.folder, this.temporary]) rmSync(folder, { recursive: true, force: true });
   }
 }
 

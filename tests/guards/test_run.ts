@@ -45,13 +45,13 @@ export async function runTests(
     "--preload=./tests/guards/preload.ts",
     ...patterns ? ["--bail", `--test-name-pattern=^ ?(${patterns.join("|")})$`] : [],
   ];
-  const { PATH, HOME, TMPDIR } = process.env;
+  const { PATH, HOME } = process.env;
   const log = openSync(join(copy.folder, "tests.log"), "w");
   const command = [process.execPath, "test", ...flags, ...files.map((file) => `./${file}`)];
   const child = Bun.spawn(limited(command, expectedMs), {
     cwd: copy.folder,
     // Other variables change what Bun prints, or which program the tests start. Every run needs the same random input.
-    env: { PATH, HOME, TMPDIR, TEST_SEED: "1", ...environmentOf(mutant) },
+    env: { PATH, HOME, TMPDIR: copy.temporary, TEST_SEED: "1", ...environmentOf(mutant) },
     stdio: ["ignore", "ignore", log],
   });
   const code = await child.exited;
