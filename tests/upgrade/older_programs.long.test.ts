@@ -75,7 +75,7 @@ const releases = [{
   different: differentFrom020,
 }];
 
-for (const release of sample(2, releases)) {
+for (const release of releases) {
   needsRelease(release.commit)(
     `the library tests of ${release.commit} pass, except for the known differences`,
     () => runTestsOf(release),
