@@ -4,6 +4,7 @@ import { currentLevel, oldestPeerLevel } from "../../../services/call/command_le
 import { holdMarker } from "../../node/markers.ts";
 import { isDirectory, joinPath, makeReadable } from "../../runtime/system.ts";
 import { peek } from "../../storage/journal/superblock.ts";
+import { version } from "../../version.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 
@@ -45,6 +46,13 @@ export function finish(call: Call): Promise<number> {
     else {await call.output.line(
         `The upgrade is finished: the cluster has command level ${result.commandLevel}`,
       );}
+    // No error: the operator may be finishing an upgrade to that release.
+    if (result.commandLevel < currentLevel) {
+      await call.output.note(
+        `Warning: this node runs an earlier release, so an upgrade to ${version} is not finished. ` +
+          "For that, upgrade all nodes, and repeat this command",
+      );
+    }
     return exits.fine;
   });
 }
