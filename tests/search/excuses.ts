@@ -361,8 +361,7 @@ export const excuses = {
   "founder-with-old-file": {
     covers:
       "The first node of a grown cluster, whose file lists only itself, loses all its data only in `region-loss`.",
-    page: "operating/manual-recovery.md",
-    sentence: "List all nodes in the empty nodes' file.",
+    finding: "empty-founder-begins-new-cluster",
   },
   "role-of-broken-node": {
     covers:

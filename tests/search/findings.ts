@@ -109,7 +109,7 @@ export const findings: readonly Finding[] = [
       /^still waiting for .*n\d+, where [^;]* (are moving to group|have moved; the old copies|stay in group) .*, or one that it follows, was not synced when the power failed$/,
     counted: ["features: async", "losses: unsynced moves"],
     seen: {
-      commit: "e9e592c0",
+      commit: "2b3f82a4",
       target: {
         simulator: "world",
         only: [
@@ -119,17 +119,20 @@ export const findings: readonly Finding[] = [
           "write-once",
         ],
       },
-      seed: 9,
+      seed: 19,
       message:
-        'still waiting for n1, where all keys from "z-" are moving to group g2; n2, where all keys from "z-" are moving to group g2; n3, where all keys from "z-" are moving to group g2',
+        'still waiting for n1, where all keys from "a-" before "b" have moved; the old copies are being deleted; n2, where all keys from "a-" before "b" have moved; the old copies are being deleted; n3, where all keys from "a-" before "b" have moved; the old copies are being deleted; move 7, or one that it follows, was not synced when the power failed',
       plan: [
         "features: one-region,write-once,async,key-moves,write-loss",
-        '190.6 order {"kind":"move-keys","from":"m","to":"o","group":"g2"}',
         "450.0 slow-disk target=1 byMs=1800 lastsMs=1350",
-        '699.4 order {"kind":"move-keys","from":"b","to":"u","group":"g2"}',
-        '858.4 order {"kind":"move-keys","from":"m","to":"o","group":"g1"}',
-        '1741.7 order {"kind":"move-keys","from":"z-","to":null,"group":"g2"}',
-        "1800.0 black-out downMs=[22.34804701525718,91.88762335688807,40.13432904961519]",
+        "450.0 slow-disk target=2 byMs=1800 lastsMs=1350",
+        "450.0 slow-disk target=3 byMs=1800 lastsMs=1350",
+        '450.0 order {"kind":"move-keys","from":"z-once-","to":"z-once.","group":"g2"}',
+        '1216.3 order {"kind":"move-keys","from":"e","to":"h","group":"g1"}',
+        '1368.0 order {"kind":"move-keys","from":"z-","to":null,"group":"g1"}',
+        '1615.2 order {"kind":"move-keys","from":"a-","to":"b","group":"g2"}',
+        '1781.0 order {"kind":"move-keys","from":"a-","to":"b","group":"g2"}',
+        "1800.0 black-out downMs=[78.13251958112232,77.87949144723825,37.84798262757249]",
       ],
     },
   },
@@ -289,11 +292,20 @@ export const findings: readonly Finding[] = [
     message: /^still waiting for the recovery; a replica waits for the outcome of an unvoted command$/,
     counted: ["features: legacy-commit", "marks: give-up: an empty group replaces the lost one"],
     seen: {
-      commit: "0b254654",
-      target: { simulator: "world", only: ["legacy-commit", "region-loss"], seconds: 0 },
-      seed: 24,
-      message: "still waiting for the recovery",
-      plan: ["features: regions,transfers,legacy-commit,region-loss"],
+      commit: "2b3f82a4",
+      target: {
+        simulator: "world",
+        only: [
+          "legacy-commit",
+          "region-loss",
+        ],
+        seconds: 0,
+      },
+      seed: 3,
+      message: "still waiting for the recovery; a replica waits for the outcome of an unvoted command",
+      plan: [
+        "features: regions,transfers,legacy-commit,region-loss",
+      ],
     },
   },
   {
@@ -311,6 +323,35 @@ export const findings: readonly Finding[] = [
       message:
         "an automatic change lets host h1 stop +cluster: version 6 moves its votes from [1,2,3,5,6] to [1,2,5], before n2 has announced its host",
       plan: ["features: hosts,routed,shards,lost-members,permanent-fault"],
+    },
+  },
+  {
+    name: "empty-founder-begins-new-cluster",
+    summary:
+      "The first node of a grown cluster loses its disk, and its file lists only itself. Unless a peer dials it within two seconds, it bootstraps an empty cluster (founding.ts).",
+    harm: "wrong answer",
+    oracle: "promises",
+    message: /^n1 is not rejoining, although its directory was wiped$/,
+    counted: ["features: growth", "losses: empty founders with their first file"],
+    seen: {
+      commit: "2b3f82a4",
+      target: {
+        simulator: "world",
+        only: [
+          "growth",
+          "wipe",
+          "cut",
+        ],
+        withdraw: [
+          "founder-with-old-file",
+        ],
+      },
+      seed: 4,
+      message: "n1 is not rejoining, although its directory was wiped",
+      plan: [
+        "features: regions,registers,growth,cut,wipe",
+        "213.2 wipe target=1 downMs=151.77",
+      ],
     },
   },
 ];
