@@ -354,4 +354,28 @@ export const findings: readonly Finding[] = [
       ],
     },
   },
+  {
+    name: "keys-blocked-early",
+    summary:
+      "Calls on the keys of an undecided multi-group command fail with `no-quorum` before the 1.25 s of Limits. During an election, a replica takes the command's age from timestamps (stalls.ts), which have probably jumped with a restart.",
+    harm: "transient",
+    oracle: "errors",
+    message: /^nothing explains no-quorum .*\(disturbed: n\d.*an earlier command on the same data waits for/,
+    counted: ["unexplained: blocked within a second"],
+    seen: {
+      commit: "a0e6c5c8",
+      target: { simulator: "world" },
+      seed: 1452,
+      message:
+        "nothing explains no-quorum for the call of transferrer 8 at n2 from 988 to 988 ms (disturbed: n1 n1-n2 n1-n3): Cannot commit a transaction: an earlier command on the same data waits for group g2, which does not respond; nothing was written, so try again later",
+      plan: [
+        "features: groups,registers,watches,sinks,transfers,counts,backups,deno-kv,etcd-port,hasty,crowd,frequent-checkpoints,short-logs,range-layers,short-history,key-moves,cancels,stream-resets,permanent-fault,cut,handover,wipe,spoil,fast-restarts,lagging-node,confined",
+        '26.7 order {"kind":"move-keys","from":"z-","to":null,"group":"g2","cancelAfterMs":4.336704395245761}',
+        '297.7 crash how="kill" target=1 downMs=1',
+        "364.0 spoil target=1 downMs=3.84",
+        "472.7 slow-path from=3 to=1 byMs=150 lastsMs=1500",
+        "523.9 wipe target=1 downMs=22.51",
+      ],
+    },
+  },
 ];

@@ -188,7 +188,10 @@ export class Errors {
     const isExplained = isExpected(attempt.expects ?? [], failure) || this.#explain(attempt, failure);
     if (["timeout", "patience", "cancelled"].includes(failure.code)) this.causes.abandoned();
     if (isExplained) return;
-    const { loop } = this.#world;
+    const { coverage, loop } = this.#world;
+    if (failure.message.includes(blocked) && this.#multiGroupMs < outageMsMin) {
+      coverage.add("unexplained: blocked within a second");
+    }
     const { who, calledAt, kind = "call" } = attempt;
     const what = `the ${kind} of ${who} from ${Math.round(calledAt)} to ${Math.round(loop.queue.now)} ms`;
     const faults = this.causes.availability.disturbances.describe(calledAt);
@@ -244,14 +247,19 @@ export class Errors {
     return [...table[code] ?? [], ...special ?? []];
   }
 
-  #mayBeBlocked(attempt: Attempt): boolean {
+  /** The time since the first multi-group command; -Infinity before it. */
+  get #multiGroupMs(): Millis {
     const { coverage, loop } = this.#world;
+    return loop.queue.now - Math.min(...coverage.firstMultiGroupAt.values());
+  }
+
+  #mayBeBlocked(attempt: Attempt): boolean {
     // Without a coordinator, a replica also takes a command's age from timestamps, which jump with the clocks.
     const ageMs = this.#applies("a wrong clock", attempt) && pause.some((one) => this.#applies(one, attempt))
       ? 0
       : outageMsMin;
     return !this.causes.availability.isLocal(attempt) &&
-      Math.min(...coverage.firstMultiGroupAt.values()) + ageMs <= loop.queue.now;
+      this.#multiGroupMs >= ageMs;
   }
 
   #applies(explanation: Explanation, attempt: Attempt): boolean {
