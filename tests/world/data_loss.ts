@@ -341,7 +341,7 @@ export class DataLoss {
         voting || !acceptors.includes(id)
       );
     const mayBeOutdated = (this.#damagedIn.has(id) || plan.durability === "memory") &&
-      (plan.orders.length > 0 || plan.membership !== undefined);
+      (plan.orders.length > 0 || (plan.membership ?? plan.founding) !== undefined);
     if (mayBeOutdated && !this.#followsChanges(machine)) return false;
     if (plan.durability === "memory") return votes();
     // Until its first journal is confirmed, a founder has to rejoin the groups that the others have begun.
