@@ -56,7 +56,7 @@ export class Disturbances {
   }
 
   get lastAt(): Millis {
-    return Math.max(...this.#all.values().map(({ lastAt }) => lastAt));
+    return Math.max(...[...this.#all.values()].map(({ lastAt }) => lastAt));
   }
 
   /** Whether this holds for one of the nodes, or for a path between two. */

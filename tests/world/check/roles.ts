@@ -29,7 +29,7 @@ export class Roles {
 
   /** More than one if the key has been moving. */
   groupsOf(key: string, since: Millis): GroupId[] {
-    const ranges = this.#ranges.values().filter(({ from, to, until }) =>
+    const ranges = [...this.#ranges.values()].filter(({ from, to, until }) =>
       until >= since && key >= from && (to === null || key < to)
     );
     return [...new Set(ranges.map(({ group }) => group))];
@@ -37,8 +37,11 @@ export class Roles {
 
   /** A group has more than one if it is new, or its roles have been changing. */
   specsSince(since: Millis): Map<GroupId, GroupSpec[]> {
-    const specs = this.#specs.values().filter(({ until }) => until >= since).map(({ spec }) => spec);
-    return Map.groupBy(specs, ({ id }) => id);
+    const specs = new Map<GroupId, GroupSpec[]>();
+    for (const { group, spec, until } of this.#specs.values()) {
+      if (until >= since) specs.set(group, [...specs.get(group) ?? [], spec]);
+    }
+    return specs;
   }
 
   #read(topology: Topology | ClusterDocument, until: Millis): void {
