@@ -31,7 +31,7 @@ test.skip("is skipped", () => {});`,
   "worker.ts": `import { sum } from "./sum.ts";
 process.on("message", (task) => {
   const fails = task.seed === 2 || task.seed % 5 === 0 && sum() !== 11;
-  process.send({ task, failure: fails ? { check: "sum" } : null, counts: {}, cpuMs: 1 });
+  process.send({ task, failure: fails ? { check: "sum", message: "wrong" } : null, counts: {}, cpuMs: 1 });
 });`,
 };
 
