@@ -79,8 +79,14 @@ export class Placements implements Users {
     const { world } = this.#kit;
     const before = { ...world.topology };
     const options = { timeoutMs: client.timeoutMs };
+    // Cancelling the move of a range also cancels that of a tenant inside it.
+    const mayBeCancelled = world.plan.orders.some((order) =>
+      order.kind === "move-keys" && order.cancelAfterMs !== undefined && order.group === target &&
+      order.from <= prefix && (order.to === null || prefix < order.to)
+    );
     const reply = await client.askEmbedded((node) => node.place(prefix, target, options), [
       stillMoving,
+      ...mayBeCancelled ? [/the move was cancelled/] : [],
       "bad-request",
     ]);
     if (reply.ok) return void (reply.value.from.length > 0 && this.counts.placements++);
