@@ -441,4 +441,56 @@ export const findings: readonly Finding[] = [
       ],
     },
   },
+  {
+    name: "blocked-log-blocks-unrelated-keys",
+    summary:
+      "While a region is down, an append to its log is undecided and a log is moving, puts of unrelated keys in the healthy regions fail with `no-quorum`. The cause has not been traced.",
+    harm: "transient",
+    oracle: "errors",
+    message:
+      /^nothing explains no-quorum .*: Cannot (put|insert|update|delete) "[^"]+": an earlier command on the same data waits for/,
+    counted: ["orders: move-logs", "marks: commit: blocked by an unreachable group"],
+    seen: {
+      commit: "0844cbd7",
+      target: { simulator: "world" },
+      seed: 272817045,
+      message:
+        'nothing explains no-quorum for the call of pipeline 1 at n1 from 3409 to 3410 ms (disturbed: n1-n2 n2 n2-n3): Cannot put "a-piped-0-6": an earlier command on the same data waits for group g2, which does not respond; nothing was written, so try again later',
+      plan: [
+        "features: regions,registers,pipelines,logs,queues,log-deletions,remote,tokens,hasty,busy,range-layers,log-moves,crash,break,slow-path,failed-sync,region-cuts,confined",
+        "177.1 slow-path from=2 to=3 byMs=100 lastsMs=6412.57",
+        "190.9 break nodes=[2,3]",
+        '346.8 order {"kind":"move-logs","selection":{"name":"fleeting"},"group":"g2"}',
+        '743.0 cut shape={"between":[[2],[1]]} target=2 lastsMs=1013.38 breaks=false',
+        "785.6 slow-path from=3 to=2 byMs=10 lastsMs=3.28",
+        '1288.6 crash how="stop" target=2 downMs=7.39',
+        '1722.6 cut shape={"between":[[2],[3]]} target=2 lastsMs=145.64 breaks=true',
+        "2006.6 failed-sync target=2",
+        '2184.1 crash how="power" target=2 downMs=1626.12',
+        'fails: nothing explains no-quorum for the call of register 1 at n3 from 3508 to 3509 ms (disturbed: n1-n2 n2 n2-n3): Cannot put "z-r3-0": an earlier command on the same data waits for group g2, which does not respond; nothing was written, so try again later',
+      ],
+    },
+  },
+  {
+    name: "wiped-node-denies-later-group",
+    summary:
+      "A node that has joined by invitation restarts on an empty disk with the configuration of that time. Until it has caught up, it reports `not-found` for a group that was added later.",
+    harm: "wrong answer",
+    oracle: "errors",
+    message:
+      /^nothing explains not-found .*?\b(n\d+)\b.*\(disturbed:[^)]* \1[ )].*Cannot find group "\w+": it does not exist/,
+    counted: ["features: growth"],
+    seen: {
+      commit: "0844cbd7",
+      target: { simulator: "world" },
+      seed: 272817058,
+      message:
+        'nothing explains not-found for the established stream of n2\'s listener from 10677 to 10677 ms (disturbed: n2>n1 n2 n2>n3 n3): Cannot find group "g2": it does not exist',
+      plan: [
+        "features: regions,registers,watches,messages,transfers,sequences,eager-reads,hasty,crowd,large-values,frequent-checkpoints,short-logs,small-files,leases,growth,policies,region-loss,slow-syncs,skew,stream-resets,handover,full-disk,wipe,fast-restarts,silences,confined",
+        "3849.5 wipe target=2 downMs=14.22",
+        'fails: nothing explains not-found for the established stream of n2\'s listener from 12877 to 12877 ms (disturbed: n2): Cannot find group "g2": it does not exist',
+      ],
+    },
+  },
 ];
