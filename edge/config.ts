@@ -7,7 +7,7 @@
  */
 import type { Durability } from "../core/node.ts";
 import { Partitions } from "../services/call/partitions.ts";
-import { type Domains, domainsOf } from "./cluster/regions/domains.ts";
+import { type Domains, domainsOf } from "./cluster/document/domains.ts";
 import { type ClusterInput, parseCluster } from "./cluster/regions/input.ts";
 import type { BackupSettings } from "./config/backup.ts";
 import { backupOf } from "./config/backup_values.ts";

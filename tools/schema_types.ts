@@ -10,7 +10,7 @@ import type { ConfigTypes } from "../edge/admin/types/config.ts";
 import type { CredentialsTypes } from "../edge/admin/types/credentials.ts";
 import type { ResultsTypes } from "../edge/admin/types/results.ts";
 import * as report from "../edge/cluster/check/report.ts";
-import * as config from "../edge/cluster/config_view.ts";
+import * as config from "../edge/cluster/document/config_view.ts";
 import * as balance from "../edge/cluster/regions/balance/report.ts";
 import * as regions from "../edge/cluster/regions/arguments.ts";
 import { joinPath, readTextNow } from "../edge/runtime/system.ts";
@@ -26,7 +26,7 @@ import { deno, root } from "./deno.ts";
 const modules: readonly (readonly [source: string, exports: object, file: string])[] = [
   ["edge/admin/arguments.ts", admin, "arguments"],
   ["edge/cluster/regions/arguments.ts", regions, "arguments"],
-  ["edge/cluster/config_view.ts", config, "config"],
+  ["edge/cluster/document/config_view.ts", config, "config"],
   ["edge/admin/results.ts", results, "results"],
   ["edge/cluster/check/report.ts", report, "results"],
   ["edge/cluster/regions/balance/report.ts", balance, "results"],

@@ -1,7 +1,7 @@
 /** Tenants with a home region each, on real nodes in three regions. All costs are the CPU time of all nodes. */
 import { rmSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { rangesMaxHeader } from "../../edge/cluster/range_lists.ts";
+import { rangesMaxHeader } from "../../edge/cluster/document/range_lists.ts";
 import {
   CarillonError,
   type CarillonWithAdmin,

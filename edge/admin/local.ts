@@ -9,16 +9,17 @@ import { parseLogName } from "../../services/log/names.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
 import { unclearArgument } from "../../services/machines/destructive.ts";
-import { type Change, drainNode, removeNode, replaceNode, setGroup } from "../cluster/changes.ts";
+import type { Change } from "../cluster/document/change.ts";
+import { drainNode, removeNode, replaceNode, setGroup } from "../cluster/changes/membership.ts";
 import type { ClusterControl } from "../cluster/control.ts";
-import { mergeKeys } from "../cluster/keys.ts";
-import { prefixRange } from "../cluster/prefixes.ts";
+import { mergeKeys } from "../cluster/changes/keys.ts";
+import { prefixRange } from "../cluster/document/prefixes.ts";
 import {
   cancelByOperator,
   cancelLogsByOperator,
   splitByOperator,
-} from "../cluster/regions/balance/targets.ts";
-import { setRegion } from "../cluster/regions/changes.ts";
+} from "../cluster/changes/regions/targets.ts";
+import { setRegion } from "../cluster/changes/regions/changes.ts";
 import type { AuditTrail } from "../security/credentials/audit.ts";
 import { describe, type NodeEvent } from "../health/event.ts";
 import type { Events } from "../health/events.ts";

@@ -1,7 +1,7 @@
 /** `place` and `locate` at the node in this process. A call that starts a move is audited. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Placement } from "../../services/api.ts";
-import type { PrefixPlacer } from "../cluster/prefix_placer.ts";
+import type { PrefixPlacer } from "../cluster/controllers/prefix_placer.ts";
 import type { Identity } from "./api.ts";
 import { auditedRequest } from "./audited.ts";
 import type { AdminSources } from "./local.ts";

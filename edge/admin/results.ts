@@ -1,5 +1,5 @@
 /** What administration calls return, besides the configuration. */
-import { ClusterConfig, Emptied, QuorumLoss } from "../cluster/config_view.ts";
+import { ClusterConfig, Emptied, QuorumLoss } from "../cluster/document/config_view.ts";
 import type { NodeEvent } from "../health/event.ts";
 import { AuditRecord } from "../security/credentials/audit_record.ts";
 import { type Credential, Identity, type TokenCredential } from "../security/credentials/record.ts";

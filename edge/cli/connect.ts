@@ -3,7 +3,7 @@ import { CarillonError, restated } from "../../core/errors.ts";
 import type { Value } from "../../services/api.ts";
 import type { Placement } from "../../services/api.ts";
 import type { Admin, CarillonWithAdmin, ClusterConfig } from "../admin/api.ts";
-import { fewRanges, isAbridged } from "../cluster/range_lists.ts";
+import { fewRanges, isAbridged } from "../cluster/document/range_lists.ts";
 import { isLoopback } from "../config/read.ts";
 import { connectFromHere } from "../open.ts";
 import { type Outgoing, restoreHeader } from "../requests/send.ts";

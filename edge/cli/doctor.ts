@@ -1,7 +1,7 @@
 /** carillon doctor: queries every reachable node, and reports problems with their remedies. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig, WriteReport } from "../admin/api.ts";
-import { quoted } from "../cluster/refusals.ts";
+import { quoted } from "../cluster/document/refusals.ts";
 import { sleep } from "../util/timer.ts";
 import { balanceOf } from "./cluster/shards.ts";
 import { type Call, exits } from "./command.ts";

@@ -17,32 +17,33 @@ import { carrying, type Effects } from "../../services/call/effects.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
 import { etcdKeys } from "../../services/machines/kv/etcd_layout.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
-import { type Change, invite, type Invited } from "./changes.ts";
+import type { Change } from "./document/change.ts";
+import { invite, type Invited } from "./changes/membership.ts";
 import type { ClusterCheck } from "./check/check.ts";
 import type { CheckReport, RecoveryResult, RepairReport } from "./check/report.ts";
-import type { ClusterConfig, Emptied, QuorumLoss } from "./config_view.ts";
-import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
-import { addGroup, keepingTogether, type NewGroup } from "./keys.ts";
-import { startAtOnce, startJob, type StartMoves } from "./move_jobs.ts";
-import { withMoves } from "./move_status.ts";
-import { removeGroup } from "./removal.ts";
-import { formatInvitation } from "./invitation.ts";
-import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./refusals.ts";
-import { addGroups, type NamedGroup } from "./spanning.ts";
-import { pendingChanges } from "./pending.ts";
-import type { PrefixPlacer } from "./prefix_placer.ts";
-import { prefixRange } from "./prefixes.ts";
+import type { ClusterConfig, Emptied, QuorumLoss } from "./document/config_view.ts";
+import { type ClusterDocument, initialDocument, type PublicKeys } from "./document/document.ts";
+import { addGroup, keepingTogether, type NewGroup } from "./changes/keys.ts";
+import { startAtOnce, startJob, type StartMoves } from "./changes/move_jobs.ts";
+import { withMoves } from "./status/move_status.ts";
+import { removeGroup } from "./changes/removal.ts";
+import { formatInvitation } from "./document/invitation.ts";
+import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./document/refusals.ts";
+import { addGroups, type NamedGroup } from "./changes/spanning.ts";
+import { pendingChanges } from "./status/pending.ts";
+import type { PrefixPlacer } from "./controllers/prefix_placer.ts";
+import { prefixRange } from "./document/prefixes.ts";
 import type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval } from "./regions/arguments.ts";
-import { addRegion, removeRegion } from "./regions/changes.ts";
-import { byOperator, logsByOperator } from "./regions/balance/targets.ts";
-import { addGlobal, removeGlobal } from "./regions/global.ts";
-import { checkingLeases } from "./regions/leases.ts";
-import { defaultPrefix, titleOf } from "./regions/policy.ts";
+import { addRegion, removeRegion } from "./changes/regions/changes.ts";
+import { byOperator, logsByOperator } from "./changes/regions/targets.ts";
+import { addGlobal, removeGlobal } from "./changes/regions/global.ts";
+import { checkingLeases } from "./changes/regions/leases.ts";
+import { defaultPrefix, titleOf } from "./document/policy.ts";
 import { awaitingStore, checkingSharding } from "./regions/sharding.ts";
-import { type Incarnations, incarnationsIn, keepingEmptied } from "./regions/shards.ts";
-import { configOf } from "./config_of.ts";
-import { checkCanClose, close, closedGroups, closing, keepingClosed, open } from "./restoring.ts";
-import type { RestoreSteps } from "./restore_steps.ts";
+import { type Incarnations, incarnationsIn, keepingEmptied } from "./changes/regions/shards.ts";
+import { configOf } from "./status/config_of.ts";
+import { checkCanClose, close, closedGroups, closing, keepingClosed, open } from "./changes/restoring.ts";
+import type { RestoreSteps } from "./controllers/restore_steps.ts";
 import {
   checkNamed,
   checkSilent,
@@ -61,8 +62,8 @@ import {
   type Situation,
   uncopiedGroups,
   withoutEmptied,
-} from "./recovery.ts";
-import type { ConfigStore } from "./config_store.ts";
+} from "./recovery/recovery.ts";
+import type { ConfigStore } from "./store/config_store.ts";
 
 const announcePollMs = 50;
 const announcePollsMax = 100;

@@ -5,7 +5,7 @@
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { type GroupSpec, newcomersOf } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
-import { type RegionalTopology, shardsOf } from "../cluster/regions/policy.ts";
+import { type RegionalTopology, shardsOf } from "../cluster/document/policy.ts";
 
 /** A starting node waits at most this long for groups that are not its own. */
 const startingMs: Millis = 10_000;

@@ -2,7 +2,7 @@
 import { selectedLogs } from "../../services/move/logs/selected_logs.ts";
 import type { Services } from "../../services/services.ts";
 import type { KeySamples } from "../access/key_samples.ts";
-import { Balancer, type BalancerOptions } from "../cluster/regions/balance/balancer.ts";
+import { Balancer, type BalancerOptions } from "../cluster/controllers/balancer/balancer.ts";
 import { balanceReports, serveBalance, usageAt } from "../cluster/regions/balance/calls.ts";
 import type { BalanceReport } from "../cluster/regions/balance/report.ts";
 import type { UsageSources } from "../cluster/regions/balance/usage.ts";

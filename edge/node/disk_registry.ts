@@ -8,7 +8,7 @@ import { metaId, type Topology } from "../../core/topology.ts";
 import type { GroupView } from "../../core/view.ts";
 import type { Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
-import type { ConfigStore } from "../cluster/config_store.ts";
+import type { ConfigStore } from "../cluster/store/config_store.ts";
 import { failureLog } from "../util/failure_log.ts";
 import type { RunningNode } from "./start_node.ts";
 

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
-import { hasLeft } from "../cluster/document.ts";
+import { hasLeft } from "../cluster/document/document.ts";
 import { checkJoins, checkKeys, joinOf, type NodeKeys, withoutKeys } from "../config/keys.ts";
 import { type Identity, Roster } from "../network/link/keys/identity.ts";
 import { type KeyPair, keyText, parseKey } from "../network/link/keys/key.ts";

@@ -1,8 +1,8 @@
 /** Joins an invited machine to the cluster. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Saved } from "../cluster/config_file.ts";
-import type { ClusterDocument } from "../cluster/document.ts";
-import type { Invitation } from "../cluster/invitation.ts";
+import type { Saved } from "../cluster/store/config_file.ts";
+import type { ClusterDocument } from "../cluster/document/document.ts";
+import type { Invitation } from "../cluster/document/invitation.ts";
 import type { NodeEvent } from "../health/event.ts";
 import type { Runtime } from "../runtime.ts";
 import { sleep } from "../util/timer.ts";

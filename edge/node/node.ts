@@ -15,7 +15,7 @@ import { localAdmin } from "../admin/local.ts";
 import { auditedKv } from "../admin/audited_kv.ts";
 import { localPlacement } from "../admin/placement.ts";
 import { inProcessAdmin } from "../client/admin.ts";
-import type { ClusterDocument } from "../cluster/document.ts";
+import type { ClusterDocument } from "../cluster/document/document.ts";
 import { formatAddress, isLoopback } from "../config/read.ts";
 import type { Happening } from "../health/event.ts";
 import { Events } from "../health/events.ts";

@@ -2,7 +2,7 @@
 import type { Durability } from "../../core/node.ts";
 import type { CarillonWithAdmin } from "../admin/api.ts";
 import type { CheckpointLimits } from "../storage/checkpoints/limits.ts";
-import type { PublicKeys } from "../cluster/document.ts";
+import type { PublicKeys } from "../cluster/document/document.ts";
 import type { ClusterInput } from "../cluster/regions/input.ts";
 import type { BackupSettings } from "../config/backup.ts";
 import type { Address } from "../config/read.ts";

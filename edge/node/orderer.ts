@@ -32,7 +32,7 @@ import type {
   Subscription,
   Timekeeping,
 } from "../../services/replica/orderer.ts";
-import { isGlobal, policyOf } from "../cluster/regions/policy.ts";
+import { isGlobal, policyOf } from "../cluster/document/policy.ts";
 import { isRenewal } from "../../services/summary.ts";
 import { Bucket, type Rate } from "../network/link/bucket.ts";
 import { diskFull, type FullDisks } from "./full_disks.ts";

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
-import { peersOf } from "../cluster/document.ts";
+import { peersOf } from "../cluster/document/document.ts";
 import type { Identity } from "../network/link/keys/identity.ts";
 import type { LinkOptions } from "../network/link/link.ts";
 import { type OnDemandEvents, OnDemandLink } from "../network/link/on_demand.ts";

@@ -8,7 +8,7 @@ import type { CoreNode } from "../../core/node.ts";
 import { groupById, hasGroup, metaId, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView, type PeerView } from "../../core/view.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
-import { hasLeft } from "../cluster/document.ts";
+import { hasLeft } from "../cluster/document/document.ts";
 import type { CheckpointEvents, Checkpointing } from "../storage/checkpoints/checkpointing.ts";
 import { peerTransport } from "../network/forwarding/peer_calls.ts";
 import { type ForwardingLimits, PeerRequests } from "../network/forwarding/peer_requests.ts";

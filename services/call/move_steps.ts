@@ -1,4 +1,4 @@
-/** How the steps of key moves and log moves are ordered, retried and cancelled. edge/cluster/move_driver.ts has the stages. */
+/** How the steps of key moves and log moves are ordered, retried and cancelled. edge/cluster/controllers/move_driver.ts has the stages. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";

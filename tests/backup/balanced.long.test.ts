@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { ClusterConfig } from "../../edge/admin/api.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { parseCluster, type RegionInput } from "../../edge/cluster/regions/input.ts";
 import { nodesIn } from "../edge/cluster/regional.ts";
 import { Cluster } from "../harness/cluster.ts";

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { BlockWriter } from "../../edge/backups/file/blocks.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { ResponseCheck } from "../edge/protocols/http/described.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { isExhaustive, sample } from "../harness/exhaustive.ts";

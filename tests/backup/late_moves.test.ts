@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../core/errors.ts";
 import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import type { Backup } from "../../services/backup/backup.ts";
 import { Cluster } from "../harness/cluster.ts";
 

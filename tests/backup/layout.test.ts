@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { BlockWriter } from "../../edge/backups/file/blocks.ts";
 import { joinedFile, joinParts } from "../../edge/backups/restore/parts.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { type ClusterInput, parseCluster } from "../../edge/cluster/regions/input.ts";
 import { dataGrants } from "../../edge/security/credentials/record.ts";
 import { opHandOver } from "../../services/machines/kv/moves.ts";

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { savedLayout } from "../../edge/backups/file/layout.ts";
 import { planLayout, type Scope } from "../../edge/backups/restore/plan.ts";
-import { configOf } from "../../edge/cluster/config_of.ts";
-import { prefixRange } from "../../edge/cluster/prefixes.ts";
+import { configOf } from "../../edge/cluster/status/config_of.ts";
+import { prefixRange } from "../../edge/cluster/document/prefixes.ts";
 import { founded } from "../edge/cluster/regional.ts";
 
 type Founding = Parameters<typeof founded>;

@@ -5,7 +5,7 @@ import { savedLayout } from "../../edge/backups/file/layout.ts";
 import { planLayout, type Scope } from "../../edge/backups/restore/plan.ts";
 import { shardsOfLogs } from "../../edge/backups/restore/shards.ts";
 import { selection } from "../../edge/cli/backup/restore_selection.ts";
-import { prefixRange } from "../../edge/cluster/prefixes.ts";
+import { prefixRange } from "../../edge/cluster/document/prefixes.ts";
 import { sharded } from "../edge/cli/sharded.ts";
 
 function plan(before: ClusterConfig, now: ClusterConfig, scope: Partial<Scope> = {}): string[] {

@@ -1,7 +1,7 @@
 /** A restore adds spanning groups together with the groups that they span. */
 import { expect, test } from "bun:test";
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";

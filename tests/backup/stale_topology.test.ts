@@ -1,10 +1,10 @@
 /** A backup at a node that has yet to learn of a new group, to which data has moved. */
 import { describe, expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
-import { ConfigEntries } from "../../edge/cluster/config_entries.ts";
-import { ConfigFile } from "../../edge/cluster/config_file.ts";
-import { ConfigStore } from "../../edge/cluster/config_store.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { ConfigEntries } from "../../edge/cluster/store/config_entries.ts";
+import { ConfigFile } from "../../edge/cluster/store/config_file.ts";
+import { ConfigStore } from "../../edge/cluster/store/config_store.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import type { BackupOptions } from "../../services/backup/backup.ts";
 import { CatalogMove } from "../../services/log/catalog_move.ts";
 import { catalogMoved } from "../harness/catalog.ts";

@@ -1,7 +1,7 @@
 /** The times of records in a backup. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { Cluster } from "../harness/cluster.ts";
 
 test("after clocks were set back, a backup has the times that state machines have applied", async () => {

@@ -1,5 +1,5 @@
 /** A mock cluster of 30 regions with three nodes each, in which a node replicates only the group of its region. */
-import type { ClusterConfig, GroupConfig } from "../../edge/cluster/config_view.ts";
+import type { ClusterConfig, GroupConfig } from "../../edge/cluster/document/config_view.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
 import { regionConfigs } from "../../edge/cluster/regions/view.ts";
 import { FakeCluster } from "./fake.ts";

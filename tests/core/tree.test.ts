@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
 import { Tree } from "../../core/tree.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 
 for (const [regions, each, most] of [[100, 3, 3], [100, 1, 3], [1, 200, 4], [7, 20, 5]] as const) {
   test(`${regions} regions of ${each} nodes`, () => {

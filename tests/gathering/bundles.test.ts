@@ -2,7 +2,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { CarillonError } from "../../core/errors.ts";
 import { parseTopology, replaceTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { proximity } from "../../edge/network/forwarding/proximity.ts";
 import type { WriteResult } from "../../services/api.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";

@@ -1,7 +1,7 @@
 /** Ranges keep their history when they move. Each node has one group, so former owners are at other nodes. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import type { Kv, ScanOptions } from "../../services/api.ts";
 import { Prng } from "../sim/prng.ts";
 import { Cluster, type ClusterOptions } from "../harness/cluster.ts";

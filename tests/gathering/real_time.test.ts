@@ -1,7 +1,7 @@
 /** Reads of several groups, and calls through one node, while positions disagree with real time. On the virtual clock. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { readKey, snapshot } from "../../edge/protocols/facades/deno/read.ts";
 import { keyValueOf } from "../../edge/protocols/facades/etcd/layout.ts";
 import { TxnRequest } from "../../edge/protocols/facades/etcd/messages.ts";

@@ -1,6 +1,6 @@
 /** Reads and watches of all tenants finish while their moves overlap without a pause, and the moves continue. */
 import { expect, test } from "bun:test";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
 import { pauseMsMax, PauseRequest } from "../../services/call/move_pause.ts";
 import { nodesIn } from "../edge/cluster/regional.ts";

@@ -9,16 +9,19 @@ export const aims: readonly (readonly [RegExp, string])[] = [
   [/^edge\/mirror\//, "groups,sinks,crash,cut"],
   [/^edge\/state_machine\//, "groups,bank,crash,cut"],
   [/^services\/move\/logs\/|^edge\/cluster\/.*log_/, "groups,logs,log-moves,cancels,crash"],
-  [/^edge\/cluster\/regions\/balance\//, "hosts,registers,shards,balancing,crash"],
+  [/^edge\/cluster\/.*(balancer?\/|targets)/, "hosts,registers,shards,balancing,crash"],
   [
-    /^edge\/cluster\/regions\/(shard|repair|roles|spread|domains)/,
+    /^edge\/cluster\/.*\/(shard|repair|roles|spread|domains)/,
     "hosts,registers,shards,shard-counts,repairs",
   ],
-  [/^edge\/cluster\/regions\//, "regions,registers,policies,crash"],
-  [/^edge\/cluster\/(recovery|give_up|losses|pending)/, "regions,registers,region-loss"],
-  [/^edge\/cluster\/restor/, "regions,closed-restore"],
-  [/^edge\/cluster\/prefix/, "regions,placements,crash"],
-  [/^services\/move\/|^edge\/cluster\/(move_|keys|range|check)/, "groups,registers,key-moves,cancels,crash"],
+  [/^edge\/cluster\/.*(regions\/|keeper|policy|automatic)/, "regions,registers,policies,crash"],
+  [/^edge\/cluster\/(recovery\/|status\/pending)/, "regions,registers,region-loss"],
+  [/^edge\/cluster\/.*\/restor/, "regions,closed-restore"],
+  [/^edge\/cluster\/.*\/prefix/, "regions,placements,crash"],
+  [
+    /^services\/move\/|^edge\/cluster\/(.*\/(move_|keys|range)|check)/,
+    "groups,registers,key-moves,cancels,crash",
+  ],
   [/^edge\/cluster\//, "groups,registers,replicas,votes,group-removal,crash"],
 ];
 

@@ -1,6 +1,6 @@
 /** Three nodes of which only n1 has the data, so that the others forward, and requests that carry secrets. */
 import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { Cluster, type ClusterOptions } from "./cluster.ts";
 
 export const names = ["n1", "n2", "n3"] as const;

@@ -1,6 +1,6 @@
 /** What only c2bd5cb wrote. It can still be in a journal or in the stored configuration after an upgrade. */
-import type { Change } from "../../edge/cluster/changes.ts";
-import { startMove } from "../../edge/cluster/keys.ts";
+import type { Change } from "../../edge/cluster/document/change.ts";
+import { startMove } from "../../edge/cluster/changes/keys.ts";
 import { headerBytes } from "../../services/machines/command.ts";
 import type { OffsetSpec } from "../../services/machines/log/command.ts";
 import {

@@ -4,7 +4,7 @@
  * are named `eu1`, `eu2` and so on.
  */
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { Cluster, type ClusterOptions } from "./cluster.ts";
 import { until } from "./until.ts";

@@ -1,6 +1,6 @@
 /** The regions a, b and c on the virtual clock, 20 ms apart. Each has one node and one group of its name, which owns `name/…`. */
 import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { Cluster } from "./cluster.ts";
 
 const names = ["a", "b", "c"];

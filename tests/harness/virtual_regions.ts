@@ -1,7 +1,7 @@
 /** Many regions on the virtual clock, each with three nodes and a group that only they have, and the traffic between them. */
 import type { NodeId } from "../../core/ids.ts";
 import { parseTopology, type Topology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import type { LinkDriver } from "../../edge/network/link/open.ts";
 import { Prng } from "../sim/prng.ts";
 import { Cluster } from "./cluster.ts";

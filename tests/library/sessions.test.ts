@@ -1,7 +1,7 @@
 /** Sessions. n1 alone votes in `eu` and n2 in `us`. n3 and n4 replicate both, 200 ms away. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { open } from "../../mod.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../core/errors.ts";
 import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { transact } from "../../edge/library/transact.ts";
 import { globalPlatform } from "../../edge/requests/platform.ts";
 import type { Entry, Transaction } from "../../mod.ts";

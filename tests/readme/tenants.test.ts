@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { format } from "node:util";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
 import * as library from "../../mod.ts";
 import { nodesIn } from "../edge/cluster/regional.ts";

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { type Position, start } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
-import { readDocument } from "../../edge/cluster/document.ts";
-import { givenUp, recordedLosses } from "../../edge/cluster/losses.ts";
+import { readDocument } from "../../edge/cluster/document/document.ts";
+import { givenUp, recordedLosses } from "../../edge/cluster/recovery/losses.ts";
 import { headerBytes } from "../../services/machines/command.ts";
 import { lossGap } from "../../services/machines/kv/etcd_layout.ts";
 import { encodeAnnounce, type Loss } from "../../services/machines/kv/losses.ts";

@@ -12,8 +12,8 @@ import {
   replicates,
   type Topology,
 } from "../../core/topology.ts";
-import type { ClusterDocument } from "../../edge/cluster/document.ts";
-import { markReady } from "../../edge/cluster/learners.ts";
+import type { ClusterDocument } from "../../edge/cluster/document/document.ts";
+import { markReady } from "../../edge/cluster/changes/learners.ts";
 import type { Host } from "./host.ts";
 import type { Network } from "./network.ts";
 import { drawQuorums, type Plan } from "./plan.ts";

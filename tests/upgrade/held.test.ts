@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { heldAtLevel, holdFile } from "../harness/held.ts";

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { type GroupSpec, parseTopology } from "../../core/topology.ts";
 import { balanceReports, usageAt } from "../../edge/cluster/regions/balance/calls.ts";
 import { callsIn, cpuBetween, samplesIn, shardsIn } from "../../edge/cluster/regions/balance/survey.ts";
-import type { RegionalTopology } from "../../edge/cluster/regions/policy.ts";
+import type { RegionalTopology } from "../../edge/cluster/document/policy.ts";
 import type { Context } from "../../services/call/context.ts";
 import { pauseBefore, PauseRequest } from "../../services/call/move_pause.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";

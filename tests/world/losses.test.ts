@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { metaId } from "../../core/topology.ts";
-import type { ClusterDocument } from "../../edge/cluster/document.ts";
+import type { ClusterDocument } from "../../edge/cluster/document/document.ts";
 import type { RegisterOperation } from "../harness/register.ts";
 import { findingOf } from "../search/finding.ts";
 import { findings } from "../search/findings.ts";

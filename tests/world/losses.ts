@@ -5,7 +5,12 @@
  */
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { allGroups, type KeyRange, metaId, type Topology } from "../../core/topology.ts";
-import { type ClusterDocument, type KeyMove, type LogMove, movesOf } from "../../edge/cluster/document.ts";
+import {
+  type ClusterDocument,
+  type KeyMove,
+  type LogMove,
+  movesOf,
+} from "../../edge/cluster/document/document.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import { selectionsOverlap, selects } from "../../services/log/selection.ts";
 import { overlap } from "../../services/machines/keys.ts";

@@ -1,10 +1,11 @@
 /** An operator who invites and removes machines: to grow one node into regions, to replace one, or to resize a region. */
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
-import { type Change, invite, removeNode, replaceNode } from "../../edge/cluster/changes.ts";
-import type { ClusterDocument } from "../../edge/cluster/document.ts";
-import { canVote } from "../../edge/cluster/refusals.ts";
-import { setRegion } from "../../edge/cluster/regions/changes.ts";
+import type { Change } from "../../edge/cluster/document/change.ts";
+import { invite, removeNode, replaceNode } from "../../edge/cluster/changes/membership.ts";
+import type { ClusterDocument } from "../../edge/cluster/document/document.ts";
+import { canVote } from "../../edge/cluster/document/refusals.ts";
+import { setRegion } from "../../edge/cluster/changes/regions/changes.ts";
 import { excused } from "../search/excusing.ts";
 import { owedChanges } from "./check/changes.ts";
 import { shardedRegion, type Sharding } from "./features/shards.ts";

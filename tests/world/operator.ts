@@ -9,7 +9,7 @@ import { recover } from "../../edge/cli/cluster/recover.ts";
 import { Call, type Command, exits } from "../../edge/cli/command.ts";
 import { Output } from "../../edge/cli/io/output.ts";
 import { ownSystem, type System } from "../../edge/cli/system.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../edge/cluster/regions/input.ts";
 import { readGlobal, readGroups, readNodes, readRegions } from "../../edge/config/tables.ts";
 import { parseToml } from "../../edge/config/toml.ts";

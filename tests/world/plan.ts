@@ -6,7 +6,7 @@ import type { Millis } from "../../core/ids.ts";
 import { defaultLimits, type Limits } from "../../core/limits.ts";
 import type { Durability } from "../../core/node.ts";
 import type { Topology } from "../../core/topology.ts";
-import type { RegionalTopology } from "../../edge/cluster/regions/policy.ts";
+import type { RegionalTopology } from "../../edge/cluster/document/policy.ts";
 import type { LinkDriver } from "../../edge/network/link/open.ts";
 import { type CheckpointLimits, defaultCheckpointLimits } from "../../edge/storage/checkpoints/limits.ts";
 import { defaultServiceLimits, type ServiceLimits } from "../../services/limits.ts";

@@ -4,9 +4,9 @@
  */
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import type { GroupSpec } from "../../core/topology.ts";
-import { type ClusterDocument, movesOf } from "../../edge/cluster/document.ts";
-import { silentIn } from "../../edge/cluster/placement.ts";
-import { demoted } from "../../edge/cluster/regions/repair.ts";
+import { type ClusterDocument, movesOf } from "../../edge/cluster/document/document.ts";
+import { silentIn } from "../../edge/cluster/document/placement.ts";
+import { demoted } from "../../edge/cluster/changes/regions/repair.ts";
 import { onMark } from "../harness/marks.ts";
 import { policyIn, shardsIn, type Snapshot } from "./check/shards.ts";
 import type { Step } from "./fault.ts";

@@ -8,7 +8,7 @@ import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { groupById, groupName, type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { Components } from "../../edge/node/open.ts";
-import { setRegion } from "../../edge/cluster/regions/changes.ts";
+import { setRegion } from "../../edge/cluster/changes/regions/changes.ts";
 import type { RegionUpdate } from "../../edge/cluster/regions/arguments.ts";
 import type { Consistency } from "../../services/api/common.ts";
 import { hasCatalog } from "../harness/catalog.ts";

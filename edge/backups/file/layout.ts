@@ -1,5 +1,5 @@
 /** What a backup holds besides data: where that was stored, and who had access to it. */
-import type { ClusterConfig, NodeConfig } from "../../cluster/config_view.ts";
+import type { ClusterConfig, NodeConfig } from "../../cluster/document/config_view.ts";
 import type { Credential } from "../../security/credentials/record.ts";
 
 /** The configuration without addresses, node keys and changes in progress. */

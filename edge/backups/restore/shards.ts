@@ -1,10 +1,10 @@
 /** What a restore does with shards. Their number follows from the nodes, so a region may have others than its backup. */
 import { normalized, rangeAt } from "../../../core/key_ranges.ts";
 import type { RegionUpdate } from "../../admin/api.ts";
-import type { RegionConfig } from "../../cluster/config_view.ts";
+import type { RegionConfig } from "../../cluster/document/config_view.ts";
 import { type Sharding, shardingOf } from "../../cluster/regions/flags.ts";
 import { regionOfGroup, shardNames } from "../../cluster/regions/owner.ts";
-import { nodesPerShard } from "../../cluster/regions/policy.ts";
+import { nodesPerShard } from "../../cluster/document/policy.ts";
 import { unitOf } from "../../cluster/regions/together.ts";
 import type { Layout } from "../file/layout.ts";
 

@@ -7,8 +7,8 @@
  *     backup/holds/CAUSE/GROUP/EPOCH         a `Hold`
  */
 import type { DataLoss, Kv } from "../../../services/api.ts";
-import { documentKey } from "../../cluster/document.ts";
-import { outlineOf } from "../../cluster/range_layers.ts";
+import { documentKey } from "../../cluster/document/document.ts";
+import { outlineOf } from "../../cluster/document/range_layers.ts";
 import type { Platform } from "../../util/timer.ts";
 import type { BackupName, Manifest } from "../stored/layout.ts";
 import { isAfter, lossesIn } from "../stored/losses.ts";

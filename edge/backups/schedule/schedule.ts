@@ -12,7 +12,7 @@ import type { BackupState, Kv } from "../../../services/api.ts";
 import type { BackupOptions } from "../../../services/backup/backup.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { type BackupCheck, readTimeoutMs } from "../../admin/api.ts";
-import type { RegionalTopology } from "../../cluster/regions/policy.ts";
+import type { RegionalTopology } from "../../cluster/document/policy.ts";
 import type { Happening } from "../../health/event.ts";
 import type { BackupStatus } from "../../health/health.ts";
 import type { Runtime } from "../../runtime.ts";

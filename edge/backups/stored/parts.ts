@@ -2,7 +2,7 @@
 import type { NodeId } from "../../../core/ids.ts";
 import type { GroupSpec, NodeSpec } from "../../../core/topology.ts";
 import { awaitedBackup } from "../../../services/call/restoring.ts";
-import { policyOf, type RegionalTopology } from "../../cluster/regions/policy.ts";
+import { policyOf, type RegionalTopology } from "../../cluster/document/policy.ts";
 import { wholePart } from "./layout.ts";
 
 export interface Part {

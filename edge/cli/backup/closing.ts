@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { closedText } from "../../../services/call/restoring.ts";
 import type { ClusterConfig, RestoringOptions } from "../../admin/api.ts";
-import { checkCanClose } from "../../cluster/restoring.ts";
+import { checkCanClose } from "../../cluster/changes/restoring.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 

@@ -6,7 +6,7 @@ import type { Head } from "../../backups/file/content.ts";
 import type { Layout } from "../../backups/file/layout.ts";
 import { displacement, type Plan, planLayout, type Scope, type Step } from "../../backups/restore/plan.ts";
 import { retriesOn } from "../../backups/restore/retry.ts";
-import { rangesMaxHeader } from "../../cluster/range_lists.ts";
+import { rangesMaxHeader } from "../../cluster/document/range_lists.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
 import { sleep } from "../../util/timer.ts";
 import type { Call } from "../command.ts";

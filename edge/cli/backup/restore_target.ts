@@ -8,7 +8,7 @@ import type { Head } from "../../backups/file/content.ts";
 import { retriesOn } from "../../backups/restore/retry.ts";
 import type { Wanted } from "../../backups/stored/choice.ts";
 import { parseName } from "../../backups/stored/layout.ts";
-import { quoted } from "../../cluster/refusals.ts";
+import { quoted } from "../../cluster/document/refusals.ts";
 import { areSiblings, regionOfGroup } from "../../cluster/regions/owner.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";

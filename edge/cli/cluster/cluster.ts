@@ -1,7 +1,7 @@
 /** carillon nodes … and carillon groups …: show and change the cluster's members and roles. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, CarillonWithAdmin, ChangeOptions, ClusterConfig, GroupUpdate } from "../../admin/api.ts";
-import { pendingMoves } from "../../cluster/move_status.ts";
+import { pendingMoves } from "../../cluster/status/move_status.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, wholeConfig, withFewRanges, withNode } from "../connect.ts";

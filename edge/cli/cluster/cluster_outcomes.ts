@@ -5,11 +5,11 @@
 import { covers, normalized } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
-import { rangeText } from "../../cluster/keys.ts";
-import { contains, overlap } from "../../cluster/ranges.ts";
-import type { MoveJobStatus, MoveStatus } from "../../cluster/config_view.ts";
-import { isPending } from "../../cluster/move_status.ts";
-import { quote } from "../../cluster/refusals.ts";
+import { rangeText } from "../../cluster/changes/keys.ts";
+import { contains, overlap } from "../../cluster/document/ranges.ts";
+import type { MoveJobStatus, MoveStatus } from "../../cluster/document/config_view.ts";
+import { isPending } from "../../cluster/status/move_status.ts";
+import { quote } from "../../cluster/document/refusals.ts";
 import { targetsCalled } from "../../cluster/regions/owner.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
 

@@ -3,7 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { normalized } from "../../../core/key_ranges.ts";
 import type { Admin } from "../../admin/api.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
-import { prefixOf } from "../../cluster/prefixes.ts";
+import { prefixOf } from "../../cluster/document/prefixes.ts";
 import { shardingOf } from "../../cluster/regions/flags.ts";
 import type { GlobalInput } from "../../cluster/regions/input.ts";
 import { regionOfGroup, shardNames } from "../../cluster/regions/owner.ts";

@@ -1,8 +1,8 @@
 /** carillon global …: the prefixes that survive any region, and are read locally in all. */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { ClusterConfig, GlobalConfig } from "../../admin/api.ts";
-import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
-import { contains, overlap } from "../../cluster/ranges.ts";
+import { prefixOf, prefixRange } from "../../cluster/document/prefixes.ts";
+import { contains, overlap } from "../../cluster/document/ranges.ts";
 import { keysText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";

@@ -1,7 +1,7 @@
 /** carillon nodes invite: prints the commands that join new machines to the cluster. */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { Admin } from "../../admin/api.ts";
-import { quoted } from "../../cluster/refusals.ts";
+import { quoted } from "../../cluster/document/refusals.ts";
 import { isLoopback } from "../../config/read.ts";
 import { invitationVariable, variableOf } from "../../config/settings.ts";
 import { anonymousName, rootName } from "../../security/credentials/record.ts";

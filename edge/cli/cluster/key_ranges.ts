@@ -1,12 +1,12 @@
 /** carillon keys …: which group orders which keys, and the commands that change it. */
 import { normalized } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
-import { rangesShownMax, rangesWithin } from "../../cluster/range_lists.ts";
-import { overlap } from "../../cluster/ranges.ts";
+import { rangesShownMax, rangesWithin } from "../../cluster/document/range_lists.ts";
+import { overlap } from "../../cluster/document/ranges.ts";
 import { storedRange } from "../../protocols/facades/deno/keys.ts";
 import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveRange, MoveStatus } from "../../admin/api.ts";
-import { isPending, pendingMoves } from "../../cluster/move_status.ts";
-import { prefixRange } from "../../cluster/prefixes.ts";
+import { isPending, pendingMoves } from "../../cluster/status/move_status.ts";
+import { prefixRange } from "../../cluster/document/prefixes.ts";
 import { targetsCalled } from "../../cluster/regions/owner.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
 import { change, type Submit, warnOfHistory } from "./cluster.ts";

@@ -1,8 +1,8 @@
 /** carillon log move and log cancel. */
 import { type LogSelection, selectionsOverlap } from "../../../services/log/selection.ts";
 import type { ClusterConfig, LogMoveStatus, MovedLogs } from "../../admin/api.ts";
-import { logsText } from "../../cluster/log_moves.ts";
-import { isPending } from "../../cluster/move_status.ts";
+import { logsText } from "../../cluster/changes/log_moves.ts";
+import { isPending } from "../../cluster/status/move_status.ts";
 import { targetsCalled } from "../../cluster/regions/owner.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
 import { type Call, exits } from "../command.ts";

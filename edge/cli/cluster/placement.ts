@@ -1,6 +1,6 @@
 /** carillon place and locate. */
 import type { Home, Placed, Placement } from "../../../services/api.ts";
-import { quote, quoted } from "../../cluster/refusals.ts";
+import { quote, quoted } from "../../cluster/document/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";

@@ -4,9 +4,9 @@ import { unconfirmedReason } from "../../../core/founding.ts";
 import type { Carillon, ClusterStatus } from "../../../services/api.ts";
 import type { Admin, CheckReport, ClusterConfig, RecoveryResult, RecoveryStatus } from "../../admin/api.ts";
 import { repairCommand } from "../../cluster/check/report.ts";
-import type { Emptied } from "../../cluster/config_view.ts";
-import { givingUp } from "../../cluster/give_up.ts";
-import { rangeText } from "../../cluster/keys.ts";
+import type { Emptied } from "../../cluster/document/config_view.ts";
+import { givingUp } from "../../cluster/recovery/give_up.ts";
+import { rangeText } from "../../cluster/changes/keys.ts";
 import {
   checkNamed,
   checkSurvivors,
@@ -14,10 +14,10 @@ import {
   rescueOf,
   type Uncopied,
   uncopiedGroups,
-} from "../../cluster/recovery.ts";
-import { quote, quoted } from "../../cluster/refusals.ts";
+} from "../../cluster/recovery/recovery.ts";
+import { quote, quoted } from "../../cluster/document/refusals.ts";
 import { regionOfGroup } from "../../cluster/regions/owner.ts";
-import { checkCanClose } from "../../cluster/restoring.ts";
+import { checkCanClose } from "../../cluster/changes/restoring.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits, UsageError } from "../command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "../connect.ts";

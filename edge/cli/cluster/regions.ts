@@ -1,9 +1,9 @@
 /** carillon regions …: show and change where each region's data lives, and what it survives. */
 import type { CarillonWithAdmin, ClusterConfig, GlobalConfig, RegionConfig } from "../../admin/api.ts";
-import { prefixRange } from "../../cluster/prefixes.ts";
-import { contains } from "../../cluster/ranges.ts";
+import { prefixRange } from "../../cluster/document/prefixes.ts";
+import { contains } from "../../cluster/document/ranges.ts";
 import { shardNames, shardsText } from "../../cluster/regions/owner.ts";
-import { defaultPrefix } from "../../cluster/regions/policy.ts";
+import { defaultPrefix } from "../../cluster/document/policy.ts";
 import {
   keysText,
   ownedText,

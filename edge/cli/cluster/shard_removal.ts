@@ -1,8 +1,8 @@
 /** Tells an operator that a region is about to lose a shard, or what keeps it from losing or gaining one. */
 import type { ClusterConfig } from "../../admin/api.ts";
-import { quoted } from "../../cluster/refusals.ts";
+import { quoted } from "../../cluster/document/refusals.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
-import { shardsWanted } from "../../cluster/regions/policy.ts";
+import { shardsWanted } from "../../cluster/document/policy.ts";
 import type { Call } from "../command.ts";
 import { missingShards } from "../doctor/shards.ts";
 

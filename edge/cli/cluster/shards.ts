@@ -1,8 +1,8 @@
 /** What `regions ls` and `nodes ls` show of shards, spares and the balancer. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, BalanceReport, ClusterConfig, RegionConfig } from "../../admin/api.ts";
-import type { NodeConfig } from "../../cluster/config_view.ts";
-import { quoted } from "../../cluster/refusals.ts";
+import type { NodeConfig } from "../../cluster/document/config_view.ts";
+import { quoted } from "../../cluster/document/refusals.ts";
 import { homeReplicas, isBalancing, shardNames, shardsText } from "../../cluster/regions/owner.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf, withFewRanges } from "../connect.ts";

@@ -3,7 +3,7 @@ import type { ClusterStatus, GroupStatus } from "../../../services/api.ts";
 import { describeHold } from "../../../services/call/upgraded.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { count, span } from "../../util/units.ts";
-import { countOf } from "../../cluster/range_lists.ts";
+import { countOf } from "../../cluster/document/range_lists.ts";
 import { keysText } from "../../cluster/regions/text.ts";
 import { type Call, exits } from "../command.ts";
 import { peerUrl, timeoutOf, withFewRanges, withNode } from "../connect.ts";

@@ -3,7 +3,7 @@
  * the keys `region/…`. With three regions or more, `global/…` survives the loss of any one, and is read locally in all.
  */
 import { parseCluster } from "../../cluster/regions/input.ts";
-import { defaultPrefix, globalGroup, regionsToSurvive } from "../../cluster/regions/policy.ts";
+import { defaultPrefix, globalGroup, regionsToSurvive } from "../../cluster/document/policy.ts";
 import { section } from "../../config/toml_text.ts";
 import { roundTripMs } from "./distances.ts";
 

@@ -1,6 +1,6 @@
 /** The nodes and regions that the flags ask for. */
 import type { GlobalInput, RegionInput } from "../../cluster/regions/input.ts";
-import { defaultPolicy, nodesPerShard, regionsToSurvive } from "../../cluster/regions/policy.ts";
+import { defaultPolicy, nodesPerShard, regionsToSurvive } from "../../cluster/document/policy.ts";
 import type { Call } from "../command.ts";
 import { globalPrefix, policyIn, shardsIn } from "../policy.ts";
 import { type Machine, nodesOn, perMachineMax } from "./machines.ts";

@@ -1,7 +1,7 @@
 /** Warnings about layouts that defeat their purpose, and about files that would contradict a running cluster. */
 import { CarillonError } from "../../../core/errors.ts";
 import { parseCluster } from "../../cluster/regions/input.ts";
-import { regionsToSurvive } from "../../cluster/regions/policy.ts";
+import { regionsToSurvive } from "../../cluster/document/policy.ts";
 import { isDirectory, joinPath, readTextIfThere } from "../../runtime/system.ts";
 import { word } from "../failure.ts";
 import { type Cluster, loadAsNode } from "./cluster.ts";

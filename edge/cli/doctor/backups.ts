@@ -2,7 +2,7 @@
 import type { ClusterStatus } from "../../../services/api.ts";
 import { formatDuration } from "../../../services/call/duration.ts";
 import { describeLoss, isAfter } from "../../backups/stored/losses.ts";
-import { quoted } from "../../cluster/refusals.ts";
+import { quoted } from "../../cluster/document/refusals.ts";
 import { isBackupOverdue } from "../../health/backup_age.ts";
 import type { BackupStatus } from "../../health/health.ts";
 import { span } from "../../util/units.ts";

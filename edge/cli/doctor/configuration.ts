@@ -2,8 +2,8 @@
 import { majority } from "../../../core/quorum.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
-import { keysCommand, rangeText } from "../../cluster/keys.ts";
-import { criticalRegion } from "../../cluster/placement.ts";
+import { keysCommand, rangeText } from "../../cluster/changes/keys.ts";
+import { criticalRegion } from "../../cluster/document/placement.ts";
 import { type Finding, fine, quorumRemedy, type Report, warning, wrong } from "./findings.ts";
 
 export function configurationFindings(

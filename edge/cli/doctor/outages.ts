@@ -2,7 +2,7 @@
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { ClusterConfig, GroupConfig, RecoveryStatus } from "../../admin/api.ts";
-import { type Uncopied, uncopiedGroups } from "../../cluster/recovery.ts";
+import { type Uncopied, uncopiedGroups } from "../../cluster/recovery/recovery.ts";
 import { regionOfGroup } from "../../cluster/regions/owner.ts";
 import { shellWord } from "../../util/escape.ts";
 import { type Finding, wrong } from "./findings.ts";

@@ -1,10 +1,10 @@
 /** Findings about layouts that defeat their purpose: slow writes without a gain, and policies that cannot hold. */
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { ClusterConfig, GroupConfig, RegionConfig } from "../../admin/api.ts";
-import { quoted } from "../../cluster/refusals.ts";
+import { quoted } from "../../cluster/document/refusals.ts";
 import { isPlaced, shardNames } from "../../cluster/regions/owner.ts";
 import { planRoles } from "../../cluster/regions/plan.ts";
-import { regionsToSurvive } from "../../cluster/regions/policy.ts";
+import { regionsToSurvive } from "../../cluster/document/policy.ts";
 import { layoutOf } from "../../cluster/regions/view.ts";
 import { type Finding, fine, warning } from "./findings.ts";
 

@@ -1,7 +1,7 @@
 /** Findings about data that is closed for a restore. */
 import { closedText } from "../../../services/call/restoring.ts";
 import type { ClusterConfig } from "../../admin/api.ts";
-import { quoted } from "../../cluster/refusals.ts";
+import { quoted } from "../../cluster/document/refusals.ts";
 import { type Finding, wrong } from "./findings.ts";
 
 export function restoringFindings({ restoring, groups }: ClusterConfig, urlFlag: string): Finding[] {

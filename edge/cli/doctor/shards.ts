@@ -2,9 +2,9 @@
 import type { ClusterStatus } from "../../../services/api.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { BalanceReport, ClusterConfig, GroupConfig, RegionConfig } from "../../admin/api.ts";
-import { quoted } from "../../cluster/refusals.ts";
+import { quoted } from "../../cluster/document/refusals.ts";
 import { homeReplicas, regionOfGroup, shardNames, shardsText } from "../../cluster/regions/owner.ts";
-import { nodesPerShard, replaceAfterMsOf, shardsWanted } from "../../cluster/regions/policy.ts";
+import { nodesPerShard, replaceAfterMsOf, shardsWanted } from "../../cluster/document/policy.ts";
 import { count, span } from "../../util/units.ts";
 import { type Finding, fine, warning } from "./findings.ts";
 

@@ -1,8 +1,8 @@
 /** Findings about keys that are mostly written from another region than the one that orders them. */
 import { covers } from "../../../core/key_ranges.ts";
 import type { ClusterConfig, GroupConfig, PrefixWrites, WriteReport } from "../../admin/api.ts";
-import { prefixRange } from "../../cluster/prefixes.ts";
-import { quote, quoted } from "../../cluster/refusals.ts";
+import { prefixRange } from "../../cluster/document/prefixes.ts";
+import { quote, quoted } from "../../cluster/document/refusals.ts";
 import { regionOfGroup } from "../../cluster/regions/owner.ts";
 import { layoutOf } from "../../cluster/regions/view.ts";
 import { type Finding, warning } from "./findings.ts";

@@ -1,8 +1,8 @@
 /** carillon config …: shows and validates the configuration that a node would start with. */
 import { Partitions } from "../../../services/call/partitions.ts";
 import { binaryText } from "../../../services/memory/text.ts";
-import { readSaved } from "../../cluster/config_file.ts";
-import { withMeta } from "../../cluster/document.ts";
+import { readSaved } from "../../cluster/store/config_file.ts";
+import { withMeta } from "../../cluster/document/document.ts";
 import { parseCluster } from "../../cluster/regions/input.ts";
 import { checkSafety, type Config, riskWarnings } from "../../config.ts";
 import { joinOf } from "../../config/keys.ts";

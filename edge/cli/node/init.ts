@@ -4,9 +4,9 @@
  * error. With --token, it creates a join token for a node that has no key yet, and prints the line that lists the
  * node until its key is known.
  */
-import type { ClusterNode } from "../../cluster/document.ts";
-import { readSaved } from "../../cluster/config_file.ts";
-import { domainsOf } from "../../cluster/regions/domains.ts";
+import type { ClusterNode } from "../../cluster/document/document.ts";
+import { readSaved } from "../../cluster/store/config_file.ts";
+import { domainsOf } from "../../cluster/document/domains.ts";
 import { loadOwn, type OwnSettings } from "../../config.ts";
 import { keyLine, lines } from "../../config/toml_text.ts";
 import { addKey, dropKeys, makeKeyFile } from "../../network/link/keys/key_file.ts";

@@ -1,9 +1,9 @@
 /** Loads a node's configuration for a command: from the file it names, its flags and the environment. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { ClusterNode } from "../../cluster/document.ts";
-import { type Invitation, isInvitation, parseInvitation } from "../../cluster/invitation.ts";
-import { isInvited } from "../../cluster/refusals.ts";
-import { readSaved, type Saved } from "../../cluster/config_file.ts";
+import type { ClusterNode } from "../../cluster/document/document.ts";
+import { type Invitation, isInvitation, parseInvitation } from "../../cluster/document/invitation.ts";
+import { isInvited } from "../../cluster/document/refusals.ts";
+import { readSaved, type Saved } from "../../cluster/store/config_file.ts";
 import { type Config, type ConfigSources, loadConfig, loadOwn } from "../../config.ts";
 import { settings } from "../../config/settings.ts";
 import { readJoinFile } from "../../network/link/join/token_file.ts";

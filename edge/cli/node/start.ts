@@ -1,6 +1,6 @@
 /** carillon start: runs one node of a cluster from its configuration. */
 import { checkSafety, riskWarnings } from "../../config.ts";
-import { parseInvitation } from "../../cluster/invitation.ts";
+import { parseInvitation } from "../../cluster/document/invitation.ts";
 import { invitationVariable } from "../../config/settings.ts";
 import { join } from "../../node/join.ts";
 import { openNode } from "../../node/open.ts";

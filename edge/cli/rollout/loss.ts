@@ -1,7 +1,7 @@
 /** Recognises a loss that no wait can mend, so that a rollout names the restore instead of running into its limit. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { ClusterConfig, Emptied, QuorumLoss } from "../../cluster/config_view.ts";
-import type { Uncopied } from "../../cluster/recovery.ts";
+import type { ClusterConfig, Emptied, QuorumLoss } from "../../cluster/document/config_view.ts";
+import type { Uncopied } from "../../cluster/recovery/recovery.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
 import { isUnrestored } from "../backup/restore_selection.ts";
 import { exits } from "../command.ts";

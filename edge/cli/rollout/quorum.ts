@@ -1,5 +1,5 @@
 /** Decides whether the cluster can spare a node. Only nodes that have reported themselves ready count. */
-import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
+import type { ClusterConfig, GroupConfig } from "../../cluster/document/config_view.ts";
 import { pendingButMoves } from "../cluster/cluster.ts";
 import { reaches, type Survey, troubleOf } from "./survey.ts";
 

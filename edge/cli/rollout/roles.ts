@@ -3,7 +3,7 @@
  * nodes, so the directory keeps them until they are set.
  */
 import { CarillonError, restated } from "../../../core/errors.ts";
-import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
+import type { ClusterConfig, GroupConfig } from "../../cluster/document/config_view.ts";
 import { isPlaced } from "../../cluster/regions/owner.ts";
 import type { Records, Rollout } from "./rollout.ts";
 

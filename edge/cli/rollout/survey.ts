@@ -1,7 +1,7 @@
 /** Asks the nodes how they are, and the cluster who its members are. A check that fails is never taken for a node that is down. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
-import type { ClusterConfig } from "../../cluster/config_view.ts";
+import type { ClusterConfig } from "../../cluster/document/config_view.ts";
 import type { Ran } from "../../runtime/subprocess.ts";
 import { exits } from "../command.ts";
 import type { DeployNode } from "../deploy/platform.ts";

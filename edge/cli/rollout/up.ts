@@ -4,7 +4,7 @@
  */
 import { CarillonError, restated } from "../../../core/errors.ts";
 import { policyFlags } from "../../cluster/regions/flags.ts";
-import { defaultPolicy } from "../../cluster/regions/policy.ts";
+import { defaultPolicy } from "../../cluster/document/policy.ts";
 import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { tryBackups } from "./backup_check.ts";

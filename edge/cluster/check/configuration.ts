@@ -5,11 +5,11 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { metaId } from "../../../core/topology.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
-import { contentsOf, partOf } from "../config_entries.ts";
-import { type ClusterDocument, hasLeft } from "../document.ts";
-import { silentIn } from "../placement.ts";
-import { jsonOf, unpack } from "../range_layers.ts";
-import { removeLost } from "../recovery.ts";
+import { contentsOf, partOf } from "../store/config_entries.ts";
+import { type ClusterDocument, hasLeft } from "../document/document.ts";
+import { silentIn } from "../document/placement.ts";
+import { jsonOf, unpack } from "../document/range_layers.ts";
+import { removeLost } from "../recovery/recovery.ts";
 import { type Invariant, nodeParts, type Pass } from "./invariant.ts";
 
 export const configuration: Invariant = {

@@ -1,9 +1,15 @@
 /** No recovery was interrupted after it had forced a group, which would stay with a single acceptor. */
 import { allGroups, type GroupSpec } from "../../../core/topology.ts";
 import { factsCall } from "../../../services/call/facts.ts";
-import { silentIn } from "../placement.ts";
-import { emptiedOf, forcedGroups, recoverCommand, type Uncopied, uncopiedGroups } from "../recovery.ts";
-import { namesOf } from "../refusals.ts";
+import { silentIn } from "../document/placement.ts";
+import {
+  emptiedOf,
+  forcedGroups,
+  recoverCommand,
+  type Uncopied,
+  uncopiedGroups,
+} from "../recovery/recovery.ts";
+import { namesOf } from "../document/refusals.ts";
 import { type Invariant, nodeParts, type Pass } from "./invariant.ts";
 
 /** A node without a replica learns of a new epoch only later. */

@@ -5,8 +5,8 @@ import type { CallOptions } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
 import type { FactsCall } from "../../../services/call/facts.ts";
 import type { Services } from "../../../services/services.ts";
-import type { ConfigStore } from "../config_store.ts";
-import type { ClusterDocument } from "../document.ts";
+import type { ConfigStore } from "../store/config_store.ts";
+import type { ClusterDocument } from "../document/document.ts";
 
 export interface Invariant {
   /** Changes nothing. A violation is reported only if a later pass finds it too, under an unchanged configuration. */

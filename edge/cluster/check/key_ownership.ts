@@ -12,8 +12,8 @@ import {
 } from "../../../services/move/keys/holdings.ts";
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import { binaryText } from "../../../services/memory/text.ts";
-import { type ClusterDocument, type KeyMove, movesOf } from "../document.ts";
-import { advanceMove, cancelMoves, rangeText } from "../keys.ts";
+import { type ClusterDocument, type KeyMove, movesOf } from "../document/document.ts";
+import { advanceMove, cancelMoves, rangeText } from "../changes/keys.ts";
 import type { Invariant, Pass, Violation } from "./invariant.ts";
 import { type Dispute, type KeySurvey, surveyKeys } from "./key_survey.ts";
 

@@ -12,8 +12,8 @@ import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import type { Arrival } from "../../../services/machines/kv/arrivals.ts";
 import type { MovingKeys } from "../../../services/machines/kv/moves.ts";
 import { textBinary } from "../../../services/memory/text.ts";
-import { type KeyMove, movesOf } from "../document.ts";
-import { recordedLosses } from "../losses.ts";
+import { type KeyMove, movesOf } from "../document/document.ts";
+import { recordedLosses } from "../recovery/losses.ts";
 import type { Pass } from "./invariant.ts";
 
 /** A range whose keys are all in the same state, in the configuration and in every group. */

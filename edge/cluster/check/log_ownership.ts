@@ -15,7 +15,7 @@ import {
 } from "../../../services/machines/log/catalog.ts";
 import type { CatalogEntry } from "../../../services/machines/log/catalog_items.ts";
 import { encodeDeleteLog, generationOf, storedName } from "../../../services/machines/log/command.ts";
-import { quote } from "../refusals.ts";
+import { quote } from "../document/refusals.ts";
 import type { Invariant, Pass, Violation } from "./invariant.ts";
 import { type LogCopy, type LogDispute, type Misplaced, surveyLogs } from "./log_survey.ts";
 

@@ -13,7 +13,7 @@ import {
 import type { CatalogEntry } from "../../../services/machines/log/catalog_items.ts";
 import { generationOf, plainName, storedName } from "../../../services/machines/log/command.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
-import type { ClusterDocument } from "../document.ts";
+import type { ClusterDocument } from "../document/document.ts";
 import type { Pass } from "./invariant.ts";
 
 export interface LogCopy extends HeldLog {

@@ -2,8 +2,8 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { allGroups } from "../../../core/topology.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
-import { silentIn } from "../placement.ts";
-import { namesOf } from "../refusals.ts";
+import { silentIn } from "../document/placement.ts";
+import { namesOf } from "../document/refusals.ts";
 import { type Invariant, nodeParts, type Pass, type Violation } from "./invariant.ts";
 
 const pollMs = 500;

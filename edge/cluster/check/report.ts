@@ -1,6 +1,6 @@
 /** The result of the check of the whole cluster. */
 import { about, list, maybe, object, type Static, text, texts } from "../../util/schema.ts";
-import { ClusterConfig } from "../config_view.ts";
+import { ClusterConfig } from "../document/config_view.ts";
 
 export const repairCommand = "carillon recover --repair";
 

@@ -8,7 +8,7 @@ import { announceLoss } from "../../../services/losses/announce.ts";
 import { ownsCounter } from "../../../services/losses/revisions.ts";
 import { counterKey, encodeCounter } from "../../../services/machines/kv/etcd_layout.ts";
 import { isAnnounced, type LossId } from "../../../services/machines/kv/losses.ts";
-import { recordedLosses } from "../losses.ts";
+import { recordedLosses } from "../recovery/losses.ts";
 import type { Invariant, Pass, Violation } from "./invariant.ts";
 
 export const lossesCall = factsCall("check.losses", ({ replicas }, group) => {

@@ -1,6 +1,6 @@
 /** Round trips between regions: measured where they are known, otherwise estimated from the regions' places. */
 import { placeOf } from "../../util/places.ts";
-import type { RegionPolicy, RoundTrip } from "./policy.ts";
+import type { RegionPolicy, RoundTrip } from "../document/policy.ts";
 
 const earthRadiusKm = 6_371;
 /** Light in fibre makes the round trip over 100 km in a millisecond, but cables are longer than great circles. */

@@ -1,5 +1,5 @@
 /** A policy as users write it: in a file, and as the flags of `regions add` and `regions set`. */
-import type { RegionConfig } from "../config_view.ts";
+import type { RegionConfig } from "../document/config_view.ts";
 import type { RegionInput } from "./input.ts";
 
 export type Sharding = Pick<RegionInput, "shards" | "spares" | "together" | "replaceAfter" | "balance">;

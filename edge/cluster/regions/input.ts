@@ -9,8 +9,8 @@ import { RangeSet } from "../../../services/machines/sorted_ranges.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { didYouMean } from "../../util/suggest.ts";
-import { prefixRange } from "../prefixes.ts";
-import { binaryRange, contains } from "../ranges.ts";
+import { prefixRange } from "../document/prefixes.ts";
+import { binaryRange, contains } from "../document/ranges.ts";
 import { planRoles } from "./plan.ts";
 import {
   defaultPolicy,
@@ -24,7 +24,7 @@ import {
   regionsToSurvive,
   type Replicas,
   type Survive,
-} from "./policy.ts";
+} from "../document/policy.ts";
 import { expected, isValid, type ShardingInput, withSharding } from "./sharding.ts";
 
 type GroupInput = NonNullable<TopologyInput["groups"]>[number];

@@ -1,7 +1,7 @@
 /** Which region a group belongs to, in the configuration as clients and backups have it. */
 import { count } from "../../util/units.ts";
-import type { ClusterConfig, RegionConfig } from "../config_view.ts";
-import { shardsWanted } from "./policy.ts";
+import type { ClusterConfig, RegionConfig } from "../document/config_view.ts";
+import { shardsWanted } from "../document/policy.ts";
 import { groupCalled } from "./view.ts";
 
 /** The groups of the region's policy, the first shard first. None without a policy. */

@@ -6,8 +6,8 @@
 import type { NodeId } from "../../../core/ids.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import { clearlyBelow, distanceMs } from "./distances.ts";
-import { chooseApart, type Domains } from "./domains.ts";
-import { isGlobal, nodesPerShard, type RegionPolicy, regionsToSurvive } from "./policy.ts";
+import { chooseApart, type Domains } from "../document/domains.ts";
+import { isGlobal, nodesPerShard, type RegionPolicy, regionsToSurvive } from "../document/policy.ts";
 
 /** A node that stays in the cluster. */
 export interface Candidate extends Domains {

@@ -1,10 +1,10 @@
 /** The fields of a policy that concern shards and repair, as users write them: in a file, or in a call. */
 import { CarillonError } from "../../../core/errors.ts";
 import { durationMsMax, formatDuration, parseDuration } from "../../../services/call/duration.ts";
-import type { Change } from "../changes.ts";
-import type { ClusterDocument } from "../document.ts";
-import { quoted } from "../refusals.ts";
-import { type RegionalTopology, type RegionPolicy, titleOf } from "./policy.ts";
+import type { Change } from "../document/change.ts";
+import type { ClusterDocument } from "../document/document.ts";
+import { quoted } from "../document/refusals.ts";
+import { type RegionalTopology, type RegionPolicy, titleOf } from "../document/policy.ts";
 
 export const shardsMax = 256;
 export const sparesMax = 256;

@@ -1,9 +1,9 @@
 /** Describes a region, or global data, in a few words. Shared by the CLI and the console. */
 import type { KeyRange } from "../../../core/topology.ts";
 import { textBinary } from "../../../services/memory/text.ts";
-import type { GlobalConfig, RegionConfig } from "../config_view.ts";
-import { prefixOf, prefixRange } from "../prefixes.ts";
-import { isAbridged, type Owner } from "../range_lists.ts";
+import type { GlobalConfig, RegionConfig } from "../document/config_view.ts";
+import { prefixOf, prefixRange } from "../document/prefixes.ts";
+import { isAbridged, type Owner } from "../document/range_lists.ts";
 
 const rangesShown = 3;
 

@@ -3,7 +3,7 @@ import { rangeAt } from "../../../core/key_ranges.ts";
 import { lockPrefix } from "../../../services/kv/lock.ts";
 import { defaultFailures } from "../../../services/log/names.ts";
 import { etcdKeys } from "../../../services/machines/kv/etcd_layout.ts";
-import type { RegionPolicy } from "./policy.ts";
+import type { RegionPolicy } from "../document/policy.ts";
 
 type Rules = Pick<RegionPolicy, "together" | "pinned">;
 

@@ -1,8 +1,14 @@
 /** Describes what the roles of groups mean for each region: the cost of writes and reads, and the failures that it survives. */
 import { normalized } from "../../../core/key_ranges.ts";
-import type { ClusterConfig, GlobalConfig, GroupConfig, NodeConfig, RegionConfig } from "../config_view.ts";
+import type {
+  ClusterConfig,
+  GlobalConfig,
+  GroupConfig,
+  NodeConfig,
+  RegionConfig,
+} from "../document/config_view.ts";
 import { distanceMs, roundTripMs } from "./distances.ts";
-import { isGlobal, type RegionPolicy, shardsOf } from "./policy.ts";
+import { isGlobal, type RegionPolicy, shardsOf } from "../document/policy.ts";
 
 type Cluster = Pick<ClusterConfig, "nodes" | "groups">;
 

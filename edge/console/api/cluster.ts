@@ -1,6 +1,6 @@
 /** Polls the cluster status from the node that served the page, and from a bounded number of others in each round. */
 import type { ClusterStatus } from "../../../services/api.ts";
-import { fewRanges } from "../../cluster/range_lists.ts";
+import { fewRanges } from "../../cluster/document/range_lists.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { useMemo, useRef, useState } from "preact/hooks";
 import { useCell } from "./cell.ts";

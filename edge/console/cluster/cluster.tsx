@@ -4,8 +4,8 @@
  */
 import type { BalanceReport } from "../../cluster/regions/balance/report.ts";
 import type { JSX } from "preact";
-import type { ClusterConfig } from "../../cluster/config_view.ts";
-import { fewRanges } from "../../cluster/range_lists.ts";
+import type { ClusterConfig } from "../../cluster/document/config_view.ts";
+import { fewRanges } from "../../cluster/document/range_lists.ts";
 import type { Cluster } from "../api/cluster.ts";
 import { usePoll } from "../api/live.ts";
 import { useOwners } from "../api/placement.ts";

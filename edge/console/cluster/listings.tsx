@@ -4,9 +4,9 @@ import { normalized } from "../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { BalanceReport } from "../../cluster/regions/balance/report.ts";
-import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
-import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
-import { countOf, rangesShownMax, rangesWithin } from "../../cluster/range_lists.ts";
+import type { ClusterConfig, GroupConfig } from "../../cluster/document/config_view.ts";
+import { prefixOf, prefixRange } from "../../cluster/document/prefixes.ts";
+import { countOf, rangesShownMax, rangesWithin } from "../../cluster/document/range_lists.ts";
 import {
   homeReplicas,
   isBalancing,

@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { hottestPrefixes, prefixText, rangeTotals } from "../../admin/cluster_usage.ts";
 import type { RangeUsage, UsageReport } from "../../admin/results.ts";
-import { isAbridged } from "../../cluster/range_lists.ts";
+import { isAbridged } from "../../cluster/document/range_lists.ts";
 import { bytesText } from "../../util/units.ts";
 import type { Cluster } from "../api/cluster.ts";
 import { allRangesMs, holds } from "../api/placement.ts";

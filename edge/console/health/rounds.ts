@@ -1,6 +1,6 @@
 /** Polls some nodes in sequence while the page is visible. */
 import { useState } from "preact/hooks";
-import { fewRanges } from "../../cluster/range_lists.ts";
+import { fewRanges } from "../../cluster/document/range_lists.ts";
 import { timeoutMs } from "../api/cluster.ts";
 import { requestText } from "../api/request.ts";
 import { pause } from "../api/follow.ts";

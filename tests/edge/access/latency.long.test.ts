@@ -1,7 +1,7 @@
 /** Phases in `Server-Timing`, the slow-request log and the latency metrics. Only distances take time here. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { describe, type Happening, type NodeEvent } from "../../../edge/health/event.ts";
 import { Events } from "../../../edge/health/events.ts";
 import { serverTiming } from "../../../edge/protocols/http/server_timing.ts";

@@ -1,7 +1,7 @@
 /** Whatever one client holds, another keeps its locks, leases and open streams. */
 import { expect, test } from "bun:test";
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Admission } from "../../../edge/access/admission.ts";
 import type { NodeOptions } from "../../../mod.ts";
 import { runtime } from "#runtime";

@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "n
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { identitiesIn, newIdentityFile, recipientsOf } from "../../../edge/backups/stored/encryption.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { NodeEvent } from "../../../edge/health/event.ts";
 import type { NodeOptions } from "../../../mod.ts";

@@ -7,9 +7,9 @@ import type { Call } from "../../../edge/cli/command.ts";
 import type { Finding } from "../../../edge/cli/doctor/findings.ts";
 import { regionFindings } from "../../../edge/cli/doctor/regions.ts";
 import { writerFindings } from "../../../edge/cli/doctor/writers.ts";
-import { announce, removeNode } from "../../../edge/cluster/changes.ts";
+import { announce, removeNode } from "../../../edge/cluster/changes/membership.ts";
 import { ClusterControl, type ControlOptions } from "../../../edge/cluster/control.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import { founded } from "../cluster/regional.ts";
 

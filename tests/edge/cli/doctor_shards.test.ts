@@ -4,7 +4,7 @@ import type { BalanceReport, ClusterConfig } from "../../../edge/admin/api.ts";
 import { membershipFindings } from "../../../edge/cli/doctor/membership.ts";
 import { regionFindings } from "../../../edge/cli/doctor/regions.ts";
 import { shardFindings } from "../../../edge/cli/doctor/shards.ts";
-import { configOf } from "../../../edge/cluster/config_of.ts";
+import { configOf } from "../../../edge/cluster/status/config_of.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import { founded } from "../cluster/regional.ts";
 import { sharded } from "./sharded.ts";

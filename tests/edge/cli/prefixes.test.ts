@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { failureOf } from "../../../edge/cli/failure.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
 test("a wildcard or a missing slash neither reports a false success nor moves other tenants", async () => {

@@ -1,9 +1,9 @@
 /** Configurations of clusters whose regions have all their shards. */
 import type { ClusterConfig } from "../../../edge/admin/api.ts";
-import { configOf } from "../../../edge/cluster/config_of.ts";
-import { prefixRange } from "../../../edge/cluster/prefixes.ts";
+import { configOf } from "../../../edge/cluster/status/config_of.ts";
+import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
 import type { RegionInput } from "../../../edge/cluster/regions/input.ts";
-import { hasShardStep, stepIfUp } from "../../../edge/cluster/regions/shards.ts";
+import { hasShardStep, stepIfUp } from "../../../edge/cluster/changes/regions/shards.ts";
 import { founded } from "../cluster/regional.ts";
 
 /** `last`: by group, one of the adjacent prefixes `x`, `y` and `z`, which it has taken from the first region's first shard. */

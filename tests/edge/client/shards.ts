@@ -1,7 +1,7 @@
 /** A region with two groups that were split by hand, and clients whose requests are recorded. */
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { type ClientOptions, connect } from "../../../edge/client.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { globalPlatform } from "../../../edge/requests/platform.ts";
 import { passByFetch, type Send, sendBy } from "../../../edge/requests/send.ts";
 import type { Platform } from "../../../edge/util/timer.ts";

@@ -1,7 +1,7 @@
 /** A stream leaves a node that its client reaches, but that is cut off from the others. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { mirror } from "../../../mirror.ts";
 import { type Entry, open } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";

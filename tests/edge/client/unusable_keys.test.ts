@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { connect } from "../../../edge/client.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { consumerOperations, logOperations } from "../../../services/operations/log.ts";
 import { callOn, type Operation } from "../../../services/operations/operation.ts";

@@ -1,9 +1,9 @@
 /** When the balancer waits. balancer.test.ts has the cases that need whole nodes. */
 import { expect, test } from "bun:test";
 import type { NodeView } from "../../../core/view.ts";
-import { type ClusterDocument, withGroupReplaced } from "../../../edge/cluster/document.ts";
-import { obstacleTo } from "../../../edge/cluster/regions/balance/obstacles.ts";
-import { placed } from "../../../edge/cluster/regions/roles.ts";
+import { type ClusterDocument, withGroupReplaced } from "../../../edge/cluster/document/document.ts";
+import { obstacleTo } from "../../../edge/cluster/controllers/balancer/obstacles.ts";
+import { placed } from "../../../edge/cluster/changes/regions/roles.ts";
 import { copied, founded, withFields, withShard } from "./regional.ts";
 
 const sharded = copied(withShard(founded({ fra: 7 }, { regions: [{ name: "fra", shards: "auto" }] }))!);

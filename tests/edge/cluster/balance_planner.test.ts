@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { type KeyRange, ownerOf, rangeAt, withoutRange, withRange } from "../../../core/key_ranges.ts";
 import { Prng } from "../../../core/prng.ts";
-import { allWithin } from "../../../edge/cluster/ranges.ts";
+import { allWithin } from "../../../edge/cluster/document/ranges.ts";
 import { planLogMoves } from "../../../edge/cluster/regions/balance/logs.ts";
 import { type Point, type Rules, thinned, weightOf } from "../../../edge/cluster/regions/balance/pieces.ts";
 import {

@@ -1,6 +1,6 @@
 /** A region with shards on virtual time, whose CPU time a test controls. */
 import { ownerOf } from "../../../core/key_ranges.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { NewRegion } from "../../../edge/cluster/regions/arguments.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { parseTopology } from "../../../core/topology.ts";
-import { ConfigStore } from "../../../edge/cluster/config_store.ts";
-import { type ClusterDocument, withMeta } from "../../../edge/cluster/document.ts";
+import { ConfigStore } from "../../../edge/cluster/store/config_store.ts";
+import { type ClusterDocument, withMeta } from "../../../edge/cluster/document/document.ts";
 import { CarillonError, open } from "../../../mod.ts";
 import type { Kv } from "../../../services/api.ts";
 import { Effects } from "../../../services/call/effects.ts";

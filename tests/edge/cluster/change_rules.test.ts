@@ -2,9 +2,9 @@
 import { expect, test } from "bun:test";
 import { start } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
   announce,
-  type Change,
   dismiss,
   drainNode,
   invite,
@@ -12,12 +12,12 @@ import {
   removeNode,
   replaceNode,
   setGroup,
-} from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, movesOf, withGroupReplaced } from "../../../edge/cluster/document.ts";
-import { checkRoom } from "../../../edge/cluster/document_size.ts";
-import { giveUpGroups, markFenced, settleLoss } from "../../../edge/cluster/give_up.ts";
-import { assertChange } from "../../../edge/cluster/invariants.ts";
-import { formatInvitation, parseInvitation } from "../../../edge/cluster/invitation.ts";
+} from "../../../edge/cluster/changes/membership.ts";
+import { type ClusterDocument, movesOf, withGroupReplaced } from "../../../edge/cluster/document/document.ts";
+import { checkRoom } from "../../../edge/cluster/rules/document_size.ts";
+import { giveUpGroups, markFenced, settleLoss } from "../../../edge/cluster/recovery/give_up.ts";
+import { assertChange } from "../../../edge/cluster/rules/invariants.ts";
+import { formatInvitation, parseInvitation } from "../../../edge/cluster/document/invitation.ts";
 import {
   addGroup,
   advanceMove,
@@ -27,8 +27,8 @@ import {
   splitKeys,
   startMove,
   switchKeys,
-} from "../../../edge/cluster/keys.ts";
-import { markReady } from "../../../edge/cluster/learners.ts";
+} from "../../../edge/cluster/changes/keys.ts";
+import { markReady } from "../../../edge/cluster/changes/learners.ts";
 import {
   advanceBatch,
   cancelLogMoves,
@@ -36,27 +36,38 @@ import {
   followKeys,
   follows,
   startLogMoves,
-} from "../../../edge/cluster/log_moves.ts";
-import { failBatch, failMove } from "../../../edge/cluster/move_failures.ts";
-import { advanceJobs, moveJobsMax, queueJob, settleLogs, startJob } from "../../../edge/cluster/move_jobs.ts";
-import { planPlacement, withLogAtKey, withPlacement } from "../../../edge/cluster/prefix_homes.ts";
+} from "../../../edge/cluster/changes/log_moves.ts";
+import { failBatch, failMove } from "../../../edge/cluster/changes/move_failures.ts";
+import {
+  advanceJobs,
+  moveJobsMax,
+  queueJob,
+  settleLogs,
+  startJob,
+} from "../../../edge/cluster/changes/move_jobs.ts";
+import { planPlacement, withLogAtKey, withPlacement } from "../../../edge/cluster/changes/prefix_homes.ts";
 import {
   confirmedGroupsToForce,
   keepingCopies,
   removeLost,
   uncopiedGroups,
   withAcceptorsRestored,
-} from "../../../edge/cluster/recovery.ts";
-import { checkNotPlaced } from "../../../edge/cluster/refusals.ts";
-import { addRegion, endRegion, removeRegion, setRegion } from "../../../edge/cluster/regions/changes.ts";
-import { addGlobal, removeGlobal } from "../../../edge/cluster/regions/global.ts";
-import { checkingLeases } from "../../../edge/cluster/regions/leases.ts";
+} from "../../../edge/cluster/recovery/recovery.ts";
+import { checkNotPlaced } from "../../../edge/cluster/document/refusals.ts";
+import {
+  addRegion,
+  endRegion,
+  removeRegion,
+  setRegion,
+} from "../../../edge/cluster/changes/regions/changes.ts";
+import { addGlobal, removeGlobal } from "../../../edge/cluster/changes/regions/global.ts";
+import { checkingLeases } from "../../../edge/cluster/changes/regions/leases.ts";
 import { planRoles } from "../../../edge/cluster/regions/plan.ts";
-import { globalPolicy } from "../../../edge/cluster/regions/policy.ts";
-import { stepShards } from "../../../edge/cluster/regions/shards.ts";
-import { closeGroup, endRemoval, removeGroup } from "../../../edge/cluster/removal.ts";
-import { close, closing, open } from "../../../edge/cluster/restoring.ts";
-import { addGroups } from "../../../edge/cluster/spanning.ts";
+import { globalPolicy } from "../../../edge/cluster/document/policy.ts";
+import { stepShards } from "../../../edge/cluster/changes/regions/shards.ts";
+import { closeGroup, endRemoval, removeGroup } from "../../../edge/cluster/changes/removal.ts";
+import { close, closing, open } from "../../../edge/cluster/changes/restoring.ts";
+import { addGroups } from "../../../edge/cluster/changes/spanning.ts";
 import { fake } from "../../harness/fakes.ts";
 import {
   after,

@@ -1,7 +1,7 @@
 /** The check of the whole cluster: its commands, its cost, and what it does not report. */
 import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { documentKey, withMeta } from "../../../edge/cluster/document.ts";
+import { documentKey, withMeta } from "../../../edge/cluster/document/document.ts";
 import { keyOwnership } from "../../../edge/cluster/check/key_ownership.ts";
 import { KeyIndex } from "../../../services/machines/store/key_index.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";

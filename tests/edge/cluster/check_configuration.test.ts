@@ -2,7 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { Group } from "../../../core/group/group.ts";
 import { metaId, parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { opOwn } from "../../../services/machines/kv/moves.ts";
 import { catalogMoved } from "../../harness/catalog.ts";

@@ -2,14 +2,18 @@
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import { metaId } from "../../../core/topology.ts";
-import { ChangeQueue } from "../../../edge/cluster/change_queue.ts";
-import { dismiss, drainNode } from "../../../edge/cluster/changes.ts";
-import { ConfigEntries, contentsOf, withoutEffect } from "../../../edge/cluster/config_entries.ts";
-import { readSaved } from "../../../edge/cluster/config_file.ts";
-import { ConfigStore } from "../../../edge/cluster/config_store.ts";
-import { type ClusterDocument, documentKey, withGroupReplaced } from "../../../edge/cluster/document.ts";
-import { jsonOf, pack, unpack } from "../../../edge/cluster/range_layers.ts";
-import { Turns } from "../../../edge/cluster/turns.ts";
+import { ChangeQueue } from "../../../edge/cluster/store/change_queue.ts";
+import { dismiss, drainNode } from "../../../edge/cluster/changes/membership.ts";
+import { ConfigEntries, contentsOf, withoutEffect } from "../../../edge/cluster/store/config_entries.ts";
+import { readSaved } from "../../../edge/cluster/store/config_file.ts";
+import { ConfigStore } from "../../../edge/cluster/store/config_store.ts";
+import {
+  type ClusterDocument,
+  documentKey,
+  withGroupReplaced,
+} from "../../../edge/cluster/document/document.ts";
+import { jsonOf, pack, unpack } from "../../../edge/cluster/document/range_layers.ts";
+import { Turns } from "../../../edge/cluster/store/turns.ts";
 import { checkedText } from "../../../edge/formats/checked_text.ts";
 import type { Disk } from "../../../edge/runtime.ts";
 import type { Entry } from "../../../services/api.ts";

@@ -2,10 +2,10 @@
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { parseTopology } from "../../../core/topology.ts";
-import { drainNode } from "../../../edge/cluster/changes.ts";
+import { drainNode } from "../../../edge/cluster/changes/membership.ts";
 import { ClusterControl } from "../../../edge/cluster/control.ts";
-import { documentKey, initialDocument, withMeta } from "../../../edge/cluster/document.ts";
-import { ConfigStore } from "../../../edge/cluster/config_store.ts";
+import { documentKey, initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
+import { ConfigStore } from "../../../edge/cluster/store/config_store.ts";
 import { open } from "../../../mod.ts";
 import { until } from "../../harness/until.ts";
 

@@ -3,17 +3,17 @@ import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { parseTopology } from "../../../core/topology.ts";
 import * as outcomes from "../../../edge/cli/cluster/cluster_outcomes.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
-  type Change,
   dismiss,
   drainNode,
   invite,
   removeNode,
   replaceNode,
-} from "../../../edge/cluster/changes.ts";
+} from "../../../edge/cluster/changes/membership.ts";
 import { type ClusterConfig, ClusterControl } from "../../../edge/cluster/control.ts";
-import { type ClusterDocument, initialDocument, withMeta } from "../../../edge/cluster/document.ts";
-import { ConfigStore } from "../../../edge/cluster/config_store.ts";
+import { type ClusterDocument, initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
+import { ConfigStore } from "../../../edge/cluster/store/config_store.ts";
 import type { NodeView } from "../../../core/view.ts";
 import { open } from "../../../mod.ts";
 import type { Kv } from "../../../services/api.ts";

@@ -1,11 +1,16 @@
 /** Small stored configurations in the states that changes have to respect, and what a healthy node sees of one. */
 import { allGroups, parseTopology } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
-import type { Change } from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, initialDocument, movesOf, withMeta } from "../../../edge/cluster/document.ts";
-import { startMove } from "../../../edge/cluster/keys.ts";
-import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
-import { addGroups } from "../../../edge/cluster/spanning.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
+import {
+  type ClusterDocument,
+  initialDocument,
+  movesOf,
+  withMeta,
+} from "../../../edge/cluster/document/document.ts";
+import { startMove } from "../../../edge/cluster/changes/keys.ts";
+import { startLogMoves } from "../../../edge/cluster/changes/log_moves.ts";
+import { addGroups } from "../../../edge/cluster/changes/spanning.ts";
 import { fake } from "../../harness/fakes.ts";
 import { copied, founded, withShard } from "./regional.ts";
 

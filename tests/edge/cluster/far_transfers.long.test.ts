@@ -1,7 +1,7 @@
 /** Entries, keys and logs cross a long path in few round trips, on virtual time. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { LocalNode } from "../../../edge/node/node.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";

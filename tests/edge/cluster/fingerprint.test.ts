@@ -1,7 +1,7 @@
 /** `Carillon-Cluster`, by which a client tells clusters apart. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 

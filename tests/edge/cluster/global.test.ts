@@ -2,28 +2,28 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { readFileSync } from "node:fs";
+import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
   announce,
-  type Change,
   dismiss,
   drainNode,
   invite,
   removeNode,
   setGroup,
-} from "../../../edge/cluster/changes.ts";
+} from "../../../edge/cluster/changes/membership.ts";
 import {
   type ClusterDocument,
   documentKey,
   movesOf,
   readDocument,
   withMeta,
-} from "../../../edge/cluster/document.ts";
-import { assertChange } from "../../../edge/cluster/invariants.ts";
-import { advanceMove, endMove, switchKeys } from "../../../edge/cluster/keys.ts";
-import { markReady } from "../../../edge/cluster/learners.ts";
-import { endBatch } from "../../../edge/cluster/log_moves.ts";
-import { prefixRange } from "../../../edge/cluster/prefixes.ts";
-import { namesOf } from "../../../edge/cluster/refusals.ts";
+} from "../../../edge/cluster/document/document.ts";
+import { assertChange } from "../../../edge/cluster/rules/invariants.ts";
+import { advanceMove, endMove, switchKeys } from "../../../edge/cluster/changes/keys.ts";
+import { markReady } from "../../../edge/cluster/changes/learners.ts";
+import { endBatch } from "../../../edge/cluster/changes/log_moves.ts";
+import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
+import { namesOf } from "../../../edge/cluster/document/refusals.ts";
 import type { GlobalRemoval } from "../../../edge/cluster/regions/arguments.ts";
 import {
   addRegion,
@@ -31,10 +31,10 @@ import {
   removeRegion,
   setRegion,
   withPolicy,
-} from "../../../edge/cluster/regions/changes.ts";
-import { addGlobal, removeGlobal } from "../../../edge/cluster/regions/global.ts";
+} from "../../../edge/cluster/changes/regions/changes.ts";
+import { addGlobal, removeGlobal } from "../../../edge/cluster/changes/regions/global.ts";
 import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/input.ts";
-import { checkingLeases, withLeaseHolders } from "../../../edge/cluster/regions/leases.ts";
+import { checkingLeases, withLeaseHolders } from "../../../edge/cluster/changes/regions/leases.ts";
 import { loadAsNode } from "../../../edge/cli/deploy/cluster.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";

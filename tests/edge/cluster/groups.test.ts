@@ -1,15 +1,20 @@
 /** Changes of groups and their learners, applied to the configuration document in sequence. */
 import { expect, test } from "bun:test";
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
-  type Change,
   dismiss,
   invite,
   removeNode,
   replaceNode,
   setGroup,
-} from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, initialDocument, movesOf, withMeta } from "../../../edge/cluster/document.ts";
+} from "../../../edge/cluster/changes/membership.ts";
+import {
+  type ClusterDocument,
+  initialDocument,
+  movesOf,
+  withMeta,
+} from "../../../edge/cluster/document/document.ts";
 import {
   addGroup,
   advanceMove,
@@ -17,9 +22,9 @@ import {
   mergeKeys,
   splitKeys,
   switchKeys,
-} from "../../../edge/cluster/keys.ts";
-import { markReady } from "../../../edge/cluster/learners.ts";
-import { closeGroup, endRemoval, removeGroup } from "../../../edge/cluster/removal.ts";
+} from "../../../edge/cluster/changes/keys.ts";
+import { markReady } from "../../../edge/cluster/changes/learners.ts";
+import { closeGroup, endRemoval, removeGroup } from "../../../edge/cluster/changes/removal.ts";
 import { startOlderMove } from "../../harness/older_formats.ts";
 
 const names = ["n1", "n2", "n3", "n4"];

@@ -4,7 +4,7 @@ import { readdirSync } from "node:fs";
 import { Peers } from "../../../core/peers.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { ClusterControl } from "../../../edge/cluster/control.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { expectFine } from "./lagging.ts";

@@ -6,8 +6,8 @@ import {
   initialDocument,
   type KeyMove,
   withMeta,
-} from "../../../edge/cluster/document.ts";
-import { assertChange } from "../../../edge/cluster/invariants.ts";
+} from "../../../edge/cluster/document/document.ts";
+import { assertChange } from "../../../edge/cluster/rules/invariants.ts";
 
 const topology = withMeta(parseTopology({
   nodes: ["n1", "n2", "n3"].map((name) => ({ name })),

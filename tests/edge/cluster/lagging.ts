@@ -1,8 +1,8 @@
 /** A cluster in which a group is recovered from a copy that has missed its latest commands. */
 import { expect } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import type { Change } from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, documentKey, withMeta } from "../../../edge/cluster/document.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
+import { type ClusterDocument, documentKey, withMeta } from "../../../edge/cluster/document/document.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";

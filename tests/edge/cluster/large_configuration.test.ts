@@ -1,8 +1,8 @@
 /** Configurations with thousands of key ranges, and at the limit of their size. */
 import { expect, spyOn, test } from "bun:test";
-import { initialDocument, withMeta } from "../../../edge/cluster/document.ts";
-import { assertChange } from "../../../edge/cluster/invariants.ts";
-import { advanceMove, startMove, switchKeys } from "../../../edge/cluster/keys.ts";
+import { initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
+import { assertChange } from "../../../edge/cluster/rules/invariants.ts";
+import { advanceMove, startMove, switchKeys } from "../../../edge/cluster/changes/keys.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import * as text from "../../../services/memory/text.ts";
 import { heldAtLevel } from "../../harness/held.ts";

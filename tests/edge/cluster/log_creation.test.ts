@@ -1,7 +1,7 @@
 /** Creations of one log that compete, at nodes that lack each other's group. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { hasLeftFirstGroup, orderInCatalog, removeFromCatalog } from "../../../services/log/catalog_calls.ts";
 import { find, orderIn } from "../../../services/log/find.ts";
 import { encodeCreate } from "../../../services/machines/log/catalog.ts";

@@ -1,9 +1,9 @@
 /** How log moves start, advance in batches, follow keys and are cancelled in the cluster's configuration. */
 import { expect, test } from "bun:test";
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
-import type { Change } from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, initialDocument, withMeta } from "../../../edge/cluster/document.ts";
-import { cancelMoves, startMove } from "../../../edge/cluster/keys.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
+import { type ClusterDocument, initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
+import { cancelMoves, startMove } from "../../../edge/cluster/changes/keys.ts";
 import {
   advanceBatch,
   cancelLogMoves,
@@ -11,8 +11,8 @@ import {
   followKeys,
   startLogMoves,
   waitsForKeys,
-} from "../../../edge/cluster/log_moves.ts";
-import { removeGroup } from "../../../edge/cluster/removal.ts";
+} from "../../../edge/cluster/changes/log_moves.ts";
+import { removeGroup } from "../../../edge/cluster/changes/removal.ts";
 
 const groups = [{ name: "eu", keys: [{}] }, { name: "us" }, { name: "asia" }];
 const founded = (more: Partial<TopologyInput> = {}): ClusterDocument =>

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { run } from "../../../edge/cli/run.ts";
 import { ownSystem } from "../../../edge/cli/system.ts";
-import { prefixRange } from "../../../edge/cluster/prefixes.ts";
+import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
 import { abridged } from "../../../edge/protocols/http/abridged.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { isExhaustive } from "../../harness/exhaustive.ts";

@@ -1,15 +1,15 @@
 /** The acceptors of the configuration group as nodes join and leave. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
   announce,
-  type Change,
   dismiss,
   invite,
   removeNode,
   replaceNode,
-} from "../../../edge/cluster/changes.ts";
-import { initialDocument, withMeta } from "../../../edge/cluster/document.ts";
+} from "../../../edge/cluster/changes/membership.ts";
+import { initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
 
 const three = initialDocument(
   withMeta(parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) })),

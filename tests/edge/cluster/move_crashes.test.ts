@@ -1,8 +1,8 @@
 /** The driver of a move loses power between two steps, and another node completes the move. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
-import { startMove } from "../../../edge/cluster/keys.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { startMove } from "../../../edge/cluster/changes/keys.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
 import { reaching } from "../../harness/marks.ts";

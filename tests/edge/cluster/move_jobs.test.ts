@@ -1,13 +1,24 @@
 /** Jobs: first as changes of the document, then in a cluster whose nodes fail. */
 import { expect, test } from "bun:test";
 import { covers } from "../../../core/key_ranges.ts";
-import type { Change } from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, isActive, movesOf, withMeta } from "../../../edge/cluster/document.ts";
-import { giveUpGroups } from "../../../edge/cluster/give_up.ts";
-import { assertChange } from "../../../edge/cluster/invariants.ts";
-import { advanceMove, cancelMoves, endMove, openMovesMax, switchKeys } from "../../../edge/cluster/keys.ts";
-import { cancelLogMoves, endBatch, waitsForKeys } from "../../../edge/cluster/log_moves.ts";
-import { failMove } from "../../../edge/cluster/move_failures.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
+import {
+  type ClusterDocument,
+  isActive,
+  movesOf,
+  withMeta,
+} from "../../../edge/cluster/document/document.ts";
+import { giveUpGroups } from "../../../edge/cluster/recovery/give_up.ts";
+import { assertChange } from "../../../edge/cluster/rules/invariants.ts";
+import {
+  advanceMove,
+  cancelMoves,
+  endMove,
+  openMovesMax,
+  switchKeys,
+} from "../../../edge/cluster/changes/keys.ts";
+import { cancelLogMoves, endBatch, waitsForKeys } from "../../../edge/cluster/changes/log_moves.ts";
+import { failMove } from "../../../edge/cluster/changes/move_failures.ts";
 import {
   advanceJobs,
   jobsAtLogs,
@@ -16,15 +27,15 @@ import {
   queueJob,
   settleLogs,
   startJob,
-} from "../../../edge/cluster/move_jobs.ts";
-import { jobStatuses, pendingMoves } from "../../../edge/cluster/move_status.ts";
-import { planPlacement } from "../../../edge/cluster/prefix_homes.ts";
-import { prefixRange } from "../../../edge/cluster/prefixes.ts";
-import { removeRegion } from "../../../edge/cluster/regions/changes.ts";
-import { removeGlobal } from "../../../edge/cluster/regions/global.ts";
+} from "../../../edge/cluster/changes/move_jobs.ts";
+import { jobStatuses, pendingMoves } from "../../../edge/cluster/status/move_status.ts";
+import { planPlacement } from "../../../edge/cluster/changes/prefix_homes.ts";
+import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
+import { removeRegion } from "../../../edge/cluster/changes/regions/changes.ts";
+import { removeGlobal } from "../../../edge/cluster/changes/regions/global.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
-import { isGlobal } from "../../../edge/cluster/regions/policy.ts";
-import { close } from "../../../edge/cluster/restoring.ts";
+import { isGlobal } from "../../../edge/cluster/document/policy.ts";
+import { close } from "../../../edge/cluster/changes/restoring.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
 import { reaching } from "../../harness/marks.ts";

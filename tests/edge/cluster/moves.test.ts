@@ -2,9 +2,14 @@
 import { expect, test } from "bun:test";
 import { ownerOf } from "../../../core/key_ranges.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import type { Change } from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, initialDocument, movesOf, withMeta } from "../../../edge/cluster/document.ts";
-import { assertChange } from "../../../edge/cluster/invariants.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
+import {
+  type ClusterDocument,
+  initialDocument,
+  movesOf,
+  withMeta,
+} from "../../../edge/cluster/document/document.ts";
+import { assertChange } from "../../../edge/cluster/rules/invariants.ts";
 import {
   advanceMove,
   cancelMoves,
@@ -12,8 +17,8 @@ import {
   moveIn,
   startMove,
   switchKeys,
-} from "../../../edge/cluster/keys.ts";
-import { removeGroup } from "../../../edge/cluster/removal.ts";
+} from "../../../edge/cluster/changes/keys.ts";
+import { removeGroup } from "../../../edge/cluster/changes/removal.ts";
 import { startOlderMove } from "../../harness/older_formats.ts";
 
 const found = initialDocument(

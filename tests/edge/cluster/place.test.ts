@@ -1,7 +1,7 @@
 /** `place` and `locate` in a cluster of three regions, embedded and over HTTP. */
 import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { CarillonWithAdmin, Placement } from "../../../mod.ts";
 import { MoveMismatch } from "../../../services/call/move_steps.ts";

@@ -2,18 +2,18 @@
 import { expect, test } from "bun:test";
 import { metaId, parseTopology } from "../../../core/topology.ts";
 import { configurationFindings } from "../../../edge/cli/doctor/configuration.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
   announce,
-  type Change,
   drainNode,
   invite,
   removeNode,
   setMetaVoters,
-} from "../../../edge/cluster/changes.ts";
+} from "../../../edge/cluster/changes/membership.ts";
 import type { ClusterConfig } from "../../../edge/cluster/control.ts";
-import { type ClusterDocument, initialDocument, withMeta } from "../../../edge/cluster/document.ts";
-import { Reconciler, type ReconcilerOptions } from "../../../edge/cluster/reconciler.ts";
-import { betterVoters } from "../../../edge/cluster/placement.ts";
+import { type ClusterDocument, initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
+import { Reconciler, type ReconcilerOptions } from "../../../edge/cluster/controllers/reconciler.ts";
+import { betterVoters } from "../../../edge/cluster/document/placement.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 
 /** One node for each letter, which is its region. They join in this order. */

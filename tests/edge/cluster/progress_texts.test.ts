@@ -1,11 +1,11 @@
 /** What an operator reads about changes in progress. */
 import { expect, test } from "bun:test";
-import type { ClusterDocument, KeyMove } from "../../../edge/cluster/document.ts";
-import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
-import { logMoveStatuses, moveStatuses } from "../../../edge/cluster/move_status.ts";
-import { pendingChanges } from "../../../edge/cluster/pending.ts";
-import { stuckVerdict } from "../../../edge/cluster/regions/balance/explain.ts";
-import { emptyingProblem } from "../../../edge/cluster/regions/shards.ts";
+import type { ClusterDocument, KeyMove } from "../../../edge/cluster/document/document.ts";
+import { startLogMoves } from "../../../edge/cluster/changes/log_moves.ts";
+import { logMoveStatuses, moveStatuses } from "../../../edge/cluster/status/move_status.ts";
+import { pendingChanges } from "../../../edge/cluster/status/pending.ts";
+import { stuckVerdict } from "../../../edge/cluster/controllers/balancer/explain.ts";
+import { emptyingProblem } from "../../../edge/cluster/changes/regions/shards.ts";
 import { survivesText, writeText } from "../../../edge/cluster/regions/text.ts";
 import { fake } from "../../harness/fakes.ts";
 import { keyMove, plain, sharded, viewOf } from "./documents.ts";

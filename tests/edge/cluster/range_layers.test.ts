@@ -5,14 +5,18 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
 import { withoutRange, withRange } from "../../../core/key_ranges.ts";
-import { ConfigEntries } from "../../../edge/cluster/config_entries.ts";
-import { ConfigFile, readSaved } from "../../../edge/cluster/config_file.ts";
-import { type ClusterDocument, documentKey, initialDocument } from "../../../edge/cluster/document.ts";
-import { checkRoom, rangesMax } from "../../../edge/cluster/document_size.ts";
-import { assertChange } from "../../../edge/cluster/invariants.ts";
-import { startMove } from "../../../edge/cluster/keys.ts";
-import { prefixRange } from "../../../edge/cluster/prefixes.ts";
-import { jsonOf, pack, type Stored, unpack } from "../../../edge/cluster/range_layers.ts";
+import { ConfigEntries } from "../../../edge/cluster/store/config_entries.ts";
+import { ConfigFile, readSaved } from "../../../edge/cluster/store/config_file.ts";
+import {
+  type ClusterDocument,
+  documentKey,
+  initialDocument,
+} from "../../../edge/cluster/document/document.ts";
+import { checkRoom, rangesMax } from "../../../edge/cluster/rules/document_size.ts";
+import { assertChange } from "../../../edge/cluster/rules/invariants.ts";
+import { startMove } from "../../../edge/cluster/changes/keys.ts";
+import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
+import { jsonOf, pack, type Stored, unpack } from "../../../edge/cluster/document/range_layers.ts";
 import type { Disk } from "../../../edge/runtime.ts";
 import { open } from "../../../mod.ts";
 import { Partitions } from "../../../services/call/partitions.ts";

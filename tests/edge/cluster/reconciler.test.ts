@@ -1,11 +1,11 @@
 /** The background work with which a node carries out changes. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import type { Change } from "../../../edge/cluster/changes.ts";
-import { initialDocument, withMeta } from "../../../edge/cluster/document.ts";
-import { Reconciler, type ReconcilerOptions } from "../../../edge/cluster/reconciler.ts";
-import { addGroup } from "../../../edge/cluster/keys.ts";
-import { removeGroup } from "../../../edge/cluster/removal.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
+import { initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
+import { Reconciler, type ReconcilerOptions } from "../../../edge/cluster/controllers/reconciler.ts";
+import { addGroup } from "../../../edge/cluster/changes/keys.ts";
+import { removeGroup } from "../../../edge/cluster/changes/removal.ts";
 
 test("a group is removed only when this node's commands for it are answered, and those of others applied", async () => {
   const founded = initialDocument(withMeta(parseTopology({ nodes: [{ name: "n1" }] })), {});

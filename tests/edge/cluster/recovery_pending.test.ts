@@ -1,9 +1,10 @@
 /** An operator changes the placement of a group after its disks are lost, and only then recovers. On the virtual clock. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { type Change, replaceNode, setGroup } from "../../../edge/cluster/changes.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
-import { uncopiedGroups } from "../../../edge/cluster/recovery.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
+import { replaceNode, setGroup } from "../../../edge/cluster/changes/membership.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { uncopiedGroups } from "../../../edge/cluster/recovery/recovery.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
 import { failure } from "../../harness/failure.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";

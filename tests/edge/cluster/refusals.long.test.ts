@@ -1,8 +1,8 @@
 /** A refused change gives a reason, changes nothing, and names a command that works. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { setGroup } from "../../../edge/cluster/changes.ts";
-import { initialDocument, withMeta } from "../../../edge/cluster/document.ts";
+import { setGroup } from "../../../edge/cluster/changes/membership.ts";
+import { initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
 import { carillon, clusterConfig, succeed } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { type Ended, fromSource } from "../../harness/program.ts";

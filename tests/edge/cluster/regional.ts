@@ -1,11 +1,11 @@
 /** Stored configurations of clusters with several regions. */
-import { announce, invite } from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, initialDocument, withMeta } from "../../../edge/cluster/document.ts";
-import { addGroup } from "../../../edge/cluster/keys.ts";
-import { learnersOf, markReady } from "../../../edge/cluster/learners.ts";
-import { namesOf } from "../../../edge/cluster/refusals.ts";
-import { type RegionPolicy, shardsOf } from "../../../edge/cluster/regions/policy.ts";
-import { rolesOfNewShard } from "../../../edge/cluster/regions/roles.ts";
+import { announce, invite } from "../../../edge/cluster/changes/membership.ts";
+import { type ClusterDocument, initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
+import { addGroup } from "../../../edge/cluster/changes/keys.ts";
+import { learnersOf, markReady } from "../../../edge/cluster/changes/learners.ts";
+import { namesOf } from "../../../edge/cluster/document/refusals.ts";
+import { type RegionPolicy, shardsOf } from "../../../edge/cluster/document/policy.ts";
+import { rolesOfNewShard } from "../../../edge/cluster/changes/regions/roles.ts";
 import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/input.ts";
 
 /** The number of nodes by region. */

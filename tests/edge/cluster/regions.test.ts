@@ -4,28 +4,33 @@ import fc from "fast-check";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { NodeView } from "../../../core/view.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
   announce,
-  type Change,
   drainNode,
   invite,
   removeNode,
   replaceNode,
   setGroup,
-} from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, movesOf, readDocument } from "../../../edge/cluster/document.ts";
-import { advanceMove, cancelMoves, endMove, switchKeys } from "../../../edge/cluster/keys.ts";
-import { markFenced, pendingLosses, settleLoss } from "../../../edge/cluster/give_up.ts";
-import { endBatch } from "../../../edge/cluster/log_moves.ts";
-import { learnersOf, markReady } from "../../../edge/cluster/learners.ts";
-import { prefixRange } from "../../../edge/cluster/prefixes.ts";
-import { giveUpLost, removeLost } from "../../../edge/cluster/recovery.ts";
-import { namesOf } from "../../../edge/cluster/refusals.ts";
+} from "../../../edge/cluster/changes/membership.ts";
+import { type ClusterDocument, movesOf, readDocument } from "../../../edge/cluster/document/document.ts";
+import { advanceMove, cancelMoves, endMove, switchKeys } from "../../../edge/cluster/changes/keys.ts";
+import { markFenced, pendingLosses, settleLoss } from "../../../edge/cluster/recovery/give_up.ts";
+import { endBatch } from "../../../edge/cluster/changes/log_moves.ts";
+import { learnersOf, markReady } from "../../../edge/cluster/changes/learners.ts";
+import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
+import { giveUpLost, removeLost } from "../../../edge/cluster/recovery/recovery.ts";
+import { namesOf } from "../../../edge/cluster/document/refusals.ts";
 import type { NewRegion } from "../../../edge/cluster/regions/arguments.ts";
-import { addRegion, endRegion, removeRegion, setRegion } from "../../../edge/cluster/regions/changes.ts";
+import {
+  addRegion,
+  endRegion,
+  removeRegion,
+  setRegion,
+} from "../../../edge/cluster/changes/regions/changes.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
-import { RegionKeeper } from "../../../edge/cluster/regions/keeper.ts";
-import { placed } from "../../../edge/cluster/regions/roles.ts";
+import { RegionKeeper } from "../../../edge/cluster/controllers/keeper.ts";
+import { placed } from "../../../edge/cluster/changes/regions/roles.ts";
 import { loadConfig } from "../../../edge/config.ts";
 import { founded, nodesIn } from "./regional.ts";
 

@@ -1,7 +1,7 @@
 /** A restart after a group's removal must not need that group. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";

@@ -1,7 +1,7 @@
 /** Whole nodes create, empty and remove shards while a client writes. */
 import { expect, test } from "bun:test";
-import type { ClusterConfig } from "../../../edge/cluster/config_view.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import type { ClusterConfig } from "../../../edge/cluster/document/config_view.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster, type RegionInput } from "../../../edge/cluster/regions/input.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";

@@ -3,37 +3,48 @@ import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { NodeView } from "../../../core/view.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
   announce,
-  type Change,
   dismiss,
   drainNode,
   invite,
   removeNode,
   setGroup,
-} from "../../../edge/cluster/changes.ts";
-import { configOf } from "../../../edge/cluster/config_of.ts";
+} from "../../../edge/cluster/changes/membership.ts";
+import { configOf } from "../../../edge/cluster/status/config_of.ts";
 import {
   type ClusterDocument,
   movesOf,
   readDocument,
   withGroupReplaced,
-} from "../../../edge/cluster/document.ts";
-import { assertChange } from "../../../edge/cluster/invariants.ts";
-import { addGroup, advanceMove, cancelMoves, endMove, switchKeys } from "../../../edge/cluster/keys.ts";
-import { learnersOf, markReady } from "../../../edge/cluster/learners.ts";
-import { endBatch, startLogMoves, waitsForKeys } from "../../../edge/cluster/log_moves.ts";
-import { failMove } from "../../../edge/cluster/move_failures.ts";
-import { advanceJobs, jobsAtLogs, settleLogs, startJob } from "../../../edge/cluster/move_jobs.ts";
-import { prefixRange } from "../../../edge/cluster/prefixes.ts";
-import { checkSurvivors, giveUpLost } from "../../../edge/cluster/recovery.ts";
-import { checkNotPlaced, namesOf } from "../../../edge/cluster/refusals.ts";
+} from "../../../edge/cluster/document/document.ts";
+import { assertChange } from "../../../edge/cluster/rules/invariants.ts";
+import {
+  addGroup,
+  advanceMove,
+  cancelMoves,
+  endMove,
+  switchKeys,
+} from "../../../edge/cluster/changes/keys.ts";
+import { learnersOf, markReady } from "../../../edge/cluster/changes/learners.ts";
+import { endBatch, startLogMoves, waitsForKeys } from "../../../edge/cluster/changes/log_moves.ts";
+import { failMove } from "../../../edge/cluster/changes/move_failures.ts";
+import { advanceJobs, jobsAtLogs, settleLogs, startJob } from "../../../edge/cluster/changes/move_jobs.ts";
+import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
+import { checkSurvivors, giveUpLost } from "../../../edge/cluster/recovery/recovery.ts";
+import { checkNotPlaced, namesOf } from "../../../edge/cluster/document/refusals.ts";
 import type { NewRegion, RegionUpdate } from "../../../edge/cluster/regions/arguments.ts";
-import { automatically } from "../../../edge/cluster/regions/automatic.ts";
-import { addRegion, endRegion, removeRegion, setRegion } from "../../../edge/cluster/regions/changes.ts";
-import { addGlobal, removeGlobal } from "../../../edge/cluster/regions/global.ts";
-import { withPolicyReplaced } from "../../../edge/cluster/regions/policy.ts";
-import { placedAll, withRoles } from "../../../edge/cluster/regions/roles.ts";
+import { automatically } from "../../../edge/cluster/rules/automatic.ts";
+import {
+  addRegion,
+  endRegion,
+  removeRegion,
+  setRegion,
+} from "../../../edge/cluster/changes/regions/changes.ts";
+import { addGlobal, removeGlobal } from "../../../edge/cluster/changes/regions/global.ts";
+import { withPolicyReplaced } from "../../../edge/cluster/document/policy.ts";
+import { placedAll, withRoles } from "../../../edge/cluster/changes/regions/roles.ts";
 import {
   checkingSharding,
   droppedSharding,
@@ -45,9 +56,9 @@ import {
   keepingEmptied,
   shardStepDelayMs,
   stepShards,
-} from "../../../edge/cluster/regions/shards.ts";
-import { endRemoval } from "../../../edge/cluster/removal.ts";
-import { close, keepingClosed, open } from "../../../edge/cluster/restoring.ts";
+} from "../../../edge/cluster/changes/regions/shards.ts";
+import { endRemoval } from "../../../edge/cluster/changes/removal.ts";
+import { close, keepingClosed, open } from "../../../edge/cluster/changes/restoring.ts";
 import { loadConfig } from "../../../edge/config.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
 import { reaching } from "../../harness/marks.ts";

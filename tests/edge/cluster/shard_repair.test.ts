@@ -1,8 +1,8 @@
 /** Whole nodes replace the members of shards that have failed. */
 import { expect, test } from "bun:test";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
-import type { Survive } from "../../../edge/cluster/regions/policy.ts";
+import type { Survive } from "../../../edge/cluster/document/policy.ts";
 import { describe, type NodeEvent } from "../../../edge/health/event.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";

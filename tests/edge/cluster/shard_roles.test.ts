@@ -2,36 +2,36 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import type { NodeView } from "../../../core/view.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
   announce,
-  type Change,
   drainNode,
   removeNode,
   replaceNode,
   setMetaVoters,
-} from "../../../edge/cluster/changes.ts";
+} from "../../../edge/cluster/changes/membership.ts";
 import {
   type ClusterDocument,
   initialDocument,
   withGroupReplaced,
   withMeta,
-} from "../../../edge/cluster/document.ts";
-import { learnersOf } from "../../../edge/cluster/learners.ts";
-import { betterVoters, repairedVoters } from "../../../edge/cluster/placement.ts";
-import { namesOf } from "../../../edge/cluster/refusals.ts";
-import { countOf, located } from "../../../edge/cluster/regions/domains.ts";
+} from "../../../edge/cluster/document/document.ts";
+import { learnersOf } from "../../../edge/cluster/changes/learners.ts";
+import { betterVoters, repairedVoters } from "../../../edge/cluster/document/placement.ts";
+import { namesOf } from "../../../edge/cluster/document/refusals.ts";
+import { countOf, located } from "../../../edge/cluster/document/domains.ts";
 import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/input.ts";
-import { RegionKeeper, sampleMs } from "../../../edge/cluster/regions/keeper.ts";
-import { withLeaseHolders } from "../../../edge/cluster/regions/leases.ts";
-import { policyOf, type RegionPolicy } from "../../../edge/cluster/regions/policy.ts";
-import { repaired } from "../../../edge/cluster/regions/repair.ts";
+import { RegionKeeper, sampleMs } from "../../../edge/cluster/controllers/keeper.ts";
+import { withLeaseHolders } from "../../../edge/cluster/changes/regions/leases.ts";
+import { policyOf, type RegionPolicy } from "../../../edge/cluster/document/policy.ts";
+import { repaired } from "../../../edge/cluster/changes/regions/repair.ts";
 import {
   groupsOfShards,
   membersOf,
   placed,
   spareNodes,
   withNodesExchanged,
-} from "../../../edge/cluster/regions/roles.ts";
+} from "../../../edge/cluster/changes/regions/roles.ts";
 import { loadConfig } from "../../../edge/config.ts";
 import { resolveOptions } from "../../../edge/node/resolve.ts";
 import { runtime } from "#runtime";

@@ -1,9 +1,9 @@
 /** `place`, `locate` and an operator's moves in a region with shards. */
 import { expect, test } from "bun:test";
-import type { RegionalTopology } from "../../../edge/cluster/regions/policy.ts";
-import { withPolicyReplaced } from "../../../edge/cluster/regions/policy.ts";
-import { planPlacement } from "../../../edge/cluster/prefix_homes.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document.ts";
+import type { RegionalTopology } from "../../../edge/cluster/document/policy.ts";
+import { withPolicyReplaced } from "../../../edge/cluster/document/policy.ts";
+import { planPlacement } from "../../../edge/cluster/changes/prefix_homes.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { Balanced, tenant } from "./balanced.ts";
 
 async function start(): Promise<Balanced> {

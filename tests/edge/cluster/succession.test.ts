@@ -1,8 +1,8 @@
 /** A node leaves only when no group needs it any more. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { replaceNode } from "../../../edge/cluster/changes.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { replaceNode } from "../../../edge/cluster/changes/membership.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 

@@ -1,6 +1,6 @@
 /** Layouts in which tenants alternate between two groups. */
 import { parseTopology, type Topology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 
 export const tenant = (at: number): string => `tenant/${String(at).padStart(6, "0")}/`;
 

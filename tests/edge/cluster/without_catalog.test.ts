@@ -1,7 +1,7 @@
 /** Changes that depend on the list of logs, at a node without the group that holds this list. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
 /** The list stays in the first group for the first moments, or for good if n2 has no replica at all. */

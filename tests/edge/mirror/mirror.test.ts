@@ -13,7 +13,7 @@ import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 
 onVirtualTime();
 

@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { cpSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Exchange } from "../../../edge/storage/checkpoints/exchange.ts";
 import type { Kv } from "../../../mod.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";

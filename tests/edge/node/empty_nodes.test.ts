@@ -2,7 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { parseTopology, type Topology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
 import { adoptDirectory } from "../../../edge/storage/journal/superblock.ts";
 import { Upgraded } from "../../../services/call/upgraded.ts";

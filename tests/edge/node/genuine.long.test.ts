@@ -1,6 +1,6 @@
 /** What a command and an idle node cost does not depend on the number of regions. On the virtual clock. */
 import { expect, test } from "bun:test";
-import { initialDocument } from "../../../edge/cluster/document.ts";
+import { initialDocument } from "../../../edge/cluster/document/document.ts";
 import { newNodeKey } from "../../../mod.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { measureCosts, regionalTopology } from "../../harness/virtual_regions.ts";

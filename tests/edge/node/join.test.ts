@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join as joinPath } from "node:path";
 import { runtime } from "#runtime";
-import { parseInvitation } from "../../../edge/cluster/invitation.ts";
+import { parseInvitation } from "../../../edge/cluster/document/invitation.ts";
 import { join } from "../../../edge/node/join.ts";
 import { openNode, readIfThere } from "../../../edge/node/open.ts";
 import { newNodeKey, open } from "../../../mod.ts";

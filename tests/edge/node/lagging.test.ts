@@ -2,9 +2,9 @@
 import { expect, test } from "bun:test";
 import type { GroupId } from "../../../core/ids.ts";
 import { metaId, parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
-import { startMove } from "../../../edge/cluster/keys.ts";
-import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { startMove } from "../../../edge/cluster/changes/keys.ts";
+import { startLogMoves } from "../../../edge/cluster/changes/log_moves.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";

@@ -1,7 +1,7 @@
 /** Whole nodes on virtual time, with the demo's distances and global data that all of them read under leases. */
 import type { Millis } from "../../../core/ids.ts";
 import { roundTripMs } from "../../../edge/cli/demo/distances.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";

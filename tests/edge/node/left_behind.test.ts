@@ -1,7 +1,7 @@
 /** A node whose disk is full, and which its groups have left behind, passes on the calls that need no space. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { Entry } from "../../../services/api.ts";
 import { Cluster } from "../../harness/cluster.ts";
 

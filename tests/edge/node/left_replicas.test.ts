@@ -1,8 +1,8 @@
 /** A node that loses its replica of a group still answers the calls that the replica has begun. */
 import { expect, test } from "bun:test";
 import { parseTopology, replaceTopology } from "../../../core/topology.ts";
-import { setGroup } from "../../../edge/cluster/changes.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { setGroup } from "../../../edge/cluster/changes/membership.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { LeftReplicas } from "../../../edge/node/left_replicas.ts";
 import { Cluster } from "../../harness/cluster.ts";
 

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { Carillon } from "../../../mod.ts";
 import { parkingService } from "../../../services/machines/command.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
 import { parseTopology, type Topology, type TopologyInput } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { checkMembers } from "../../../edge/storage/journal/members.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { type RunningNode, startNode } from "../../../edge/node/start_node.ts";

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { cpSync, readdirSync, renameSync } from "node:fs";
 import { basename } from "node:path";
 import { metaId, parseTopology, type Topology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster, type ClusterOptions, wipe } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
 import { runProgram } from "../../harness/program.ts";

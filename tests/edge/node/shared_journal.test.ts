@@ -1,7 +1,7 @@
 /** What a quiet group retains must not fill the journal that it shares with a busy one. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
 /** The default sizes, divided by 256. Sectors keep theirs. */

@@ -11,7 +11,7 @@ import type { NodeId } from "../../../core/ids.ts";
 import type { Durability } from "../../../core/node.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
 import { parseTopology, type Topology, type TopologyInput } from "../../../core/topology.ts";
-import { readDocument } from "../../../edge/cluster/document.ts";
+import { readDocument } from "../../../edge/cluster/document/document.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { type RunningNode, startNode, type StartNodeOptions } from "../../../edge/node/start_node.ts";
 import type { SubscribeOptions, Subscription } from "../../../services/replica/orderer.ts";

@@ -1,7 +1,7 @@
 /** While global data is unused, a region's calls cost the other regions nothing. */
 import { expect, test } from "bun:test";
 import { roundTripMs } from "../../../edge/cli/demo/distances.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";

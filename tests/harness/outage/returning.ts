@@ -5,7 +5,7 @@
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { withRetries } from "../../../edge/backups/restore/retry.ts";
 import { roundTripMs } from "../../../edge/cli/demo/distances.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { LocalNode } from "../../../edge/node/node.ts";
 import { Cluster } from "../cluster.ts";

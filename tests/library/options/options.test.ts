@@ -1,7 +1,7 @@
 /** Every option in the operations' records has its effect, on every kind of handle. A new option fails here until it has a case. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { checked } from "../../../edge/library/warnings.ts";
 import { open } from "../../../mod.ts";
 import { Cluster } from "../../harness/cluster.ts";

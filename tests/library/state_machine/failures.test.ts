@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { Buffer } from "node:buffer";
 import { writeFileSync } from "node:fs";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";

@@ -1,7 +1,7 @@
 /** Three regions of one node, and a machine that lists its commands. */
 import type { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { globalPlatform } from "../../../edge/requests/platform.ts";
 import { LoggedStateMachine } from "../../../edge/state_machine/state_machine.ts";
 import type { Logs, Machine, Replica, ServeOptions, StateMachine } from "../../../state-machine.ts";

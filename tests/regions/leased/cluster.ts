@@ -4,7 +4,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { checkLimits, defaultLimits, type Limits } from "../../../core/limits.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { type ClusterDocument, initialDocument } from "../../../edge/cluster/document.ts";
+import { type ClusterDocument, initialDocument } from "../../../edge/cluster/document/document.ts";
 import type { Services } from "../../../services/services.ts";
 import { Disk } from "../../sim/disk.ts";
 import type { Prng } from "../../sim/prng.ts";

@@ -3,7 +3,7 @@
  * as is allowed, and jump. Nodes are frozen, cut off and restarted, while an operator moves keys and changes who holds leases.
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
-import { advanceMove, endMove, startMove, switchKeys } from "../../../edge/cluster/keys.ts";
+import { advanceMove, endMove, startMove, switchKeys } from "../../../edge/cluster/changes/keys.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { Prng } from "../../sim/prng.ts";
 import { Loop } from "../../world/loop.ts";
@@ -174,7 +174,7 @@ export class LeasedRun {
     }));
   }
 
-  /** The stages of edge/cluster/move_driver.ts, with a configuration that needs no group. */
+  /** The stages of edge/cluster/controllers/move_driver.ts, with a configuration that needs no group. */
   async #move(prng: Prng): Promise<void> {
     const cluster = this.#cluster;
     cluster.change(startMove("b/", "b0", (cluster.document.moves ?? 0) % 2 === 0 ? "g2" : "g1"));

@@ -1,6 +1,6 @@
 /** What the background quorum reads must not cost. freshness.test.ts shows their use. */
 import { expect, test } from "bun:test";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { Cluster } from "../../harness/cluster.ts";
 

@@ -1,7 +1,7 @@
 /** Reads with a maximum staleness. n1 alone votes in `eu` and n2 in `us`; n3 replicates both, 50 ms away. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { SnapshotRead, SnapshotReadOutput } from "../../../edge/protocols/facades/deno/messages.ts";
 import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import { packed } from "../../edge/protocols/facades/deno/kit.ts";

@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { CarillonError } from "../../../core/errors.ts";
 import { formatPosition } from "../../../core/position.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { Txn, TxnResult } from "../../../services/api.ts";
 import type { Parked } from "../../../services/machines/parking/parked.ts";
 import { Copies } from "../../../services/move/keys/copies.ts";

@@ -1,7 +1,7 @@
 /** Commands for groups of which a node has no replica: whole nodes in virtual time, each with its own region's group. */
 import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Host } from "../../../edge/node/host.ts";
 import { HostOrderer } from "../../../edge/node/orderer.ts";
 import type { Txn } from "../../../services/api.ts";

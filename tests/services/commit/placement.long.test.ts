@@ -1,8 +1,8 @@
 /** Transactions at a node that loses and regains the replica of one of their groups. Whole nodes in virtual time. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { setGroup } from "../../../edge/cluster/changes.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { setGroup } from "../../../edge/cluster/changes/membership.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
 const topology = withMeta(parseTopology({

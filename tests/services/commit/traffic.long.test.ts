@@ -2,7 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { Outbox } from "../../../core/outbox.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { Prng } from "../../sim/prng.ts";
 

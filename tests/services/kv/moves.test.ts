@@ -2,8 +2,8 @@
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
 import { replaceTopology, type Topology } from "../../../core/topology.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document.ts";
-import { switchKeys as switchDocument } from "../../../edge/cluster/keys.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
+import { switchKeys as switchDocument } from "../../../edge/cluster/changes/keys.ts";
 import type { Txn, TxnResult } from "../../../services/api.ts";
 import type { Backup } from "../../../services/backup/backup.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";

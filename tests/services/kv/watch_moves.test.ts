@@ -2,8 +2,8 @@
 import { afterEach, expect, test } from "bun:test";
 import { start as origin } from "../../../core/position.ts";
 import { replaceTopology } from "../../../core/topology.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document.ts";
-import { switchKeys } from "../../../edge/cluster/keys.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
+import { switchKeys } from "../../../edge/cluster/changes/keys.ts";
 import type { Change, Watch } from "../../../services/api.ts";
 import type { KeyMove } from "../../../services/move/keys/mover.ts";
 import { headerBytes } from "../../../services/machines/command.ts";

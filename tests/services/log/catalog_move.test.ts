@@ -2,7 +2,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { start } from "../../../core/position.ts";
 import { metaId, parseTopology, type TopologyInput } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
 import { retainCreated } from "../../../services/log/retain.ts";
 import { Catalog, encodeCopy, encodeCreate, encodeSeal } from "../../../services/machines/log/catalog.ts";

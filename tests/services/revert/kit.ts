@@ -1,6 +1,6 @@
 /** What the tests of times and reverts share. */
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { Carillon, Kv, Reverted } from "../../../services/api.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 

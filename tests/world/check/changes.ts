@@ -1,6 +1,6 @@
 /** Every change that the cluster has accepted must complete after healing. */
 import { allGroups, type GroupSpec } from "../../../core/topology.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { openMovesOf } from "../losses.ts";

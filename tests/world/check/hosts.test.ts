@@ -1,6 +1,6 @@
 /** Three hosts have two nodes each: n1 and n4, n2 and n5, n3 and n6. */
 import { expect, test } from "bun:test";
-import { initialDocument } from "../../../edge/cluster/document.ts";
+import { initialDocument } from "../../../edge/cluster/document/document.ts";
 import { drawPlan } from "../plan.ts";
 import { checkHosts } from "./hosts.ts";
 import type { Snapshot } from "./shards.ts";

@@ -2,12 +2,13 @@
 import { expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { CarillonError } from "../../../core/errors.ts";
-import { type Change, removeNode } from "../../../edge/cluster/changes.ts";
+import type { Change } from "../../../edge/cluster/document/change.ts";
+import { removeNode } from "../../../edge/cluster/changes/membership.ts";
 import { ClusterControl } from "../../../edge/cluster/control.ts";
-import { type ClusterDocument, initialDocument } from "../../../edge/cluster/document.ts";
-import { advanceMove, cancelMoves, startMove } from "../../../edge/cluster/keys.ts";
-import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
-import { removeGroup } from "../../../edge/cluster/removal.ts";
+import { type ClusterDocument, initialDocument } from "../../../edge/cluster/document/document.ts";
+import { advanceMove, cancelMoves, startMove } from "../../../edge/cluster/changes/keys.ts";
+import { startLogMoves } from "../../../edge/cluster/changes/log_moves.ts";
+import { removeGroup } from "../../../edge/cluster/changes/removal.ts";
 import { written } from "../features/layouts.ts";
 import { drawPlan } from "../plan.ts";
 import { runPlan } from "../run.ts";

@@ -5,7 +5,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import type { ClusterControl } from "../../../edge/cluster/control.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand, Violation } from "../../sim/oracle/violation.ts";
 import type { Incarnation } from "../machine.ts";

@@ -1,7 +1,7 @@
 /** The reasons for which the manual lets a node refuse a change, and whether each holds. It shares no code with the product's checks. */
 import type { GroupId } from "../../../core/ids.ts";
 import type { GroupSpec, KeyRange } from "../../../core/topology.ts";
-import type { ClusterDocument, ClusterNode, KeyMove } from "../../../edge/cluster/document.ts";
+import type { ClusterDocument, ClusterNode, KeyMove } from "../../../edge/cluster/document/document.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 
 /** What an order names. One without keys or logs may affect any. */

@@ -4,7 +4,7 @@
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import type { KeyRange, Topology } from "../../../core/topology.ts";
-import { type ClusterDocument, movesOf } from "../../../edge/cluster/document.ts";
+import { type ClusterDocument, movesOf } from "../../../edge/cluster/document/document.ts";
 import type { RunningNode } from "../../../edge/node/start_node.ts";
 import { type LogSelection, selects } from "../../../services/log/selection.ts";
 import { excused } from "../../search/excusing.ts";

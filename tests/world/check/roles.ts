@@ -1,7 +1,7 @@
 /** Which groups have lately had a key, and which nodes have had their roles, by the configurations of all running nodes. */
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import { allGroups, type GroupSpec, type KeyRange, metaId, type Topology } from "../../../core/topology.ts";
-import { type ClusterDocument, movesOf } from "../../../edge/cluster/document.ts";
+import { type ClusterDocument, movesOf } from "../../../edge/cluster/document/document.ts";
 import { settleMs } from "./disturbances.ts";
 
 /** Something that a configuration has said. It concerns the calls that begin up to `until`. */

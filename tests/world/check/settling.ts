@@ -3,8 +3,8 @@
  * and serve without the configuration group.
  */
 import type { Millis } from "../../../core/ids.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document.ts";
-import { setRegion } from "../../../edge/cluster/regions/changes.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
+import { setRegion } from "../../../edge/cluster/changes/regions/changes.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { Client } from "../client.ts";

@@ -4,10 +4,10 @@
  */
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import type { GroupSpec, KeyRange, Topology } from "../../../core/topology.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document.ts";
-import { silentIn } from "../../../edge/cluster/placement.ts";
-import { prefixRange } from "../../../edge/cluster/prefixes.ts";
-import type { RegionPolicy } from "../../../edge/cluster/regions/policy.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
+import { silentIn } from "../../../edge/cluster/document/placement.ts";
+import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
+import type { RegionPolicy } from "../../../edge/cluster/document/policy.ts";
 import type { RunningNode } from "../../../edge/node/start_node.ts";
 import { demand, type Violation } from "../../sim/oracle/violation.ts";
 import { has } from "../features/feature.ts";

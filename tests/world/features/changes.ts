@@ -1,6 +1,6 @@
 /** What an operator sets up, and changes while clients call and faults strike. */
 import type { KeyRange } from "../../../core/topology.ts";
-import { isGlobal, type LocalReads } from "../../../edge/cluster/regions/policy.ts";
+import { isGlobal, type LocalReads } from "../../../edge/cluster/document/policy.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 import { excused } from "../../search/excusing.ts";
 import type { Prng } from "../../sim/prng.ts";

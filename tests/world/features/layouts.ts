@@ -1,8 +1,8 @@
 /** The clusters that users get. Their groups are called g1, g2 and g3, and split the keys at "m" and "t". */
 import { parseTopology, type Topology, type TopologyInput } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/input.ts";
-import type { RegionalTopology } from "../../../edge/cluster/regions/policy.ts";
+import type { RegionalTopology } from "../../../edge/cluster/document/policy.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { urlOf } from "../fronts.ts";
 import { addressOf } from "../network.ts";

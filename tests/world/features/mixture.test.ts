@@ -10,7 +10,7 @@ import { systemd } from "../../../edge/cli/deploy/systemd.ts";
 import { Output } from "../../../edge/cli/io/output.ts";
 import { ownSystem } from "../../../edge/cli/system.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
-import type { RegionalTopology } from "../../../edge/cluster/regions/policy.ts";
+import type { RegionalTopology } from "../../../edge/cluster/document/policy.ts";
 import { type FaultSpec, pathsOf } from "../fault.ts";
 import { drawPlan, type Plan, type PlanOptions } from "../plan.ts";
 import { regionsOf } from "./faults.ts";

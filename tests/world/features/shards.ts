@@ -1,8 +1,8 @@
 /** A region with shards, which repairs and balances itself within seconds. See check/shards.ts and check/settling.ts. */
 import type { NodeId } from "../../../core/ids.ts";
-import type { BalanceTuning } from "../../../edge/cluster/regions/balance/balancer.ts";
-import type { Domains } from "../../../edge/cluster/regions/domains.ts";
-import type { RegionalTopology } from "../../../edge/cluster/regions/policy.ts";
+import type { BalanceTuning } from "../../../edge/cluster/controllers/balancer/balancer.ts";
+import type { Domains } from "../../../edge/cluster/document/domains.ts";
+import type { RegionalTopology } from "../../../edge/cluster/document/policy.ts";
 import { type ShardingInput, withSharding } from "../../../edge/cluster/regions/sharding.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { drawAtStep, type Fault, type FaultSpec, marked, type Step, steps } from "../fault.ts";

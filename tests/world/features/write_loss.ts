@@ -1,6 +1,6 @@
 /** Power failures that may lose acknowledged writes. */
-import { prefixRange } from "../../../edge/cluster/prefixes.ts";
-import { isGlobal } from "../../../edge/cluster/regions/policy.ts";
+import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
+import { isGlobal } from "../../../edge/cluster/document/policy.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { ownerOf } from "../check/residency.ts";
 import { drawFaults, type Fault } from "../fault.ts";

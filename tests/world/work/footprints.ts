@@ -3,7 +3,7 @@
  * the first loss, and to the end if no loss strikes that data. The other kinds consult the losses for each key or log.
  */
 import { metaId } from "../../../core/topology.ts";
-import { prefixRange } from "../../../edge/cluster/prefixes.ts";
+import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
 import type { Losses } from "../losses.ts";
 import type { Kind } from "./workload.ts";
 

@@ -4,8 +4,8 @@
  */
 import type { NodeId } from "../../../core/ids.ts";
 import { allGroups, hasRole } from "../../../core/topology.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document.ts";
-import { isGlobal } from "../../../edge/cluster/regions/policy.ts";
+import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
+import { isGlobal } from "../../../edge/cluster/document/policy.ts";
 import { holdMs } from "../../../edge/storage/checkpoints/provider.ts";
 import { prefixEnd } from "../../../services/machines/keys.ts";
 import { excused } from "../../search/excusing.ts";

@@ -2,7 +2,7 @@
 import { CarillonError, restated } from "../../../../core/errors.ts";
 import type { ClusterStatus } from "../../../../services/api.ts";
 import { parseName } from "../../../backups/stored/layout.ts";
-import type { ClusterConfig } from "../../../cluster/config_view.ts";
+import type { ClusterConfig } from "../../../cluster/document/config_view.ts";
 import { addedFile } from "../../deploy/files.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
 import { regionOf, restoreLine, unrestoredRegions } from "../loss.ts";

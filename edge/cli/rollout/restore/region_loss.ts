@@ -1,7 +1,7 @@
 /** Finds out what regions have lost, and how far an earlier restore has come. It changes nothing. */
 import type { ClusterStatus } from "../../../../services/api.ts";
-import type { ClusterConfig } from "../../../cluster/config_view.ts";
-import { uncopiedGroups } from "../../../cluster/recovery.ts";
+import type { ClusterConfig } from "../../../cluster/document/config_view.ts";
+import { uncopiedGroups } from "../../../cluster/recovery/recovery.ts";
 import { regionOfGroup } from "../../../cluster/regions/owner.ts";
 import { isUnrestored } from "../../backup/restore_selection.ts";
 import type { DeployNode } from "../../deploy/platform.ts";

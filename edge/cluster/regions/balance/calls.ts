@@ -4,7 +4,7 @@ import type { Millis, NodeId } from "../../../../core/ids.ts";
 import type { NodeView } from "../../../../core/view.ts";
 import type { Context } from "../../../../services/call/context.ts";
 import { peerCall } from "../../../../services/call/peers/operations.ts";
-import type { RegionalTopology, RegionPolicy } from "../policy.ts";
+import type { RegionalTopology, RegionPolicy } from "../../document/policy.ts";
 import { balancerNode } from "./location.ts";
 import type { BalanceReport } from "./report.ts";
 import { type NodeUsage, usageOf, type UsageRequest, type UsageSources } from "./usage.ts";

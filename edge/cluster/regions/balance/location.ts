@@ -2,7 +2,7 @@
 import type { NodeId } from "../../../../core/ids.ts";
 import type { Topology } from "../../../../core/topology.ts";
 import type { NodeView } from "../../../../core/view.ts";
-import type { RegionPolicy } from "../policy.ts";
+import type { RegionPolicy } from "../../document/policy.ts";
 
 /** The first shard's coordinator, or its first voter at home while another region coordinates. 0 if there is none. */
 export function balancerNode(

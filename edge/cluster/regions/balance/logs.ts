@@ -8,7 +8,7 @@ import type { GroupSpec } from "../../../../core/topology.ts";
 import { defaultFailures } from "../../../../services/log/names.ts";
 import { isPlacedLikeKey } from "../../../../services/log/placement.ts";
 import type { LogSelection } from "../../../../services/log/selection.ts";
-import { prefixRange } from "../../prefixes.ts";
+import { prefixRange } from "../../document/prefixes.ts";
 import type { Rules } from "./pieces.ts";
 
 const failuresSuffix = defaultFailures("");

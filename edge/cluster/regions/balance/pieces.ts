@@ -4,8 +4,8 @@
  */
 import { compareKeys, indexFrom, rangeAt } from "../../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../../core/topology.ts";
-import { allWithin } from "../../ranges.ts";
-import type { RegionPolicy } from "../policy.ts";
+import { allWithin } from "../../document/ranges.ts";
+import type { RegionPolicy } from "../../document/policy.ts";
 import { mayCut } from "../together.ts";
 
 export type Rules = Pick<RegionPolicy, "together" | "pinned">;

@@ -13,7 +13,7 @@ import {
   WriteReport,
 } from "../../../admin/results.ts";
 import { CheckReport, RecoveryResult, RepairReport } from "../../../cluster/check/report.ts";
-import { ClusterConfig, keyRange, rangeCount } from "../../../cluster/config_view.ts";
+import { ClusterConfig, keyRange, rangeCount } from "../../../cluster/document/config_view.ts";
 import { BalanceReport } from "../../../cluster/regions/balance/report.ts";
 import {
   about,

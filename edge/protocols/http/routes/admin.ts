@@ -1,7 +1,7 @@
 /** The routes of the cluster's configuration, its credentials and its audit trail. Every node serves them itself. */
 import { carrying } from "../../../../services/call/effects.ts";
 import { adminCalls, type AdminMethod, fieldsOf, methodOf, optionsAt } from "../../../admin/calls.ts";
-import { rangesMaxHeader } from "../../../cluster/range_lists.ts";
+import { rangesMaxHeader } from "../../../cluster/document/range_lists.ts";
 import { pathOf } from "../../../formats/path.ts";
 import { badRequest, quote } from "../../../formats/problems.ts";
 import { credentialsBodyBytesMax } from "../../../security/credentials/parse.ts";

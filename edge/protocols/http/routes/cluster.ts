@@ -1,6 +1,6 @@
 /** /v1/cluster, /v1/nodes, /v1/groups and /v1/links: what this node knows about the cluster. */
 import type { Service } from "../../../access/service.ts";
-import { rangesMaxHeader } from "../../../cluster/range_lists.ts";
+import { rangesMaxHeader } from "../../../cluster/document/range_lists.ts";
 import { abridged } from "../abridged.ts";
 import { guarded } from "../api/failures.ts";
 import { rangesHeader } from "../api/parameters.ts";

@@ -1,7 +1,7 @@
 /** Outages of running clusters: the critical alerts that their scrapes fire, and what `doctor` says first. */
 import { expect } from "bun:test";
 import { withLinksFolded } from "../../../../edge/cli/doctor/outages.ts";
-import { withMeta } from "../../../../edge/cluster/document.ts";
+import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../../edge/cluster/regions/input.ts";
 import { Cluster, type ClusterOptions, wipe } from "../../../harness/cluster.ts";
 import { needs } from "../../../harness/prerequisite.ts";

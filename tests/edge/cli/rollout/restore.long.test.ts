@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { newIdentityFile } from "../../../../edge/backups/stored/encryption.ts";
-import type { ClusterConfig } from "../../../../edge/cluster/config_view.ts";
+import type { ClusterConfig } from "../../../../edge/cluster/document/config_view.ts";
 import { exhaustiveTest } from "../../../harness/exhaustive.ts";
 import { runProgram } from "../../../harness/program.ts";
 import { Site } from "./site.ts";

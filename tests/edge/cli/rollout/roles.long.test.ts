@@ -1,6 +1,6 @@
 /** Nodes that are invited again get their roles back in groups without a policy. */
 import { expect, test } from "bun:test";
-import type { ClusterConfig } from "../../../../edge/cluster/config_view.ts";
+import type { ClusterConfig } from "../../../../edge/cluster/document/config_view.ts";
 import { exhaustiveTest } from "../../../harness/exhaustive.ts";
 import { Site } from "./site.ts";
 

@@ -1,6 +1,6 @@
 /** Rollouts and restores of a region with two shards, against real nodes on virtual time. */
 import { expect, test } from "bun:test";
-import type { ClusterConfig } from "../../../../edge/cluster/config_view.ts";
+import type { ClusterConfig } from "../../../../edge/cluster/document/config_view.ts";
 import { exhaustiveTest } from "../../../harness/exhaustive.ts";
 import { until } from "../../../harness/until.ts";
 import { Site } from "./site.ts";

@@ -1,6 +1,6 @@
 /** Under the same fault, a put ends alike over HTTP, in a batch, embedded, and through the etcd and Deno KV adapters. */
 import { expect, test } from "bun:test";
-import { withMeta } from "../../../../edge/cluster/document.ts";
+import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../../edge/cluster/regions/input.ts";
 import { Cluster, type ClusterOptions } from "../../../harness/cluster.ts";
 import { settled } from "../../../harness/regional_cluster.ts";

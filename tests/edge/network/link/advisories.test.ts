@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { Advisory } from "../../../../core/advisory.ts";
 import type { Message } from "../../../../core/message.ts";
 import { parseTopology } from "../../../../core/topology.ts";
-import { withMeta } from "../../../../edge/cluster/document.ts";
+import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { DecodeError, Writer } from "../../../../edge/codec/bytes.ts";
 import { decodeMessage, encodeMessage } from "../../../../edge/codec/message.ts";
 import { fromLevel3, toLevel3 } from "../../../../edge/network/link/level_3_advisories.ts";

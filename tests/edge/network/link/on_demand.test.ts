@@ -1,7 +1,7 @@
 /** Links between nodes that are not neighbours. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../../core/topology.ts";
-import { withMeta } from "../../../../edge/cluster/document.ts";
+import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../../harness/cluster.ts";
 import { reaching } from "../../../harness/marks.ts";
 import { until } from "../../../harness/until.ts";

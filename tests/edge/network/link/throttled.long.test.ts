@@ -1,7 +1,7 @@
 /** With `auto`, writes stay fast on a path that throttles or mostly drops UDP. On virtual time, 80 ms apart. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../../core/topology.ts";
-import { withMeta } from "../../../../edge/cluster/document.ts";
+import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import type { Runtime } from "../../../../edge/runtime.ts";
 import { Cluster } from "../../../harness/cluster.ts";
 

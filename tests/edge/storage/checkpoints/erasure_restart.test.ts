@@ -1,9 +1,9 @@
 /** An erasure that begins again after a restart, before the node knows every group in its journal. */
 import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../../core/topology.ts";
-import { ConfigEntries } from "../../../../edge/cluster/config_entries.ts";
-import { ConfigFile } from "../../../../edge/cluster/config_file.ts";
-import { withMeta } from "../../../../edge/cluster/document.ts";
+import { ConfigEntries } from "../../../../edge/cluster/store/config_entries.ts";
+import { ConfigFile } from "../../../../edge/cluster/store/config_file.ts";
+import { withMeta } from "../../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../../harness/cluster.ts";
 import { until } from "../../../harness/until.ts";
 import { hurried, kindsWith, pendingAt } from "./erasure_kit.ts";

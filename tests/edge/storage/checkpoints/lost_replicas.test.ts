@@ -1,9 +1,9 @@
 /** Replicas that need a checkpoint while the configuration names no peer that could have one. The node must not stop. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../../core/topology.ts";
-import { setGroup } from "../../../../edge/cluster/changes.ts";
-import { withMeta } from "../../../../edge/cluster/document.ts";
-import { removeGroup } from "../../../../edge/cluster/removal.ts";
+import { setGroup } from "../../../../edge/cluster/changes/membership.ts";
+import { withMeta } from "../../../../edge/cluster/document/document.ts";
+import { removeGroup } from "../../../../edge/cluster/changes/removal.ts";
 import { Cluster, wipe } from "../../../harness/cluster.ts";
 import { reaching } from "../../../harness/marks.ts";
 import { until } from "../../../harness/until.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { parseTopology } from "../../../../../core/topology.ts";
-import { withMeta } from "../../../../../edge/cluster/document.ts";
+import { withMeta } from "../../../../../edge/cluster/document/document.ts";
 import * as m from "../../../../../edge/protocols/facades/deno/messages.ts";
 import { atomicWrite } from "../../../../../edge/protocols/facades/deno/write.ts";
 import * as pb from "../../../../../edge/protocols/facades/protobuf.ts";

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../../core/errors.ts";
 import { parseTopology } from "../../../../../core/topology.ts";
-import { withMeta } from "../../../../../edge/cluster/document.ts";
+import { withMeta } from "../../../../../edge/cluster/document/document.ts";
 import { statusOf } from "../../../../../edge/protocols/facades/deno/connect.ts";
 import {
   AtomicWrite,

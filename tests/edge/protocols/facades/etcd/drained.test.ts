@@ -1,7 +1,7 @@
 /** The probes of a drained node's etcd port. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../../../core/topology.ts";
-import { withMeta } from "../../../../../edge/cluster/document.ts";
+import { withMeta } from "../../../../../edge/cluster/document/document.ts";
 import { HealthRequest, HealthResponse } from "../../../../../edge/protocols/facades/etcd/messages.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
 import { Client } from "./kit.ts";

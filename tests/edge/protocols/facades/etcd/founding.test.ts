@@ -1,7 +1,7 @@
 /** Clients that call while a new cluster is starting. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../../../core/topology.ts";
-import { withMeta } from "../../../../../edge/cluster/document.ts";
+import { withMeta } from "../../../../../edge/cluster/document/document.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
 import { elapse } from "../../../../harness/until.ts";
 import { onVirtualTime } from "../../../../harness/virtual_time.ts";

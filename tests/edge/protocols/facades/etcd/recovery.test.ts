@@ -1,7 +1,7 @@
 /** etcd's revisions after a recovery from quorum loss. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../../../core/topology.ts";
-import { withMeta } from "../../../../../edge/cluster/document.ts";
+import { withMeta } from "../../../../../edge/cluster/document/document.ts";
 import { counterKey, lossGap } from "../../../../../services/machines/kv/etcd_layout.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
 import { onVirtualTime } from "../../../../harness/virtual_time.ts";

@@ -1,0 +1,395 @@
+/**
+ * Changes of membership and roles, as functions from one configuration document to the next. A change that would lose
+ * data or a quorum throws, and names a remedy. A change that is already in effect returns the same document, so
+ * commands are idempotent.
+ */
+import type { Quorums } from "../../../core/epoch.ts";
+import type { NodeId } from "../../../core/ids.ts";
+import type { GroupSpec, Shape } from "../../../core/topology.ts";
+import {
+  type ClusterDocument,
+  type ClusterNode,
+  type Departure,
+  withGroupReplaced,
+} from "../document/document.ts";
+import {
+  checkLearnersMutable,
+  learnersNamed,
+  learnersOf,
+  mergedBy,
+  withLearners,
+  withoutLearners,
+  withoutNext,
+  withSuccessor,
+} from "./learners.ts";
+import {
+  canVote,
+  checkCanVote,
+  checkNotPlaced,
+  freeName,
+  groupNamed,
+  isInvited,
+  namesOf,
+  nodeNamed,
+  quote,
+  quoted,
+  refuse,
+} from "../document/refusals.ts";
+import { votersAfterChange } from "../document/placement.ts";
+import type { Domains } from "../document/domains.ts";
+import { policyOf } from "../document/policy.ts";
+import { groupsOfShards, placedAround } from "./regions/roles.ts";
+import { quorumsOf, withVoters } from "../document/voters.ts";
+import type { Change } from "../document/change.ts";
+
+const nameRule = /^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$/;
+const departuresMax = 64;
+
+export interface Invited {
+  readonly name: string;
+  readonly region?: string | undefined;
+  readonly link?: string | undefined;
+  readonly http?: string | undefined;
+  /** `cj1_…` */
+  readonly listing: string;
+}
+
+/**
+ * Adds a node that has yet to join. It replicates the groups that all other nodes replicate, except those of regions,
+ * whose policies apply once it has joined. A repeated invitation keeps the earlier region and addresses unless they are given.
+ */
+export function invite({ name, listing, ...given }: Invited): Change {
+  return (document) => {
+    const { nodes } = document;
+    if (!nameRule.test(name)) {
+      refuse(
+        `a node's name must consist of letters, digits, "_", "." and "-", not ${quote(name)}`,
+        `nodes invite ${freeName(nodes)}`,
+      );
+    }
+    const known = nodes.find((node) => node.name === name);
+    if (known?.isLeaving) refuse(`${name} is leaving the cluster`, `nodes invite ${freeName(nodes)}`);
+    if (known !== undefined && !isInvited(known)) {
+      refuse(`node ${quote(name)} already exists`, `nodes invite ${freeName(nodes)}`);
+    }
+    const region = given.region ?? known?.region ?? "local";
+    const link = given.link ?? known?.link ?? `${name}:4101`;
+    const http = given.http ?? known?.http ?? `http://${name}:4100`;
+    // Every node adopts these addresses, so they must be valid.
+    const port = Number(/^(?:\[[0-9a-fA-F:.]+\]|[^:\s[\]]+):(\d{1,5})$/.exec(link)?.[1] ?? 0);
+    if (port < 1 || port > 65_535) {
+      refuse(
+        `${quote(link)} is not an address of the form HOST:PORT`,
+        `nodes invite ${name} --link ${name}:4101`,
+      );
+    }
+    if (!/^https?:\/\//.test(http) || !URL.canParse(http)) {
+      refuse(`${quote(http)} is not a URL`, `nodes invite ${name} --http http://${name}:4100`);
+    }
+    for (const other of nodes.filter((node) => node !== known)) {
+      if (other.link === link) {
+        refuse(`${other.name} has the link address ${link}`, `nodes invite ${name} --link ${name}:4101`);
+      }
+      if (other.http === http) {
+        refuse(`${other.name} has the URL ${http}`, `nodes invite ${name} --http http://${name}:4100`);
+      }
+    }
+    const id = known?.id ?? document.nextNode;
+    const invited: ClusterNode = { ...known, id, name, region, link, http, keys: [listing] };
+    if (known !== undefined) {
+      return {
+        ...document,
+        nodes: document.nodes.map((one) => one === known ? invited : one),
+      };
+    }
+    const everybody = document.nodes.map((node) => node.id);
+    const joined = (group: GroupSpec): GroupSpec => {
+      const grown = withMember(group, id, everybody);
+      return policyOf(document, group.id) === undefined ? grown : { ...grown, learners: group.learners };
+    };
+    return {
+      ...document,
+      nextNode: id + 1,
+      nodes: [...document.nodes, invited],
+      groups: document.groups.map(joined),
+      meta: joined(document.meta),
+    };
+  };
+}
+
+/** The new node has the roles that every other node has. */
+function withMember(group: GroupSpec, id: NodeId, everybody: readonly NodeId[]): GroupSpec {
+  const grown = (role: readonly NodeId[]): readonly NodeId[] =>
+    everybody.every((node) => role.includes(node)) ? [...role, id] : role;
+  const [learners, proposers] = [grown(group.learners), grown(group.proposers)];
+  return { ...group, learners, proposers, members: together(group.members, learners, proposers) };
+}
+
+/** The fields for which a node itself is the authority. */
+export interface NodeInfo extends Partial<Pick<ClusterNode, "keys" | "link" | "http" | "region">> {
+  /** Replaces both its zone and its host. */
+  readonly domains?: Domains;
+  /** The cluster's command level, which a node that has just started may underestimate. `domains` need level 4. */
+  readonly level?: number;
+}
+
+/** Publishes a node's own keys and addresses, after it has joined or when they have changed. */
+export function announce(id: NodeId, { domains, level = 4, ...facts }: NodeInfo): Change {
+  return (document, down) => {
+    const known = document.nodes.find((node) => node.id === id);
+    if (known === undefined) refuse("this node is no longer a member", "nodes ls");
+    const { zone, host, ...rest } = known;
+    // Shards prove the level, and must not take a node that has joined before they know its host.
+    const isSupported = level >= 4 || document.regions?.some(({ shards }) => shards !== undefined);
+    const isMoved = isSupported && domains !== undefined && (domains.zone !== zone || domains.host !== host);
+    const next = isMoved ? { ...rest, ...facts, ...domains } : { ...known, ...facts };
+    if (JSON.stringify(next) === JSON.stringify(known)) return document;
+    return withMetaVoters(
+      { ...document, nodes: document.nodes.map((one) => one === known ? next : one) },
+      down,
+    );
+  };
+}
+
+export interface GroupChange {
+  /** Names, in order of preference as coordinator. */
+  readonly acceptors?: readonly string[] | undefined;
+  /** Names. */
+  readonly learners?: readonly string[] | undefined;
+  readonly q1?: number | undefined;
+  readonly q2?: number | undefined;
+  readonly shape?: Shape | undefined;
+}
+
+export function setGroup(name: string, { acceptors, learners, q1, q2, shape }: GroupChange): Change {
+  return (document) => {
+    const group = groupNamed(document, name);
+    if ([acceptors, learners, q1, q2].some((given) => given !== undefined)) {
+      checkNotPlaced(document, group, "set");
+    }
+    const voters = acceptors?.map((one) => nodeNamed(document, one));
+    for (const voter of voters ?? []) checkCanVote(document, voter);
+    const ids = voters?.map(({ id }) => id) ?? group.acceptors;
+    if (new Set(ids).size < ids.length || ids.length === 0) {
+      const once = [...new Set(acceptors!.length === 0 ? namesOf(document, group.acceptors) : acceptors)];
+      refuse(
+        ids.length === 0
+          ? `group ${quote(name)} needs at least one acceptor`
+          : `a node is named twice among the acceptors of group ${quote(name)}`,
+        `groups set ${name} --acceptors ${once.join()}`,
+      );
+    }
+    const quorums = quorumsOf(group, ids, { q1, q2 });
+    checkQuorums(quorums, `groups set ${name} --acceptors ${namesOf(document, ids).join()}`);
+    if (learners !== undefined) checkLearnersMutable(document, group);
+    const withReplicas = learners === undefined
+      ? withVotersAmongLearners(document, group, ids)
+      : withLearners(group, learnersNamed(document, learners, { name, acceptors: ids }));
+    const changed = withVoters(withReplicas, quorums);
+    const next = shape === undefined || shape === changed.shape ? changed : { ...changed, shape };
+    return withGroupReplaced(document, next);
+  };
+}
+
+/** Removes a node permanently. It leaves once its groups have switched to their remaining acceptors. */
+export function removeNode(name: string): Change {
+  return (document, down) => {
+    const node = document.nodes.find((one) => one.name === name);
+    // The node has already been removed.
+    if (node === undefined || node.isLeaving) return document;
+    if (document.nodes.length === 1) {
+      refuse(`${name} is the only node, and has all data`, `nodes invite ${freeName(document.nodes)}`);
+    }
+    checkNotLastAtHome(document, node);
+    const leaving = {
+      ...document,
+      nodes: document.nodes.map((one) => one === node ? { ...one, isLeaving: true as const } : one),
+      departures: withDepartures(document, [node], null),
+    };
+    const without = (given: GroupSpec): GroupSpec => {
+      const group = withoutNext(document, given, node);
+      const left = group.acceptors.filter((id) => id !== node.id);
+      if (left.length === group.acceptors.length) return group;
+      if (left.length === 0) {
+        const others = document.nodes.filter((one) => one !== node && canVote(one)).map((one) => one.name);
+        refuse(
+          `${name} is the only acceptor of group ${quote(group.name)}, which needs another one first`,
+          others.length === 0
+            ? `nodes invite ${freeName(document.nodes)}`
+            : `groups set ${group.name} --acceptors ${others.join()}`,
+        );
+      }
+      return withVoters(group, quorumsOf(group, left, {}));
+    };
+    return withMetaVoters(
+      { ...leaving, groups: placedAround(leaving, node, down).groups.map(without) },
+      down,
+    );
+  };
+}
+
+/** Throws if the node's region has a policy, and would have no other node that can vote. */
+function checkNotLastAtHome(document: ClusterDocument, node: ClusterNode): void {
+  const { nodes, regions = [] } = document;
+  const policy = regions.find(({ name }) => name === node.region);
+  const shards = policy === undefined ? [] : groupsOfShards(document, policy);
+  if (!shards.some(({ acceptors }) => acceptors.includes(node.id))) return;
+  if (nodes.some((other) => other !== node && other.region === node.region && canVote(other))) return;
+  refuse(
+    `${node.name} is the last node of region ${quote(node.region)}, which has a group`,
+    `regions remove ${quoted(node.region)}`,
+  );
+}
+
+/** Transfers all votes and replicas of a node to its successor, and removes the node. */
+export function replaceNode(name: string, by: string): Change {
+  return (document, down) => {
+    const old = document.nodes.find((one) => one.name === name);
+    if (old === undefined || old.isLeaving) {
+      checkSuccessor(document, name, by);
+      return document;
+    }
+    const successor = nodeNamed(document, by);
+    if (successor === old) {
+      refuse("a node cannot replace itself", `nodes invite ${freeName(document.nodes)}`);
+    }
+    checkCanVote(document, successor);
+    if (successor.region !== old.region) checkNotLastAtHome(document, old);
+    const leaving = placedAround(
+      {
+        ...document,
+        nodes: document.nodes.map((one) => one === old ? { ...one, isLeaving: true } : one),
+        departures: withDepartures(document, [old], by),
+      },
+      old,
+      down,
+    );
+    const taken = (group: GroupSpec): GroupSpec => {
+      // A policy chooses the successor only if it is in the right region. It has no choice if no other node can vote.
+      if (policyOf(document, group.id) !== undefined && !group.acceptors.includes(old.id)) return group;
+      const acceptors = group.acceptors.includes(successor.id)
+        ? group.acceptors.filter((id) => id !== old.id)
+        : group.acceptors.map((id) => id === old.id ? successor.id : id);
+      const withReplicas = withSuccessor(
+        document,
+        withVotersAmongLearners(document, group, acceptors),
+        old,
+        successor,
+      );
+      return withVoters(withReplicas, quorumsOf(group, acceptors, {}));
+    };
+    return withMetaVoters({ ...leaving, groups: leaving.groups.map(taken) }, down);
+  };
+}
+
+/** Throws unless the leaving or removed node was replaced by `by`. An unknown name passes. */
+function checkSuccessor({ nodes, departures = [] }: ClusterDocument, name: string, by: string): void {
+  const leaving = nodes.find((node) => node.name === name);
+  const departure = departures.findLast((one) =>
+    leaving === undefined ? one.name === name : one.id === leaving.id
+  );
+  if (departure === undefined ? leaving === undefined : departure.successor === by) return;
+  const successor = departure?.successor ?? null;
+  refuse(
+    successor === null
+      ? `${name} was already removed, and has no votes to transfer to ${by}`
+      : `${name} was already replaced by ${successor}`,
+    "groups ls",
+  );
+}
+
+/** Records these nodes as departing, unless they are recorded already. */
+function withDepartures(
+  { departures = [] }: ClusterDocument,
+  nodes: readonly ClusterNode[],
+  successor: string | null,
+): readonly Departure[] {
+  const added = nodes.filter(({ id }) => departures.every((one) => one.id !== id));
+  return [...departures, ...added.map(({ id, name }) => ({ id, name, successor }))].slice(-departuresMax);
+}
+
+/** Deletes nodes that no group needs any more. */
+export function dismiss(gone: readonly NodeId[]): Change {
+  return (document) => {
+    const stays = (id: NodeId): boolean => !gone.includes(id);
+    if (document.nodes.every(({ id }) => stays(id))) return document;
+    const without = (group: GroupSpec): GroupSpec => ({
+      ...withoutLearners(group, gone),
+      proposers: group.proposers.filter(stays),
+      members: group.members.filter(stays),
+    });
+    return {
+      ...document,
+      nodes: document.nodes.filter(({ id }) => stays(id)),
+      departures: withDepartures(document, document.nodes.filter(({ id }) => !stays(id)), null),
+      groups: document.groups.map(without),
+      meta: without(document.meta),
+    };
+  };
+}
+
+/**
+ * A drained node coordinates no group and reports itself as not ready. It also becomes the least preferred
+ * coordinator of its groups, and stays so after the drain until `groups set` reorders the acceptors. In the
+ * group of a region, the policy decides instead.
+ */
+export function drainNode(name: string, isDrained: boolean): Change {
+  return (document, down) => {
+    const node = nodeNamed(document, name);
+    if ((node.isDrained ?? false) === isDrained) return document;
+    const { isDrained: _, ...rest } = node;
+    const nodes = document.nodes.map((one) => one === node ? isDrained ? { ...rest, isDrained } : rest : one);
+    const placed = placedAround({ ...document, nodes }, node, down);
+    if (!isDrained) return placed;
+    const last = (group: GroupSpec): GroupSpec => {
+      if (policyOf(document, group.id) !== undefined) return group;
+      if (group.acceptors[0] !== node.id || group.acceptors.length === 1) return group;
+      const acceptors = [...group.acceptors.slice(1), node.id];
+      return withVoters(group, quorumsOf(group, acceptors, {}));
+    };
+    return { ...placed, groups: placed.groups.map(last), meta: last(document.meta) };
+  };
+}
+
+/** `command`: the change without quorum sizes. Majorities are always valid, so the remedy adds them. */
+function checkQuorums({ acceptors: { length: count }, q1, q2 }: Quorums, command: string): void {
+  const majority = Math.floor(count / 2) + 1;
+  const better = `${command} --q1 ${majority} --q2 ${majority}`;
+  for (const [which, quorum] of [["q1", q1], ["q2", q2]] as const) {
+    if (!Number.isInteger(quorum) || quorum < 1 || quorum > count) {
+      refuse(`${which} must be a whole number from 1 to ${count}, the number of acceptors`, better);
+    }
+  }
+  if (q1 + q2 > count) return;
+  refuse(
+    `q1 = ${q1} and q2 = ${q2} are too small: two quorums of ${count} acceptors might not intersect`,
+    better,
+  );
+}
+
+/** A new acceptor also becomes a learner. */
+function withVotersAmongLearners(
+  document: ClusterDocument,
+  group: GroupSpec,
+  voters: readonly NodeId[],
+): GroupSpec {
+  const learners = learnersOf(group);
+  const lacking = voters.filter((id) => !group.acceptors.includes(id) && !learners.includes(id));
+  // Merged groups keep the learners from the configuration file.
+  if (lacking.length === 0 || mergedBy(document, group) !== null) return group;
+  return withLearners(group, [...learners, ...lacking]);
+}
+
+function withMetaVoters(document: ClusterDocument, down: readonly NodeId[] = []): ClusterDocument {
+  return setMetaVoters(document, votersAfterChange(document, down));
+}
+
+/** placement.ts chooses the acceptors. */
+export function setMetaVoters(document: ClusterDocument, acceptors: readonly NodeId[]): ClusterDocument {
+  const meta = withVoters(document.meta, quorumsOf(document.meta, acceptors, {}));
+  return meta === document.meta ? document : { ...document, meta };
+}
+
+function together(...roles: readonly (readonly NodeId[])[]): readonly NodeId[] {
+  return [...new Set(roles.flat())];
+}

@@ -1,0 +1,167 @@
+/**
+ * The rules of `place` and `locate`. Their caller may have rights on one prefix only, so no result or refusal names
+ * other keys.
+ */
+import type { GroupId } from "../../../core/ids.ts";
+import { covers, overlapsAny, ownerOf } from "../../../core/key_ranges.ts";
+import { mark } from "../../../core/mark.ts";
+import type { GroupSpec } from "../../../core/topology.ts";
+import type { Home, Located, Placed } from "../../../services/api.ts";
+import { leavesRegion } from "../../../services/call/residency.ts";
+import { areShards } from "../../../services/call/residency.ts";
+import { selectionsOverlap } from "../../../services/log/selection.ts";
+import { etcdKeys } from "../../../services/machines/kv/etcd_layout.ts";
+import { type ClusterDocument, isActive, movesOf } from "../document/document.ts";
+import { canMoveLogs, logsMustWait, startLogMoves } from "./log_moves.ts";
+import { type MoveRequest, queueJob, sourcesOf } from "./move_jobs.ts";
+import { prefixRange } from "../document/prefixes.ts";
+import { contains, overlap } from "../document/ranges.ts";
+import { quote, quoted, refuse } from "../document/refusals.ts";
+import { intoRegion, withPinsReleased } from "./regions/targets.ts";
+import { isGlobal, policyOf } from "../document/policy.ts";
+
+export interface Wish {
+  readonly prefix: string;
+  readonly region: string;
+  readonly keepHistory: boolean;
+  /** The groups that have logs with the prefix. */
+  readonly homes: readonly GroupId[];
+}
+
+/** Throws `bad-request` if the prefix cannot be placed there. */
+export function planPlacement(
+  document: ClusterDocument,
+  { prefix, region, keepHistory, homes }: Wish,
+): { readonly request: MoveRequest; readonly placed: Placed } {
+  const range = prefixRange(prefix);
+  const named = targetOf(document, region);
+  const policy = policyOf(document, named.id);
+  const asked = { ...range, target: named.name, keepsGlobal: true, logs: { prefix, homes } } as const;
+  const request = policy === undefined ? asked : intoRegion(document, policy, asked);
+  const target = document.groups.find(({ name }) => name === request.target)!;
+  const locate = `locate ${prefix.startsWith("-") ? "-- " : ""}${quoted(prefix)}`;
+  // Any node may serve etcd's clients, and this one cannot tell.
+  if (overlap(range, etcdKeys) && !contains(range, etcdKeys)) {
+    refuse(`the keys with prefix ${quote(etcdKeys.from)} are etcd's, and must stay in one group`, locate);
+  }
+  const global = document.groups.find(({ id }) => id === globalGroupOf(document));
+  if (global !== undefined && covers(global.keys, range)) {
+    refuse(`the keys with prefix ${quote(prefix)} are global, which only an operator can undo`, "global ls");
+  }
+  const sources = sourcesOf(document, request);
+  // The prefix would be closed there too, and the restore would overwrite it.
+  if (target.restoring !== undefined && sources.length > 0) {
+    refuse(`group ${quote(target.name)} is closed for a restore, so restore or open it first`, "doctor");
+  }
+  const fixed = sources.find(({ id, restoring }) =>
+    homes.includes(id) && restoring === undefined && !canMoveLogs(document, id, target.id)
+  );
+  if (fixed !== undefined) {
+    refuse(
+      `logs cannot move from group ${fixed.name} to ${target.name}, because another group spans one of them`,
+      "groups ls",
+    );
+  }
+  // Earlier moves may take the keys through further groups first.
+  const holders = [
+    ...sources.filter(({ keys }) => overlapsAny(keys, range)).map(({ id }) => id),
+    ...destinationsOf(document, prefix).filter((id) => id !== target.id && id !== global?.id),
+  ];
+  const endsHistory = holders.some((id) => leavesRegion(document, id, target.id));
+  if (endsHistory && keepHistory) {
+    refuse(
+      `moving the keys with prefix ${quote(prefix)} to ${quote(region)} would end their history`,
+      locate,
+    );
+  }
+  const from = sources.map((group) => homeOf(document, group));
+  return { request, placed: { prefix, ...homeOf(document, target), from, endsHistory } };
+}
+
+/** Starts the job of a planned placement, if it needs one. */
+export function withPlacement(document: ClusterDocument, request: MoveRequest): ClusterDocument {
+  const next = queueJob(request)(document);
+  const target = document.groups.find(({ name }) => name === request.target)!;
+  return next === document ? next : withPinsReleased(next, request, target.id);
+}
+
+/** `logHomes`: the groups that have logs with the prefix. */
+export function locationOf(document: ClusterDocument, prefix: string, logHomes: readonly GroupId[]): Located {
+  const range = prefixRange(prefix);
+  const global = globalGroupOf(document);
+  const groups = document.groups.filter(({ id, keys }) => logHomes.includes(id) || overlapsAny(keys, range));
+  const homes = groups.filter(({ id }) => id !== global).map((group) => homeOf(document, group));
+  const [region = null, ...others] = new Set(homes.map((home) => home.region));
+  const logsMoving = (document.logMoves ?? []).filter(({ source, target, selection, isLast }) =>
+    !isLast && !areShards(document, source, target) && logHomes.includes(source) &&
+    selectionsOverlap(selection, { prefix })
+  );
+  const target = destinationsOf(document, prefix).at(-1) ?? logsMoving.at(-1)?.target;
+  const next = document.groups.find(({ id }) => id === target);
+  return {
+    prefix,
+    region: others.length === 0 ? region : null,
+    homes,
+    hasGlobalData: homes.length < groups.length,
+    movingTo: next === undefined ? null : homeOf(document, next).region,
+  };
+}
+
+/**
+ * Lets a new log follow its key, if that has left the log's group. Returns null while other moves are in the way.
+ * See `PrefixPlacer.checkNewLog`.
+ */
+export function withLogAtKey(document: ClusterDocument, name: string, home: GroupId): ClusterDocument | null {
+  const owner = ownerOf(document.groups, name);
+  // Jobs need command level 4, and so nodes of earlier releases see no move that nobody has asked for.
+  if (document.moveJobsStarted === undefined || owner === undefined || owner.id === home) return document;
+  if (!canMoveLogs(document, home, owner.id)) return document;
+  if (logsMustWait(document, { name }, [home], owner.id)) return null;
+  MARK: mark?.("job: has missed a new log");
+  return startLogMoves({ name }, [home], owner.name)(document);
+}
+
+/** The targets of the unfinished moves and jobs of these keys, in the order in which they get them. */
+function destinationsOf(document: ClusterDocument, prefix: string): GroupId[] {
+  const range = prefixRange(prefix);
+  const hasKeys = (group: GroupId): boolean =>
+    document.groups.some(({ id, keys }) => id === group && overlapsAny(keys, range));
+  const jobs = (document.moveJobs ?? []).filter(({ next, to, source }) =>
+    next !== undefined && overlap({ from: next, to }, range) && (source === undefined || hasKeys(source))
+  );
+  // A move between the shards of a region changes nothing for the holder of a prefix.
+  return [...movesOf(document).filter((move) => isActive(move) && overlap(move, range)), ...jobs]
+    .filter(({ source, target }) => source === undefined || !areShards(document, source, target))
+    .map(({ target }) => target);
+}
+
+/** Whether all that has been located is where `place` should have put it. */
+export function hasArrived(document: ClusterDocument, { homes }: Located, { group }: Placed): boolean {
+  const idOf = (name: string): GroupId => document.groups.find((one) => one.name === name)?.id ?? -1;
+  return homes.length > 0 &&
+    homes.every((home) => home.group === group || areShards(document, idOf(home.group), idOf(group)));
+}
+
+/** A region takes precedence over a group of the same name. A shard stands for its region. */
+function targetOf(document: ClusterDocument, name: string): GroupSpec {
+  const { groups, regions = [] } = document;
+  const open = groups.filter(({ id, spans, closed }) => {
+    const policy = policyOf(document, id);
+    return spans.length === 0 && closed === undefined && (!policy || !isGlobal(policy) && !policy.successor);
+  });
+  const id = regions.find((policy) => policy.name === name)?.group;
+  const target = open.find((group) => id === undefined ? group.name === name : group.id === id);
+  if (target !== undefined) return target;
+  const names = [...new Set(open.map((group) => policyOf(document, group.id)?.name ?? group.name))];
+  refuse(`${quote(name)} cannot be the home of a prefix; the choices are ${names.join(", ")}`, "regions ls");
+}
+
+function homeOf(document: ClusterDocument, { id, name, acceptors }: GroupSpec): Home {
+  const region = policyOf(document, id)?.name ??
+    document.nodes.find((node) => node.id === acceptors[0])?.region;
+  return { region: region ?? "", group: name };
+}
+
+function globalGroupOf({ regions }: ClusterDocument): GroupId | undefined {
+  return regions?.find(isGlobal)?.group;
+}

@@ -1,0 +1,70 @@
+/** Derives the nodes that should hold read leases from the policies, so that no change of roles has to maintain them. */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { NodeId } from "../../../../core/ids.ts";
+import type { GroupSpec } from "../../../../core/topology.ts";
+import type { Change } from "../../document/change.ts";
+import type { ClusterNode } from "../../document/document.ts";
+import { isSame, learnersOf } from "../learners.ts";
+import { isInvited, quote, refuse } from "../../document/refusals.ts";
+import { policyOf, type RegionalTopology, shardsOf } from "../../document/policy.ts";
+
+/** Nodes below this command level cannot apply the entries that name holders. */
+const leaseLevel = 3;
+
+/**
+ * Returns the same object if its groups have the right holders. `level`: the cluster's command level, which a node that
+ * has just started may underestimate.
+ */
+export function withLeaseHolders<T extends RegionalTopology>(topology: T, level: number): T {
+  if (level < leaseLevel && topology.groups.every(({ leaseHolders }) => leaseHolders === undefined)) {
+    return topology;
+  }
+  const groups = topology.groups.map((group): GroupSpec => {
+    const { leaseHolders = [], ...rest } = group;
+    const holders = holdersOf(topology, group);
+    if (isSame(holders, leaseHolders)) return group;
+    return holders.length === 0 ? rest : { ...rest, leaseHolders: holders };
+  });
+  return groups.every((group, index) => group === topology.groups[index])
+    ? topology
+    : { ...topology, groups };
+}
+
+/** Writes wait for every holder, so a node that is catching up or about to stop is none. */
+function holdersOf(topology: RegionalTopology, group: GroupSpec): readonly NodeId[] {
+  const policy = policyOf(topology, group.id);
+  if (policy?.localReads === undefined && group.leaseHolders === undefined) return [];
+  const nodes: readonly (Pick<ClusterNode, "id" | "region"> & Partial<ClusterNode>)[] = topology.nodes;
+  return nodes.filter(({ id, region, keys = [], isDrained, isLeaving }) => {
+    const isWanted = policy === undefined
+      ? group.leaseHolders!.includes(id)
+      : policy.localReads === "all" || policy.localReads === "home" && region === policy.name;
+    return isWanted && group.learners.includes(id) && learnersOf(group).includes(id) && !isDrained &&
+      !isLeaving && !isInvited({ keys });
+  }).map(({ id }) => id);
+}
+
+/** Refuses a change that asks for local reads where there can be no leases. */
+export function checkingLeases(level: () => number, change: Change): Change {
+  return (document, down) => {
+    const changed = change(document, down);
+    for (const policy of changed.regions ?? []) {
+      if (policy.localReads === undefined) continue;
+      const ring = changed.groups.find(({ id, shape }) => shape === "ring" && shardsOf(policy).includes(id));
+      if (changed.order.merge !== "ts") refuse('local reads need cluster.merge = "ts"', "regions ls");
+      if (ring !== undefined) {
+        refuse(
+          `group ${quote(ring.name)} cannot both be a ring and have local reads`,
+          `groups set ${ring.name} --shape star`,
+        );
+      }
+      if (level() >= leaseLevel || policyOf(document, policy.group)?.localReads !== undefined) continue;
+      throw new CarillonError(
+        "joining",
+        "Cannot make reads local yet: a node cannot be reached, or must be upgraded first. Nothing was changed; try: carillon status",
+        { retryable: true, retryAfterMs: 1_000 },
+      );
+    }
+    return changed;
+  };
+}

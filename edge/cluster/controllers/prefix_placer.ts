@@ -1,0 +1,254 @@
+/** `place` and `locate` on one node. `place` adds a job to the configuration, and waits until this node sees it end. */
+import { CarillonError, restated } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import type { Topology } from "../../../core/topology.ts";
+import type { Located, LocateOptions, Placed, PlaceOptions, ReadOptions } from "../../../services/api.ts";
+import { sleep } from "../../../services/call/activities.ts";
+import { checkDuration } from "../../../services/call/duration.ts";
+import { Effects, effectsOf } from "../../../services/call/effects.ts";
+import { defaultServiceLimits } from "../../../services/limits.ts";
+import type { LogSelection } from "../../../services/log/selection.ts";
+import { parseBound } from "../../../services/machines/keys.ts";
+import type { ConfigStore } from "../store/config_store.ts";
+import { type ClusterDocument, initialDocument } from "../document/document.ts";
+import { jobFor } from "../changes/move_jobs.ts";
+import {
+  hasArrived,
+  locationOf,
+  planPlacement,
+  withLogAtKey,
+  withPlacement,
+} from "../changes/prefix_homes.ts";
+import { quote } from "../document/refusals.ts";
+
+const placeTimeoutMs = 30_000;
+/** How often the group of a new log is checked, while that fails or other moves are in the way. */
+const checksMax = 60;
+const checkRetryMs = 1_000;
+
+export interface PlacerOptions {
+  readonly configStore: Pick<ConfigStore, "change" | "current" | "document" | "newest">;
+  readonly topology: Topology;
+  /** The groups that have some of these logs. */
+  readonly homesOf: (selection: LogSelection, options: ReadOptions) => Promise<readonly GroupId[]>;
+  /** Whether all nodes have command level 4. */
+  readonly hasJobs: (options: { readonly signal: AbortSignal }) => boolean | Promise<boolean>;
+  readonly after: (ms: number, callback: () => void) => () => void;
+}
+
+/** Runs the change that starts a move, and records it. */
+type Audit = (start: () => Promise<ClusterDocument>) => Promise<ClusterDocument>;
+
+interface Call {
+  readonly signal: AbortSignal;
+  readonly effects: Effects;
+  /** The move is in the configuration. */
+  hasBegun: boolean;
+}
+
+interface Waiter {
+  /** Of the document that has the job. */
+  readonly version: number;
+  readonly job: number | undefined;
+  readonly resolve: () => void;
+}
+
+export class PrefixPlacer {
+  readonly #options: PlacerOptions;
+  readonly #waiters = new Set<Waiter>();
+  /** Fails each call in progress. */
+  readonly #onClose = new Set<() => void>();
+  #adopted: ClusterDocument | null;
+  readonly #closing = new AbortController();
+
+  constructor(options: PlacerOptions) {
+    this.#options = options;
+    this.#adopted = options.configStore.document;
+  }
+
+  close(): void {
+    this.#closing.abort();
+    for (const fail of this.#onClose) fail();
+  }
+
+  /** Call this when the node routes by a new document. */
+  onAdopted(document: ClusterDocument): void {
+    this.#adopted = document;
+    if (this.#waiters.size === 0) return;
+    const jobs = new Set<number | undefined>(document.moveJobs?.map(({ id }) => id));
+    for (const { version, job, resolve } of this.#waiters) {
+      if (document.version >= version && !jobs.has(job)) resolve();
+    }
+  }
+
+  place(prefix: string, region: string, options: PlaceOptions, audit: Audit): Promise<Placed> {
+    const { dryRun = false, keepHistory = false, timeoutMs = placeTimeoutMs } = options;
+    const { configStore, hasJobs } = this.#options;
+    const what = `place ${quote(prefix)} in ${quote(region)}`;
+    return this.#bounded(what, { ...options, timeoutMs }, async (call) => {
+      const { signal, effects } = call;
+      const [seen, homes] = await this.#read(prefix, { signal });
+      const wish = { prefix, region, keepHistory, homes };
+      let { request, placed } = planPlacement(seen, wish);
+      let document = withPlacement(seen, request);
+      if (document !== seen && !await hasJobs({ signal })) throw notUpgraded(what);
+      if (dryRun) return placed;
+      if (document !== seen) {
+        document = await audit(() =>
+          configStore.change((current) => {
+            ({ request, placed } = planPlacement(current, wish));
+            return withPlacement(current, request);
+          }, { effects, signal })
+        );
+      }
+      const job = jobFor(document, request)?.id;
+      call.hasBegun = job !== undefined;
+      await this.#untilEnded(document.version, job, signal);
+      if (document === seen && job === undefined) return placed;
+      const now = await this.#options.homesOf({ prefix }, { signal });
+      const latest = configStore.document ?? document;
+      const located = locationOf(latest, prefix, now);
+      if (hasArrived(latest, located, placed)) return placed;
+      // A job moves nothing outside its prefix, so the message names no other tenant.
+      const failure = configStore.document?.failedMoves?.find((one) => job !== undefined && one.job === job);
+      if (failure !== undefined) {
+        throw new CarillonError("exists-differently", failure.message, {
+          outcome: "unknown",
+          facts: { prefix },
+        });
+      }
+      throw new CarillonError(
+        "exists-differently",
+        `Cannot ${what}: the move was cancelled, or another one has followed it. Its keys and logs are in ${
+          located.homes.map(({ group }) => `group ${group}`).join(" and ") || "the group for global data"
+        }, and all are intact; repeat the call to try again`,
+        { outcome: "unknown", facts: { prefix } },
+      );
+    });
+  }
+
+  locate(prefix: string, options: LocateOptions): Promise<Located> {
+    return this.#bounded(`locate ${quote(prefix)}`, options, async ({ signal }) => {
+      const [document, homes] = await this.#read(prefix, {
+        signal,
+        ...options.local && { consistency: "local" },
+      });
+      return locationOf(document, prefix, homes);
+    });
+  }
+
+  /**
+   * Call this after creating a log in the group that had the key of its name. A job that moves the key reads the catalog
+   * after the key has moved, and this reads the key's owner after the log is in the catalog. So one of them sees the other.
+   */
+  async checkNewLog(name: string, home: GroupId): Promise<void> {
+    const { configStore, topology, after } = this.#options;
+    const { signal } = this.#closing;
+    for (let tries = 0; tries < checksMax && topology.groups.length > 1 && !signal.aborted; tries++) {
+      try {
+        const seen = await configStore.current(signal);
+        let next = withLogAtKey(seen, name, home);
+        if (next !== null && next !== seen) {
+          await configStore.change((current) => (next = withLogAtKey(current, name, home)) ?? current, {
+            signal,
+          });
+        }
+        if (next !== null) return;
+      } catch (error) {
+        if (!(error instanceof CarillonError)) throw error;
+      }
+      await sleep(after, checkRetryMs, signal);
+    }
+  }
+
+  /** The configuration, and the groups that have logs with the prefix. */
+  async #read(prefix: string, options: ReadOptions): Promise<[ClusterDocument, readonly GroupId[]]> {
+    const { configStore, topology, homesOf } = this.#options;
+    parseBound(prefix, defaultServiceLimits.keyBytesMax);
+    const [document, homes] = await Promise.all([
+      options.consistency === "local" ? configStore.newest : configStore.current(options.signal),
+      homesOf({ prefix }, options),
+    ]);
+    return [document ?? initialDocument(topology, {}), homes];
+  }
+
+  #untilEnded(version: number, job: number | undefined, signal: AbortSignal): Promise<void> {
+    const adopted = this.#adopted;
+    if ((adopted?.version ?? 0) >= version && !adopted?.moveJobs?.some(({ id }) => id === job)) {
+      return Promise.resolve();
+    }
+    return new Promise((resolve, reject) => {
+      signal.throwIfAborted();
+      const waiter = {
+        version,
+        job,
+        resolve: (): void => {
+          this.#waiters.delete(waiter);
+          resolve();
+        },
+      };
+      this.#waiters.add(waiter);
+      signal.addEventListener("abort", () => this.#waiters.delete(waiter) && reject(signal.reason));
+    });
+  }
+
+  /** Rejects as soon as the time is up, the caller cancels, or the node closes, and says what became of the move. */
+  #bounded<T>(what: string, options: LocateOptions, run: (call: Call) => Promise<T>): Promise<T> {
+    const { signal, timeoutMs = defaultServiceLimits.timeoutMs } = options;
+    const stop = new AbortController();
+    const call = { signal: stop.signal, effects: effectsOf(options) ?? new Effects(), hasBegun: false };
+    return new Promise<T>((resolve, reject) => {
+      checkDuration(timeoutMs, "timeoutMs", { minMs: 1 });
+      const fail = (code: "timeout" | "cancelled" | "closed", why: string): void => {
+        const isUntouched = !call.hasBegun && call.effects.none;
+        const state = isUntouched
+          ? "Nothing was changed"
+          : `The move ${call.hasBegun ? "continues" : "may have begun"}; repeat the call to wait for it`;
+        reject(
+          new CarillonError(code, `Cannot ${what}${why}. ${state}`, {
+            outcome: isUntouched ? "none" : "unknown",
+            retryable: code === "timeout",
+            facts: call.hasBegun ? { isMoving: true } : {},
+          }),
+        );
+        cleanUp();
+        stop.abort();
+      };
+      const onAbort = (): void => fail("cancelled", ": the caller cancelled the call");
+      const onClose = (): void => fail("closed", ": this node is closed");
+      const cancelTimer = this.#options.after(timeoutMs, () => fail("timeout", ` within ${timeoutMs} ms`));
+      const cleanUp = (): void => {
+        cancelTimer();
+        this.#onClose.delete(onClose);
+        signal?.removeEventListener("abort", onAbort);
+      };
+      if (this.#closing.signal.aborted) return onClose();
+      if (signal?.aborted) return onAbort();
+      this.#onClose.add(onClose);
+      signal?.addEventListener("abort", onAbort);
+      run(call).then(resolve, (error) => reject(explained(error, what, call))).finally(cleanUp);
+    });
+  }
+}
+
+/** Errors of the configuration store would speak of another action. */
+function explained(error: unknown, what: string, { effects, hasBegun }: Call): unknown {
+  if (!(error instanceof CarillonError)) return error;
+  const message = error.message.replace(
+    /^Cannot (change the cluster( yet)?|list logs):/,
+    () => `Cannot ${what}:`,
+  );
+  if (error.outcome !== "none" || effects.none && !hasBegun) return restated(error, message);
+  const reason = message.replace(/[.;] nothing was .*$/is, "");
+  return restated(error, `${reason}. The move may be complete; repeat the call to find out`, {
+    outcome: "unknown",
+  });
+}
+
+function notUpgraded(what: string): CarillonError {
+  return new CarillonError(
+    "joining",
+    `Cannot ${what}: some nodes have yet to be upgraded. Nothing was changed; try: carillon status`,
+    { retryable: true, retryAfterMs: 1_000 },
+  );
+}

@@ -1,0 +1,260 @@
+/**
+ * Carries out committed configuration changes in the background. It announces this node's keys and addresses, hands
+ * over groups while the node is drained, reports when a new replica has caught up, removes leaving nodes, drives moves,
+ * finishes group removals, and places the configuration group and the groups of regions.
+ */
+import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
+import { allGroups, type GroupSpec, type LostGroup, metaId } from "../../../core/topology.ts";
+import { closedSuccessor } from "../../../services/call/restoring.ts";
+import { announceLoss } from "../../../services/losses/announce.ts";
+import type { Replica } from "../../../services/replica/replica.ts";
+import type { Services } from "../../../services/services.ts";
+import { failureLog } from "../../util/failure_log.ts";
+import { announce, dismiss, type NodeInfo, setMetaVoters } from "../changes/membership.ts";
+import type { ClusterDocument } from "../document/document.ts";
+import { markFenced, settleLoss } from "../recovery/give_up.ts";
+import { markReady } from "../changes/learners.ts";
+import { givenUp, successorOf } from "../recovery/losses.ts";
+import { chosenAmong, MoveDriver, type MoveDriverOptions } from "./move_driver.ts";
+import { betterVoters, silentIn } from "../document/placement.ts";
+import { forcedGroups } from "../recovery/recovery.ts";
+import { type KeeperOptions, pollMs, RegionKeeper, sampleMs } from "./keeper.ts";
+import { closeGroup, endRemoval, unacknowledgedBy } from "../changes/removal.ts";
+import { hasSettled } from "../document/voters.ts";
+
+/** Votes move only after this many consecutive polls have found the same better acceptors. */
+const stablePolls = 8;
+
+export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions, "survey" | "onRepair"> {
+  /** This node's current keys and addresses. */
+  readonly facts: () => NodeInfo;
+  /** `fallbacks` may take over even if they have recently handed the group over themselves. */
+  readonly handOver: (group: GroupId, fallbacks: readonly NodeId[]) => void;
+  readonly services:
+    & MoveDriverOptions["services"]
+    & Pick<Services, "barrier" | "context" | "hasLoggedCommits" | "replicas">;
+  /** Checkpoints every replica that has changed since its last checkpoint. */
+  readonly makeCheckpoints: () => Promise<void>;
+  /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */
+  readonly logsIn: (group: string) => Promise<readonly string[]>;
+  readonly balancer?: (KeeperOptions["balancer"] & { wake(): void }) | undefined;
+  readonly after: (ms: number, callback: () => void) => () => void;
+  /** Reports unexpected failures. */
+  readonly log: (sentence: string) => void;
+}
+
+export class Reconciler {
+  readonly #options: ReconcilerOptions;
+  readonly #keeper: RegionKeeper;
+  #cancel: (() => void) | null = null;
+  #cancelSample: (() => void) | null = null;
+  readonly #closing = new AbortController();
+  /** Tasks that outlast a poll. */
+  readonly #inProgress = new Set<Replica | string>();
+  /** The lost groups whose loss this node has announced. */
+  readonly #announced = new Set<GroupId>();
+  readonly #moves: MoveDriver;
+  /** The tasks of moves that have been started since the last poll. */
+  readonly #tried = new Set<string>();
+  /** The better acceptors that the latest polls have found, and how many polls agreed. */
+  #planned = { voters: "", polls: 0 };
+  readonly #onFailure = failureLog(
+    (sentence) => this.#options.log(sentence),
+    "Cannot continue a cluster change",
+  );
+
+  constructor(options: ReconcilerOptions) {
+    this.#options = options;
+    this.#keeper = new RegionKeeper(options);
+    this.#moves = new MoveDriver(options);
+  }
+
+  close(): void {
+    this.#closing.abort();
+    this.#moves.close();
+    this.#cancel?.();
+    this.#cancelSample?.();
+  }
+
+  /** Call this when the configuration or the node's own keys have changed. */
+  wake(): void {
+    const { configStore: { document }, self, after } = this.#options;
+    if (document === null) return;
+    const hasMoves = this.#moves.review(document);
+    if (hasMoves && !this.#closing.signal.aborted) this.#driveMoves(document);
+    this.#sampleLater(document);
+    this.#options.balancer?.wake();
+    const own = document.nodes.find(({ id }) => id === self);
+    const isBusy = document.nodes.some(({ isLeaving }) => isLeaving) || hasMoves ||
+      document.groups.some(({ next, closed }) => next !== undefined || closed !== undefined) ||
+      document.lostGroups?.some(({ fenced }) => fenced !== undefined) ||
+      own?.isDrained || this.#hasNewInfo(document) || this.#maySpread(document) ||
+      this.#keeper.isBusy(document) || this.#options.configStore.isIncomplete;
+    if (!isBusy || this.#cancel !== null || this.#closing.signal.aborted) return;
+    this.#cancel = after(pollMs, () => {
+      this.#cancel = null;
+      // The next poll retries whatever fails.
+      void this.#act().catch(this.#onFailure).finally(() => this.wake());
+    });
+  }
+
+  /** A new stage begins immediately. Only a poll repeats one, so that a failing step does not run with every change. */
+  #driveMoves(document: ClusterDocument): void {
+    for (const [name, run] of this.#moves.tasks(document)) {
+      if (this.#tried.has(name)) continue;
+      this.#tried.add(name);
+      this.#begin(name, run);
+    }
+  }
+
+  #sampleLater(document: ClusterDocument): void {
+    if (this.#cancelSample !== null || this.#closing.signal.aborted || !this.#keeper.measures(document)) {
+      return;
+    }
+    const { configStore, after } = this.#options;
+    this.#cancelSample = after(sampleMs, () => {
+      this.#cancelSample = null;
+      this.#begin("sample", () => this.#keeper.sample(configStore.document!));
+      this.#sampleLater(configStore.document!);
+    });
+  }
+
+  #hasNewInfo(document: ClusterDocument): boolean {
+    const { self, facts } = this.#options;
+    const isKnown = document.nodes.some(({ id }) => id === self);
+    return isKnown && announce(self, facts())(document) !== document;
+  }
+
+  /** Whether the configuration group could have better acceptors if all nodes were up, or waits for new ones. */
+  #maySpread(document: ClusterDocument): boolean {
+    const { epoch = 0 } = this.#options.view().groups.find(({ group }) => group === metaId) ?? {};
+    return epoch < (document.meta.epoch?.number ?? 0) ||
+      document.meta.acceptors.includes(this.#options.self) && betterVoters(document, []) !== null;
+  }
+
+  /** Only the coordinator of the configuration group moves its votes. */
+  async #spread(document: ClusterDocument): Promise<void> {
+    const { configStore, view } = this.#options;
+    const plan = (current: ClusterDocument): readonly NodeId[] | null => {
+      const seen = view();
+      const meta = seen.groups.find(({ group }) => group === metaId);
+      // A recovery in progress chooses the acceptors itself.
+      if (!meta?.coordinates || forcedGroups(current, seen).length > 0) return null;
+      return betterVoters(current, silentIn(seen), meta.acceptors);
+    };
+    const voters = plan(document);
+    const key = voters?.join() ?? "";
+    this.#planned = { voters: key, polls: key === this.#planned.voters ? this.#planned.polls + 1 : 1 };
+    if (voters === null || this.#planned.polls < stablePolls) return;
+    this.#planned.polls = 0;
+    await configStore.change((current) =>
+      plan(current)?.join() === key ? setMetaVoters(current, voters) : current
+    );
+  }
+
+  async #act(): Promise<void> {
+    const { configStore, self, facts, view, handOver, services } = this.#options;
+    const document = configStore.document!;
+    const own = document.nodes.find(({ id }) => id === self);
+    if (this.#hasNewInfo(document)) await configStore.change(announce(self, facts()));
+    const { groups } = view();
+    if (own?.isDrained) {
+      // Two drained nodes would pass a group back and forth.
+      const undrained = document.nodes.filter(({ isDrained }) => !isDrained).map(({ id }) => id);
+      for (const { group, coordinates } of groups) {
+        if (coordinates !== 0) handOver(group, undrained);
+      }
+    }
+    for (const group of document.groups) {
+      const { id, next, closed } = group;
+      const replica = services.replicas.find(({ home }) => home === id);
+      if (next?.learners.includes(self) && !next.ready.includes(self) && replica !== undefined) {
+        this.#begin(replica, () => this.#learn(replica));
+      }
+      if (closed !== undefined) this.#begin(`close ${id}`, () => this.#close(document, group));
+    }
+    for (const lost of document.lostGroups ?? []) {
+      if (lost.fenced !== undefined) this.#begin(`give up ${lost.id}`, () => this.#giveUp(document, lost));
+    }
+    this.#tried.clear();
+    this.#driveMoves(document);
+    this.#begin("spread", () => this.#spread(document));
+    this.#begin("regions", () => this.#keeper.poll(document));
+    const leads = groups.some(({ group, coordinates }) => group === metaId && coordinates !== 0);
+    const gone = leads ? this.#unneeded(document) : [];
+    if (gone.length > 0 || leads && configStore.isIncomplete) await configStore.change(dismiss(gone));
+  }
+
+  /** Runs a task in the background unless it is already running. The next poll restarts it after a failure. */
+  #begin(what: Replica | string, act: () => Promise<void>): void {
+    if (this.#inProgress.has(what)) return;
+    this.#inProgress.add(what);
+    void act().catch(this.#onFailure).finally(() => this.#inProgress.delete(what));
+  }
+
+  /** One node completes removals. */
+  #removes(document: ClusterDocument): boolean {
+    const { self, view } = this.#options;
+    return chosenAmong(document, view(), [], metaId) === self;
+  }
+
+  /** Waits until this replica has caught up and is checkpointed, and reports that. */
+  async #learn(replica: Replica): Promise<void> {
+    const { configStore, makeCheckpoints, self } = this.#options;
+    await new Promise<void>((resolve) => void replica.confirm(replica.groups, () => resolve()));
+    await makeCheckpoints();
+    if (!this.#closing.signal.aborted) await configStore.change(markReady(replica.home, self));
+  }
+
+  /** Acknowledges that this node creates no more logs in the group. Once all nodes have, checks that it has none. */
+  async #close(document: ClusterDocument, { id, name, closed = [] }: GroupSpec): Promise<void> {
+    const { configStore, self, view, logsIn, services, makeCheckpoints } = this.#options;
+    if (!closed.includes(self)) {
+      // A log creation may be in flight to the catalog's group, and pending commands for this group need their
+      // results.
+      const catalog = document.groups.find(({ spans }) => spans.length === 0)!.id;
+      const both = view().groups.filter(({ group }) => [catalog, metaId, id].includes(group));
+      if (both.every(({ pendingCommands }) => pendingCommands === 0)) {
+        // Transactions from before 0.1.2 can be replayed only with the state of all their groups.
+        await makeCheckpoints();
+        MARK: mark?.("group removal: a node has checkpointed the other groups");
+        if (!this.#closing.signal.aborted) await configStore.change(closeGroup(id, self));
+      }
+    } else if (unacknowledgedBy(document, closed).length === 0 && this.#removes(document)) {
+      // Only this group's log records the outcome of its multi-group commands, so the other groups must learn it
+      // first.
+      if (document.order.merge === "ts") await services.barrier();
+      const isEmpty = (await logsIn(name)).length === 0;
+      await configStore.change(endRemoval(id, isEmpty));
+    }
+  }
+
+  /** Every node acknowledges the loss. One announces it, deletes the group's logs, and settles it once all have. */
+  async #giveUp(document: ClusterDocument, lost: LostGroup): Promise<void> {
+    const { id, fenced = [] } = lost;
+    const { configStore, self, services } = this.#options;
+    const removes = this.#removes(document);
+    const successor = successorOf(document, lost);
+    if (
+      removes && successor !== undefined && !this.#announced.has(id) && services.context.upgraded.reached(4)
+    ) {
+      // The other groups' commands must not wait for the successor's quorum.
+      this.#begin(`announce ${id}`, async () => {
+        await announceLoss(services.context, successor, givenUp);
+        this.#announced.add(id);
+      });
+    }
+    if (removes && closedSuccessor(document, id) === undefined) await services.logMover.forget(id);
+    if (!fenced.includes(self)) {
+      if (await services.hasLoggedCommits(id)) await configStore.change(markFenced(id, self));
+    } else if (removes && settleLoss(id)(document) !== document) await configStore.change(settleLoss(id));
+  }
+
+  /** Returns the leaving nodes, once every group has settled in the epoch without them and its new learners are ready. */
+  #unneeded(document: ClusterDocument): NodeId[] {
+    const view = this.#options.view();
+    const isDone = allGroups(document).every((group) => group.next === undefined && hasSettled(group, view));
+    return isDone ? document.nodes.filter(({ isLeaving }) => isLeaving).map(({ id }) => id) : [];
+  }
+}

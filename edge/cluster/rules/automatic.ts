@@ -1,0 +1,139 @@
+/**
+ * What a change must preserve if the cluster makes it without an operator: a repair, a step of a shard, or a move of the
+ * balancer. A violation is a bug of the planner, and is caught before the document is written.
+ */
+import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { overlapsAny, rangeAt } from "../../../core/key_ranges.ts";
+import { allGroups, type GroupSpec, type KeyRange } from "../../../core/topology.ts";
+import type { Change } from "../document/change.ts";
+import { type ClusterDocument, movesOf } from "../document/document.ts";
+import { holds } from "./invariants.ts";
+import { learnersOf } from "../changes/learners.ts";
+import { sourcesLeft } from "../changes/move_jobs.ts";
+import { allWithin } from "../document/ranges.ts";
+import { mayStoreIn, policyOf, type RegionPolicy, titleOf } from "../document/policy.ts";
+import { shardingFlags } from "../regions/sharding.ts";
+import { mayCut } from "../regions/together.ts";
+
+export function automatically(change: Change): Change {
+  return (before, down = []) => {
+    const after = change(before, down);
+    if (after === before) return after;
+    assertMembers(before, after);
+    assertPolicies(before, after);
+    for (const group of allGroups(after)) assertGroup(before, after, group, down);
+    assertMoves(before, after);
+    return after;
+  };
+}
+
+function assertMembers(before: ClusterDocument, after: ClusterDocument): void {
+  const staying = ({ nodes }: ClusterDocument): string =>
+    nodes.filter(({ isLeaving }) => !isLeaving).map(({ id }) => id).join();
+  holds(staying(before) === staying(after), "an automatic change would add or remove a node");
+  const ids = new Set(after.groups.map(({ id }) => id));
+  holds(before.groups.every(({ id }) => ids.has(id)), "an automatic change would delete a group");
+}
+
+function assertPolicies(before: ClusterDocument, after: ClusterDocument): void {
+  const terms = ({ regions = [] }: ClusterDocument): string =>
+    JSON.stringify(regions.map((policy) => {
+      const { name, group, survive, replicas, localReads, successor } = policy;
+      return [name, group, survive, replicas, localReads, successor, shardingFlags(policy)];
+    }));
+  holds(terms(before) === terms(after), "an automatic change would alter a policy");
+}
+
+function assertGroup(
+  before: ClusterDocument,
+  after: ClusterDocument,
+  group: GroupSpec,
+  down: readonly NodeId[],
+): void {
+  const what = `an automatic change of group ${group.name} would`;
+  const old = allGroups(before).find(({ id }) => id === group.id);
+  const policy = policyOf(after, group.id);
+  const isEmpty = group.keys.length === 0;
+  holds(
+    old === undefined
+      ? isEmpty
+      : group.keys === old.keys || JSON.stringify(group.keys) === JSON.stringify(old.keys),
+    `${what} change its keys without a move`,
+  );
+  const oldPolicy = policyOf(before, group.id);
+  holds(isEmpty || policy?.name === oldPolicy?.name, `${what} alter the policy of its keys`);
+  if (group === old) return;
+  holds(group.closed === undefined || isEmpty, `${what} remove it with its keys`);
+  holds(group.forcedEpoch === old?.forcedEpoch, `${what} force a recovery`);
+  if (group !== after.meta) {
+    const owner = policy ?? oldPolicy;
+    holds(owner !== undefined, `${what} overrule an operator`);
+    const had = old === undefined ? [] : [...old.acceptors, ...old.learners, ...learnersOf(old)];
+    const added = [...group.acceptors, ...learnersOf(group)].filter((id) => !had.includes(id));
+    holds(
+      regionsOf(after, added).every((region) => mayStoreIn(owner!, region)),
+      `${what} store data in a region that its policy excludes`,
+    );
+  }
+  // A group that leaves its policy is empty.
+  if (old === undefined || policy === undefined && oldPolicy !== undefined) return;
+  const [was, is] = [survivalOf(before, old, down), survivalOf(after, group, down)];
+  holds(
+    is.nodes >= was.nodes && (is.region || !was.region),
+    `${what} lower what it survives`,
+  );
+}
+
+function assertMoves(before: ClusterDocument, after: ClusterDocument): void {
+  for (const move of movesOf(after).filter(({ number }) => number > (before.moves ?? 0))) {
+    assertKeysMove(after, move, move.source, move.target);
+  }
+  for (const job of (after.moveJobs ?? []).filter(({ id }) => id > (before.moveJobsStarted ?? 0))) {
+    for (const { id } of sourcesLeft(after, job)) assertKeysMove(after, job, id, job.target);
+  }
+  for (const { id, source, target } of after.logMoves ?? []) {
+    if (id > (before.logBatches ?? 0)) commonPolicy(after, source, target);
+  }
+}
+
+function assertKeysMove(document: ClusterDocument, range: KeyRange, source: GroupId, target: GroupId): void {
+  const policy = commonPolicy(document, source, target);
+  const { keys } = document.groups.find(({ id }) => id === source)!;
+  for (const bound of [range.from, range.to]) {
+    // A bound that is not inside a range of the source adds no boundary.
+    if (bound === null || (rangeAt(keys, bound)?.from ?? bound) === bound) continue;
+    holds(mayCut(policy, bound), `an automatic move in ${titleOf(policy)} would cut keys that stay together`);
+  }
+  holds(
+    source === policy.emptying ||
+      allWithin(keys, range).every((part) => !overlapsAny(policy.pinned ?? [], part)),
+    `an automatic move in ${titleOf(policy)} would take keys from the shard that an operator has chosen`,
+  );
+}
+
+function commonPolicy(document: ClusterDocument, source: GroupId, target: GroupId): RegionPolicy {
+  const policy = policyOf(document, source);
+  holds(
+    policy !== undefined && policy === policyOf(document, target),
+    "an automatic move would alter the policy of keys or logs",
+  );
+  return policy!;
+}
+
+/** How many more acceptors may fail, and whether those of any one region may. */
+function survivalOf(
+  document: ClusterDocument,
+  { acceptors, q1, q2 }: GroupSpec,
+  down: readonly NodeId[],
+): { readonly nodes: number; readonly region: boolean } {
+  const voters = regionsOf(document, acceptors.filter((id) => !down.includes(id)));
+  const nodes = voters.length - Math.max(q1, q2);
+  return {
+    nodes,
+    region: nodes > 0 && voters.every((lost) => voters.filter((one) => one === lost).length <= nodes),
+  };
+}
+
+function regionsOf({ nodes }: ClusterDocument, ids: readonly NodeId[]): string[] {
+  return ids.flatMap((id) => nodes.find((node) => node.id === id)?.region ?? []);
+}

@@ -1,0 +1,96 @@
+/**
+ * Keeps the stored configuration within its limits. Growth is refused early. The rest of the space is for the changes
+ * that must not fail: the steps of a move that has begun, the replacement of a node, and a recovery.
+ */
+import { compareKeys, firstIndex, type KeyRange, rangeAt } from "../../../core/key_ranges.ts";
+import { clusterValueBytesMax } from "../../../services/limits.ts";
+import { type ClusterDocument, isActive, movesOf } from "../document/document.ts";
+import { rangeCountOf, withoutRanges } from "../document/range_layers.ts";
+import { refuse } from "../document/refusals.ts";
+
+/** A tenant takes two: its own, and the gap to the next. */
+export const rangesMax = 250_000;
+/** The total length of their bounds. */
+const boundsSizeMax = 16_000_000;
+/** No move, group or node is added beyond this size. */
+const startBytesMax = clusterValueBytesMax - (128 << 10);
+/** Covers the numbers and flags that a move adds on its way. */
+const progressBytes = 100;
+const advice = "To make room, let moves finish, or merge key ranges with their neighbours";
+
+type Sizes = Readonly<Record<"whole" | "bounds", number>>;
+const sizes = new WeakMap<KeyRange, Sizes>();
+
+export interface Room {
+  /** The size of the document up to which ranges and groups may be added. Earlier releases cannot write a larger one. */
+  readonly bytesMax: number;
+  /** The length of all bounds if ranges can be stored apart from the document, otherwise null. */
+  readonly boundsSize: number | null;
+}
+
+export function checkRoom(before: ClusterDocument, after: ClusterDocument, room: Room): void {
+  // A job moves whole ranges between its own two bounds, so it needs the room of one move.
+  const jobs = after.moveJobs ?? [];
+  const started = [
+    ...movesOf(after).filter(({ number }) => number > (before.moves ?? 0)),
+    ...jobs.filter(({ id }) => id > (before.moveJobsStarted ?? 0)),
+  ];
+  const addsGroup = after.groups.length > before.groups.length;
+  const addsOther = after.nodes.length > before.nodes.length ||
+    (after.logMoves?.length ?? 0) > (before.logMoves?.length ?? 0);
+  if (started.length === 0 && !addsGroup && !addsOther) return;
+  const addsRanges = started.some(({ from, to }) => !isBound(before, from) || !isBound(before, to));
+  const moving = [...movesOf(after).filter(isActive), ...jobs.filter(({ next }) => next !== undefined)];
+  if (addsRanges && room.boundsSize !== null) checkRanges(after, moving, room.boundsSize);
+  // At its end, a move adds a range to its source, and a range and an arrival to its target.
+  const { openMoves = [], moveJobs: _, ...rest } = room.boundsSize === null ? after : withoutRanges(after);
+  const peak = bytesOf(rest) + [...openMoves, ...jobs].reduce((sum, one) => sum + sizesOf(one).whole, 0) +
+    moving.reduce((sum, one) => sum + 3 * sizesOf(one).bounds + progressBytes, 0);
+  const grows = addsGroup || addsRanges;
+  const limit = grows ? room.bytesMax : startBytesMax;
+  if (peak <= limit) return;
+  refuse(
+    `its configuration would take ${Math.ceil(peak / 1_024)} KiB, and the limit is ${limit >> 10} KiB` +
+      `${grows ? " (store.valueKb)" : ""}. ${advice}`,
+    "keys ls",
+  );
+}
+
+/** Refuses unless there is room for all of these ranges to move. */
+function checkRanges(document: ClusterDocument, moving: readonly KeyRange[], boundsSize: number): void {
+  const count = rangeCountOf(document) + 2 * moving.length;
+  if (count > rangesMax) {
+    refuse(`it could have ${count} key ranges, and the limit is ${rangesMax}. ${advice}`, "keys ls");
+  }
+  const size = moving.reduce((sum, { from, to }) => sum + 2 * (from.length + (to?.length ?? 0)), boundsSize);
+  if (size > boundsSizeMax) {
+    refuse(
+      `the bounds of its key ranges could have ${size} characters, and the limit is ${boundsSizeMax}. ${advice}`,
+      "keys ls",
+    );
+  }
+}
+
+function isBound({ groups }: ClusterDocument, key: string | null): boolean {
+  return key === null ||
+    groups.some(({ keys }) =>
+      rangeAt(keys, key)?.from === key ||
+      keys[firstIndex(keys, ({ to }) => to === null || compareKeys(to, key) >= 0)]?.to === key
+    );
+}
+
+/** Of a move or a job in a JSON array. Hundreds may be open, and a batch of changes checks them again for each. */
+function sizesOf(move: KeyRange): Sizes {
+  let known = sizes.get(move);
+  if (known === undefined) {
+    sizes.set(
+      move,
+      known = { whole: bytesOf(move) + 1, bounds: bytesOf({ from: move.from, to: move.to }) + 1 },
+    );
+  }
+  return known;
+}
+
+function bytesOf(value: object): number {
+  return new TextEncoder().encode(JSON.stringify(value)).byteLength;
+}

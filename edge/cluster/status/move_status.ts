@@ -1,0 +1,183 @@
+/** Describes key and log moves for operators. */
+import type { GroupId } from "../../../core/ids.ts";
+import { groupName } from "../../../core/topology.ts";
+import { everyGroup, type NodeView } from "../../../core/view.ts";
+import { leavesRegion } from "../../../services/call/residency.ts";
+import { groupedBy } from "../../../services/memory/grouped.ts";
+import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveStatus } from "../document/config_view.ts";
+import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "../document/document.ts";
+import { groupsNeeded, keysCommand, rangeText } from "../changes/keys.ts";
+import { cancelCommand, logsText, waitsForKeys } from "../changes/log_moves.ts";
+import { sourcesLeft } from "../changes/move_jobs.ts";
+
+/** More cleanups than this share one sentence. */
+const cleanupsNamedMax = 3;
+
+/** Up to this many moves, a configuration is plain data. */
+const eagerMovesMax = 64;
+
+type Moving = Pick<ClusterConfig, "moves" | "logMoves" | "moveJobs" | "pending">;
+
+/**
+ * Adds the moves and their `pending` sentences. Many are described only when they are read: a restore starts hundreds at a
+ * time, and asks for responses without them.
+ */
+export function withMoves(
+  config: Omit<ClusterConfig, "moves">,
+  document: ClusterDocument,
+  view: NodeView,
+): ClusterConfig {
+  let known: Moving | undefined;
+  const hasJobs = (document.moveJobs?.length ?? 0) > 0;
+  const describe = (): Moving => {
+    const moving = {
+      moves: moveStatuses(document, view),
+      logMoves: logMoveStatuses(document, view),
+      ...hasJobs && { moveJobs: jobStatuses(document) },
+    };
+    return { ...moving, pending: [...config.pending, ...pendingMoves(moving)] };
+  };
+  const { pending: _, ...result } = config;
+  if (movesOf(document).length <= eagerMovesMax) return { ...result, ...describe() };
+  for (const name of ["moves", "logMoves", ...hasJobs ? ["moveJobs"] as const : [], "pending"] as const) {
+    Object.defineProperty(result, name, { enumerable: true, get: () => (known ??= describe())[name] });
+  }
+  return result as ClusterConfig;
+}
+
+export function moveStatuses(document: ClusterDocument, view: NodeView): MoveStatus[] {
+  const lost = lostIn(view);
+  return movesOf(document).map((move) => {
+    const { number, from, to } = move;
+    const cancel = move.stage === "copying"
+      ? keysCommand("cancel", groupName(document, move.target), move)
+      : null;
+    const endsHistory = isActive(move) && leavesRegion(document, move.source, move.target);
+    const status = statusOf(document, lost, move, rangeText(move), cancel);
+    return { number, from, to, ...status, ...endsHistory && { endsHistory } };
+  });
+}
+
+export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
+  const active = groupedBy(movesOf(document).filter(isActive), ({ job }) => job);
+  // A job whose own moves are being cleaned up does not wait for others.
+  const working = new Set(movesOf(document).map(({ job }) => job));
+  return (document.moveJobs ?? []).map((job) => {
+    const { id, from, to, next, started, logs } = job;
+    const moving = active.get(id) ?? [];
+    const target = groupName(document, job.target);
+    const source = job.source === undefined ? undefined : groupName(document, job.source);
+    const left = sourcesLeft(document, job).map((group) => group.id);
+    const hasMore = left.length > 0 || moving.length === 0;
+    // Other moves may have split or merged its ranges since it began.
+    const ranges = next === undefined ? started : Math.max(job.ranges, started + (hasMore ? 1 : 0));
+    const moved = started - moving.length;
+    const endsHistory = [
+      ...moving.map((move) => move.source),
+      ...left,
+    ]
+      .some((group) => leavesRegion(document, group, job.target));
+    const keys = `${rangeText(job)}${source === undefined ? "" : ` in group ${source}`}`;
+    const description = moved === ranges
+      ? `${logsText({ prefix: logs ?? from })} are following their keys to group ${target}`
+      : `${keys} ${
+        working.has(id) ? "are moving" : "wait for other moves, and will then move"
+      } to group ${target}: ` +
+        `${moved} of ${ranges} ${ranges === 1 ? "range has" : "ranges have"} moved`;
+    return {
+      number: id,
+      from,
+      to,
+      ...source !== undefined && { source },
+      target,
+      ranges,
+      moved,
+      ...endsHistory && { endsHistory },
+      description,
+    };
+  });
+}
+
+/** The sentences of the moves and jobs that are worth waiting for. A job of several ranges speaks for its moves. */
+export function pendingMoves(
+  { moves = [], logMoves = [], moveJobs = [] }: Pick<ClusterConfig, "moves" | "logMoves" | "moveJobs">,
+): string[] {
+  const busy = new Set(
+    [...moves, ...logMoves].filter(({ state }) => state === "moving").map(({ job }) => job),
+  );
+  const moving = new Set(moves.filter(({ state }) => state === "moving").map(({ job }) => job));
+  const jobs = moveJobs.filter(({ number, ranges, moved }) =>
+    moved === ranges ? !busy.has(number) : ranges > 1 || !moving.has(number)
+  );
+  const large = new Set<number | undefined>(
+    jobs.filter(({ ranges }) => ranges > 1).map(({ number }) => number),
+  );
+  const others = moves.filter(({ job, blockedBy }) => !large.has(job) || blockedBy.length > 0);
+  const pending = others.filter(isPending);
+  const cleanups = pending.filter(({ state }) => state === "moved").length;
+  const named = cleanups > cleanupsNamedMax
+    ? [
+      ...pending.filter(({ state }) => state !== "moved"),
+      { description: `${cleanups} ranges have moved; the old copies are being deleted` },
+    ]
+    : pending;
+  return [...jobs, ...named, ...logMoves.filter(isPending)].map(({ description }) => description);
+}
+
+export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogMoveStatus[] {
+  const lost = lostIn(view);
+  return (document.logMoves ?? []).map((move) => {
+    const { id, selection, isLast, isOver, ...rest } = move;
+    const cancel = isLast ? null : cancelCommand(groupName(document, move.target), selection);
+    const subject = `${logsText(selection)}${
+      "prefix" in selection ? ` in group ${groupName(document, move.source)}` : ""
+    }`;
+    // More batches may follow one that has moved.
+    const status = statusOf(document, lost, { ...rest, ...isLast && isOver && { isOver } }, subject, cancel);
+    const description = waitsForKeys(document, move)
+      ? `${subject} will follow their keys`
+      : status.description;
+    return { number: id, ...selection, ...status, description };
+  });
+}
+
+/** The groups without a quorum. */
+function lostIn(view: NodeView): readonly GroupId[] {
+  return everyGroup(view).filter(({ missing }) => missing.length > 0).map(({ group }) => group);
+}
+
+/** `cancel`: the command that cancels the move; null if none does. */
+function statusOf(
+  document: ClusterDocument,
+  lost: readonly GroupId[],
+  move: MoveProgress,
+  subject: string,
+  cancel: string | null,
+): Omit<MoveStatus, "number" | "from" | "to"> {
+  const nameOf = (id: GroupId): string => groupName(document, id);
+  const { stage, isOver } = move;
+  const [source, target] = [nameOf(move.source), nameOf(move.target)];
+  const state = isOver ? "moved" : stage === "cancelled" || stage === "reclaimed" ? "cancelled" : "moving";
+  const blockedBy = groupsNeeded(move).filter((id) => lost.includes(id)).map(nameOf);
+  const description = [
+    `${subject} ${progressOf(move, source, target)}`,
+    ...blockedBy.map((name) => `group ${name} has no quorum`),
+    ...blockedBy.length > 0 && cancel !== null ? [`to cancel: carillon ${cancel}`] : [],
+  ].join("; ");
+  const job = move.job !== undefined && { job: move.job };
+  return { source, target, state, cancellable: cancel !== null, ...job, blockedBy, description };
+}
+
+/** A cleanup that is blocked by a group without a quorum is not worth waiting for. */
+export function isPending({ state, blockedBy }: Pick<MoveStatus, "state" | "blockedBy">): boolean {
+  return state === "moving" || blockedBy.length === 0;
+}
+
+function progressOf({ isOver, stage }: MoveProgress, source: string, target: string): string {
+  if (isOver) return "have moved; the old copies are being deleted";
+  if (stage === "cancelled") return `stay in group ${source}, which is reclaiming them`;
+  if (stage === "reclaimed") {
+    return `stay in group ${source}; their copies in group ${target} are being deleted`;
+  }
+  return `are moving to group ${target}`;
+}

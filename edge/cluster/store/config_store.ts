@@ -1,0 +1,355 @@
+/**
+ * Reads, watches and updates the cluster configuration in the configuration group. The configuration files apply
+ * until the first change.
+ */
+import { CarillonError, restated } from "../../../core/errors.ts";
+import type { NodeId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
+import { metaId, type Topology } from "../../../core/topology.ts";
+import type { NodeView } from "../../../core/view.ts";
+import type { CallOptions, Entry, Kv } from "../../../services/api.ts";
+import { sleep } from "../../../services/call/activities.ts";
+import type { Effects } from "../../../services/call/effects.ts";
+import { defaultServiceLimits } from "../../../services/limits.ts";
+import { failureLog } from "../../util/failure_log.ts";
+import { ChangeQueue } from "./change_queue.ts";
+import type { Change } from "../document/change.ts";
+import { type Base, ConfigEntries, type Written } from "./config_entries.ts";
+import { type ClusterDocument, documentKey, initialDocument, type PublicKeys } from "../document/document.ts";
+import { checkRoom } from "../rules/document_size.ts";
+import { assertAllButKeys, assertChange, assertKeys } from "../rules/invariants.ts";
+import { silentIn } from "../document/placement.ts";
+import { outlineOf, type Stored } from "../document/range_layers.ts";
+import { withAcceptorsRestored } from "../recovery/recovery.ts";
+import { awaitingStore, droppedSharding, withoutSharding } from "../regions/sharding.ts";
+import { Turns } from "./turns.ts";
+
+const retryMs = 500;
+
+export interface ConfigStoreOptions {
+  readonly kv: Kv;
+  /** Without it, the store only watches the document. */
+  readonly self?: NodeId;
+  /** For storing the key ranges apart from the document. Without it, they stay in the document. */
+  readonly layers?: {
+    /** Whether all nodes can read them. May be a false negative. */
+    readonly isSupported: () => boolean;
+    /** See `pack`. */
+    readonly inlineBytes: number;
+  };
+  /** The topology that the node currently runs with. */
+  readonly topology: Topology;
+  /** The document that this node had when it last stopped. */
+  readonly saved: Stored | null;
+  /** The node keys in the configuration file. */
+  readonly keys: () => PublicKeys;
+  /** Includes the configuration group. */
+  readonly view: () => NodeView;
+  /** Whether no node is older than 0.1.2, not even one that is down. Default false. */
+  readonly isUnmixed?: () => boolean;
+  /** Adds what follows from the rest of a document. Returns the same one if nothing is missing. */
+  readonly complete?: (document: ClusterDocument) => ClusterDocument;
+  /** The node's limit for values. See `checkRoom`. */
+  readonly valueBytesMax?: number;
+  /** Applies the document to this node. */
+  readonly adopt: (document: ClusterDocument, stored: Stored) => Promise<void>;
+  readonly after: (ms: number, callback: () => void) => () => void;
+  readonly log: (sentence: string) => void;
+}
+
+export class ConfigStore {
+  readonly #options: ConfigStoreOptions;
+  readonly #closing = new AbortController();
+  readonly #turns: Turns;
+  readonly #queue: ChangeQueue;
+  readonly #entries: ConfigEntries;
+  #stored: Stored | null;
+  /** The last version that was adopted completely. Adoption can fail, for example on a full disk, and is retried. */
+  #adopted: number;
+  #adopting: Promise<void> | null = null;
+  /** This node's last write. The watch may deliver it late, for example during a back-off. */
+  #written: Stored | null = null;
+
+  constructor(options: ConfigStoreOptions) {
+    this.#options = options;
+    this.#stored = options.saved;
+    this.#adopted = options.saved?.document.version ?? 0;
+    const { kv, layers } = options;
+    this.#entries = new ConfigEntries({
+      kv,
+      closing: this.#closing.signal,
+      inlineBytes: ({ ranges }) =>
+        ranges !== undefined || layers?.isSupported() ? layers!.inlineBytes : Infinity,
+      adopted: () => this.#stored,
+    });
+    this.#turns = new Turns(options.kv, options.after, this.#closing.signal);
+    this.#queue = new ChangeQueue({
+      turns: this.#turns,
+      after: options.after,
+      read: (signal) => this.#read(signal),
+      load: (entry, signal) => this.#load(entry, { signal }),
+      stamp: (document) => {
+        const version = document.version + 1;
+        return { ...document, version, ...options.isUnmixed?.() && { unmixedVersion: version } };
+      },
+      write: (document, base, signal) => {
+        assertKeys(base.document, document);
+        return this.#write(document, base, { signal });
+      },
+    });
+  }
+
+  /** The document in effect on this node; null until the first change. */
+  get document(): ClusterDocument | null {
+    return this.#stored?.document ?? null;
+  }
+
+  /** That document, and how it is stored. */
+  get stored(): Stored | null {
+    return this.#stored;
+  }
+
+  /** Whether that document has also been adopted completely, so that the next start will find it. */
+  get isAdopted(): boolean {
+    return this.#adopted === this.document?.version;
+  }
+
+  /** Whether a change that does nothing else would complete that document. */
+  get isIncomplete(): boolean {
+    const document = this.document;
+    return document !== null && (this.#options.complete?.(document) ?? document) !== document;
+  }
+
+  /** The newest known document. It includes changes made through this node, so callers read their own writes. */
+  get newest(): ClusterDocument | null {
+    return this.#newest?.document ?? null;
+  }
+
+  get #newest(): Stored | null {
+    return (this.#written?.document.version ?? 0) > (this.document?.version ?? 0)
+      ? this.#written
+      : this.#stored;
+  }
+
+  /**
+   * Adopts the document that a read finds, if any. Returns false if that lacks this node, or all its peers. Unlike the
+   * watch, a local read needs no quorum, whose members an empty node may know only from the document.
+   */
+  async catchUp(self: NodeId, consistency: "local" | "linearizable"): Promise<boolean> {
+    const entry = await this.#options.kv.get(documentKey, { consistency, signal: this.#closing.signal });
+    if (entry === null) return true;
+    const document = outlineOf(entry.json());
+    if (!document?.nodes.some(({ id }) => id === self)) return false;
+    // The log may be fetched only in part, and an early document would cut this node off from the rest of it.
+    const peers = this.#options.topology.nodes.filter(({ id }) => id !== self).map(({ id }) => id);
+    if (peers.length > 0 && !document.nodes.some(({ id }) => peers.includes(id))) return false;
+    await this.#take(entry);
+    return true;
+  }
+
+  start(): void {
+    void this.#follow();
+    void this.#storeEarly();
+  }
+
+  /** Waits for an adoption in progress, which writes to the data directory. */
+  async close(): Promise<void> {
+    this.#closing.abort();
+    await Promise.allSettled([this.#adopting]);
+  }
+
+  /**
+   * Applies `make` to the newest document with compare-and-set, and calls it again after a conflict. An error from
+   * `make` refuses the change. Resolves to the new document, which this node may not have adopted yet. Concurrent
+   * changes are committed together, so the stored document of that version may also have later ones.
+   * `lost`: permanently lost nodes. Only a recovery passes it, and may then use the space that is reserved in the document.
+   */
+  async change(
+    make: Change,
+    { dryRun = false, lost, effects, signal }: {
+      readonly dryRun?: boolean;
+      readonly lost?: readonly string[];
+      readonly effects?: Effects | undefined;
+      readonly signal?: AbortSignal | undefined;
+    } = {},
+  ): Promise<ClusterDocument> {
+    const { layers, valueBytesMax: bytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
+    // Before the first change, nodes of an earlier release may not be members of the configuration group.
+    if (this.document === null) this.#checkAllSeen(lost);
+    const apply = (document: ClusterDocument): ClusterDocument => {
+      if (document.version === 0) this.#checkAllSeen(lost);
+      const view = this.#options.view();
+      const isEarly = document.version === 0 && !layers?.isSupported();
+      const base = isEarly ? withoutSharding(document, lost !== undefined) : document;
+      const made = make(withAcceptorsRestored(base, view), silentIn(view));
+      const next = this.#options.complete?.(made) ?? made;
+      (dryRun ? assertChange : assertAllButKeys)(document, next);
+      const boundsSize = this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null);
+      if (lost === undefined) checkRoom(document, made, { bytesMax, boundsSize });
+      return next;
+    };
+    // Each change reads for itself, so that without a quorum it fails within its own timeout.
+    const entry = await this.#read(signal);
+    if (dryRun) return apply((await this.#load(entry, signal ? { signal } : {})).document);
+    const stored = await this.#queue.submit({ apply, entry, effects, signal });
+    if (entry === null && lost !== undefined) {
+      for (const sentence of droppedSharding(this.#options.topology, stored)) this.#options.log(sentence);
+    }
+    return stored;
+  }
+
+  /** Reads the stored document with a quorum. Before the first change, it is that of the configuration files. */
+  async read(options: CallOptions): Promise<Base> {
+    return await this.#load(await this.#options.kv.get(documentKey, options), options);
+  }
+
+  /** Stores the document as it is, with its version, unless `base` has been replaced. Only a repair may do that. */
+  async overwrite(document: ClusterDocument, base: Base, options: CallOptions): Promise<boolean> {
+    return !("current" in await this.#write(document, base, options));
+  }
+
+  async #write(document: ClusterDocument, base: Base, options: CallOptions): Promise<Written> {
+    const written = await this.#entries.write(document, base, options).catch((error) => this.#explain(error));
+    if (!("current" in written) && document.version > (this.#written?.document.version ?? 0)) {
+      this.#written = written;
+    }
+    return written;
+  }
+
+  /** The stored document, by a linearizable read. Before the first change, that of the configuration files. */
+  async current(signal?: AbortSignal): Promise<ClusterDocument> {
+    return (await this.#load(await this.#read(signal), signal ? { signal } : {})).document;
+  }
+
+  #read(signal: AbortSignal | undefined): Promise<Entry | null> {
+    return this.#options.kv.get(documentKey, signal && { signal }).catch((error) => this.#explain(error));
+  }
+
+  async #load(entry: Entry | null, options: CallOptions): Promise<Base> {
+    const { topology, keys } = this.#options;
+    if (entry === null) return { document: initialDocument(topology, keys()), version: null };
+    const base = await this.#entries.load(entry, options);
+    if (base !== null) return base;
+    throw new CarillonError(
+      "config",
+      "Cannot change the cluster: its configuration was written by a newer version; use that version",
+    );
+  }
+
+  get #meta(): NodeView["groups"][number] | undefined {
+    return this.#options.view().groups.find(({ group }) => group === metaId);
+  }
+
+  /** Rewords errors of the KV store, which would mention an internal key and data groups. */
+  #explain(error: unknown): never {
+    if (!(error instanceof CarillonError) || !["timeout", "no-quorum"].includes(error.code)) throw error;
+    const { topology: { nodes, meta } } = this.#options;
+    const missing = nodes.filter(({ id }) => this.#meta?.missing.includes(id)).map(({ name }) => name);
+    const why = missing.length === 0
+      ? "did not respond"
+      : this.#meta?.emptied !== undefined
+      ? `has no quorum, because ${missing.join(", ")} cannot vote`
+      : `has no quorum, because ${missing.join(", ")} cannot be reached`;
+    const effect = error.outcome === "none" ? "Nothing was changed" : "The change may still be applied";
+    const group = `the configuration group ${meta!.name}`;
+    throw restated(error, `Cannot change the cluster: ${group} ${why}. ${effect}; try: carillon doctor`, {
+      facts: { group: meta!.name, ...missing.length > 0 && { nodes: missing } },
+    });
+  }
+
+  async #follow(): Promise<void> {
+    const { kv, log } = this.#options;
+    const { signal } = this.#closing;
+    const onFailure = failureLog(log, "Cannot follow the cluster's changes");
+    while (!signal.aborted) {
+      const waiting = new AbortController();
+      this.#learnVoters(waiting.signal).catch((error) => signal.aborted || onFailure(error));
+      try {
+        for await (const change of kv.watch({ prefix: documentKey }, { signal })) {
+          if (signal.aborted) return;
+          waiting.abort();
+          this.#turns.observe(change);
+          if (change.kind !== "put" || change.entry.key !== documentKey) continue;
+          await this.#take(change.entry);
+        }
+      } catch (error) {
+        if (signal.aborted || error instanceof CarillonError && error.code === "closed") return;
+        onFailure(error);
+        this.#turns.reset();
+        await sleep(this.#options.after, retryMs, signal);
+      } finally {
+        waiting.abort();
+      }
+    }
+  }
+
+  /**
+   * A watch begins by asking a quorum. If the votes have gone to nodes that joined while this one was down, it learns their
+   * addresses only from the document. So it reads its own replica until the signal aborts.
+   */
+  async #learnVoters(signal: AbortSignal): Promise<void> {
+    const { self, topology, after } = this.#options;
+    while (self !== undefined) {
+      await sleep(after, retryMs, signal);
+      if (signal.aborted) return;
+      if (!this.#meta?.acceptors.some((voter) => topology.nodes.every(({ id }) => id !== voter))) continue;
+      MARK: mark?.("configuration: a node returns to voters that it does not know");
+      await this.catchUp(self, "local").catch((error) => {
+        if (!(error instanceof CarillonError)) throw error;
+      });
+    }
+  }
+
+  /** The first change needs all nodes up, so a region that repairs itself must not wait for a failure to make it. */
+  async #storeEarly(): Promise<void> {
+    const { topology, layers, after, log } = this.#options;
+    const { signal } = this.#closing;
+    if (awaitingStore(topology).length === 0) return;
+    const onFailure = failureLog(log, "Cannot store the cluster's configuration");
+    while (true) {
+      await sleep(after, retryMs, signal);
+      if (signal.aborted || this.newest !== null) return;
+      if (!layers?.isSupported() || this.#meta?.unseen?.length) continue;
+      await this.change((document) => document.version === 0 ? { ...document } : document, { signal })
+        .catch((error) => signal.aborted || onFailure(error));
+    }
+  }
+
+  async #take(entry: Entry): Promise<void> {
+    // A node that replays the log passes many versions that it has adopted.
+    if ((outlineOf(entry.json())?.version ?? Infinity) <= this.#adopted) return;
+    const stored = await this.#entries.load(entry, { signal: this.#closing.signal });
+    if (stored === null) {
+      this.#options.log("The cluster configuration has a newer format: upgrade this node to see its changes");
+      return;
+    }
+    const { document } = stored;
+    while (this.#adopting !== null) await Promise.allSettled([this.#adopting]);
+    if (this.#closing.signal.aborted) return;
+    if (document.version <= this.#adopted || document.version < (this.document?.version ?? 0)) return;
+    this.#stored = stored;
+    this.#adopting = this.#options.adopt(document, stored);
+    try {
+      await this.#adopting;
+      this.#adopted = document.version;
+    } finally {
+      this.#adopting = null;
+    }
+  }
+
+  /** Throws CarillonError `joining` while another node does not take part in the configuration group. */
+  #checkAllSeen(lost: readonly string[] = []): void {
+    const { topology } = this.#options;
+    const gone = topology.nodes.filter(({ name }) => lost.includes(name)).map(({ id }) => id);
+    const unseen = (this.#meta?.unseen ?? []).filter((node) => !gone.includes(node));
+    if (unseen.length === 0) return;
+    const names = topology.nodes.filter(({ id }) => unseen.includes(id)).map(({ name }) => name);
+    throw new CarillonError(
+      "joining",
+      `Cannot change the cluster yet: ${
+        names.join(", ")
+      } cannot be reached, or must be upgraded first; nothing was changed`,
+      { retryable: true, retryAfterMs: 1_000 },
+    );
+  }
+}
