@@ -67,6 +67,8 @@ export interface ServiceOptions {
   readonly after: (ms: number, callback: () => void) => () => void;
   /** For the phases of other nodes' requests. Without it, they take no time. */
   readonly mono?: () => Millis;
+  /** 32 random bits. Without it, retries have no jitter. */
+  readonly entropy?: () => number;
   /** Measures staleness. Without it, every read with `maxStalenessMs` asks a quorum. */
   readonly now?: () => Now;
   readonly encodeCbor: (value: unknown) => Uint8Array;
@@ -238,6 +240,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     },
     requests,
     replicas,
+    platform: { clock: options, entropy: options.entropy ?? (() => 0) },
     outages: new Outages(orderer, requests, options.after),
     freshness: new Freshness(options.now, options.after),
     lagPoll: new LagPoll(options.after, () => peers.lagsAnywhere),

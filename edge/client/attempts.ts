@@ -5,15 +5,12 @@
 import type { CarillonError } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import { isOverQuota } from "../../services/call/rate_pacer.ts";
+import { backoffMs, policies } from "../../services/call/retry.ts";
 import { isRefusedStream, neverSent, NoResponse } from "../requests/failure.ts";
 import { randomFraction } from "../util/timer.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import { foreignPosition, isTooEarly } from "./seen.ts";
 import type { Throttle } from "./throttle.ts";
-
-/** The back-off once every node has been tried. It doubles with each attempt, up to `pauseMsMax`. */
-const pauseMs = 20;
-const pauseMsMax = 500;
 
 /** How often a request is sent again after a refused stream, and a read after its last connection has broken. */
 const resendsMax = 8;
@@ -60,9 +57,9 @@ export class Attempts {
       if (source !== "connection") this.#reported = error;
       if (isAboutNode(error, source)) this.#nodes.leave(this.node);
     }
-    const isTemporary = error.retryable || error.code === "closed";
+    const isRetryable = error.retryable || error.code === "closed";
     const isDoubtful = this.#isKeyed && error.outcome === "unknown";
-    if (!isTemporary || error.outcome !== "none" && !isDoubtful) return this.#final(error);
+    if (!isRetryable || error.outcome !== "none" && !isDoubtful) return this.#final(error);
     this.mayHaveApplied ||= isDoubtful;
     // A credential's quota says nothing about the node, and its caller has to see it.
     const isOverload = error.code === "overloaded" && error.facts["credential"] === undefined;
@@ -90,7 +87,7 @@ export class Attempts {
       source === "connection" && error.code === "unreachable" && !neverSent(error.cause);
     const rereads = isBroken && this.#tried < order.length + rereadsMax;
     if (!this.mayHaveApplied && !rereads) return this.#reported ?? error;
-    return Math.min(pauseMs * 2 ** (this.#tried - order.length), pauseMsMax);
+    return backoffMs(policies.call, this.#tried - order.length, platform.entropy());
   }
 
   succeeded(): void {

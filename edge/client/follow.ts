@@ -3,17 +3,16 @@
  * only on a permanent error, or if no node responds for a long time. A silent one leaves a node that is cut off.
  */
 import { CarillonError } from "../../core/errors.ts";
+import { Backoff, isTemporary, policies } from "../../services/call/retry.ts";
 import { problemOf } from "../requests/failure.ts";
 import type { Answer } from "../requests/send.ts";
-import { isRetryableOr } from "../util/errors.ts";
 import type { Connections } from "./connections.ts";
 import { malformed } from "./items.ts";
 import { eventsOf, type ServerEvent } from "./sse.ts";
 import type { Stream, Transport } from "./transport.ts";
 
-/** The initial back-off. It doubles with each attempt, up to `pauseMsMax`. */
-const pauseMs = 50;
-const pauseMsMax = 2_000;
+/** A connection that has lasted this long counts as a success. */
+const stableMs = 2_000;
 const defaultRetryForMs = 30_000;
 /** How often a stream asks whether its node is ready: while it is kept waiting, and while it is idle. */
 const waitingCheckMs = 3_000;
@@ -75,7 +74,8 @@ export async function* eventsFrom(
     last = id;
     onBegin?.(id);
   };
-  for (let nextMs = pauseMs;;) {
+  const backoff = new Backoff(transport.platform, policies.stream);
+  for (;;) {
     const next = path(last, opened);
     let broken: CarillonError;
     let openedAt = Infinity;
@@ -108,7 +108,7 @@ export async function* eventsFrom(
         if (event.event === "stalled") void connection.check(waitingCheckMs);
         else if (event.event === "caught-up") connection.caughtUp();
         hasBegun = true;
-        nextMs = pauseMs;
+        backoff.reset();
         brokenSince = null;
         if (event.id !== "") last = event.id;
         transport.saw(event.id);
@@ -122,17 +122,15 @@ export async function* eventsFrom(
       // The token has expired during the stream. If the next one is refused too, the stream does not open.
       const hasExpired = error.code === "unauthenticated" && openedAt !== Infinity && transport.renewsToken;
       if (error.code === "no-quorum") await connection.check(waitingCheckMs);
-      // A stopping node ends its streams with `closed`, and another can resume them.
-      const isTemporary = isRetryableOr(error, "closed", "unreachable", "draining", "joining");
-      if (!connection.hasLeft && !hasExpired && !isTemporary) throw error;
+      if (!connection.hasLeft && !hasExpired && !isTemporary(error, policies.stream)) throw error;
       broken = connection.hasLeft ? unready() : error;
     } finally {
       connection.close();
     }
     // A stream may be idle for hours, so a stable connection counts as success even without events.
-    if (transport.clock.mono() - openedAt > pauseMsMax) {
+    if (transport.clock.mono() - openedAt > stableMs) {
       hasBegun ||= broken.code !== "no-quorum";
-      nextMs = pauseMs;
+      backoff.reset();
       brokenSince = null;
     }
     // Without a quorum, a new stream fails like any read. An established one waits for its group indefinitely.
@@ -145,8 +143,7 @@ export async function* eventsFrom(
     brokenSince ??= transport.clock.mono();
     if (next === null || transport.clock.mono() - brokenSince > retryForMs) throw broken;
     onReconnect?.(broken);
-    await transport.pause(Math.max(nextMs, broken.retryAfterMs ?? 0), signal);
-    nextMs = Math.min(nextMs * 2, pauseMsMax);
+    await transport.pause(backoff.nextMs(broken), signal);
   }
 }
 

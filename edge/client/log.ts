@@ -223,7 +223,7 @@ class RemoteLog implements Log {
       settle: (settlement) => inContext(() => remote.settle(settlement)),
     };
     return transport.owned(consume(calls, this.name, options, {
-      after: transport.clock.after,
+      platform: transport.platform,
       activities: transport.activities,
       get isClosed() {
         return transport.closed;

@@ -6,6 +6,7 @@ import { withOutcome } from "../../services/call/effects.ts";
 import { refuseIdempotencyKey } from "../../services/call/idempotency.ts";
 import { parseCount } from "../../services/call/parse.ts";
 import { RatePacer } from "../../services/call/rate_pacer.ts";
+import { isTemporary } from "../../services/call/retry.ts";
 import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { defaultServiceLimits as limits } from "../../services/limits.ts";
@@ -319,9 +320,7 @@ class Run implements api.Transaction {
         if (!(error instanceof CarillonError)) throw error;
         isDoubtful ||= error.outcome === "unknown";
         // Running the function again could apply it twice. The same request gets the first one's result.
-        const resends = isDoubtful
-          ? error.retryable || error.code === "unreachable" || error.code === "timeout"
-          : error.code === "overloaded";
+        const resends = isDoubtful ? isTemporary(error) : error.code === "overloaded";
         if (resends && await this.#deadline.pause(error.retryAfterMs ?? resendMs)) continue;
         if (isDoubtful || error.outcome === "applied") this.#nesting.noteCommit();
         if (!isDoubtful) throw error;

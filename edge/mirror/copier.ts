@@ -6,11 +6,11 @@
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import type { Entry, Kv, KvReadOptions, Page, ScanOptions, Version, WatchRange } from "../../services/api.ts";
+import { Backoff, isTemporary, policies } from "../../services/call/retry.ts";
 import type { Platform } from "../util/timer.ts";
 import type { MirrorChange, MirrorSink, MirrorStatus } from "./api.ts";
 import { digestOf, formatCursor, parseCursor, untrusted, type Witness } from "./cursor.ts";
 import { type Batch, Follower } from "./follower.ts";
-import { Backoff, isTemporary } from "./retries.ts";
 
 /** The sink waits this long at most for a new witness. */
 const witnessTimeoutMs = 2_000;
@@ -52,7 +52,7 @@ export class Copier {
 
   constructor(given: Copying) {
     this.#given = given;
-    this.#backoff = new Backoff(given.platform);
+    this.#backoff = new Backoff(given.platform, policies.mirror);
     this.#digest = digestOf(given.range);
     given.signal.addEventListener("abort", () => this.#wake());
   }
@@ -233,7 +233,7 @@ export class Copier {
         result = await read();
       } catch (error) {
         signal.throwIfAborted();
-        if (!isTemporary(error)) throw staleOr(error);
+        if (!isTemporary(error, policies.mirror)) throw staleOr(error);
         this.#report(error);
         await this.#backoff.pause(error, signal);
         continue;

@@ -1,9 +1,9 @@
 /** Reads a range's watch into a bounded buffer of whole transactions, while the mirror writes to its sink or reads a page. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Kv, Stall, Version, WatchRange } from "../../services/api.ts";
+import { type Backoff, isTemporary, policies } from "../../services/call/retry.ts";
 import type { Timers } from "../util/timer.ts";
 import type { MirrorChange } from "./api.ts";
-import { type Backoff, isTemporary } from "./retries.ts";
 
 /** The buffer is full at either bound, but a transaction is never split. */
 const changesMax = 1_000;
@@ -93,7 +93,7 @@ export class Follower {
         await this.#follow(this.#watch.signal);
       } catch (error) {
         if (this.#watch.signal.aborted) continue;
-        if (!isTemporary(error)) throw error;
+        if (!isTemporary(error, policies.mirror)) throw error;
         this.#isCaughtUp = false;
         this.#report(error);
         await backoff.pause(error, signal);

@@ -29,6 +29,7 @@ export function servicesOf(
     after: runtime.clock.after,
     mono: () => runtime.clock.mono(),
     now: () => runtime.clock.now(),
+    entropy: () => runtime.entropy(),
     encodeCbor,
     decodeCbor,
     checksum: runtime.crc32,

@@ -1,7 +1,6 @@
 /** What the parts of a replica share: its logs, its end, and how it outlasts outages. */
 import { type CarillonError, restated } from "../../core/errors.ts";
-import { sleep } from "../../services/call/activities.ts";
-import { isRetryableOr } from "../util/errors.ts";
+import { policies, retry, type RetryPolicy } from "../../services/call/retry.ts";
 import type { Platform } from "../util/timer.ts";
 import type { Logs } from "./api.ts";
 import type { Notice, PartitionLogs } from "./records.ts";
@@ -16,36 +15,31 @@ export interface Context {
   readonly report: (error: Error) => void;
 }
 
-const pauseMsMax = 2_000;
 /** A fail-over is shorter, and not worth a warning. */
 const reportAfterMs = 5_000;
 const reportEveryMs = 60_000;
 
-/** Whether the same request may succeed later. A node that stops is temporary; this handle's own `closed` is not. */
-export function isTemporary(error: unknown): error is CarillonError {
-  return isRetryableOr(error, "timeout", "unreachable", "no-quorum", "disk-full", "behind");
-}
-
 /** Repeats a request until it succeeds, fails for good, or the signal aborts. It must be safe to repeat. */
 export async function persistently<T>(
-  { partition, platform: { clock }, signal, report }: Context,
+  { partition, platform, signal, report }: Context,
   request: (options: { readonly signal: AbortSignal }) => Promise<T>,
-  isWorthRetrying: (error: unknown) => error is CarillonError = isTemporary,
+  policy: RetryPolicy = policies.stateMachine,
 ): Promise<T> {
+  const { clock } = platform;
   let reportAt = clock.mono() + reportAfterMs;
-  for (let pauseMs = 25;; pauseMs = Math.min(2 * pauseMs, pauseMsMax)) {
-    signal.throwIfAborted();
-    try {
-      return await request({ signal });
-    } catch (error) {
+  const onError = (error: CarillonError): void => {
+    if (clock.mono() < reportAt) return;
+    reportAt = clock.mono() + reportEveryMs;
+    report(restated(error, `The replica of "${partition}" waits, and keeps trying. ${error.message}`));
+  };
+  try {
+    return await retry(platform, policy, () => {
       signal.throwIfAborted();
-      if (!isWorthRetrying(error)) throw error;
-      if (clock.mono() >= reportAt) {
-        reportAt = clock.mono() + reportEveryMs;
-        report(restated(error, `The replica of "${partition}" waits, and keeps trying. ${error.message}`));
-      }
-      await sleep(clock.after, Math.max(pauseMs, error.retryAfterMs ?? 0), signal);
-    }
+      return request({ signal });
+    }, { signal, onError });
+  } catch (error) {
+    signal.throwIfAborted();
+    throw error;
   }
 }
 

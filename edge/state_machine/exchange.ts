@@ -4,9 +4,10 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
+import { policies } from "../../services/call/retry.ts";
 import { hasCode } from "../util/errors.ts";
 import type { CommandReader } from "./commands.ts";
-import { type Context, isTemporary, persistently, postNotice } from "./context.ts";
+import { type Context, persistently, postNotice } from "./context.ts";
 import { diverged } from "./failures.ts";
 import { toLimitedJson } from "./json.ts";
 import { digestOf, exchangeId, type ExchangeRecord, exchangeRecord, logsOf } from "./records.ts";
@@ -119,15 +120,14 @@ export class Exchanger {
     const { commands } = logsOf(this.#context.carillon, to);
     const idempotencyKey = `exchange ${digestOf(of)} ${round} ${digestOf(from, to)}`;
     // The logs of a region that was given up return with its next replica.
-    const mayPass = (error: unknown): error is CarillonError =>
-      isTemporary(error) || hasCode(error, "not-found");
+    const policy = { ...policies.stateMachine, also: ["not-found"] } as const;
     let tries = 0;
     try {
       await persistently(this.#context, async (options) => {
         // A replica that lags must not wait for a lost region which another has reached in time.
         if (tries++ > 0 && await this.#isFinished(command)) return;
         await commands.append(text, { ...options, idempotencyKey });
-      }, mayPass);
+      }, policy);
     } catch (error) {
       if (!hasCode(error, "key-reused")) throw error;
       throw diverged(

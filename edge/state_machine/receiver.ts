@@ -5,9 +5,9 @@
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import type { LogPage, Version } from "../../services/api.ts";
+import { isTemporary } from "../../services/call/retry.ts";
 import { sleep, type Timers } from "../util/timer.ts";
 import type { Call } from "./call.ts";
-import { isTemporary } from "./context.ts";
 import { jsonBytesMax } from "./json.ts";
 import { type Notice, parseObject, type PartitionLogs, type ResultRecord } from "./records.ts";
 

@@ -4,10 +4,10 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Appended, IdempotentOptions, Log, Txn, Version } from "../../services/api.ts";
+import { isTemporary } from "../../services/call/retry.ts";
 import { type Platform, randomId, sleep } from "../util/timer.ts";
 import type { Logs } from "./api.ts";
 import type { Call } from "./call.ts";
-import { isTemporary } from "./context.ts";
 import { appendTexts, batchLength } from "./batches.ts";
 
 /** Where a partition's log has a command. */

@@ -11,6 +11,7 @@ import type { MovePacer } from "./move_pacer.ts";
 import type { Room } from "./room.ts";
 import type { ReadGate } from "./read_gate.ts";
 import type { RestoreGate } from "./restore_gate.ts";
+import type { RetryHost } from "./retry.ts";
 import type { Outages } from "./outages.ts";
 import type { Peers } from "./peers/peers.ts";
 import type { AtomicCommit } from "../commit/commit.ts";
@@ -44,6 +45,8 @@ export interface Context {
   /** The command level that all nodes support. */
   readonly upgraded: Upgraded;
   readonly after: (ms: number, callback: () => void) => () => void;
+  /** For retries. */
+  readonly platform: RetryHost;
   /** A monotonic clock, only for measuring waits. */
   readonly mono: () => Millis;
   /** Locks and consumer loops of the program that embeds this node. */

@@ -1,24 +1,17 @@
 /** Repeats a read on behalf of a stream, which waits through outages. */
 import type { CarillonError } from "../../core/errors.ts";
-import { sleep } from "./activities.ts";
 import type { Context } from "./context.ts";
-import { isTransient } from "./peers/peers.ts";
+import { policies, retry } from "./retry.ts";
 
-const retryMs = 250;
-
-/** `endures` selects among the transient errors. */
-export async function persistently<T>(
-  { after, requests }: Context,
+/** `endures` selects among the temporary errors. */
+export function persistently<T>(
+  { platform, requests }: Context,
   signal: AbortSignal,
   read: () => Promise<T>,
   endures: (error: CarillonError) => boolean = () => true,
 ): Promise<T> {
-  for (;;) {
-    try {
-      return await read();
-    } catch (error) {
-      if (!isTransient(error) || !endures(error) || requests.closed || signal.aborted) throw error;
-      await sleep(after, retryMs, signal);
-    }
-  }
+  return retry(platform, policies.replica, read, {
+    signal,
+    givesUp: (error) => !endures(error) || requests.closed,
+  });
 }

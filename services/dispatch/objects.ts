@@ -170,9 +170,9 @@ class DispatchedLog extends InvokedLog {
   }
 
   override consume(consumer: string, options: api.ConsumeOptions = {}): AsyncIterableIterator<api.LeasedJob> {
-    const { after, activities, requests } = this.#context;
+    const { platform, activities, requests } = this.#context;
     return consume(this.consumer(consumer), this.name, options, {
-      after,
+      platform,
       activities,
       get isClosed() {
         return requests.closed;

@@ -4,10 +4,12 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { ConsumeOptions, Consumer, Job, LeasedJob, Settled, Settlement, Taken } from "../api.ts";
+import type { Activities } from "../call/activities.ts";
 import { parseCount } from "../call/parse.ts";
+import { policies, retry, type RetryHost } from "../call/retry.ts";
 import { openMax } from "../machines/queue/consumer.ts";
+import { awaitsDeadLetterLog } from "./job.ts";
 import type { FailuresOptions } from "./options.ts";
-import { awaitsDeadLetterLog, retrying, type WorkerHost } from "./retry.ts";
 import { type JobAction, Settler } from "./settler.ts";
 import { leaseMsDefault, parseDelay, parseLease, recordsMax } from "./times.ts";
 
@@ -26,6 +28,14 @@ interface Caller {
 }
 
 const end: Next = { done: true, value: undefined };
+
+/** What a worker needs from its embedded node or client. */
+export interface WorkerHost {
+  readonly platform: RetryHost;
+  readonly activities: Activities;
+  /** The program has closed it. This is permanent, unlike the shutdown of a remote node. */
+  readonly isClosed: boolean;
+}
 
 export function consume(
   consumer: Pick<Consumer, "take" | "settle">,
@@ -122,11 +132,23 @@ class JobIterator implements AsyncIterableIterator<LeasedJob> {
     }
   }
 
+  #retrying<T>(
+    signal: AbortSignal,
+    givesUp: (pausedMs: number) => boolean,
+    work: () => Promise<T>,
+  ): Promise<T> {
+    return retry(this.#host.platform, policies.worker, work, {
+      signal,
+      givesUp: (_, pausedMs) => this.#host.isClosed || givesUp(pausedMs),
+      onError: this.#options.onError,
+    });
+  }
+
   #take(): Promise<Taken> {
-    const { batch, signal: _, onError, ...handing } = this.#options;
+    const { batch, signal: _, onError: __, ...handing } = this.#options;
     const { signal } = this.#stop;
     const most = parseCount(batch, batchDefault, recordsMax, "batch");
-    return retrying(this.#host, { signal, onError }, () => {
+    return this.#retrying(signal, () => false, () => {
       if (this.#host.activities.isClosing) this.#stopTaking();
       if (signal.aborted) {
         throw new CarillonError("cancelled", "Cannot continue this stream: it was cancelled");
@@ -164,7 +186,7 @@ class JobIterator implements AsyncIterableIterator<LeasedJob> {
       this.#isolated = null;
       resume();
     };
-    const cancel = this.#host.after(this.#options.leaseMs ?? leaseMsDefault, end);
+    const cancel = this.#host.platform.clock.after(this.#options.leaseMs ?? leaseMsDefault, end);
     this.#isolated = { id, over, end };
   }
 
@@ -198,9 +220,9 @@ class JobIterator implements AsyncIterableIterator<LeasedJob> {
     const { failures, failuresMustExist }: FailuresOptions = this.#options;
     const named = failures === undefined ? {} : { failures, ...failuresMustExist && { failuresMustExist } };
     const givesUp = (pausedMs: number): boolean => signal?.aborted === true && pausedMs > shutdownMs;
-    return retrying(
-      this.#host,
-      { signal: this.#closing.signal, givesUp, onError },
+    return this.#retrying(
+      this.#closing.signal,
+      givesUp,
       () =>
         this.#consumer.settle({ ...settlement, ...named }).catch(
           (error) => {

@@ -59,3 +59,9 @@ export function failureOf(
   if (whole.bytes.byteLength <= bytesMax) return { record: whole };
   return { record: written({ type, follows: true }), original: content };
 }
+
+/** The queue works, but its dead-letter log cannot be created now. That must not block the other jobs. */
+export function awaitsDeadLetterLog(error: unknown): error is CarillonError {
+  return error instanceof CarillonError && error.code === "no-quorum" &&
+    error.facts["failures"] !== undefined;
+}

@@ -6,7 +6,7 @@ import { type NewEntry, remainingTtl } from "../../formats/entries.ts";
 import { failureOf } from "../../requests/failure.ts";
 import { globalPlatform } from "../../requests/platform.ts";
 import { joined } from "../../util/text.ts";
-import type { Timers } from "../../util/timer.ts";
+import type { Platform, Timers } from "../../util/timer.ts";
 import { retriesOn } from "./retry.ts";
 
 export interface Written {
@@ -22,7 +22,7 @@ export interface EntryOptions {
   readonly keep: boolean;
   readonly timeoutMs?: number;
   /** Default: the global one, as for a client. */
-  readonly clock?: Timers;
+  readonly platform?: Platform;
 }
 
 const defaultTimeoutMs = 10_000;
@@ -45,11 +45,12 @@ export async function writeEntries(
   entries: readonly NewEntry[],
   options: EntryOptions,
 ): Promise<Written> {
-  const { clock = globalPlatform.clock } = options;
+  const { platform = globalPlatform } = options;
+  const { clock } = platform;
   let [written, existing, ended] = [0, 0, 0];
   let size = entries.length;
   for (let next = 0; next < entries.length; next += size) {
-    const result = await retriesOn(clock)(async () => {
+    const result = await retriesOn(platform)(async () => {
       const part = entries.slice(next, next + size);
       const together = await writeTogether(carillon, bodyOf(part), options, clock).catch((error: unknown) => {
         // A replica admits each forwarded entry by itself, and a busy one never has room for all.

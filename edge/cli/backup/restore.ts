@@ -270,7 +270,7 @@ async function restoreData(
   const { groups } = await carillon.status(options);
   const progress = new Progress(call, backup.head.bytes);
   const write = (entries: readonly NewEntry[], keep: boolean): Promise<Written> =>
-    writeEntries(carillon, entries, { keep, clock: call.runtime.clock, ...options });
+    writeEntries(carillon, entries, { keep, platform: call.runtime, ...options });
   const restoring: Restore = new Restore(carillon, {
     keep,
     partial: true,
@@ -282,7 +282,7 @@ async function restoreData(
     writeEntries: isEmpty && (only?.hasKey(binaryBytes(counterKey)) ?? true)
       ? advancingCounter(carillon, write)
       : (entries) => write(entries, keep),
-    withRetries: retriesOn(call.runtime.clock),
+    withRetries: retriesOn(call.runtime),
     ...options,
     onProgress() {
       const { keys, records, bytes } = restoring.counts;

@@ -26,7 +26,7 @@ export async function hasRevoked(call: Call, admin: Admin, saved: readonly Crede
   let before: string | undefined;
   for (;;) {
     const options = { ...timeoutOf(call), limit: auditPageMax, before };
-    const { records } = await retriesOn(call.clock)(() => admin.audit(options)).catch((error: unknown) => {
+    const { records } = await retriesOn(call.runtime)(() => admin.audit(options)).catch((error: unknown) => {
       // Then the credentials are refused too, and named.
       if (error instanceof CarillonError && refusals.includes(error.code)) return { records: [] };
       throw error;
@@ -65,7 +65,7 @@ export async function restoreCredentials(
     else if (mode !== "report") await call.output.note("! This backup has no credentials");
     return undefined;
   }
-  const retry = retriesOn(call.clock);
+  const retry = retriesOn(call.runtime);
   const reasons = new Map<Credential, string>();
   let wanted = saved;
   try {

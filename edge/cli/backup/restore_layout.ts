@@ -94,7 +94,7 @@ export async function restoreLayout(
   const take = async (admin: Admin, step: Step): Promise<number> => {
     tried.add(step.text);
     try {
-      const { version } = await retriesOn(call.clock)(() => step.run(admin, timeoutOf(call)));
+      const { version } = await retriesOn(call.runtime)(() => step.run(admin, timeoutOf(call)));
       const count = changes.push(step.text);
       if (count <= notesMax) await call.output.note(`layout: ${step.text}`);
       else if (count % 1_000 === 0) await call.output.note(`layout: ${count} changes so far`);
@@ -203,7 +203,7 @@ async function groupsOf(
   }
   const ask = async (name: string): Promise<void> => {
     try {
-      groups.set(name, (await retriesOn(call.clock)(() => carillon.log(name).info(timeoutOf(call)))).group);
+      groups.set(name, (await retriesOn(call.runtime)(() => carillon.log(name).info(timeoutOf(call)))).group);
     } catch (error) {
       if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
     }
@@ -252,7 +252,7 @@ async function settled(
   if (version === before.version && unrelated.length === openIn(before).length) return before;
   const endMs = call.clock.mono() + settleMs;
   for (;;) {
-    const config = await retriesOn(call.clock)(() => admin.config(timeoutOf(call)));
+    const config = await retriesOn(call.runtime)(() => admin.config(timeoutOf(call)));
     const open = config.version < version
       ? ["this node has not received the change"]
       : openIn(config).filter((sentence) => !unrelated.includes(sentence));

@@ -137,7 +137,9 @@ export async function finishRestore(
   if (!isWhole && groups.length === 0) return;
   const opened = groups.filter(isClosed);
   try {
-    await retriesOn(call.clock)(() => admin.finishRestore({ ...timeoutOf(call), ...!isWhole && { groups } }));
+    await retriesOn(call.runtime)(() =>
+      admin.finishRestore({ ...timeoutOf(call), ...!isWhole && { groups } })
+    );
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
     const command = `carillon backup open${isWhole ? "" : ` --group ${quoted(groups.join())}`}`;

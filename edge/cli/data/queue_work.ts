@@ -4,7 +4,8 @@
  */
 import type { Carillon, LeasedJob, Log } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
-import { awaitsDeadLetterLog, isTransient } from "../../../services/queue/retry.ts";
+import { isTemporary, policies } from "../../../services/call/retry.ts";
+import { awaitsDeadLetterLog } from "../../../services/queue/job.ts";
 import { leaseMsDefault, msMax, triesDefault } from "../../../services/queue/times.ts";
 import {
   endByInterrupt,
@@ -146,7 +147,9 @@ class Worker {
       // Counted before the request, so that parallel loops together fetch no more than `--count`.
       while (!this.#stop.signal.aborted && this.#left-- > 0) {
         const next = await jobs.next().catch((error: unknown) => {
-          if (this.#stop.signal.aborted && (hasCode(error, "cancelled") || isTransient(error))) return null;
+          if (
+            this.#stop.signal.aborted && (hasCode(error, "cancelled") || isTemporary(error, policies.worker))
+          ) return null;
           throw error;
         });
         if (next === null || next.done) return;
@@ -257,7 +260,7 @@ class Worker {
           `carillon queue create ${word(log.name)} --as ${word(consumer)}`,
       );
     } catch (error) {
-      if (isTransient(error)) this.#reportOutage(error);
+      if (isTemporary(error, policies.worker)) this.#reportOutage(error);
       else if (!hasCode(error, "cancelled")) throw error;
     }
   }

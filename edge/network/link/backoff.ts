@@ -1,26 +1,23 @@
-/** Exponential back-off with jitter, so that nodes do not all retry at the same time. */
+/** The pause before a peer is dialled again. */
 import type { Millis } from "../../../core/ids.ts";
+import { backoffMs, policies, type RetryPolicy } from "../../../services/call/retry.ts";
 
-const firstMs = 20;
-const defaultLastMs = 1_000;
 /** A connection that lasted this long resets the back-off. */
 const goodMs = 1_000;
 
 export class Backoff {
   readonly #entropy: () => number;
-  readonly #lastMs: Millis;
-  #nextMs = firstMs;
+  readonly #policy: RetryPolicy;
+  #pauses = 0;
 
-  constructor(entropy: () => number, lastMs: Millis = defaultLastMs) {
+  constructor(entropy: () => number, lastMs: Millis = policies.link.lastMs) {
     this.#entropy = entropy;
-    this.#lastMs = lastMs;
+    this.#policy = { ...policies.link, lastMs };
   }
 
   /** `lastedMs`: how long the connection lasted, or 0 if the attempt failed. */
   waitMs(lastedMs: Millis): Millis {
-    if (lastedMs >= goodMs) this.#nextMs = firstMs;
-    const waitMs = this.#nextMs * (0.5 + this.#entropy() / 2 ** 33);
-    this.#nextMs = Math.min(this.#nextMs * 2, this.#lastMs);
-    return waitMs;
+    if (lastedMs >= goodMs) this.#pauses = 0;
+    return backoffMs(this.#policy, this.#pauses++, this.#entropy());
   }
 }

@@ -59,7 +59,7 @@ export interface Opening extends Pick<Calling, "avoidsLag" | "trail" | "isStandb
   readonly isPinned?: boolean;
 }
 
-/** A stream from one replica. If it fails with an error for which `isTransient` holds, open it again. */
+/** A stream from one replica. If it fails with a temporary error, open it again. */
 export interface PeerConnection<Item, Message> extends AsyncIterable<Item> {
   send(message: Message): void;
 }
@@ -69,12 +69,6 @@ const graceMs = 250;
 
 /** Errors that another replica may not have. */
 const ofNode: readonly ErrorCode[] = ["closed", "joining", "disk-full", "overloaded", "no-quorum"];
-
-/** Whether a read may succeed later, or at another replica. */
-export function isTransient(error: unknown): error is CarillonError {
-  return error instanceof CarillonError &&
-    (ofNode.includes(error.code) || ["unreachable", "timeout", "behind"].includes(error.code));
-}
 
 export class Peers {
   readonly #context: Context;

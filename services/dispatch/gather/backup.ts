@@ -9,7 +9,8 @@ import { type GroupId, wallBeginsAtMs } from "../../../core/ids.ts";
 import { latest, type Position } from "../../../core/position.ts";
 import { groupById, type GroupSpec, groupsReaching, metaId, type Topology } from "../../../core/topology.ts";
 import type { Context } from "../../call/context.ts";
-import { isTransient, type PeerConnection } from "../../call/peers/peers.ts";
+import type { PeerConnection } from "../../call/peers/peers.ts";
+import { isTemporary, policies } from "../../call/retry.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { plainName } from "../../machines/log/command.ts";
 import type { StoredRecord } from "../../machines/log/tail_run.ts";
@@ -177,7 +178,7 @@ function ahead({ order, skipRate }: Topology, { major }: Position, leadMs: numbe
 
 /** Throws the error unless it means that the group is unavailable. */
 function absenceOf({ requests }: Context, { name }: GroupSpec, error: unknown): Absence {
-  if (!isTransient(error) || error.code === "overloaded" || requests.closed) throw error;
+  if (!isTemporary(error, policies.replica) || error.code === "overloaded" || requests.closed) throw error;
   return { groups: [name], isDown: error.code === "no-quorum" || error.code === "unreachable", cause: error };
 }
 

@@ -8,12 +8,12 @@ import { mark } from "../../../core/mark.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { hasGroup, metaId } from "../../../core/topology.ts";
 import type { Renewal, Stall, Version } from "../../api.ts";
-import { sleep } from "../../call/activities.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
 import type { PeerStream } from "../../call/peers/operations.ts";
-import { isTransient, type Opening, type PeerConnection } from "../../call/peers/peers.ts";
+import type { Opening, PeerConnection } from "../../call/peers/peers.ts";
 import { boundary } from "../../call/peers/positions.ts";
+import { Backoff, isTemporary, policies } from "../../call/retry.ts";
 import type { Feed } from "../../stream/feed.ts";
 import type { CaughtUp, GroupSource, Merger } from "../../stream/merger.ts";
 import type { Stalled } from "../../stream/stalls.ts";
@@ -68,7 +68,6 @@ export interface RemoteOptions<E, Args> extends Pick<Opening, "what" | "trail"> 
 /** While the merger waits for one group, this much is read ahead from each of the others. */
 const bufferedBatchesMax = 4_096;
 const bufferedBytesMax = 1 << 20;
-const retryMsMax = 500;
 /** A reply takes no further item once it has this size. An item counts as its payload plus `itemBytes`. */
 const replyBytesMax = 16 << 10;
 const itemBytes = 128;
@@ -172,10 +171,11 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
   }
 
   async #follow(): Promise<void> {
-    const { after, requests, orderer, peers } = this.#context;
+    const { platform, requests, orderer, peers } = this.#context;
     const { stream, args, what, trail, reader, onStalled } = this.#options;
     const { signal } = this.#stop;
-    for (let retryMs = 0; !signal.aborted; retryMs = Math.min(2 * retryMs + 10, retryMsMax)) {
+    const backoff = new Backoff(platform, policies.replica);
+    while (!signal.aborted) {
       const attempt = new AbortController();
       const abort = (): void => attempt.abort();
       signal.addEventListener("abort", abort);
@@ -189,7 +189,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
           MARK: mark?.("watch: returns from a peer to the own replica", "items" in reply);
           const items = Array.isArray(reply) ? reply : "items" in reply ? reply.items : [reply];
           for (const item of items) this.#accept(connection, item);
-          if (this.isConnected) retryMs = 0;
+          if (this.isConnected) backoff.reset();
           reader.wake();
           while (!this.#hasRoom && !signal.aborted) {
             await new Promise<void>((resolve) => this.#resume = resolve);
@@ -198,7 +198,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
       } catch (error) {
         if (signal.aborted) return;
         // Only a replica can tell where "now" is. After that, the stream waits for the group.
-        if (!isTransient(error) || this.#after === undefined) throw error;
+        if (!isTemporary(error, policies.replica) || this.#after === undefined) throw error;
         if (requests.closed) {
           throw new CarillonError("closed", "Cannot continue this stream: this node is closing");
         }
@@ -215,7 +215,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
       }
       [this.#connection, this.#asked, this.isStalled] = [null, null, false];
       reader.wake();
-      await sleep(after, retryMs, signal);
+      await backoff.pause(undefined, signal);
     }
   }
 

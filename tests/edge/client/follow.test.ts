@@ -87,6 +87,7 @@ test("a stream that is quiet for hours outlives any number of restarts", async (
       });
     },
     clock: runtime.clock,
+    platform: runtime,
     saw() {},
   } as unknown as Transport;
   for await (const { id } of follow(transport, { path: () => "/", signal: undefined })) {

@@ -5,9 +5,10 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { type BackupSection, readBackup } from "../../../edge/backups/file/content.ts";
 import { Restore } from "../../../edge/backups/restore/restore.ts";
-import { type Retry, withRetries } from "../../../edge/backups/restore/retry.ts";
+import type { Retry } from "../../../edge/backups/restore/retry.ts";
 import { writeSingly } from "../../../edge/backups/restore/write_entries.ts";
 import { unixMillis } from "../../../edge/runtime.ts";
+import { policies, retry } from "../../../services/call/retry.ts";
 import type { Services } from "../../../services/services.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { Client } from "../client.ts";
@@ -66,12 +67,24 @@ export class Restores implements Users {
     this.counts.restoresBegun++;
     const incarnation: Incarnation = client.incarnation()!;
     // The command ends with the node's process.
-    const pause = async (ms: number): Promise<void> => {
-      await new Promise<void>((resolve) => void incarnation.after(ms, resolve));
-      // At a node that stays cut off or has been removed, it would retry for a minute.
+    const after = (ms: number, callback: () => void): () => void => {
+      incarnation.after(ms, callback);
+      return () => {};
+    };
+    // At a node that stays cut off or has been removed, it would retry for a minute.
+    const checkReachable = (): void => {
       if (!this.#kit.world.reachable().includes(incarnation.machine.id)) throw interrupted();
     };
-    const wait: Retry = (work) => withRetries(work, 60_000, { nowMs: () => client.now, pause });
+    const pause = (ms: number): Promise<void> =>
+      new Promise<void>((resolve) => after(ms, resolve)).then(checkReachable);
+    const wait: Retry = (work) => {
+      const until = client.now + 60_000;
+      let tries = 0;
+      return retry({ clock: { after }, entropy: () => 2 ** 32 - 1 }, policies.command, () => {
+        if (tries++ > 0) checkReachable();
+        return work();
+      }, { givesUp: () => client.now > until });
+    };
     const wallMs = (): number => unixMillis(incarnation.machine.clock.now(client.now).wall);
     const options = { keep: true, timeoutMs: 1_000 };
     const restore = new Restore(services, {

@@ -5,11 +5,10 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Txn, TxnResult, Version } from "../../../../services/api.ts";
 import { withOutcome } from "../../../../services/call/effects.ts";
+import { backoffMs, policies } from "../../../../services/call/retry.ts";
 import type { Service } from "../../../access/service.ts";
-import { type Platform, randomFraction, randomId, sleep } from "../../../util/timer.ts";
+import { type Platform, randomId, sleep } from "../../../util/timer.ts";
 import type { KeyChange } from "./mutations.ts";
-
-const pauseMsMax = 200;
 
 export type Writer = Pick<Service, "kv" | "txn" | "supports">;
 
@@ -37,5 +36,5 @@ export async function commitOnce(platform: Platform, build: () => Txn, deadline:
 
 /** Random, so that writers which have collided do not collide again. */
 export async function pause(platform: Platform, tries: number): Promise<void> {
-  if (tries > 0) await sleep(platform.clock, randomFraction(platform) * Math.min(2 ** tries, pauseMsMax));
+  if (tries > 0) await sleep(platform.clock, backoffMs(policies.conflict, tries - 1, platform.entropy()));
 }

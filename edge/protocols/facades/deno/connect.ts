@@ -53,7 +53,7 @@ export async function answer(platform: Platform, service: Service, call: Call): 
       return {
         type: "application/octet-stream",
         heartbeat: new Uint8Array(4),
-        open: (signal) => watch(platform.clock, service, prefix, body, signal),
+        open: (signal) => watch(platform, service, prefix, body, signal),
       };
     default:
       throw badRequest(`Cannot serve ${quote(method)}: KV Connect has snapshot_read, atomic_write and watch`);

@@ -1,6 +1,6 @@
 /** `watch`: a stream of snapshots of up to ten keys. Like Deno's own, it may skip states that last only briefly. */
-import { isTransient } from "../../../../services/call/peers/peers.ts";
-import { sleep, type Timers } from "../../../util/timer.ts";
+import { isTemporary, policies } from "../../../../services/call/retry.ts";
+import { type Platform, sleep } from "../../../util/timer.ts";
 import type { Store } from "../position.ts";
 import * as pb from "../protobuf.ts";
 import { whenAvailable } from "../waiting.ts";
@@ -14,7 +14,7 @@ const restartMs = 50;
 
 /** Yields messages, each after its length. */
 export async function* watch(
-  clock: Timers,
+  platform: Platform,
   store: Store,
   prefix: Uint8Array,
   body: Uint8Array,
@@ -25,7 +25,7 @@ export async function* watch(
   let sent: string | null = null;
   while (!signal.aborted) {
     try {
-      for await (const found of snapshots(clock, store, keys, signal)) {
+      for await (const found of snapshots(platform, store, keys, signal)) {
         const entries = found.map(({ entries: [entry] }) => entry);
         const versions = entries.map((entry) => entry?.version).join();
         if (versions === sent) continue;
@@ -41,15 +41,15 @@ export async function* watch(
       }
     } catch (error) {
       // The client is slow, or a read has met an outage. A new snapshot replaces the changes that were missed.
-      if (!isCompacted(error) && (!isTransient(error) || error.code === "closed")) throw error;
-      await sleep(clock, restartMs);
+      if (!isCompacted(error) && !isTemporary(error, policies.adapter)) throw error;
+      await sleep(platform.clock, restartMs);
     }
   }
 }
 
 /** The current entries, and then all of them at the position of the latest change, so that a transaction shows whole. */
 async function* snapshots(
-  clock: Timers,
+  platform: Platform,
   store: Store,
   keys: readonly Uint8Array[],
   outer: AbortSignal,
@@ -58,7 +58,7 @@ async function* snapshots(
   const ending = new AbortController();
   const signal = AbortSignal.any([outer, ending.signal]);
   const reads = keys.map((key) => readKey(kv, key));
-  const first = await whenAvailable(clock, signal, () => snapshot(store, reads, { signal }));
+  const first = await whenAvailable(platform, signal, () => snapshot(store, reads, { signal }));
   let shown = first[0]?.position ?? "";
   let latest = shown;
   let wake = (): void => {};

@@ -66,7 +66,7 @@ export async function acquire(
   let mayWithdraw = joined.prev_kv === undefined;
   try {
     for (;;) {
-      const found = await whenAvailable(call.facade.clock, signal, async () => {
+      const found = await whenAvailable(call.facade.options.access, signal, async () => {
         const { header, position, kvs } = await contenders(nextStep(call), name);
         const at = kvs.findIndex((kv) => binaryString(kv.key) === binaryString(key));
         if (at < 0) return { header, kv: null };
@@ -110,7 +110,7 @@ async function withdraw({ facade }: Call, key: Uint8Array, mod_revision: number)
   const request = guarded({ key, target: modTarget, mod_revision }, deletionOf(key));
   try {
     await whenAvailable(
-      facade.clock,
+      facade.options.access,
       new AbortController().signal,
       () => transact(new Call(facade, facade.own), request),
     );

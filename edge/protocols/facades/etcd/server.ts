@@ -281,7 +281,7 @@ export class EtcdServer {
         signal.aborted ? Promise.resolve() : wire.send(method.response, message as never);
       const needsLeader = exchange.header("hasleader") === "true";
       const patiently = <T>(attempt: () => Promise<T>): Promise<T> =>
-        whenAvailable(this.#facade.clock, signal, attempt, needsLeader);
+        whenAvailable(this.#facade.options.access, signal, attempt, needsLeader);
       const response = await Promise.race([
         interrupted,
         method.run(call, { next, send, signal, patiently }, peer),

@@ -121,7 +121,7 @@ export class WatchFeed {
       } catch (error) {
         if (!hasCode(error, "compacted")) throw error;
         await sleep(facade.clock, restartMs);
-        const now = await whenAvailable(facade.clock, signal, async () => {
+        const now = await whenAvailable(facade.options.access, signal, async () => {
           await facade.revisions.prepare(new Call(facade, facade.own));
           return await markOf(linearizableSnapshot(facade));
         });

@@ -143,7 +143,7 @@ export class EventReader {
     const { signal } = this.#stop, { clock } = this.#facade;
     for (;;) {
       try {
-        return await whenAvailable(clock, signal, attempt);
+        return await whenAvailable(this.#facade.options.access, signal, attempt);
       } catch (error) {
         // The node's own token has been replaced.
         if (!hasCode(error, "unauthenticated") || signal.aborted) throw error;
