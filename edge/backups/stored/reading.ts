@@ -1,10 +1,12 @@
 /** Finds the stored backup that a restore needs, and reads it. */
 import { CarillonError } from "../../../core/errors.ts";
 import { newSha256 } from "../../runtime/digest.ts";
+import { joined } from "../../util/text.ts";
 import type { Destination } from "../destinations/destination.ts";
 import { regionMark } from "../destinations/location.ts";
 import { readBackup } from "../file/content.ts";
 import { type BackupSource, type Joined, joinParts, type OnProgress } from "../restore/parts.ts";
+import { armourHeadBytes, isArmoured, withoutArmour } from "./armour.ts";
 import { listBackups, type StoredBackup, type StoredPart } from "./catalog.ts";
 import {
   checkAwaited,
@@ -160,19 +162,29 @@ export async function* plain(
   name: string,
 ): AsyncGenerator<Uint8Array> {
   const source = chunks[Symbol.asyncIterator]();
-  const first = await source.next();
-  if (first.done) return;
+  // A pipe may deliver the beginning in pieces.
+  let head: Uint8Array = new Uint8Array();
+  while (head.length < armourHeadBytes) {
+    const { done, value } = await source.next();
+    if (done) break;
+    head = joined([head, value]);
+  }
+  if (head.length === 0) return;
   const all = (async function* (): AsyncGenerator<Uint8Array> {
     try {
-      for (let next: IteratorResult<Uint8Array> = first; !next.done; next = await source.next()) {
+      yield head;
+      for (let next = await source.next(); !next.done; next = await source.next()) {
         yield next.value;
       }
     } finally {
       await source.return?.();
     }
   })();
-  if (new TextDecoder().decode(first.value.subarray(0, ageMark.length)) !== ageMark) return yield* all;
-  if (identities.length > 0) return yield* decrypted(all, identities, name);
+  const hasArmour = isArmoured(head);
+  if (!hasArmour && new TextDecoder().decode(head.subarray(0, ageMark.length)) !== ageMark) return yield* all;
+  if (identities.length > 0) {
+    return yield* decrypted(hasArmour ? withoutArmour(all, name) : all, identities, name);
+  }
   await source.return?.();
   throw new CarillonError(
     "config",
