@@ -1,6 +1,6 @@
 /** Turns `[backup]` of a configuration into the option of a node, and that into a checked plan. */
 import { readDuration } from "../../services/call/duration.ts";
-import { isS3, parseLocation, regionMark } from "../backups/destinations/location.ts";
+import { isS3, locationOfRegion, parseLocation } from "../backups/destinations/location.ts";
 import type { BackupPlan } from "../backups/schedule/plan.ts";
 import {
   type BackupCredentials,
@@ -70,7 +70,7 @@ export function backupPlanOf(given: BackupSettings): BackupPlan {
     locationOf(region) {
       const text = Object.hasOwn(regions, region) ? regions[region] : to;
       if (text === undefined) refuse(`backup.regions: it lacks region "${region}"; add it, or set backup.to`);
-      return parseLocation(text.replaceAll(regionMark, region), defaults);
+      return locationOfRegion(text, defaults, region);
     },
     everyMs: readDuration(read(backupEvery, given.every ?? defaultBackup.every, "backup.every")) as number,
     keep: read(backupKeep, given.keep ?? defaultBackup.keep, "backup.keep"),

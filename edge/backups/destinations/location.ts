@@ -78,6 +78,15 @@ export function parseLocation(text: string, defaults: S3Defaults): Location {
   };
 }
 
+/** Where one region of the cluster stores its backups. Throws `config`. */
+export function locationOfRegion(text: string, defaults: S3Defaults, region: string): Location {
+  return parseLocation(text.replaceAll(regionMark, region), {
+    ...defaults,
+    endpoint: defaults.endpoint?.replaceAll(regionMark, region),
+    s3Region: defaults.s3Region?.replaceAll(regionMark, region),
+  });
+}
+
 /** The places in which a reader looks for the backups of a location. */
 export function withFormer(location: Location): Location[] {
   if (location.kind !== "s3") return [location];

@@ -20,6 +20,16 @@ const load = (text: string): Config => loadAsNode({ path: "carillon.toml", text 
 const keys = 'accessKeyId = "a"\nsecretAccessKey = "b"\n';
 const endpoint = "http://127.0.0.1:9";
 
+test("the endpoint and the region of the signature can depend on the node's region", () => {
+  const { backup } = load(
+    `[backup]\n${keys}to = "s3://b"\nendpoint = "https://s3.{region}.invalid"\ns3Region = "{region}-1"`,
+  );
+  expect(backupPlanOf(backup!).locationOf("fra")).toMatchObject({
+    endpoint: "https://s3.fra.invalid",
+    region: "fra-1",
+  });
+});
+
 test("each region gets its own destination", () => {
   const { locationOf } = backupPlanOf(
     load(

@@ -1,12 +1,7 @@
 /** Opens the destinations of a deployment's backups on the operator's machine, with the directory's settings and secrets. */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Destination, S3Credentials } from "../../../backups/destinations/destination.ts";
-import {
-  type Location,
-  parseLocation,
-  regionMark,
-  withFormer,
-} from "../../../backups/destinations/location.ts";
+import { type Location, locationOfRegion, withFormer } from "../../../backups/destinations/location.ts";
 import { openDestination } from "../../../backups/destinations/open.ts";
 import { listBackups } from "../../../backups/stored/catalog.ts";
 import { parseName } from "../../../backups/stored/layout.ts";
@@ -48,7 +43,7 @@ export async function openDestinations(
   const defaults = { ...settings, endpointName: '"?endpoint=URL" at its end' };
   const locationsOf = (region: string): Location[] =>
     from.length > 0
-      ? from.map((text) => parseLocation(text.replaceAll(regionMark, region), defaults))
+      ? from.map((text) => locationOfRegion(text, defaults, region))
       : settings!.to ?? settings!.regions?.[region]
       ? [backupPlanOf(settings!).locationOf(region)]
       : [];
