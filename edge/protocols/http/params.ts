@@ -211,6 +211,10 @@ function strictOptions(text: string | null): { readonly strict?: true } {
   });
 }
 
+/** A string of RFC 9651. Its parameters, as in `"abc";v=1`, are ignored. */
+const structuredString =
+  /^"((?:[^"\\]|\\["\\])*)"(?:; *[a-z*][a-z\d_.*-]*(?:=(?:%?"(?:[^"\\]|\\.)*"|[^\s",;]+))?)*$/;
+
 /**
  * The timeout and the `Idempotency-Key`. The draft of that header requires double quotes, but many clients omit them,
  * so both forms are accepted.
@@ -222,7 +226,7 @@ export function writeOptions(request: Request, query: Query, limits: HttpLimits)
   );
   const text = request.headers.get("idempotency-key");
   if (text === null) return options;
-  const quoted = /^"((?:[^"\\]|\\["\\])*)"$/.exec(text);
+  const quoted = structuredString.exec(text);
   if (quoted === null && text.startsWith('"')) {
     throw badRequest(
       `Cannot use the header "idempotency-key" ${

@@ -71,6 +71,19 @@ test.each(writes)("%d %s %s %j: again at another node", async (status, method, p
   await a.request("/v1/kv/nothing", { method: "DELETE" });
 });
 
+test("the parameters of a key in quotes are ignored, but a list of keys is refused", async () => {
+  const seen = [];
+  for (const key of ['"p";v=1', '"p"; a;b="x;\\"y";c=?0', "p", '"p";v=1, "q"', '"p";']) {
+    const { status, headers } = await a.request("/v1/kv/parameters", {
+      method: "PUT",
+      body: "x",
+      headers: { "idempotency-key": key },
+    });
+    seen.push(headers.has("idempotent-replayed") ? "replayed" : status);
+  }
+  expect(seen).toEqual([201, "replayed", "replayed", 400, 400]);
+});
+
 test("a key in quotes is the same as one without", async () => {
   const first = await a.request("/v1/kv/quotes", {
     method: "PUT",
