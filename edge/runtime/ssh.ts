@@ -19,10 +19,14 @@ interface Shared extends Connection {
   readonly socket: string;
   /** Until when other commands wait for the one that is connecting. */
   opensBy: number;
+  sessions: number;
 }
 
 const openMs = 15_000;
 const pollMs = 20;
+/** Below the default `MaxSessions` of sshd, 10. Beyond that, ssh silently opens a connection for each command. `docker` may use two. */
+const sessionsMax = 4;
+const queueMsMax = 60_000;
 /** A socket's path may have 103 bytes on macOS, including our suffix and that of ssh. ssh also expands `%` and splits at spaces. */
 const usableParent = /^\/[\w./-]{1,55}$/;
 
@@ -39,13 +43,22 @@ export async function withConnection(
   if (!byMachine.has(machine)) byMachine.set(machine, prepare(machine, run).catch(() => null));
   const shared = await byMachine.get(machine)!;
   if (shared === null) return await use({ options: [], prefix: [] });
+  // The running commands may be streams that wait for this one.
+  const queuedUntil = performance.now() + queueMsMax;
+  const isFull = (): boolean => shared.sessions >= sessionsMax && performance.now() < queuedUntil;
   // Commands that begin together would each connect.
-  while (!existsSync(shared.socket) && performance.now() < shared.opensBy) {
+  while (isFull() || !existsSync(shared.socket) && performance.now() < shared.opensBy) {
     await new Promise((resolve) => setTimeout(resolve, pollMs));
   }
-  if (existsSync(shared.socket)) return await use(shared);
-  shared.opensBy = performance.now() + openMs;
-  return await use(shared).finally(() => shared.opensBy = 0);
+  const opens = !existsSync(shared.socket);
+  if (opens) shared.opensBy = performance.now() + openMs;
+  shared.sessions++;
+  try {
+    return await use(shared);
+  } finally {
+    shared.sessions--;
+    if (opens) shared.opensBy = 0;
+  }
 }
 
 /** Runs when the process exits. If that is killed, the connections end after an idle minute. */
@@ -78,7 +91,13 @@ async function prepare(
     ...configured === undefined ? [`ControlPath=${socket}`] : [],
   ].flatMap((option) => ["-o", option]);
   mkdirSync(folder);
-  return { socket: configured ?? socket, options, prefix: wrapperIn(folder, options), opensBy: 0 };
+  return {
+    socket: configured ?? socket,
+    options,
+    prefix: wrapperIn(folder, options),
+    opensBy: 0,
+    sessions: 0,
+  };
 }
 
 function wrapperIn(folder: string, options: readonly string[]): string[] {

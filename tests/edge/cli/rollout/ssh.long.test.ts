@@ -25,20 +25,21 @@ needs("root and sshd", process.getuid?.() === 0 && existsSync("/usr/sbin/sshd"))
     };
     const servers = (): number[] => readFileSync(log, "utf8").trim().split("\n").map(Number);
     let socket = "";
-    const burst = async (): Promise<void> => {
+    const burst = async (count = 4): Promise<void> => {
+      const indexes = Array.from({ length: count }, (_, index) => index);
       const said = await Promise.all(
-        [0, 1, 2, 3].map((index) =>
+        indexes.map((index) =>
           withConnection("a.invalid", run, ({ options, prefix }) => {
             socket = options.at(-1)!.split("=")[1]!;
             return run([
               ...index % 2 ? [...prefix, "ssh"] : ["ssh", ...options],
               "a.invalid",
-              `printf ${index}`,
+              `sleep 0.5; printf ${index}`,
             ]);
           })
         ),
       );
-      expect(said.map(({ stdout, stderr }) => stdout || stderr)).toEqual(["0", "1", "2", "3"]);
+      expect(said.map(({ stdout, stderr }) => stdout || stderr)).toEqual(indexes.map(String));
     };
     try {
       mkdirSync("/run/sshd", { recursive: true });
@@ -51,7 +52,8 @@ needs("root and sshd", process.getuid?.() === 0 && existsSync("/usr/sbin/sshd"))
       }
       await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key]);
       await burst();
-      await burst();
+      // More than the sessions that sshd allows on one connection.
+      await burst(16);
       expect(servers()).toHaveLength(1);
       await run(["ssh", "-S", socket, "a.invalid", "kill -9 $PPID"]);
       await until("ssh has noticed the loss", () => !existsSync(socket));
