@@ -58,8 +58,7 @@ abstract class ContainerDriver implements Driver {
   protected abstract variablesOf(node: DeployNode): Record<string, string>;
 
   async stateOf(node: DeployNode): Promise<NodeState> {
-    const state = (await this.must(node, "check", this.stateArguments(node))).trim();
-    return state === "" ? "absent" : state === "running" || state === "paused" ? "running" : "stopped";
+    return stateIn(await this.must(node, "check", this.stateArguments(node)));
   }
 
   /** A volume outlasts its container. */
@@ -331,7 +330,7 @@ export class ComposeDriver extends ContainerDriver {
   }
 
   protected stateArguments({ name }: DeployNode): string[] {
-    return ["compose", "ps", "--all", "--format", "{{.State}}", name];
+    return ["compose", "ps", "--all", "--format", "{{.State}} {{.Name}}", name];
   }
 
   protected execArguments({ name }: DeployNode): string[] {
@@ -353,4 +352,17 @@ export class ComposeDriver extends ContainerDriver {
   protected variablesOf(): Record<string, string> {
     return {};
   }
+}
+
+/** `listing`: a line for each container, with its state. Compose also lists the one-off containers of `compose run`. */
+export function stateIn(listing: string): NodeState {
+  const states = listing.split("\n").map((line) => line.trim().split(" "))
+    .filter(([state, name = ""]) => state !== "" && !/[-_]run[-_][\da-f]{12}$/.test(name)).map(([state]) =>
+      state
+    );
+  return states.length === 0
+    ? "absent"
+    : states.includes("running") || states.includes("paused")
+    ? "running"
+    : "stopped";
 }

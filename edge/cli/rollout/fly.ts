@@ -106,9 +106,10 @@ export function flyDriver(workspace: Workspace): Driver {
         // may depend on nodes that are down.
         ...["--strategy", await apps.isServing(node) ? "rolling" : "immediate"],
       ], { limitMs: slowMs });
-      // A deployment leaves a stopped machine stopped.
-      const machine = before?.state === "stopped" ? await apps.machineOf(node) : null;
-      if (machine?.state !== "stopped") return;
+      const atRest = ["stopped", "suspended"];
+      // A deployment leaves a stopped or suspended machine at rest.
+      const machine = atRest.includes(before?.state ?? "") ? await apps.machineOf(node) : null;
+      if (machine === null || !atRest.includes(machine.state)) return;
       await workspace.must(`start ${node.name}`, [
         "fly",
         "machine",
