@@ -49,6 +49,21 @@ describe("Keyv", () => {
     await cluster.sleep(2_000);
     expect((await kv.count({ prefix: "keyv/" })).count).toBe(0);
   });
+
+  test("a negative TTL has expired, and an infinite one never does", async () => {
+    const keyv = new Keyv({ store: store() });
+    expect([await keyv.set("a", 1, Infinity), await keyv.get("a")]).toEqual([true, 1]);
+    expect([await keyv.set("a", 2, -1), await keyv.get("a")]).toEqual([true, undefined]);
+  });
+
+  test("without Keyv's prefix, clear() deletes its own namespace", async () => {
+    const caches = ["a", "a/b"].map((namespace) =>
+      new Keyv({ store: store(), namespace, useKeyPrefix: false })
+    );
+    for (const keyv of caches) await keyv.set("key", 1);
+    await caches[0]!.clear();
+    expect(await Promise.all(caches.map((keyv) => keyv.get("key")))).toEqual([undefined, 1]);
+  });
 });
 
 test("unstorage stores, lists, expires and clears its items, and no others", async () => {
