@@ -48,14 +48,14 @@ export class Superblock {
   readonly damagedCopies: readonly number[];
   /** The format found on disk. Updates write the current format. */
   readonly format: number;
-  /** The copies that match `state`. An update overwrites these last. */
-  #good: ReadonlySet<number>;
+  /** The copies that are not known to be durable, in the order in which they can be rewritten. */
+  #unsure: readonly number[];
   #last: Promise<void> = Promise.resolve();
 
   constructor(
     tools: Pick<Tools, "disk" | "crc32">,
     state: SuperblockState,
-    good: ReadonlySet<number>,
+    unsure: readonly number[],
     fresh: boolean,
     damagedCopies: readonly number[] = [],
     found = format,
@@ -64,41 +64,43 @@ export class Superblock {
     this.damagedCopies = damagedCopies;
     this.format = found;
     this.state = state;
-    this.#good = good;
+    this.#unsure = unsure;
     this.fresh = fresh;
   }
 
   /** Updates become durable in call order. After a failure, no further update is attempted. */
   update(change: (state: SuperblockState) => Partial<SuperblockState>): Promise<void> {
-    return this.#last = this.#last.then(() =>
-      this.#write({ ...this.state, ...change(this.state), version: this.state.version + 1 })
-    );
+    return this.#last = this.#last.then(async () => {
+      await this.repair();
+      await this.#write({ ...this.state, ...change(this.state), version: this.state.version + 1 }, [[0, 1], [
+        2,
+        3,
+      ]]);
+    });
   }
 
-  /** Rewrites all four copies. Even one that reads as current may be stale on the disk, after a failed sync. */
+  /** Makes all copies durable, one at a time and with the same version, so that two of the other three always agree. */
   async repair(): Promise<void> {
-    if (this.#good.size < copies.length || this.format < format) await this.update(() => ({}));
-    else await this.#write(this.state);
+    if (this.#unsure.length > 0) await this.#write(this.state, this.#unsure.map((copy) => [copy]));
+    this.#unsure = [];
   }
 
   async flush(): Promise<void> {
     await this.#last.catch(() => {});
   }
 
-  async #write(state: SuperblockState): Promise<void> {
+  /** Syncs after each step. */
+  async #write(state: SuperblockState, steps: readonly (readonly number[])[]): Promise<void> {
     const { disk, crc32 } = this.#tools;
     const file = await disk.open(superblockFile);
     try {
-      // Overwrite damaged and stale copies first, so that two intact copies agree at all times.
-      const order = copies.toSorted((a, b) => Number(this.#good.has(a)) - Number(this.#good.has(b)));
-      for (const pair of [order.slice(0, 2), order.slice(2)]) {
+      for (const step of steps) {
         await Promise.all(
-          pair.map((copy) => writeAll(file, copy * sectorBytes, encodeCopy(state, copy, crc32))),
+          step.map((copy) => writeAll(file, copy * sectorBytes, encodeCopy(state, copy, crc32))),
         );
         await syncAll(file);
       }
       this.state = state;
-      this.#good = new Set(copies);
     } finally {
       await file.close();
     }
@@ -199,7 +201,14 @@ export async function read({ disk, crc32 }: Pick<Tools, "disk" | "crc32">): Prom
     if (agreed !== undefined) {
       const [copy] = agreed.good;
       const found = formatOf(bytes.subarray(copy! * sectorBytes));
-      return new Superblock({ disk, crc32 }, agreed.state, agreed.good, false, damagedCopies, found);
+      return new Superblock(
+        { disk, crc32 },
+        agreed.state,
+        repairOrder(agreed.good, [...states.values()].flat()),
+        false,
+        damagedCopies,
+        found,
+      );
     }
   }
   if (newer !== null) {
@@ -215,6 +224,19 @@ export async function read({ disk, crc32 }: Pick<Tools, "disk" | "crc32">): Prom
       facts: { file: superblockFile },
     },
   );
+}
+
+/**
+ * After a failed sync, a copy can read as current although the disk lacks it. So those go first that the disk is least likely to
+ * depend on: copies that agree with no other, and then the pair that an update has written last.
+ */
+function repairOrder(
+  current: ReadonlySet<number>,
+  all: readonly { readonly good: ReadonlySet<number> }[],
+): number[] {
+  const rank = (copy: number): number =>
+    current.has(copy) ? 1 : all.some(({ good }) => good.has(copy) && good.size >= 2) ? 2 : 0;
+  return copies.toSorted((a, b) => rank(a) - rank(b) || b - a);
 }
 
 /**
@@ -310,7 +332,7 @@ async function write(tools: Tools, state: SuperblockState, fresh: boolean): Prom
   const bytes = new Uint8Array(copies.length * sectorBytes);
   for (const copy of copies) bytes.set(encodeCopy(state, copy, crc32), copy * sectorBytes);
   await disk.replace(superblockFile, bytes);
-  return new Superblock(tools, state, new Set(copies), fresh);
+  return new Superblock(tools, state, [], fresh);
 }
 
 function copied({ root }: Disk): CarillonError {

@@ -4,8 +4,9 @@ import { cp, mkdtemp, rename, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
-import { adoptDirectory, openSuperblock } from "../../../../edge/storage/journal/superblock.ts";
-import { decodeCopy } from "../../../../edge/storage/journal/superblock_codec.ts";
+import { adoptDirectory, openSuperblock, read } from "../../../../edge/storage/journal/superblock.ts";
+import { decodeCopy, encodeCopy } from "../../../../edge/storage/journal/superblock_codec.ts";
+import type { Disk, DiskFile } from "../../../../edge/runtime.ts";
 import { FaultyDisk } from "../../../harness/faulty_disk.ts";
 import { accept, append, open, random } from "./kit.ts";
 
@@ -244,3 +245,54 @@ test.each([[5, 3], [6, 4], [7, 5]])(
     expect(decodeCopy(sector, 0, runtime.crc32)).toMatchObject({ cluster: "carillon", node: 1, level });
   },
 );
+
+/** The copies as they are read, and as the disk has them: old, new or torn. */
+const afterFailures = [..."onx"].flatMap((a) =>
+  [..."onx"].flatMap((b) => [
+    ["nnoo", `${a}${b}oo`],
+    ["nnnn", `nn${a}${b}`],
+    [`${a}${b}oo`, `${a}${b}oo`],
+    [`nn${a}${b}`, `nn${a}${b}`],
+  ])
+);
+
+test("after a partly failed sync, two copies agree whichever sectors of the repair and the next update are lost", async () => {
+  const { crc32 } = runtime;
+  const { state } = await read(tools(await made()));
+  const torn = new Uint8Array(sectorBytes);
+  const sectorsOf = (letters: string): Uint8Array[] =>
+    [...letters].map((letter, copy) =>
+      letter === "x" ? torn : encodeCopy({ ...state, version: letter === "o" ? 8 : 9 }, copy, crc32)
+    );
+  const diskOf = (sectors: Uint8Array[], file?: Partial<DiskFile>): Disk =>
+    ({
+      read: () => Promise.resolve(Buffer.concat(sectors)),
+      open: () => Promise.resolve(file),
+    }) as unknown as Disk;
+  for (const [cached, durable] of afterFailures) {
+    // All that a power failure could leave now. The last has every write.
+    let possible = [sectorsOf(durable!)];
+    const outcomes: Uint8Array[][] = [];
+    const disk = diskOf(sectorsOf(cached!), {
+      write(offset, bytes, done) {
+        const copy = offset / sectorBytes;
+        possible = possible.flatMap((
+          one,
+        ) => [one, one.with(copy, torn), one.with(copy, bytes as Uint8Array)]);
+        done(null);
+      },
+      sync(done) {
+        outcomes.push(...possible);
+        possible = possible.slice(-1);
+        done(null);
+      },
+      close: () => Promise.resolve(),
+    });
+    await (await read({ disk, crc32 })).update(() => ({}));
+    expect(outcomes.length).toBeGreaterThan(0);
+    for (const sectors of outcomes) {
+      const found = await read({ disk: diskOf(sectors), crc32 }).then(() => "agree", String);
+      expect([cached, durable, found]).toEqual([cached, durable, "agree"]);
+    }
+  }
+});
