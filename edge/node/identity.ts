@@ -189,7 +189,7 @@ async function heldBy(
   // The key of a joining node need not be listed, so it can be generated at the first start.
   if (joins && starts && privateKey === undefined) return (await makeKeyFile(path!, runtime)).keys;
   const held = privateKey === undefined
-    ? await readKeyFile(path!, cryptography)
+    ? await readKeyFile(path!, cryptography, !joins && keys.has(name))
     : parseKeyFile(privateKey, place, cryptography);
   if (!joins) checkListed(name, held, keys, place);
   return held;

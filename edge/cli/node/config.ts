@@ -107,7 +107,7 @@ async function keyWarnings({ self, link, keyFile, joinFile, keys }: Config): Pro
   if (!await isThere(keyFile)) {
     return [`there is no key file ${keyFile} on this machine; run "carillon init" on the node's machine`];
   }
-  checkListed(self, await readKeyFile(keyFile, runtime.cryptography), keys, keyFile);
+  checkListed(self, await readKeyFile(keyFile, runtime.cryptography, keys.has(self)), keys, keyFile);
   return [];
 }
 

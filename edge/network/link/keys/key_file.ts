@@ -22,9 +22,20 @@ export interface KeySource {
   entropy(): number;
 }
 
-/** The keys in the file. Throws CarillonError `config`. */
-export async function readKeyFile(path: string, cryptography: Cryptography): Promise<readonly KeyPair[]> {
+/** The keys in the file. Throws CarillonError `config`. `isListed`: the cluster knows a key of this node, so it has had one. */
+export async function readKeyFile(
+  path: string,
+  cryptography: Cryptography,
+  isListed: boolean = false,
+): Promise<readonly KeyPair[]> {
   const found = await lookAt(path);
+  if (found === null && isListed) {
+    refuse(
+      path,
+      "there is no such file, although a key is listed for this node; check that its volume is mounted, and node.data and node.key. " +
+        'Only if the key is lost, run "carillon init" and list the new one',
+    );
+  }
   if (found === null) refuse(path, `there is no such file; run "carillon init" to make it`);
   return keysIn(found, path, cryptography);
 }
