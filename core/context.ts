@@ -3,6 +3,7 @@
  */
 import type { HybridClock } from "./clock.ts";
 import type { GroupId, Micros, Millis, NodeId, Stamp } from "./ids.ts";
+import type { Founded } from "./effects.ts";
 import type { Limits } from "./limits.ts";
 import type { Incarnations } from "./incarnations.ts";
 import type { Outbox } from "./outbox.ts";
@@ -31,6 +32,7 @@ export interface Context {
   standing: Standing;
   /** When an unlisted node last dialled this one: see founding.ts. */
   dialledAt: Millis;
+  founded?: Founded | null;
   /** This node has a journal that survives a restart. */
   readonly isDurable: boolean;
   /** Replaced when the cluster changes. */

@@ -162,6 +162,7 @@ export type Input =
   | { readonly kind: "rejoined" }
   /** A node that the topology does not list has dialled this one, and knows its key. */
   | { readonly kind: "dialled" }
+  | { readonly kind: "founded"; readonly founded: Founded | null }
   /** What the cluster knows about an unconfirmed journal. `trusted` must also hold for the next incarnation. */
   | { readonly kind: "standing"; readonly standing: "trusted" | "wiped" }
   /**
@@ -391,4 +392,11 @@ export interface Effects {
   readonly diverged: readonly GroupId[];
   /** When to step { kind: "wake" } if nothing else happens first; Infinity for never. */
   readonly wakeAt: Millis;
+}
+
+/** A cluster that exists already, according to this node's directory, its settings or a peer. It is never begun again. */
+export interface Founded {
+  readonly id: string;
+  /** This node or a peer has data of it. */
+  readonly isFound: boolean;
 }

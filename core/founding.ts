@@ -34,6 +34,13 @@ export function nodesToStart(context: Context): string | null {
   if (remote.length > 0 && silent(remote).length === remote.length) {
     wanted.push(`a node of another region (${silent(remote).join(" or ")})`);
   }
+  if (context.founded?.isFound === false) {
+    const start = wanted.length === 0
+      ? "start a node that has it"
+      : `start or reconnect ${wanted.join(", ")}`;
+    return `${unconfirmedReason} where the data of cluster ${context.founded.id} is; mount its volume, or ${start}. ` +
+      "Only to begin an empty cluster, remove cluster.id from the settings of all nodes";
+  }
   if (wanted.length === 0 && isDialled(context)) {
     return `${unconfirmedReason} whether the cluster is new, because nodes that its file does not list dial it; ` +
       `add them from the output of "carillon config export" on one of them, or stop them to begin an empty cluster`;

@@ -272,6 +272,8 @@ export interface Heartbeat {
   readonly mode?: HeartbeatMode;
   /** The newest command level of the sender's release, from 3 on. The link sets it. */
   readonly level?: number;
+  /** The id of the sender's cluster; empty if it has none. The link sets it for peers of level 5 or more. */
+  readonly clusterId?: string;
   /** The sender's monotonic clock. */
   readonly sentAt: Millis;
   /**

@@ -313,15 +313,15 @@ export class CoreNode {
       case "handover":
         return this.#groups.get(input.group)?.election.handOver(input.to, input.fallbacks);
       case "rejoined":
-        for (const group of this.#groups.values()) group.rejoining.begin();
-        return;
+        return this.#groups.forEach(({ rejoining }) => rejoining.begin());
+      case "founded":
+        return void (this.#context.founded = input.founded);
       case "dialled":
         return void (this.#context.dialledAt = now.mono);
       case "standing":
         this.#context.standing = input.standing;
         if (input.standing === "wiped") return;
-        for (const group of this.#groups.values()) group.rejoining.onTrusted();
-        return;
+        return this.#groups.forEach(({ rejoining }) => rejoining.onTrusted());
       case "space":
         this.#context.full = input.full;
         this.#context.open = input.open ?? [];

@@ -113,6 +113,8 @@ export interface Config {
   readonly slowRequestMs?: number;
   readonly durability: Durability;
   readonly topology: ClusterInput;
+  /** Absent unless it is set. */
+  readonly clusterId?: string;
   /** Simulated one-way milliseconds by pair of regions; empty outside experiments. */
   readonly delays: ReadonlyMap<string, number>;
   /** Every single-valued setting and where it came from; secrets are masked. */
@@ -166,6 +168,7 @@ export function loadConfig(sources: ConfigSources): Config {
   const origins = values.get("listen.origins");
   const memoryMb = values.get("node.memoryMb");
   const credentials = file.tokens === undefined ? undefined : readTokens(file.tokens);
+  const clusterId = values.get("cluster.id");
   const watches = values.get("node.watches");
   const domains = domainsOf({ zone: values.get("node.zone"), host: values.get("node.host") }, own);
   return {
@@ -191,6 +194,7 @@ export function loadConfig(sources: ConfigSources): Config {
       mtuBytesMax: values.get("link.mtu"),
       trace: values.get("link.trace"),
     },
+    ...clusterId !== null && { clusterId },
     ...memoryMb !== null && { memoryMb },
     ...watches !== null && { watches },
     ...values.isGiven("node.cacheMb") && { cacheBytes: Math.round(values.get("node.cacheMb") * 2 ** 20) },

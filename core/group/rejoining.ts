@@ -90,7 +90,8 @@ export class Rejoining {
   /** Whether the configuration group has a history that began without this incarnation. */
   get #isClusterOlder(): boolean {
     const meta = this.#group.node.meta();
-    return meta !== undefined && !meta.rejoining.#wasNew && meta.rejoining.#hasLog;
+    if (meta === undefined || meta.rejoining.#wasNew) return false;
+    return meta.rejoining.#hasLog || Boolean(this.#group.context.founded);
   }
 
   /** Whether this node or a member shows entries of the group. */
@@ -293,7 +294,8 @@ export class Rejoining {
 
   /** Whether no acceptor has ever promised anything, as far as this node can tell. */
   get #isFresh(): boolean {
-    const { spec, epochs, isDurable } = this.#group;
+    const { id, spec, epochs, isDurable, context } = this.#group;
+    if (id === metaId && context.founded) return false;
     return this.#memory === "empty" && this.#witnesses.size >= spec.acceptors.length - 1 &&
       [...this.#witnesses.values()].every((witness) => witness.promised === 0 && witness.last === 0) &&
       (epochs.wanted === null && !(isDurable && this.#isDoubted) || this.#isEmptyEverywhere);

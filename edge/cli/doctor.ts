@@ -33,6 +33,7 @@ import { timeFindings } from "./doctor/time.ts";
 import { writerFindings } from "./doctor/writers.ts";
 import { nextForTls } from "./failure.ts";
 import { authoritiesOf } from "./trust.ts";
+import { clusterFindings } from "./doctor/clusters.ts";
 
 /** Timeout for all requests to one node, so that an unresponsive node does not delay the others. */
 const nodeMs = 5_000;
@@ -72,6 +73,7 @@ export async function doctor(call: Call): Promise<number> {
     ...historyFindings(reports),
     ...exposureFindings(reports),
     ...issuerFindings(reports),
+    ...clusterFindings(reports),
     ...backupFindings(reports, call.clock.unixMs()),
     ...storage,
     ...certificateFindings(reports, call.clock.unixMs()),

@@ -22,6 +22,7 @@ import { beatOfReading, withReading } from "./clock_reading.ts";
 import { beatOf } from "./probe.ts";
 import { readPosition, writePosition } from "./snapshot_metadata.ts";
 import { readBatches, readEntries, readEntry, writeBatches, writeEntries, writeEntry } from "./entry.ts";
+import { clusterIdBytes, decodeClusterId, encodeClusterId } from "./cluster_id.ts";
 
 /** Incremented when the layout changes; a node rejects other versions. */
 export const messageVersion = 2;
@@ -64,6 +65,8 @@ const kind = {
   decided: 32,
   /** This needs command level 4. */
   advisory: 33,
+  /** A `heartbeat` with `clusterId`. */
+  heartbeatOfCluster: 34,
 } as const;
 
 const outcomes: readonly TraceOutcome[] = ["asked", "kept", "missed", "forgotten"];
@@ -81,6 +84,7 @@ const voteBytes = 18;
 const beatBytes = 83;
 
 function kindOf(message: Message): number {
+  if (message.kind === "heartbeat" && message.clusterId !== undefined) return kind.heartbeatOfCluster;
   if (message.kind === "prepare" && message.epoch !== undefined) return kind.prepareEpoch;
   if (message.kind === "propose" && message.after !== undefined) return kind.proposeAfter;
   return kind[message.kind];
@@ -193,6 +197,7 @@ export function encodeMessage(writer: Writer, message: Message): void {
       for (const beat of message.beats) writeBeat(writer, beat);
       for (const count of message.rejoins ?? []) writeBeat(writer, beatOfCount(count));
       for (const probe of message.probes) writeBeat(writer, beatOf(probe));
+      if (message.clusterId !== undefined) writer.bytes(encodeClusterId(message.clusterId));
       return;
     case "ask":
       writer.u16(message.group);
@@ -378,18 +383,9 @@ function readMessage(reader: Reader): Message {
         entries: readEntries(reader),
       };
     case kind.heartbeat:
-      return {
-        kind: "heartbeat",
-        incarnation: reader.u32(),
-        ...withMode(reader.u53()),
-        sentAt: reader.f64(),
-        echoIncarnation: reader.u32(),
-        echoSentAt: reader.f64(),
-        echoHeldMs: reader.f64(),
-        nextInMs: reader.f64(),
-        hurry: reader.bool(),
-        ...withCounts(withReading(readMany(reader, beatBytes, readBeat))),
-      };
+      return readHeartbeat(reader);
+    case kind.heartbeatOfCluster:
+      return { ...readHeartbeat(reader), clusterId: decodeClusterId(reader.bytes(clusterIdBytes)) };
     case kind.ask:
       return { kind: "ask", group: reader.u16(), request: reader.u53() };
     case kind.answer:
@@ -471,6 +467,21 @@ function withMode(number: number): Pick<Heartbeat, "sequence" | "mode" | "level"
   if (number < modesFrom || mode === undefined) return { sequence: number };
   const level = Math.floor(number / modesFrom) + 1;
   return level > 2 ? { sequence, mode, level } : { sequence, mode };
+}
+
+function readHeartbeat(reader: Reader): Heartbeat {
+  return {
+    kind: "heartbeat",
+    incarnation: reader.u32(),
+    ...withMode(reader.u53()),
+    sentAt: reader.f64(),
+    echoIncarnation: reader.u32(),
+    echoSentAt: reader.f64(),
+    echoHeldMs: reader.f64(),
+    nextInMs: reader.f64(),
+    hurry: reader.bool(),
+    ...withCounts(withReading(readMany(reader, beatBytes, readBeat))),
+  };
 }
 
 function writeNodes(writer: Writer, nodes: readonly number[]): void {

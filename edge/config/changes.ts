@@ -62,7 +62,9 @@ export function changesNeedingRestart(before: Config, after: Config): string[] {
   const pem = ({ tls }: Config, key: string): string | undefined =>
     key.startsWith("tls.") ? tls?.[key.slice(4) as keyof TlsSettings] : undefined;
   const changed = after.origins.filter(({ key, value }) =>
-    key !== "listen.token" && values.get(key) !== value || pem(before, key) !== pem(after, key)
+    // A running node has nothing to do with `cluster.id`.
+    key !== "listen.token" && key !== "cluster.id" && values.get(key) !== value ||
+    pem(before, key) !== pem(after, key)
   );
   const sections: [string, (config: Config) => unknown][] = [
     ["[[nodes]]", ({ topology }) => topology.nodes],

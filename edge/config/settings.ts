@@ -18,6 +18,7 @@ import {
   orDigits,
 } from "./read.ts";
 import { history, historyMb, valueKb } from "./store.ts";
+import { isClusterId } from "../codec/cluster_id.ts";
 
 interface Kind<T> {
   readonly kind: "text" | "path" | "address" | "number" | "choice" | "secrets" | "names";
@@ -66,6 +67,12 @@ export const domain = rule(
   insteadOfValue('up to 253 letters, digits, "_", "." and "-"'),
   name,
   (value) => /^[\w.-]{1,253}$/.test(value),
+);
+
+export const clusterId = rule(
+  insteadOfValue('the 32 lower-case hexadecimal digits that "carillon config export" prints'),
+  name,
+  isClusterId,
 );
 
 const text = { kind: "text", schema: name } as const;
@@ -231,6 +238,11 @@ export const settingsByKey = {
     "PEM file with CAs; clients of listen.etcd then need one of their certificates (default: none)",
   ),
   "cluster.name": setting(text, "carillon", "name of the cluster; nodes of other clusters are refused"),
+  "cluster.id": setting(
+    { kind: "text", schema: clusterId },
+    null,
+    "id of an existing cluster; the node then never begins a new one, and joins no other",
+  ),
   "cluster.restoredFrom": setting(
     text,
     null,

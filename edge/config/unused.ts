@@ -48,6 +48,11 @@ export function unusedSettings(values: Values, listed: NodeInput | undefined, ha
       "no backups are made without backup.to",
     ],
     [ofS3, destinations.length > 0 && !destinations.some(isS3), "no backup destination begins with s3://"],
+    [
+      ["cluster.id"],
+      values.get("durability.ack") === "memory",
+      'with durability.ack = "memory", every start is empty',
+    ],
     [["tls.etcdClientCa"], !values.isGiven("listen.etcd"), "it protects only listen.etcd, which is off"],
   ];
   return [

@@ -46,6 +46,13 @@ export type Happening =
     readonly added: readonly string[];
     readonly gone: readonly string[];
   }
+  /** The peer is refused, because it belongs to the cluster `clusterId`, and this node to `own`. */
+  | {
+    readonly kind: "other-cluster";
+    readonly peer: string;
+    readonly clusterId: string;
+    readonly own: string;
+  }
   /** This node now identifies itself with these keys. */
   | { readonly kind: "own-keys-changed"; readonly keys: readonly string[] }
   /** The access tokens changed. Streams that used a removed token (`gone`) were closed. */
@@ -229,6 +236,8 @@ export function describe(event: Happening): string {
       return `accepts requests again, after refusing ${event.refused} in ${seconds(event.afterMs)}`;
     case "keys-changed":
       return `updated the keys of node ${event.peer}: ${keyChange(event)}`;
+    case "other-cluster":
+      return `refuses node ${event.peer}: it belongs to cluster ${event.clusterId}, and this node to cluster ${event.own}`;
     case "own-keys-changed":
       return `identifies itself with ${event.keys.length === 1 ? "key" : "keys"} ${event.keys.join(" and ")}`;
     case "tokens-changed":
@@ -387,6 +396,7 @@ const troubles: readonly Happening["kind"][] = [
   "gave-up",
   "state-differs",
   "doubled",
+  "other-cluster",
   "clock-wrong",
   "clock-shifted",
   "history-cut",

@@ -25,6 +25,7 @@ export interface StatusSources extends NotReadySources {
   readonly wholeView?: NodeView;
   readonly now: Now;
   readonly journalBytes: number;
+  readonly clusterId?: string | undefined;
   readonly commandLevel?: number;
   readonly heldLevel?: number | undefined;
   /** Why peers of an earlier release are refused. */
@@ -40,6 +41,8 @@ export interface NotReadySources extends ReadinessSources {
   readonly isDrained?: boolean;
   /** A peer reports that this node was removed from the cluster. */
   readonly isRemoved?: boolean;
+  /** The peers of another cluster, with its id. */
+  readonly foreigners?: ReadonlyMap<NodeId, string>;
   /** Replicas that cannot catch up from the log, by name. */
   readonly lost?: readonly string[];
   /** Why replicas are not served. */
@@ -84,10 +87,12 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
       connected,
       rttMs: peer?.rttMs ?? null,
       ...refusal && { refusal },
+      ...sources.foreigners?.has(id) && { otherCluster: sources.foreigners.get(id)! },
     };
   });
   return {
     cluster: topology.cluster,
+    ...sources.clusterId && { clusterId: sources.clusterId },
     node,
     version,
     merge: topology.order.merge,

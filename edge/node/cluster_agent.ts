@@ -198,6 +198,7 @@ export class ClusterAgent {
     const { resolved, checkpoints, services, node } = this.#options;
     services.onCommandLevel((level) => {
       node.releases.raise(level);
+      node.cluster.onLevel(level, services.cluster);
       this.#followLevel(level);
     });
     // This node may have exited before freeing the space of a group that it no longer replicates.
@@ -221,6 +222,12 @@ export class ClusterAgent {
   /** See `DiskRegistry`. */
   get isFilled(): boolean {
     return this.#diskRegistry?.isFilled ?? true;
+  }
+
+  /** See `Orderer.mayLackGroups`. */
+  mayLackGroups(wasReady: boolean): boolean {
+    if (this.#diskRegistry === null || this.#options.resolved.topology.nodes.length === 1) return false;
+    return !wasReady || this.#diskRegistry.isCatchingUp;
   }
 
   /** Whether an operator has drained the node. */

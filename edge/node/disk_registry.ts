@@ -24,7 +24,10 @@ export interface DiskRegistryOptions {
   readonly kv: Kv;
   readonly topology: Topology;
   readonly self: NodeId;
-  readonly node: Pick<RunningNode, "recovery" | "standing" | "confirmDisk" | "noteWiped" | "wholeView">;
+  readonly node: Pick<
+    RunningNode,
+    "recovery" | "standing" | "confirmDisk" | "noteWiped" | "wholeView" | "cluster"
+  >;
   readonly configStore: Pick<ConfigStore, "catchUp">;
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly log: (sentence: string) => void;
@@ -35,6 +38,7 @@ export class DiskRegistry {
   readonly #closing = new AbortController();
   #hasStarted = false;
   #isRefilled = false;
+  #isDone = false;
 
   constructor(options: DiskRegistryOptions) {
     this.#options = options;
@@ -55,6 +59,12 @@ export class DiskRegistry {
     return this.#options.node.standing === "trusted" || this.#isRefilled;
   }
 
+  /** Whether this node began empty in a cluster that existed, and may still have the configuration of its file or invitation. */
+  get isCatchingUp(): boolean {
+    const { standing, cluster } = this.#options.node;
+    return !this.#isDone && (standing === "wiped" || standing === "unconfirmed" && cluster.gate.isLatecomer);
+  }
+
   close(): void {
     this.#closing.abort();
   }
@@ -65,7 +75,8 @@ export class DiskRegistry {
     const onFailure = failureLog(log, "Cannot register this node's data directory");
     for (let ms = pollMsMin; !signal.aborted; ms = Math.min(1.1 * ms, pollMsMax)) {
       try {
-        if (await (journal === undefined ? this.#learnRoles() : this.#register(String(journal)))) return;
+        this.#isDone = await (journal === undefined ? this.#learnRoles() : this.#register(String(journal)));
+        if (this.#isDone) return;
       } catch (error) {
         if (!signal.aborted) onFailure(error);
       }

@@ -9,6 +9,7 @@ import { superblockFile } from "../storage/journal/superblock.ts";
 import type { Disk } from "../runtime.ts";
 import { dialledMarker } from "./markers.ts";
 import { connectPeers, type PeerOptions } from "./peers.ts";
+import type { Reason } from "../../core/reasons.ts";
 
 /** A peer retries a refused connection within a second, and its handshake takes a few round trips. */
 const listenMs: Millis = 2_000;
@@ -17,13 +18,14 @@ const listenMs: Millis = 2_000;
  * Call before a node creates its journal. Throws CarillonError `config` if only unlisted nodes know of a history. They cannot be
  * authenticated, so a node that has a journal ignores them.
  */
-export async function checkMayFound(options: PeerOptions, disk: Disk): Promise<void> {
+export async function checkMayFound(options: PeerOptions, disk: Disk, clusterId?: string): Promise<void> {
   const { nodes } = options.topology;
   const isOneRegion = nodes.every(({ region }) => region !== "local" && region === nodes[0]!.region);
   // An empty node cannot hear peers that are listed by join tokens, since it has yet to learn their keys.
   const hasTokens = nodes.some(({ id }) => options.identity?.joins?.listingOf(id));
   if (nodes.length > 1 && (!isOneRegion || hasTokens)) return;
   if ((await disk.list()).includes(superblockFile)) return;
+  if (clusterId !== undefined && nodes.length === 1) throw withoutData(disk.root, clusterId);
   const heard = await listen(options);
   if (heard === "history" || heard === "nothing" && !await dialledMarker.isSet(disk)) return;
   await dialledMarker.set(disk);
@@ -37,14 +39,51 @@ export async function checkMayFound(options: PeerOptions, disk: Disk): Promise<v
 }
 
 /** The error of a node that will not roll back to a cluster that was founded again. */
-export function begunAgain({ root }: Disk): CarillonError {
+export function begunAgain(
+  root: string,
+  ids?: { readonly own: string; readonly theirs: string },
+): CarillonError {
+  const differ = ids === undefined
+    ? ""
+    : `it belongs to cluster ${ids.own}, and its peers to cluster ${ids.theirs}. Unless it is the wrong directory, `;
   return new CarillonError(
     "config",
-    `Cannot use "${root}" in this cluster: the other nodes have lost their data and have begun an empty cluster, so ` +
+    `Cannot use "${root}" in this cluster: ${differ}the other nodes have lost their data and have begun an empty cluster, so ` +
       `this directory may hold the last copy. Nothing was deleted. To continue from it, stop those nodes, move all ` +
       `but node.key out of their data directories, start this node before them, and run "carillon recover". To join ` +
-      `the empty cluster instead, move all but node.key out of this directory`,
+      `the empty cluster instead, move all but node.key out of this directory, and correct cluster.id if it is set`,
+    because("other-cluster", root, "its peers belong to another cluster"),
   );
+}
+
+/** The error of an empty node that has `cluster.id`, and finds no peer with data. */
+export function withoutData(root: string, clusterId: string): CarillonError {
+  return new CarillonError(
+    "config",
+    `Cannot begin a new cluster in "${root}": cluster.id says that this node belongs to cluster ${clusterId}, but neither ` +
+      `this directory nor a reachable node has its data. Check node.data, and that the volume is mounted. If the disk is lost, ` +
+      `list the other nodes as "carillon config export" prints them. Only to begin an empty cluster, as for a restore, remove cluster.id`,
+    because("cluster-not-found", clusterId, "no data of the cluster was found"),
+  );
+}
+
+/** `whoBelongs`: such as "the other nodes belong". */
+export function notAsSet(clusterId: string, whoBelongs: string, found: string): CarillonError {
+  const text = `${whoBelongs} to cluster ${found}`;
+  return new CarillonError(
+    "config",
+    `Cannot use cluster.id ${clusterId}: ${text}. Nothing was deleted. Check that the nodes have the right data directories; ` +
+      `if that is the cluster you want, set cluster.id = "${found}"`,
+    because("other-cluster", found, text),
+  );
+}
+
+function because(
+  kind: string,
+  subject: string,
+  text: string,
+): { readonly facts: { readonly because: Reason } } {
+  return { facts: { because: { kind, subject, text } } };
 }
 
 /** `history`: a listed peer has one, so this node will rejoin it. */

@@ -219,6 +219,7 @@ export class LocalNode implements LocalCarillon, Placement {
       onRepair: (repair) => this.tell({ kind: "replacing", ...repair }),
       onRemoved: (reason) => this.crash(reason),
     });
+    node.orderer.mayLackGroups = () => this.#agent.mayLackGroups(this.#wasReady || !this.#notReady().length);
     this.#events = new Events(runtime.clock, this.#names.node(resolved.self));
     if (options.onEvent !== undefined) this.#events.listen(options.onEvent);
     const observer = new Observer({
@@ -480,6 +481,7 @@ export class LocalNode implements LocalCarillon, Placement {
       journalBytes: this.#node.journalStats().bytes,
       commandLevel: this.#services.commandLevel(),
       heldLevel: this.#services.context.upgraded.held ?? undefined,
+      clusterId: this.#node.cluster.id,
       refusals: this.#node.releases.refusals(),
       url: this.url,
     });
@@ -504,6 +506,7 @@ export class LocalNode implements LocalCarillon, Placement {
       stopping: this.#draining,
       isDrained: this.#agent.isDrained,
       isRemoved: this.#node.isRemoved,
+      foreigners: this.#node.cluster.foreigners(),
       lost: lostReplicas(this.#node, this.#services),
       withheld: withheldReplicas(this.#node, this.#services),
       lacksCredentials: !this.#security.tokens.none && this.#node.standing === "wiped" &&

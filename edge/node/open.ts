@@ -11,7 +11,8 @@ import type { NodeInfo } from "../cluster/changes/membership.ts";
 import { readSaved, type Saved } from "../cluster/store/config_file.ts";
 import { publicKeysOf } from "../cluster/document/document.ts";
 import type { BalanceTuning } from "../cluster/controllers/balancer/balancer.ts";
-import type { Address } from "../config/read.ts";
+import { type Address, read } from "../config/read.ts";
+import { clusterId as clusterIdSchema } from "../config/settings.ts";
 import { checkedTokens, checkRootToken } from "../config/tokens.ts";
 import { nameOf } from "../health/status.ts";
 import type { Identity } from "../network/link/keys/identity.ts";
@@ -82,14 +83,17 @@ export async function openNode(
     : { ...given, keys: { ...given.keys, ...publicKeysOf(saved.document) } };
   const resolved = resolveOptions(options, saved, runtime.resources, more.topology);
   const { durability, topology, self, budget } = resolved;
+  const clusterId = options.clusterId === undefined || durability === "memory"
+    ? undefined
+    : read(clusterIdSchema, options.clusterId, "the option clusterId");
   const link = linkAddress(options, resolved);
   const own = link === null || more.identity
     ? null
     : await OwnIdentity.of({ ...options, runtime }, topology, self);
   const identity = more.identity?.(topology, self) ?? own;
-  if (link !== null && saved === null && durability !== "memory") {
+  if ((link !== null || clusterId !== undefined) && saved === null && durability !== "memory") {
     const peerOptions = { runtime, topology, self, link, identity, links: linksOf(options, null) };
-    await checkMayFound(peerOptions, await runtime.openDisk(options.data!));
+    await checkMayFound(peerOptions, await runtime.openDisk(options.data!), clusterId);
   }
   const traces = identity === null ? null : await tracesOf(options, runtime, topology, self);
   if (options.etcd) await loadEtcdPort();
@@ -100,6 +104,7 @@ export async function openNode(
     self,
     durability,
     isGoverned: saved !== null,
+    clusterId,
     hasRegistry: true,
     ...(options.data === undefined ? {} : { data: options.data }),
     link,
@@ -137,6 +142,7 @@ export async function openNode(
     );
     crashed.node = local;
     if (own !== null) own.joins.onEvent = (event) => local.tell(event);
+    node.cluster.reportTo((event) => local.tell(event));
     more.onAssembled?.(local);
     await local.begin();
     if (crashed.error !== null) throw crashed.error;

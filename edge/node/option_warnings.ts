@@ -73,6 +73,7 @@ const known: Known<NodeOptions> = {
   durability: true,
   topology: nested<ClusterInput>("topology", topology),
   self: true,
+  clusterId: true,
   zone: true,
   host: true,
   http: nested<Address>("http", address),

@@ -18,6 +18,8 @@ export interface NodeOptions {
   readonly durability?: Durability;
   /** Default: a standalone node with one group, `main`, that owns every key. */
   readonly topology?: ClusterInput;
+  /** The `clusterId` of `status()`. With it, the node never bootstraps a cluster, and joins no other. Ignored with `memory`. */
+  readonly clusterId?: string;
   /** This node's name in the topology; may be left out if there is only one. */
   readonly self?: string;
   /** This node's zone within its region. A group's replicas are spread over zones. Default: as in `topology`, else none. */

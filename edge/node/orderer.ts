@@ -82,6 +82,7 @@ export class HostOrderer implements Orderer {
   readonly origin: Origin;
   readonly view: () => NodeView;
   startedEmpty = false;
+  mayLackGroups = (): boolean => false;
   /** The disk has space only for commands that are already in flight. */
   full = false;
   /** Decides which commands are ordered while a disk is full. Without it, none are. */

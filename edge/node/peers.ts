@@ -46,6 +46,7 @@ export async function connectPeers(
     runtime,
     topology,
     identity,
+    clusterId: () => events.clusters?.own ?? "",
     listen: options.link,
     ...(options.delays === undefined ? {} : { delayMs: options.delays }),
   };

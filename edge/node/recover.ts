@@ -9,6 +9,7 @@ import type { Journal, JournalEvents, Recovery } from "../storage/journal/journa
 import { checkMembers, membersFile, type Membership } from "../storage/journal/members.ts";
 import { openJournal } from "../storage/journal/open.ts";
 import type { Disk, Runtime } from "../runtime.ts";
+import { notAsSet, withoutData } from "./founding.ts";
 import { readHold } from "./hold.ts";
 import { unconfirmedMarker } from "./markers.ts";
 
@@ -23,6 +24,8 @@ export interface RecoverOptions {
   readonly isGoverned?: boolean;
   /** A `DiskRegistry` will tell whether an empty node is new. Without one, only the other acceptors are asked. */
   readonly hasRegistry?: boolean;
+  /** The setting `cluster.id`. Not with durability `memory`. */
+  readonly clusterId?: string | undefined;
   readonly limits?: Partial<Limits>;
   /** Default 16 MiB. */
   readonly segmentBytes?: number;
@@ -56,8 +59,15 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
     : await checkMembers({ disk, crc32: runtime.crc32, log }, topology, self);
   const journal = await newJournal(options, disk, events);
   try {
+    const { clusterId } = options;
+    if (clusterId !== undefined && (journal.clusterId ?? clusterId) !== clusterId) {
+      throw notAsSet(clusterId, `"${disk!.root}" belongs`, journal.clusterId!);
+    }
     for (const notice of await disk?.protect?.() ?? []) log(notice);
     const { core, recovery } = await restore(options, { journal, membership, empty, incarnation });
+    if (clusterId !== undefined && topology.nodes.length === 1 && recovery.records === 0) {
+      throw withoutData(disk!.root, clusterId);
+    }
     await membership?.save();
     if (distrustsEmpty(options) && await isUnconfirmed(disk, recovery)) core.distrust();
     if (recovery.rejoining) core.forget(recovery.lost);

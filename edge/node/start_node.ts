@@ -5,10 +5,9 @@ import { type GroupId, type Millis, type NodeId, origin } from "../../core/ids.t
 import type { Advisory } from "../../core/advisory.ts";
 import type { Message } from "../../core/message.ts";
 import type { CoreNode } from "../../core/node.ts";
-import { groupById, hasGroup, metaId, type Topology } from "../../core/topology.ts";
-import { everyGroup, type NodeView, type PeerView } from "../../core/view.ts";
+import { groupById, hasGroup, metaId } from "../../core/topology.ts";
+import type { NodeView, PeerView } from "../../core/view.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
-import { hasLeft } from "../cluster/document/document.ts";
 import type { CheckpointEvents, Checkpointing } from "../storage/checkpoints/checkpointing.ts";
 import { peerTransport } from "../network/forwarding/peer_calls.ts";
 import { type ForwardingLimits, PeerRequests } from "../network/forwarding/peer_requests.ts";
@@ -24,7 +23,7 @@ import type { OnDemandEvents, OnDemandLink } from "../network/link/on_demand.ts"
 import { ReleaseGate } from "../network/link/release_gate.ts";
 import type { Clock } from "../runtime.ts";
 import { Aside } from "./aside.ts";
-import { begunAgain } from "./founding.ts";
+import { ClusterIdentity } from "./cluster_identity.ts";
 import { FullDisks } from "./full_disks.ts";
 import { Host, type Outlets } from "./host.ts";
 import { HostOrderer } from "./orderer.ts";
@@ -33,6 +32,7 @@ import { IdleCollector } from "./gc.ts";
 import { unconfirmedMarker } from "./markers.ts";
 import { EarlyEvents, type Recovered, recoverNode, type RecoverOptions } from "./recover.ts";
 import { removed } from "./resolve.ts";
+import { forUsers, withoutFormerNodes, withoutGone } from "./views.ts";
 import { mark } from "../../core/mark.ts";
 
 /** How long a closing node waits for its leadership transfers. */
@@ -90,6 +90,7 @@ export class RunningNode {
   readonly aside: Aside;
   readonly disks: FullDisks;
   readonly releases: ReleaseGate;
+  readonly cluster: ClusterIdentity;
   readonly levelHold: Recovered["levelHold"];
   readonly requests: PeerRequests;
   /** For `ServiceOptions.peers`. */
@@ -136,6 +137,7 @@ export class RunningNode {
       log: options.log,
     });
     this.#host = new Host({ core, journal, clock: runtime.clock, outlets: this.#outlets() });
+    this.cluster = new ClusterIdentity(options, journal, this.#host);
     this.orderer.attach(this.#host);
     this.orderer.startedEmpty = (recovery.fresh || recovery.rejoining) && !recovery.lost;
     this.orderer.isBacklogged = () => this.#isBacklogged();
@@ -283,6 +285,7 @@ export class RunningNode {
     events.passTo(this.#journalEvents());
     await this.aside.remind();
     this.#link = await connectPeers(this.#options, this.#linkEvents());
+    this.cluster.begin();
     // The first tick also starts the core's timers.
     host.submit({ kind: "wake" });
     const parts = { clock: this.#options.runtime.clock, core, host };
@@ -345,6 +348,7 @@ export class RunningNode {
   async #close(): Promise<void> {
     await this.transferLeadership();
     this.orderer.close();
+    this.cluster.close();
     this.#idleCollector.close();
     this.disks.close();
     this.requests.close();
@@ -367,12 +371,6 @@ export class RunningNode {
       this.#checkpoints?.isBacklogged?.() === true;
   }
 
-  /** With `async`, a power failure in a cluster's first moments looks the same. */
-  #isBegunAgain(): boolean {
-    return this.#options.durability === "sync" &&
-      this.#host.view().groups.some(({ group, isBegunAgain }) => group === metaId && isBegunAgain);
-  }
-
   #outlets(): Outlets {
     const { orderer } = this;
     return {
@@ -390,8 +388,7 @@ export class RunningNode {
       lose: (lost) => orderer.onLost(lost),
       blocked: (blocked) => orderer.onBlocked(blocked),
       behind: (group, isInvalid) => {
-        if (isInvalid && this.#isBegunAgain()) this.#host.crash(begunAgain(this.#parts.disk!));
-        else this.#checkpoints?.onBehind(group, isInvalid);
+        this.cluster.behind(group, isInvalid, (isFirst) => this.#checkpoints?.onBehind(group, isFirst));
       },
       proposed: (ticket) => {
         orderer.onProposed(ticket);
@@ -408,6 +405,7 @@ export class RunningNode {
   #linkEvents(): OnDemandEvents {
     return {
       gate: this.releases,
+      clusters: this.cluster.gate,
       onMessage: (from, message) => {
         // A quorum does not wait for a slow disk. Dropped commands are fetched later, like lost ones.
         if (hasCommands(message) && this.#isBacklogged()) return;
@@ -515,37 +513,6 @@ export class RunningNode {
 function hasCommands(message: Message): boolean {
   return (message.kind === "propose" || message.kind === "entries" ||
     message.kind === "accept" && message.entry.kind === "batch") && message.group !== metaId;
-}
-
-/** Hides groups that were just removed and that the core still lists. */
-function withoutGone(view: NodeView, topology: Topology): NodeView {
-  const isThere = (id: GroupId): boolean => hasGroup(topology, id);
-  if (everyGroup(view).every(({ group }) => isThere(group))) return view;
-  return {
-    ...view,
-    groups: view.groups.filter(({ group }) => isThere(group)),
-    ...view.outside && { outside: view.outside.filter(({ group }) => isThere(group)) },
-    subscriptions: view.subscriptions.filter(({ groups }) => groups.every(isThere)),
-  };
-}
-
-/** The core keeps the acceptors of a group's earlier epochs as peers, also those that the cluster has removed since. */
-function withoutFormerNodes(view: NodeView, topology: Topology): NodeView {
-  const peers = view.peers.filter(({ node }) => !hasLeft(topology, node));
-  return peers.length === view.peers.length ? view : { ...view, peers };
-}
-
-const views = new WeakMap<NodeView, NodeView>();
-
-/** Hides the configuration group, which is internal. */
-export function forUsers(view: NodeView): NodeView {
-  let shown = views.get(view);
-  if (shown === undefined) {
-    const groups = view.groups.filter(({ group }) => group !== metaId);
-    const subscriptions = view.subscriptions.filter((one) => !one.groups.includes(metaId));
-    views.set(view, shown = { ...view, groups, subscriptions });
-  }
-  return shown;
 }
 
 interface NodeParts {

@@ -88,6 +88,8 @@ export interface HistoryStatus {
 
 export interface ClusterStatus {
   readonly cluster: string;
+  /** Random, and the value for the setting `cluster.id`. Absent below command level 5, in a node's first moments, and with `memory`. */
+  readonly clusterId?: string;
   readonly node: string;
   readonly version: string;
   readonly merge: string;
@@ -103,6 +105,8 @@ export interface ClusterStatus {
     readonly rttMs: number | null;
     /** Present if its release cannot run beside that of the responding node: why, and what to do. */
     readonly refusal?: string;
+    /** Present if it is refused because it belonged to another cluster when it was last seen: the id of that. */
+    readonly otherCluster?: string;
   }[];
   readonly groups: readonly GroupStatus[];
   /** The group that orders configuration changes. It has no user keys or logs. Older nodes omit it. */

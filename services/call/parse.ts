@@ -24,11 +24,20 @@ export function parseAfter(text: string): Position {
   return position;
 }
 
-/** Throws `not-found`, with the existing groups in its facts. */
+/** Throws `not-found`, with the existing groups in its facts, or `joining` if the node cannot tell yet. */
 export function parseGroup(context: Context, name: string): GroupSpec {
   const { groups } = context.orderer.topology;
   const group = groups.find((candidate) => candidate.name === name);
   if (group !== undefined) return group;
+  if (context.orderer.mayLackGroups?.()) {
+    throw new CarillonError(
+      "joining",
+      `Cannot find group ${
+        JSON.stringify(name)
+      } yet: this node is still catching up with the cluster's configuration`,
+      { retryable: true, facts: { group: name } },
+    );
+  }
   throw new CarillonError(
     "not-found",
     `Cannot find group ${JSON.stringify(name)}: it does not exist`,

@@ -178,6 +178,8 @@ export interface Orderer {
   heardNodes(): readonly NodeId[];
   /** This node had never been a working member when it started, as far as its directory shows. */
   readonly startedEmpty: boolean;
+  /** Whether the node has yet to learn how the cluster has changed while it was away. */
+  mayLackGroups?(): boolean;
   /** Logs an error in a callback that only reads, and so is no reason to stop the node. */
   report(error: unknown): void;
   /** Sends a note to the services of other nodes. Delivery is best-effort, without retries. */

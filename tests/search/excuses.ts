@@ -358,11 +358,6 @@ export const excuses = {
     sentence:
       "An acknowledged write is lost if the group continues while no node that still has it is reachable.",
   },
-  "founder-with-old-file": {
-    covers:
-      "The first node of a grown cluster, whose file lists only itself, loses all its data only in `region-loss`.",
-    finding: "empty-founder-begins-new-cluster",
-  },
   "role-of-broken-node": {
     covers:
       "A group's change of roles stays pending if it needs a broken node that the operator does not remove.",

@@ -36,31 +36,6 @@ export const findings: readonly Finding[] = [
     },
   },
   {
-    name: "removed-node-serves-over-udp",
-    summary:
-      "Only an HTTP/2 link tells a node that a recovery has removed it. With `udp` alone, one that returns keeps serving its old data.",
-    harm: "wrong answer",
-    oracle: "recovery",
-    message: /^n\d+ was named as lost, and serves \S+; its links are udp$/,
-    counted: ["features: quorum-loss"],
-    seen: {
-      commit: "03b49d31",
-      target: {
-        simulator: "world",
-        only: [
-          "quorum-loss",
-          "write-once",
-        ],
-        link: "udp",
-      },
-      seed: 204,
-      message: "n4 was named as lost, and serves g1; its links are udp",
-      plan: [
-        "features: quorum-loss,write-once",
-      ],
-    },
-  },
-  {
     name: "needless-compacted-for-listener",
     summary:
       "A replica knows only its last eviction. So a listener at a trimmed position gets `compacted`, although the journal has all its messages.",
@@ -326,35 +301,6 @@ export const findings: readonly Finding[] = [
     },
   },
   {
-    name: "empty-founder-begins-new-cluster",
-    summary:
-      "The first node of a grown cluster loses its disk, and its file lists only itself. Unless a peer dials it within two seconds, it bootstraps an empty cluster (founding.ts).",
-    harm: "wrong answer",
-    oracle: "promises",
-    message: /^n1 is not rejoining, although its directory was wiped$/,
-    counted: ["features: growth", "losses: empty founders with their first file"],
-    seen: {
-      commit: "2b3f82a4",
-      target: {
-        simulator: "world",
-        only: [
-          "growth",
-          "wipe",
-          "cut",
-        ],
-        withdraw: [
-          "founder-with-old-file",
-        ],
-      },
-      seed: 4,
-      message: "n1 is not rejoining, although its directory was wiped",
-      plan: [
-        "features: regions,registers,growth,cut,wipe",
-        "213.2 wipe target=1 downMs=151.77",
-      ],
-    },
-  },
-  {
     name: "keys-blocked-early",
     summary:
       "Calls on the keys of an undecided multi-group command fail with `no-quorum` before the 1.25 s of Limits. During an election, a replica takes the command's age from timestamps (stalls.ts), which have probably jumped with a restart.",
@@ -468,28 +414,6 @@ export const findings: readonly Finding[] = [
         "2006.6 failed-sync target=2",
         '2184.1 crash how="power" target=2 downMs=1626.12',
         'fails: nothing explains no-quorum for the call of register 1 at n3 from 3508 to 3509 ms (disturbed: n1-n2 n2 n2-n3): Cannot put "z-r3-0": an earlier command on the same data waits for group g2, which does not respond; nothing was written, so try again later',
-      ],
-    },
-  },
-  {
-    name: "wiped-node-denies-later-group",
-    summary:
-      "A node that has joined by invitation restarts on an empty disk with the configuration of that time. Until it has caught up, it reports `not-found` for a group that was added later.",
-    harm: "wrong answer",
-    oracle: "errors",
-    message:
-      /^nothing explains not-found .*?\b(n\d+)\b.*\(disturbed:[^)]* \1[ )].*Cannot find group "\w+": it does not exist/,
-    counted: ["features: growth"],
-    seen: {
-      commit: "0844cbd7",
-      target: { simulator: "world" },
-      seed: 272817058,
-      message:
-        'nothing explains not-found for the established stream of n2\'s listener from 10677 to 10677 ms (disturbed: n2>n1 n2 n2>n3 n3): Cannot find group "g2": it does not exist',
-      plan: [
-        "features: regions,registers,watches,messages,transfers,sequences,eager-reads,hasty,crowd,large-values,frequent-checkpoints,short-logs,small-files,leases,growth,policies,region-loss,slow-syncs,skew,stream-resets,handover,full-disk,wipe,fast-restarts,silences,confined",
-        "3849.5 wipe target=2 downMs=14.22",
-        'fails: nothing explains not-found for the established stream of n2\'s listener from 12877 to 12877 ms (disturbed: n2): Cannot find group "g2": it does not exist',
       ],
     },
   },

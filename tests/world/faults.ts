@@ -12,7 +12,6 @@ import { shardsIn } from "./check/shards.ts";
 import type { Coverage } from "./coverage.ts";
 import { DataLoss } from "./data_loss.ts";
 import type { Machine } from "./machine.ts";
-import { has } from "./features/feature.ts";
 import { MarkTriggers } from "./mark_triggers.ts";
 import { type Network, outside } from "./network.ts";
 import type { Operator } from "./operator.ts";
@@ -250,7 +249,6 @@ export class Faults {
     const machine = machines.get(
       "target" in fault && fault.target !== 0 ? fault.target : this.#coordinator(group),
     )!;
-    if (this.#emptiesFounder(fault, machine) && excused("founder-with-old-file")) return;
     if (!this.dataLoss.isTolerable(fault, machine)) return;
     this.counts[fault.kind] = (this.counts[fault.kind] ?? 0) + 1;
     this.#world.say(() => `fault ${fault.kind}${"target" in fault ? ` n${machine.id}` : ""}`);
@@ -338,12 +336,6 @@ export class Faults {
         for (const each of machines.values()) each.incarnation?.node?.orderer.handover(fault.group, fault.to);
         return;
     }
-  }
-
-  #emptiesFounder({ kind }: Fault, { id }: Machine): boolean {
-    const { plan } = this.#world;
-    return id === 1 && has(plan, "growth") &&
-      (kind === "wipe" || kind === "flip" || kind === "crash" && plan.durability === "memory");
   }
 
   #groupOf(choice: number): GroupId {

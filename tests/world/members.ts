@@ -84,6 +84,7 @@ export class Members {
       await this.#retry(`the policy of ${name}`, setRegion(name, policy));
     }
     await operator.until("the growth to end", () => owedChanges(this.#world).length === 0);
+    await this.#world.founder.grown();
   }
 
   /** Whether the machine has yet to be invited, or has left permanently. */

@@ -93,6 +93,8 @@ export interface Plan {
   readonly sharding?: Sharding;
   /** The cluster is held at the previous command level, until an operator begins to finish the upgrade at this time. */
   readonly upgradedAt?: Millis;
+  /** The level of that hold. Default: the oldest that a peer may have. */
+  readonly heldLevel?: number;
   /** Share of the multi-group commands that are ordered without votes, as during an upgrade. */
   readonly unvoted: number;
   /** Nodes that are permanently lost, and an operator who recovers without them. */

@@ -1,6 +1,6 @@
 /**
- * An upgrade from command level 3. The simulator runs one release, so it models the held upgrade: every first disk has the
- * hold, and the nodes use only the commands, peer calls and stored fields of 0.2.0 until an operator finishes it.
+ * An upgrade from command level 3 or 4. The simulator runs one release, so it models the held upgrade: every first disk has the
+ * hold, and the nodes use only the commands, peer calls and stored fields of 0.2.0 or 0.3.0 until an operator finishes it.
  */
 import type { Millis } from "../../core/ids.ts";
 import { shardingFlags } from "../../edge/cluster/regions/sharding.ts";
@@ -15,16 +15,18 @@ export class Upgrade {
   readonly #world: World;
   /** Null if the plan has no upgrade. */
   readonly #finishAt: Millis | null;
+  readonly #level: number;
   #isHeld: boolean;
   #isOver: boolean;
 
   constructor(world: World) {
     const { machines, members, plan } = this.#world = world;
     this.#finishAt = plan.upgradedAt ?? null;
+    this.#level = plan.heldLevel ?? oldestPeerLevel;
     this.#isHeld = this.#finishAt !== null;
     this.#isOver = !this.#isHeld;
     for (const { id, disk } of this.#isHeld ? machines.values() : []) {
-      if (!members.isAbsent(id)) disk.touch(holdMarker.file(oldestPeerLevel));
+      if (!members.isAbsent(id)) disk.touch(holdMarker.file(this.#level));
     }
   }
 
@@ -44,7 +46,7 @@ export class Upgrade {
 
   /** A node of 0.2.0 would ignore these fields, or drop them when it rewrites the configuration. */
   adopted({ version, regions = [], nodes }: Snapshot): void {
-    if (!this.#isHeld) return;
+    if (!this.#isHeld || this.#level > 3) return;
     const fields = [
       ...regions.flatMap((policy) => shardingFlags(policy)),
       ...nodes.flatMap(({ zone, host }) => zone ?? host ?? []),
@@ -57,7 +59,12 @@ export class Upgrade {
     await loop.sleep(afterMs);
     for (const { id, incarnation } of machines.values()) {
       const level = incarnation?.services?.commandLevel() ?? 0;
-      demand(level <= oldestPeerLevel, "upgrade", () => `n${id} has level ${level} during the hold`);
+      demand(
+        incarnation?.node?.cluster.id === undefined,
+        "upgrade",
+        () => `n${id} has a cluster id during the hold`,
+      );
+      demand(level <= this.#level, "upgrade", () => `n${id} has level ${level} during the hold`);
     }
     this.#isHeld = false;
     await insist(this.#world, "finish the upgrade", async (control) => {

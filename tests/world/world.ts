@@ -17,7 +17,7 @@ import { demand, Violation } from "../sim/oracle/violation.ts";
 import { Buggify } from "./buggify.ts";
 import type { Client } from "./client.ts";
 import { describeHang, owedChanges } from "./check/changes.ts";
-import { checkBackupMatches, checkCluster, checkNoFailedMoves } from "./check/cluster.ts";
+import { checkBackupMatches, checkCluster, checkNoFailedMoves, checkOneId } from "./check/cluster.ts";
 import { Acknowledged } from "./check/durable.ts";
 import { Errors } from "./check/errors.ts";
 import { checkIndependence } from "./check/independence.ts";
@@ -45,6 +45,7 @@ import type { Plan } from "./plan.ts";
 import { simulatedRuntime } from "./runtime.ts";
 import { ShardSteps } from "./shard_steps.ts";
 import { resetStreams } from "./stream_resets.ts";
+import { Founder } from "./founder.ts";
 import { Upgrade } from "./upgrade.ts";
 import { Wipes } from "./wipes.ts";
 import type { BackupFile } from "./work/saved.ts";
@@ -79,6 +80,7 @@ export class World {
   readonly shardChanges = new ShardChanges(this);
   readonly steps: ShardSteps;
   readonly upgrade: Upgrade;
+  readonly founder: Founder = new Founder(this);
   readonly faults: Faults;
   readonly losses: Losses;
   readonly acknowledged: Acknowledged;
@@ -255,6 +257,7 @@ export class World {
     }
     if (this.#changes) await this.#complete("a key move", () => checkCleanedUp(this));
     checkNoFailedMoves(this);
+    await this.#complete("the id of the cluster", () => checkOneId(this));
     await this.#complete("the check of the cluster", () => checkCluster(this, begin.pick(this.reachable())));
     if (has(this.plan, "placements")) {
       await this.#complete("the search of the disks", () => this.work.checkDisks(), 3 * convergeMsMax);
@@ -417,7 +420,7 @@ export class World {
     const { plan } = this;
     const { id } = incarnation.machine;
     const runtime = simulatedRuntime(incarnation, this.network, plan, this.#buggify);
-    const file = this.wipes?.file;
+    const file = this.wipes?.file ?? this.founder.fileOf(id);
     const invitation = file ? null : this.members.invitationOf(id) ?? null;
     const domains = plan.sharding?.domains[id];
     const local = await openNode(
@@ -430,6 +433,7 @@ export class World {
         links: { driver: plan.link },
         checkpoints: plan.checkpoints,
         readyWithinMs: 0,
+        ...this.founder.settingsOf(id),
         ...this.fronts.optionsOf(id),
         onNotice: (sentence) => {
           this.say(() => `n${id} says: ${sentence}`);
@@ -445,10 +449,7 @@ export class World {
         advertised: { ...invitation && { keys: ["ck1_simulated"] }, ...domains && { domains } },
         ...plan.sharding && { balance: plan.sharding.tuning },
         identity: (topology) => {
-          // With the keys of nodes that its file lacks, it would take them for listed peers, and skip its own guard.
-          const isEmptyFounder = topology.nodes.length === 1 && this.faults.dataLoss.wipedAt.has(id);
-          if (isEmptyFounder) this.coverage.add("losses: empty founders with their first file");
-          const identity = testIdentity(runtime.cryptography, isEmptyFounder ? topology : plan.topology, id);
+          const identity = testIdentity(runtime.cryptography, plan.topology, id);
           return this.disaster?.guard(incarnation, identity, topology) ?? identity;
         },
         limits: plan.limits,
@@ -535,7 +536,7 @@ export class World {
     const refused = error instanceof CarillonError &&
       (error.code === "corrupt" || error.message.includes("is damaged; replace this")) &&
       this.faults.dataLoss.refused(machine);
-    if (!refused && !explained(error)) {
+    if (!refused && !explained(error) && !this.founder.corrects(machine.id, error)) {
       return this.loop.fail(error instanceof CarillonError ? new Violation("fatal", error.message) : error);
     }
     // In a separate event, because the process is still running code.

@@ -16,8 +16,12 @@ import { keyLine, section } from "../../config/toml_text.ts";
 export function exportConfig(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
     const config = await carillon.admin.config(timeoutOf(call));
-    if (call.output.format !== "text") await call.output.json(config);
-    else await call.output.line([fileOf(config), ...await tokenEntries(carillon.admin)].join("\n\n"));
+    // A node has an id only once no release that would refuse the setting can return.
+    const { clusterId } = await carillon.status(timeoutOf(call));
+    if (call.output.format !== "text") await call.output.json({ ...config, clusterId });
+    else {await call.output.line(
+        [fileOf(config, clusterId), ...await tokenEntries(carillon.admin)].join("\n\n"),
+      );}
     return exits.fine;
   });
 }
@@ -35,7 +39,7 @@ async function tokenEntries(admin: Admin): Promise<readonly string[]> {
 }
 
 /** Omits settings that have their default value. */
-function fileOf(config: ClusterConfig): string {
+function fileOf(config: ClusterConfig, clusterId: string | undefined): string {
   const { cluster, merge, turn, skipRate, skipIntervalMs, nodes, regions = [], global } = config;
   const owned = (...names: readonly string[]): GlobalInput & { readonly id: number } => {
     const own = names.map((group) => config.groups.find(({ name }) => name === group)!);
@@ -70,7 +74,7 @@ function fileOf(config: ClusterConfig): string {
   const unlessAll = (names: readonly string[]): readonly string[] | undefined =>
     everybody.every((name) => names.includes(name)) ? undefined : names;
   return [
-    ...section("[cluster]", { name: cluster, merge, turn, skipRate, skipIntervalMs }).slice(1),
+    ...section("[cluster]", { name: cluster, id: clusterId, merge, turn, skipRate, skipIntervalMs }).slice(1),
     ...nodes.flatMap(({ name, id, region, zone, host, link, http, keys }) =>
       section("[[nodes]]", {
         name,

@@ -72,6 +72,13 @@ export function alertsOf(job: string): readonly Alert[] {
       "Run carillon doctor.",
     ),
     critical(
+      "OtherCluster",
+      "carillon_other_cluster_peers > 0",
+      outageFor,
+      `${node} has met a node of another cluster, so one of them has lost its data`,
+      "Delete nothing. Run carillon doctor, and check the volumes.",
+    ),
+    critical(
       "ClosedForRestore",
       "max by (job) (carillon_restoring) == 1",
       outageFor,

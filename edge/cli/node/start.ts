@@ -48,6 +48,7 @@ async function run(call: Call): Promise<number> {
     durability: config.durability,
     topology: config.topology,
     self: config.self,
+    ...config.clusterId && { clusterId: config.clusterId },
     http: canListen(config.http),
     ...config.etcd && { etcd: canListen(config.etcd) },
     ...config.tls && { tls: config.tls },

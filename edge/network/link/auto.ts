@@ -236,6 +236,7 @@ class AutoLink implements Link {
         this.#events.onUnreachable(peer);
       },
       onNotice: (sentence) => this.#events.onNotice(sentence),
+      onHandshake: (peer, clusterId) => this.#events.onHandshake?.(peer, clusterId),
       onRemoved: (peer) => this.#events.onRemoved?.(peer),
       onChannel: this.#events.onChannel,
     };

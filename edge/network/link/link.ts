@@ -7,7 +7,7 @@ import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Message } from "../../../core/message.ts";
 import { metaId, type Topology } from "../../../core/topology.ts";
 import type { Runtime } from "../../runtime.ts";
-import type { AcceptChannel, Channel } from "./channel.ts";
+import type { Channel, ChannelListener } from "./channel.ts";
 import type { Identity } from "./keys/identity.ts";
 import type { TraceEvent } from "./udp/trace.ts";
 
@@ -50,6 +50,8 @@ export interface LinkOptions {
   readonly runtime: Runtime;
   readonly topology: Topology;
   readonly identity: Identity;
+  /** The id of this node's cluster, for handshakes; empty if it has none. */
+  readonly clusterId?: (() => string) | undefined;
   /** Port 0 picks a free port. */
   readonly listen: { readonly host: string; readonly port: number };
   /** Simulated one-way distance to a peer, milliseconds; default none. */
@@ -72,10 +74,12 @@ export interface LinkEvents {
   onNotice(sentence: string): void;
   /** A peer's handshake was refused as a replay. If its clock was set back, only this node can connect the two. */
   onStale?(peer: NodeId): void;
+  /** Precedes all that arrives on a new connection. `clusterId` is empty if the peer has none. */
+  onHandshake?(peer: NodeId, clusterId: string): void;
   /** A peer reports that the cluster has removed this node. */
   onRemoved?(peer: NodeId): void;
   /** Without it, the link has no channels. */
-  readonly onChannel?: AcceptChannel | undefined;
+  readonly onChannel?: ((channel: Channel, peer: NodeId) => ChannelListener) | undefined;
 }
 
 export type DriverName = "udp" | "h2";

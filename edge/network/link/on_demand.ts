@@ -8,7 +8,9 @@ import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Message } from "../../../core/message.ts";
 import { isPartial } from "../../../core/topology.ts";
 import { currentLevel } from "../../../services/call/command_levels.ts";
-import type { Channel } from "./channel.ts";
+import { DecodeError } from "../../codec/bytes.ts";
+import type { Channel, ChannelListener } from "./channel.ts";
+import type { ClusterGate } from "./cluster_gate.ts";
 import type { Link, LinkCounts, LinkEvents, LinkOptions, PeerStats } from "./link.ts";
 import { fromLevel3, toLevel3 } from "./level_3_advisories.ts";
 import type { ReleaseGate } from "./release_gate.ts";
@@ -29,6 +31,8 @@ const pollMs: Millis = 4;
 export interface OnDemandEvents extends LinkEvents {
   /** Decides which messages pass. */
   readonly gate: Pick<ReleaseGate, "maySend" | "mayReceive" | "clusterLevel">;
+  /** Peers of another cluster get only heartbeats, and nothing of theirs passes. */
+  readonly clusters?: ClusterGate;
   /** The host sends messages or requests to this peer. Called about once a second while that lasts. */
   onUse(peer: NodeId): void;
   /** Whether requests of this node are in progress on the channel. */
@@ -75,6 +79,8 @@ export class OnDemandLink implements Link {
       ...events,
       onMessage: (from, message) => link.#onMessage(from, message),
       onUnreachable: (peer) => link.#onUnreachable(peer),
+      onHandshake: (peer, clusterId) => events.clusters?.onHandshake(peer, clusterId),
+      onChannel: events.onChannel && ((channel, peer) => link.#onChannel(channel, peer)),
       onStale: (peer) => void link.#wake(peer),
     });
     return link;
@@ -109,13 +115,18 @@ export class OnDemandLink implements Link {
   }
 
   send(envelope: Envelope): void {
-    const { gate } = this.#events;
+    const { gate, clusters } = this.#events;
     const message = envelope.message.kind === "heartbeat"
-      ? { ...envelope.message, level: currentLevel }
+      ? {
+        ...envelope.message,
+        level: currentLevel,
+        ...clusters && envelope.to.every((peer) => clusters.readsIds(peer)) && { clusterId: clusters.own },
+      }
       : envelope.message.kind === "advisory" && gate.clusterLevel < 4
       ? toLevel3(envelope.message)
       : envelope.message;
     const to = envelope.to.filter((peer) => {
+      if (message.kind !== "heartbeat" && this.#isForeign(peer)) return false;
       if (!this.#isOnDemand) return gate.maySend(peer, message);
       const open = this.#wake(peer);
       if (open === undefined) return false;
@@ -134,11 +145,29 @@ export class OnDemandLink implements Link {
   }
 
   carries(peer: NodeId): boolean {
-    return this.#link.carries(peer);
+    return this.#link.carries(peer) && !this.#isForeign(peer);
+  }
+
+  #isForeign(peer: NodeId): boolean {
+    return this.#events.clusters?.refuses(peer) === true;
+  }
+
+  /** Either node may get its id while the channel is open. */
+  #onChannel(channel: Channel, peer: NodeId): ChannelListener {
+    const listener = this.#events.onChannel!(channel, peer);
+    return {
+      onBytes: (bytes) => {
+        if (this.#isForeign(peer)) throw new DecodeError("the peer belongs to another cluster");
+        listener.onBytes(bytes);
+      },
+      onDrain: () => listener.onDrain(),
+      onClose: () => listener.onClose(),
+    };
   }
 
   /** Also opens the link to the peer. */
   channelTo(peer: NodeId, isBulk?: boolean): Channel | null {
+    if (this.#isForeign(peer)) return null;
     if (!this.#isOnDemand) return this.#remember(peer, this.#link.channelTo(peer, isBulk));
     const open = this.#wake(peer);
     if (open === undefined) return null;
@@ -192,6 +221,8 @@ export class OnDemandLink implements Link {
   #onMessage(from: NodeId, message: Message): void {
     const open = this.#isOnDemand ? this.#wake(from) : undefined;
     if (open !== undefined) open.quiet = 0;
+    if (message.kind === "heartbeat") this.#events.clusters?.onHeartbeat(from, message);
+    if (this.#isForeign(from)) return;
     if (this.#events.gate.mayReceive(from, message)) this.#events.onMessage(from, fromLevel3(message));
   }
 

@@ -207,6 +207,16 @@ export class DiskJournal implements Journal {
     return this.#options.superblock.state.level ?? 0;
   }
 
+  get clusterId(): string | undefined {
+    return this.#options.superblock.state.clusterId;
+  }
+
+  async markCluster(clusterId: string, level: number): Promise<void> {
+    await this.#orFail(
+      this.#options.superblock.update(() => ({ clusterId, level: Math.max(this.level, level) })),
+    );
+  }
+
   async markLevel(level: number): Promise<void> {
     const { superblock } = this.#options;
     if (this.level < level) await this.#orFail(superblock.update(() => ({ level })));

@@ -53,6 +53,10 @@ export class MemoryJournal implements Journal {
   readonly level = 0;
   readonly queuedBytes = 0;
 
+  markCluster(): Promise<void> {
+    return Promise.resolve();
+  }
+
   markLevel(): Promise<void> {
     return Promise.resolve();
   }

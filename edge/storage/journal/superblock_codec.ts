@@ -16,6 +16,8 @@ export interface SuperblockState {
   /** Incremented by every update. */
   readonly version: number;
   readonly cluster: string;
+  /** From level 5 on, once the node has learned it. It never changes. */
+  readonly clusterId?: string;
   readonly node: NodeId;
   /** Random. Seeds the chain of frame checksums, so that a segment of another directory is rejected. */
   readonly seed: number;
@@ -52,7 +54,7 @@ export interface Run {
  */
 export const format = 3;
 const oldFormat = 2;
-/** The same layout; see `level`. */
+/** The same layout, which may end with `clusterId` from format 7 on; see `level`. */
 export const newestFormat = 7;
 const magic = 0x4b424c43;
 const headBytes = 12;
@@ -100,6 +102,7 @@ export function encodeCopy(state: SuperblockState, copy: number, crc32: Crc32): 
     writer.u53(state.aside.upTo);
     writer.utf8(state.aside.name);
   }
+  if (state.clusterId !== undefined) writer.utf8(state.clusterId);
   writer.patchU32(8, writer.length - headBytes);
   writer.skip(sectorBytes - 4 - writer.length);
   writer.u32(crc32(writer.view()));
@@ -154,6 +157,7 @@ function readState(reader: Reader): SuperblockState {
       behind: readChain(reader),
     })),
     aside: reader.bool() ? { upTo: reader.u53(), name: reader.utf8() } : null,
+    ...reader.remaining > 0 && { clusterId: reader.utf8() },
   };
 }
 

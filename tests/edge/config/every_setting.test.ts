@@ -106,6 +106,7 @@ function casesIn(
     "tls.ca": passes(`${root}/ca.pem`, ({ tls }) => tls!.ca),
     "tls.etcdClientCa": passes(`${root}/clients.pem`, ({ tls }) => tls!.etcdClientCa),
     "cluster.name": shows("shop", ({ status }) => status.cluster === "shop"),
+    "cluster.id": passes("ab".repeat(16), ({ clusterId }) => clusterId),
     "cluster.restoredFrom": passes("monday", ({ topology }) => topology!.restoredFrom),
     "cluster.merge": passes("rr", ({ topology }) => topology!.merge),
     "cluster.turn": passes("7", ({ topology }) => topology!.turn),

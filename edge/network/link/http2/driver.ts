@@ -62,6 +62,7 @@ class Http2Link implements Driver {
         this.#notices.forget();
         this.#peers.get(from)?.hurry();
       },
+      onHandshake: (from, clusterId) => events.onHandshake?.(from, clusterId),
       onFrame: (from, frame) => this.#receive(from, frame),
       onNotice: (sentence) => this.#notices.once(sentence),
       channelsOf: (peer) => this.#channelsOf(peer),
@@ -99,7 +100,7 @@ class Http2Link implements Driver {
         to: peer,
         lane,
         url: `http://${address}${streamPath}`,
-      });
+      }, this.#options.clusterId);
     const opened = new Peer(this.#options.runtime, {
       peer,
       name: nameOf(peer),
@@ -130,7 +131,8 @@ class Http2Link implements Driver {
   #channelsOf(peer: NodeId): AcceptChannel | undefined {
     const { onChannel } = this.#events;
     const { runtime, delayMs } = this.#options;
-    return onChannel && delayedChannels(onChannel, runtime.clock, delayMs?.(peer) ?? 0);
+    return onChannel &&
+      delayedChannels((channel) => onChannel(channel, peer), runtime.clock, delayMs?.(peer) ?? 0);
   }
 
   forget(peer: NodeId): void {

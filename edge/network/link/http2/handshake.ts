@@ -13,6 +13,7 @@ import { headerNames } from "../requests.ts";
 import { randomBytes } from "../keys/node_key.ts";
 import { Handshake, type Keys } from "../noise/handshake.ts";
 import { Sealer } from "./records.ts";
+import { decodeClusterId, encodeClusterId } from "../../../codec/cluster_id.ts";
 
 /** The unauthenticated claim in a stream's headers. */
 export interface Claim {
@@ -22,7 +23,7 @@ export interface Claim {
 }
 
 const nothing: Uint8Array = new Uint8Array(0);
-/** Longer headers are not decoded: message 1 has only 96 bytes. */
+/** Longer headers are not decoded: message 1 has only 112 bytes. */
 const messageTextMax = 200;
 
 /** The initiator's side of the successive streams of one lane. */
@@ -31,6 +32,7 @@ export class StreamInitiator {
   readonly #runtime: Runtime;
   readonly #identity: Identity;
   readonly #claim: Claim;
+  readonly #clusterId: (() => string) | undefined;
   /** Our key and the peer's in the latest attempt; null before the first. */
   #pair: { readonly own: KeyPair; readonly remote: Uint8Array } | null = null;
   #handshake: Handshake | null = null;
@@ -40,11 +42,13 @@ export class StreamInitiator {
     runtime: Runtime,
     identity: Identity,
     call: { readonly to: NodeId; readonly lane: Lane; readonly url: string },
+    clusterId?: () => string,
   ) {
     this.#runtime = runtime;
     this.#identity = identity;
     this.#claim = { from: identity.self, to: call.to, lane: call.lane };
     this.url = call.url;
+    this.#clusterId = clusterId;
   }
 
   /**
@@ -74,7 +78,8 @@ export class StreamInitiator {
       ephemeral: randomBytes(32, entropy),
       ...pair,
     });
-    const message = this.#handshake.write(nothing);
+    const clusterId = this.#clusterId?.();
+    const message = this.#handshake.write(clusterId ? encodeClusterId(clusterId) : nothing);
     return message === null
       ? null
       : { ...said, [headerNames.nonce]: nonce, [headerNames.handshake]: toBase64Url(message) };
@@ -125,6 +130,8 @@ export interface Answered {
   readonly own: KeyPair;
   readonly remote: Uint8Array;
   readonly keys: Keys;
+  /** That of the sender; empty if it has none. */
+  readonly clusterId: string;
   readonly headers: Readonly<Record<string, string>>;
 }
 
@@ -151,7 +158,8 @@ export function answerHandshake(
         return false;
       },
     });
-    if (handshake.read(bytes) === null) {
+    const payload = handshake.read(bytes);
+    if (payload === null) {
       if (stranger !== null) break;
       continue;
     }
@@ -161,6 +169,7 @@ export function answerHandshake(
       own,
       remote: handshake.remote!,
       keys: handshake.split(),
+      clusterId: decodeClusterId(payload),
       headers: { [headerNames.handshake]: toBase64Url(answer) },
     };
   }

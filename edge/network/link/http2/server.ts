@@ -25,6 +25,8 @@ export const streamPath = "/link/v1/stream";
 const handshakes = { perSecond: 200, burst: 1_000 } as const;
 
 export interface ServerEvents {
+  /** See `LinkEvents.onHandshake`. */
+  onHandshake?(from: NodeId, clusterId: string): void;
   /** A peer has opened this lane. */
   onOpen(from: NodeId, lane: Lane): void;
   /** The frame's buffer is never modified again. Throwing DecodeError ends the stream. */
@@ -98,6 +100,7 @@ export class LinkServer {
       return this.#refuse(claim, `there is no group for lane ${claim.lane}`);
     }
     if (request.body === null) return refusal(400, "bad-request", "a link stream has a body");
+    this.#events.onHandshake?.(claim.from, answered.clusterId);
     return accept === undefined
       ? this.#accept(claim, answered, request.body)
       : this.#acceptChannel(claim, answered, request.body, accept);

@@ -131,6 +131,12 @@ export class Attempt {
     this.#nextAt = now;
   }
 
+  /** Only the peer can have read the key of this MAC from the INIT. */
+  isFromPeer({ connectionId, bytes }: HandshakeMessage & { kind: "removed" }): boolean {
+    const asked = this.#find(connectionId);
+    return asked !== null && hasResponseMac(this.#options.cryptography, asked.payload.responseKey, bytes);
+  }
+
   /** Null if the message is not a valid response to an INIT of this attempt, or arrives during its pause. */
   onResponse(message: HandshakeMessage & { kind: "response" }, now: Millis): Agreement | null {
     const asked = this.#find(message.connectionId);

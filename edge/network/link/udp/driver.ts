@@ -93,6 +93,7 @@ export class UdpLink implements Driver {
     this.#repeats = new RepeatedDatagrams(runtime.clock);
     this.#endpoint = new Endpoint({
       identity,
+      clusterId: options.clusterId,
       cryptography: runtime.cryptography,
       random: (bytes) => randomBytes(bytes, runtime.entropy),
       now: () => runtime.clock.now().mono,
@@ -104,6 +105,8 @@ export class UdpLink implements Driver {
       events: {
         onConnected: (peer, connection) => this.#opened(peer, connection),
         onClosed: (peer, reason) => this.#broken(peer, reason),
+        onHandshake: (peer, clusterId) => events.onHandshake?.(peer, clusterId),
+        onRemoved: (peer) => this.#notices.later(() => events.onRemoved?.(peer)),
         onStale: (peer) => this.#notices.later(() => events.onStale?.(peer)),
         onNotice: (sentence) => this.#notices.once(sentence),
       },
@@ -268,7 +271,8 @@ export class UdpLink implements Driver {
     });
     this.#endChannel(peer);
     const { onChannel } = this.#events;
-    const channel = onChannel && new UdpChannel(connection, onChannel, () => this.#pumpSoon());
+    const channel = onChannel &&
+      new UdpChannel(connection, (opened) => onChannel(opened, peer), () => this.#pumpSoon());
     if (channel !== undefined) this.#channels.set(peer, channel);
     this.#notices.forget();
     this.#peers.get(peer)?.opened(connection);

@@ -39,7 +39,9 @@ export interface EndpointEvents {
   onConnected(peer: NodeId, connection: Connection): ConnectionListener;
   /** The connection has ended, or the attempt to make one has failed. */
   onClosed(peer: NodeId, reason: string): void;
-  /** See `LinkEvents.onStale`. */
+  /** For these three, see `LinkEvents`. */
+  onHandshake?(peer: NodeId, clusterId: string): void;
+  onRemoved?(peer: NodeId): void;
   onStale?(peer: NodeId): void;
   /** A log message for the operator. */
   onNotice(sentence: string): void;
@@ -47,6 +49,7 @@ export interface EndpointEvents {
 
 export interface EndpointOptions {
   readonly identity: Identity;
+  readonly clusterId?: (() => string) | undefined;
   readonly cryptography: Cryptography;
   /** Returns this many cryptographically secure random bytes; always a multiple of four. */
   readonly random: (bytes: number) => Uint8Array;
@@ -231,6 +234,8 @@ export class Endpoint {
     switch (message.kind) {
       case "cookie":
         return attempt.onCookie(message, now);
+      case "removed":
+        return attempt.isFromPeer(message) ? this.#options.events.onRemoved?.(attempt.peer) : this.#ignore();
       case "version":
         return this.#options.events.onNotice(
           `Cannot link to node ${attempt.peer} over UDP: it speaks version ${message.version}, this node version ${protocolVersion}`,
@@ -319,6 +324,7 @@ export class Endpoint {
     this.#attempts.end(peer);
     this.#current.set(peer, held);
     this.#counts.handshakes++;
+    events.onHandshake?.(peer, agreement.side.clusterId ?? "");
     held.listener = events.onConnected(peer, connection);
   }
 
@@ -397,6 +403,11 @@ export class Endpoint {
 
   #side(connectionId: Uint8Array): TransportParameters {
     const { datagramBytesMax } = this.#options;
-    return { instance: this.#instance, resetToken: this.#resets.token(connectionId), datagramBytesMax };
+    return {
+      instance: this.#instance,
+      resetToken: this.#resets.token(connectionId),
+      datagramBytesMax,
+      clusterId: this.#options.clusterId?.(),
+    };
   }
 }

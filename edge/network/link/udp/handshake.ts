@@ -11,6 +11,7 @@ import type { Keys } from "../noise/handshake.ts";
 import type { Address } from "./address.ts";
 import { connectionIdBytes } from "./keys.ts";
 import { initBytes, initOverheadBytes, macBytes, protocolVersion } from "./messages.ts";
+import { decodeClusterId, encodeClusterId } from "../../../codec/cluster_id.ts";
 
 export const instanceBytes = 8;
 export const resetTokenBytes = 16;
@@ -32,6 +33,8 @@ export interface TransportParameters {
   readonly resetToken: Uint8Array;
   /** The longest datagram it can receive. */
   readonly datagramBytesMax: number;
+  /** The id of its cluster, if it has one. */
+  readonly clusterId?: string | undefined;
 }
 
 export interface InitPayload extends TransportParameters {
@@ -140,15 +143,21 @@ export function replaces(
   return (self < next.peer) === (next.role === "initiator");
 }
 
-function writeSide(writer: Writer, { instance, resetToken, datagramBytesMax }: TransportParameters): void {
+function writeSide(
+  writer: Writer,
+  { instance, resetToken, datagramBytesMax, clusterId }: TransportParameters,
+): void {
   writer.bytes(instance);
   writer.bytes(resetToken);
   writer.u16(Math.min(datagramBytesMax, 0xffff));
+  if (clusterId) writer.bytes(encodeClusterId(clusterId));
 }
 
 function readSide(reader: Reader): TransportParameters {
   const [instance, resetToken] = [reader.bytes(instanceBytes), reader.bytes(resetTokenBytes)];
-  return { instance, resetToken, datagramBytesMax: Math.max(datagramBytesMin, reader.u16()) };
+  const datagramBytesMax = Math.max(datagramBytesMin, reader.u16());
+  const clusterId = decodeClusterId(reader.bytes(reader.remaining));
+  return { instance, resetToken, datagramBytesMax, ...clusterId && { clusterId } };
 }
 
 function decoded<Payload>(bytes: Uint8Array, read: (reader: Reader) => Payload): Payload | null {

@@ -17,6 +17,7 @@ const init: number = handshakeFlag | 1;
 const response: number = handshakeFlag | 2;
 const cookie: number = handshakeFlag | 3;
 const version: number = handshakeFlag | 4;
+const removed: number = handshakeFlag | 5;
 
 const idAt = 2;
 const bodyAt: number = idAt + connectionIdBytes;
@@ -53,6 +54,7 @@ export type HandshakeMessage =
     readonly nonce: Uint8Array;
     readonly sealed: Uint8Array;
   }
+  | { readonly kind: "removed"; readonly connectionId: Uint8Array; readonly bytes: Uint8Array }
   | { readonly kind: "version"; readonly connectionId: Uint8Array; readonly version: number };
 
 /**
@@ -85,6 +87,10 @@ export function parseHandshake(bytes: Uint8Array): HandshakeMessage | null {
         sealed: bytes.subarray(sealedAt),
       };
     }
+    case removed:
+      return spoken === protocolVersion && length === bodyAt + macBytes
+        ? { kind: "removed", connectionId, bytes }
+        : null;
     case version:
       return length === bodyAt ? { kind: "version", connectionId, version: spoken } : null;
     default:
@@ -146,6 +152,16 @@ export function writeResponse(
   noise: Uint8Array,
 ): Uint8Array {
   const head = joined([Uint8Array.of(response, protocolVersion), connectionId, noise]);
+  return joined([head, mac(cryptography, key, head)]);
+}
+
+/** Tells the initiator that the cluster has removed it. `key` is that of a response. */
+export function writeRemoved(
+  cryptography: Cryptography,
+  key: Uint8Array,
+  connectionId: Uint8Array,
+): Uint8Array {
+  const head = joined([Uint8Array.of(removed, protocolVersion), connectionId]);
   return joined([head, mac(cryptography, key, head)]);
 }
 

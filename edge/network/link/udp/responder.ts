@@ -19,6 +19,7 @@ import {
   macKey,
   protocolVersion,
   writeCookie,
+  writeRemoved,
   writeResponse,
   writeVersion,
 } from "./messages.ts";
@@ -108,7 +109,7 @@ export class Responder {
     }
     if (init.from === identity.self || identity.roster.keysOf(init.from).length === 0) {
       identity.onUnlisted?.(init.from);
-      return this.#refuse();
+      if (init.from === identity.self || !identity.hasLeft?.(init.from)) return this.#refuse();
     }
     if (!limits.mayAgreeUnproved(now)) {
       if (!this.#cookies.accepts(init.bytes, from, now)) {
@@ -156,6 +157,8 @@ export class Responder {
   #agree(init: Init, own: KeyPair, from: Address, now: Millis): Answer | null {
     const { identity, cryptography, random, limits, counts, describeSelf } = this.#options;
     const { roster, cluster, self } = identity;
+    // The key of a removed node is no longer known. It gets no connection, but its INIT is read to authenticate the refusal.
+    const hasLeft = roster.keysOf(init.from).length === 0;
     let isKnown = false;
     const handshake = new Handshake({
       cryptography,
@@ -163,7 +166,7 @@ export class Responder {
       prologue: prologue(cluster, init.from, self, init.connectionId),
       own,
       ephemeral: random(32),
-      knows: (key) => isKnown = roster.nodeOf(key) === init.from,
+      knows: (key) => isKnown = hasLeft || roster.nodeOf(key) === init.from,
     });
     counts.agreements++;
     const plaintext = handshake.read(init.noise);
@@ -179,6 +182,11 @@ export class Responder {
       return null;
     }
     const payload = decodeInit(plaintext);
+    if (hasLeft) {
+      if (payload === null) return null;
+      counts.handshakesRefused++;
+      return this.#withoutState(writeRemoved(cryptography, payload.responseKey, init.connectionId));
+    }
     const name = keyText(remote);
     const newest = this.#newest.get(name) ?? -1;
     if (payload !== null && payload.timestamp < newest) this.#options.onStale?.(init.from);

@@ -54,6 +54,10 @@ const Node = object({
   http: about(text, "The advertised URL of its HTTP API; empty if it has none."),
   connected: flag,
   rttMs: orNull(number),
+  otherCluster: maybe(
+    text,
+    "Present if it is refused because it belongs to another cluster: the id of that.",
+  ),
   refusal: maybe(
     text,
     "Present if its release cannot run beside that of the responding node: why, and what to do.",
@@ -175,6 +179,10 @@ export const clusterSchemas = {
     ),
     upMs: number,
     restoring: ClusterConfig.entries.restoring,
+    clusterId: maybe(
+      text,
+      "The value for the setting `cluster.id`. Absent below command level 5, and with `memory`.",
+    ),
     heldLevel: maybe(count, "During a held upgrade, the level above which `commandLevel` does not rise."),
     commandLevel: maybe(
       count,

@@ -16,6 +16,11 @@ export function writeAvailability(page: Page, { isReady, isDrained, status }: Av
     status.restoring !== undefined,
   );
   page.gauge("carillon_drained", "1 while an operator has drained this node.", isDrained);
+  page.gauge(
+    "carillon_other_cluster_peers",
+    "Peers that are refused because they belong to another cluster.",
+    status.nodes.filter(({ otherCluster }) => otherCluster).length,
+  );
   // Includes the groups that this node does not host, because a dead region cannot report itself.
   page.each(status.groups.concat(status.configurationGroup ?? []), ({ name }) => ({ group: name })).gauge(
     "carillon_group_unavailable",

@@ -1,0 +1,259 @@
+/** The id of a cluster: how nodes get it, and what keeps a cluster apart from one that was begun from the same files. */
+import { expect, test } from "bun:test";
+import { mkdirSync, renameSync, writeFileSync } from "node:fs";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { holdMarker } from "../../../edge/node/markers.ts";
+import type { NodeOptions } from "../../../mod.ts";
+import { Cluster, wipe } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
+
+const otherId = "ab".repeat(16);
+const acceptors = [1, 2, 3];
+
+interface Site extends AsyncDisposable {
+  readonly cluster: Cluster;
+  /** For the next start of any node. */
+  readonly settings: { clusterId?: string };
+  readonly crashes: string[];
+}
+
+/** Up to three acceptors. Further nodes are learners. */
+async function start(count: number, options: Partial<NodeOptions> = {}): Promise<Site> {
+  const names = Array.from({ length: count }, (_, at) => `n${at + 1}`);
+  const [settings, crashes] = [{}, [] as string[]];
+  const topology = withMeta(parseTopology({
+    nodes: names.map((name) => ({ name })),
+    groups: [{ name: "main", acceptors: names.slice(0, 3), keys: [{}] }],
+  }));
+  const cluster = await Cluster.start(topology, {
+    delayMs: () => 1,
+    durability: options.durability ?? "sync",
+    segmentBytes: 1 << 18,
+    options: (name) => ({
+      ...options,
+      ...settings,
+      onCrash: ({ message }) => void crashes.push(`${name}: ${message}`),
+    }),
+  });
+  await write(cluster);
+  return { cluster, settings, crashes, [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose]() };
+}
+
+async function write(cluster: Cluster): Promise<void> {
+  await cluster.ready();
+  await cluster.node(1).kv.put("paid", "yes");
+  await cluster.sleep(2_000);
+}
+
+/** Begins the cluster anew at command level 4, which has no id. */
+async function hold(cluster: Cluster): Promise<void> {
+  await cluster.restart(cluster.ids, (directory) => {
+    wipe(directory);
+    mkdirSync(directory);
+    writeFileSync(`${directory}/${holdMarker.file(4)}`, "");
+  });
+  await write(cluster);
+}
+
+async function idOf(cluster: Cluster, node: number): Promise<string> {
+  return (await until(`n${node} has an id`, async () => (await cluster.node(node).status()).clusterId))!;
+}
+
+function read(cluster: Cluster, node: number): Promise<string> {
+  return cluster.node(node).kv.get("paid", { timeoutMs: 3_000 })
+    .then((entry) => entry?.text() ?? "absent", () => "unavailable");
+}
+
+/** While n4 is off, the acceptors begin an empty cluster, which has several elections. */
+async function beginAgain(cluster: Cluster): Promise<void> {
+  cluster.kill(4);
+  for (const change of [wipe, undefined, undefined, undefined]) {
+    await cluster.restart(acceptors, change);
+    await cluster.sleep(3_000);
+  }
+  expect(await read(cluster, 1)).toBe("absent");
+}
+
+async function recoverFromSurvivor(cluster: Cluster): Promise<void> {
+  cluster.kill(...acceptors);
+  await cluster.restart([4]);
+  await cluster.restart(acceptors, wipe);
+  await cluster.sleep(4_000);
+  expect(await cluster.carillon(4, ["recover", "--lose", "n1,n2,n3"])).toMatchObject({ code: 0 });
+  expect(await read(cluster, 1)).toBe("yes");
+}
+
+test.each([["udp", "sync"], ["h2", "async"]] as const)(
+  "the last copy stays out of an empty cluster, and both sides say why: %s, %s",
+  async (driver, durability) => {
+    const refusing = new Set<string>();
+    await using site = await start(4, {
+      links: { driver },
+      durability,
+      onEvent: ({ kind, node }) => void (kind === "other-cluster" && refusing.add(node)),
+    });
+    const { cluster, crashes } = site;
+    const old = await idOf(cluster, 4);
+    await beginAgain(cluster);
+    const young = await idOf(cluster, 1);
+    await cluster.open(4);
+    await cluster.sleep(1_200);
+    expect((await cluster.node(4).status()).nodes.map(({ connected }) => connected)).toEqual([
+      false,
+      false,
+      false,
+      true,
+    ]);
+    expect((await fetch(`${cluster.url(1)}/v1/cluster?node=n4`)).ok).toBe(false);
+    await cluster.sleep(3_000);
+    expect(crashes).toEqual([
+      expect.stringMatching(`^n4: .*cluster ${old}, and its peers to cluster ${young}`),
+    ]);
+    expect(refusing.size).toBe(4);
+    expect(await (await cluster.client(1)).admin.metrics()).toContain("carillon_other_cluster_peers 1");
+    expect((await cluster.carillon(1, ["doctor"])).stdout).toContain(`n4 to ${old}; n1, n2, n3 to ${young}`);
+    await recoverFromSurvivor(cluster);
+    expect(await idOf(cluster, 1)).toBe(old);
+  },
+);
+
+test.each(["udp", "h2"] as const)("the handshake alone keeps another cluster out: %s", async (driver) => {
+  await using site = await start(3, { links: { driver } });
+  const { cluster, settings } = site;
+  settings.clusterId = otherId;
+  const heal = cluster.isolate([3]);
+  await cluster.restart([3], wipe);
+  for (const node of [1, 3]) cluster.running(node).link!.send = () => {};
+  cluster.kill(2);
+  heal();
+  await cluster.sleep(3_000);
+  expect([1, 3].map((node) => [...cluster.running(node).cluster.foreigners().keys()])).toEqual([[3], [1]]);
+});
+
+test("a node that has missed the id stays out of an empty cluster", async () => {
+  await using site = await start(4);
+  const { cluster, crashes } = site;
+  await hold(cluster);
+  await beginAgain(cluster);
+  await cluster.open(4);
+  await cluster.sleep(3_000);
+  expect(crashes).toEqual([expect.stringMatching(/^n4: .*have begun an empty cluster/)]);
+  await recoverFromSurvivor(cluster);
+});
+
+test("an upgraded cluster gets its id with level 5, and a recovery from a copy without it keeps it", async () => {
+  await using site = await start(5);
+  const { cluster, settings, crashes } = site;
+  await hold(cluster);
+  expect((await cluster.carillon(1, ["config", "export"])).stdout).not.toContain('id = "');
+  cluster.kill(4, 5);
+  await cluster.control(1).finishUpgrade(["n4", "n5"]);
+  const id = await idOf(cluster, 1);
+  expect((await cluster.carillon(1, ["config", "export"])).stdout).toContain(`\nid = "${id}"\n`);
+  await cluster.open(5);
+  expect(await idOf(cluster, 5)).toBe(id);
+
+  settings.clusterId = id;
+  cluster.kill(...acceptors);
+  await cluster.restart([5], wipe);
+  await recoverFromSurvivor(cluster);
+  await cluster.control(4).finishUpgrade([]);
+  expect([await idOf(cluster, 4), await idOf(cluster, 1), crashes]).toEqual([id, id, []]);
+});
+
+test("with cluster.id, one empty node rejoins, but all of them begin no cluster", async () => {
+  await using site = await start(3);
+  const { cluster, settings } = site;
+  const id = settings.clusterId = await idOf(cluster, 1);
+  await cluster.restart([1], wipe);
+  await cluster.ready();
+  expect([await read(cluster, 1), await idOf(cluster, 1)]).toEqual(["yes", id]);
+
+  await cluster.restart(acceptors, (directory) => renameSync(directory, `${directory}.volume`));
+  await cluster.sleep(6_000);
+  expect(await read(cluster, 1)).toBe("unavailable");
+  expect((await cluster.node(1).status()).notReady.join()).toContain(`the data of cluster ${id}`);
+  expect(cluster.notices.join()).toContain("that the volume is mounted");
+  await cluster.restart(acceptors, (directory) => {
+    wipe(directory);
+    renameSync(`${directory}.volume`, directory);
+  });
+  await cluster.ready();
+  expect(await read(cluster, 1)).toBe("yes");
+});
+
+test("one node's cluster.id keeps the others from beginning, until it is removed", async () => {
+  await using site = await start(4);
+  const { cluster, settings } = site;
+  settings.clusterId = await idOf(cluster, 1);
+  cluster.kill(...acceptors);
+  await cluster.restart([4], wipe);
+  delete settings.clusterId;
+  await cluster.restart(acceptors, wipe);
+  await cluster.sleep(4_000);
+  expect(await read(cluster, 1)).toBe("unavailable");
+  await cluster.restart([4]);
+  await cluster.ready();
+  expect(await read(cluster, 1)).toBe("absent");
+});
+
+test("a wrong cluster.id stops only its own node", async () => {
+  await using site = await start(3);
+  const { cluster, settings, crashes } = site;
+  const id = await idOf(cluster, 1);
+  settings.clusterId = otherId;
+  expect(await cluster.restart([3]).catch(String)).toContain(`belongs to cluster ${id}`);
+  await cluster.restart([3], wipe);
+  await cluster.sleep(4_000);
+  expect(crashes).toEqual([expect.stringMatching(`^n3: .*the other nodes belong to cluster ${id}`)]);
+  await cluster.restart([2, 3], wipe);
+  await cluster.sleep(4_000);
+  expect(crashes).toHaveLength(1);
+});
+
+test("a standalone node with cluster.id does not start on an empty directory", async () => {
+  await using site = await start(1);
+  const { cluster, settings } = site;
+  settings.clusterId = await idOf(cluster, 1);
+  await cluster.restart([1]);
+  expect(await read(cluster, 1)).toBe("yes");
+  expect(await cluster.restart([1], wipe).catch(String)).toContain("that the volume is mounted");
+});
+
+test("a cluster in memory has no id, and begins again", async () => {
+  await using site = await start(3, { durability: "memory", clusterId: otherId });
+  const { cluster } = site;
+  expect((await cluster.node(1).status()).clusterId).toBeUndefined();
+  await cluster.restart(acceptors);
+  await cluster.ready();
+  expect(await read(cluster, 1)).toBe("absent");
+});
+
+test("a removed node that returns is told so over UDP", async () => {
+  await using site = await start(4, { links: { driver: "udp" } });
+  const { cluster, crashes } = site;
+  cluster.kill(4);
+  await cluster.sleep(2_000);
+  expect(await cluster.carillon(1, ["nodes", "remove", "n4"])).toMatchObject({ code: 0 });
+  await cluster.open(4);
+  await cluster.sleep(2_000);
+  expect(crashes).toEqual([expect.stringMatching(/^n4: .*the cluster has removed it/)]);
+});
+
+test.each([["an empty", wipe], ["its", undefined]])(
+  "a node that returns with %s directory does not deny a group that it has missed",
+  async (_, change) => {
+    await using site = await start(4);
+    const { cluster } = site;
+    const codeOf = (group: string) =>
+      cluster.node(4).multicast([group], "x").then(() => "ok", ({ code }) => code);
+    const heal = cluster.isolate([4]);
+    await cluster.node(1).admin.addGroup("later", { acceptors: ["n1"] });
+    await cluster.restart([4], change);
+    expect(await codeOf("later")).toBe("joining");
+    heal();
+    await cluster.sleep(5_000);
+    expect([await codeOf("later"), await codeOf("never")]).toEqual(["ok", "not-found"]);
+  },
+);
