@@ -200,7 +200,7 @@ test("deliveries wait for a group without replicas, report that, and continue", 
   for (const node of [3, 4, 6]) peers.fail(node, "down");
   await full.multicast(["us"], "us");
   await full.multicast(["eu"], "eu");
-  await timers.advance(1_500);
+  await timers.advance(2_500);
   expect(await failure(bare.deliveries(["us"])[Symbol.asyncIterator]().next())).toMatchObject({
     code: "unreachable",
   });

@@ -159,10 +159,10 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Cluster, node or group name": () => [1 + find("core/", /const nameRule = .*\{0,(\d+)\}/)],
   "Node or group id": () => [find("core/", /id < 1 \|\| id > ([\d_]+)/)],
   "Key ranges in a cluster": () => [
-    constant("edge/cluster/document_size", "rangesMax"),
-    constant("edge/cluster/document_size", "boundsSizeMax") / 1e6,
+    constant("edge/cluster/rules/document_size", "rangesMax"),
+    constant("edge/cluster/rules/document_size", "boundsSizeMax") / 1e6,
     // Each such prefix is in four bounds of 44 characters.
-    Math.floor(constant("edge/cluster/document_size", "boundsSizeMax") / (4 * 44) / 1e4) * 1e4,
+    Math.floor(constant("edge/cluster/rules/document_size", "boundsSizeMax") / (4 * 44) / 1e4) * 1e4,
   ],
   "The configuration without its key ranges": () => [],
   "Acceptors": () => [constant("edge/", "metaAcceptorsMax")],

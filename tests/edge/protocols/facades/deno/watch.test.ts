@@ -27,7 +27,8 @@ test("a watch that is opened without a quorum waits for one", async () => {
   await cluster.sleep(25_000);
   await cluster.open("n2", "n3");
   await until("the first snapshot", () => hasEnded || counts.length === 1);
-  await post("atomic_write", sumOf(key, 1));
+  // A quorum confirms reads before it has elected a coordinator.
+  await until("a write", async () => (await post("atomic_write", sumOf(key, 1))).ok);
   await until("the second", () => hasEnded || counts.length === 2);
   expect([counts, hasEnded]).toEqual([[1, 2], false]);
 });
