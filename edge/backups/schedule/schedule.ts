@@ -25,6 +25,7 @@ import { isAfter, lossesIn, supersedes } from "../stored/losses.ts";
 import { type Part, partsOf, withUncovered } from "../stored/parts.ts";
 import { probe } from "../stored/probe.ts";
 import { type Hold, Ledger } from "./ledger.ts";
+import { otherSeriesIn } from "./other_series.ts";
 import type { BackupPlan } from "./plan.ts";
 import { expire } from "./retention.ts";
 import { type Attempt, writePart } from "./writer.ts";
@@ -88,6 +89,7 @@ export class Schedule {
   /** A manifest which shows that a group of this node has been given up. */
   #successor: Manifest | null = null;
   #probing: Promise<string[]> | null = null;
+  #searching: Promise<void> | null = null;
   #series: string | null = null;
   #lastAtMs = 0;
   #expiredBeforeMs = 0;
@@ -126,7 +128,12 @@ export class Schedule {
     try {
       to = describeLocation(plan.locationOf(region));
       const id = `${name}-${runtime.entropy().toString(16)}`;
-      this.#probing ??= this.#withDestination(ended.signal, (destination) => probe(destination, id, data))
+      this.#probing ??= this.#withDestination(
+        ended.signal,
+        async (
+          destination,
+        ) => [...await probe(destination, id, data), ...await this.#otherSeries(destination)],
+      )
         .finally(() => this.#probing = null);
       const warnings = await Promise.race([this.#probing, this.#sleep(probeMs, ended.signal)]);
       if (warnings) return { to, error: null, warnings: [...warnings, ...this.#warnings.values()] };
@@ -377,9 +384,24 @@ export class Schedule {
     }
   }
 
+  /** A restore explains them. Failures of the destination are reported by the backups. */
+  async #otherSeries(destination: Destination): Promise<string[]> {
+    const { cluster, restoredFrom } = this.#options.topology;
+    if (this.#series === null || restoredFrom !== undefined) return [];
+    return await otherSeriesIn(destination, cluster, this.#series).catch(() => []);
+  }
+
+  async #warnOfOtherSeries(): Promise<void> {
+    const reasons = await this.#withDestination(this.#closing.signal, (one) => this.#otherSeries(one)).catch(
+      () => [],
+    );
+    for (const reason of reasons) this.#options.tell({ kind: "backup-warning", reason });
+  }
+
   async #poll(): Promise<void> {
     const { plan: { keep }, topology, self, nowMs } = this.#options;
     const series = this.#series = await this.#ledger.series(this.#series);
+    this.#searching ??= this.#warnOfOtherSeries();
     const complete = await this.#ledger.complete();
     this.#lastAtMs = Math.max(this.#lastAtMs, complete[0] ?? 0);
     const oldestMs = complete[keep - 1] ?? 0;
