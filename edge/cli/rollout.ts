@@ -14,6 +14,7 @@ import { refreshScripts } from "./deploy/scripts.ts";
 import { noNodeRuns } from "./doctor/outages.ts";
 import { word } from "./failure.ts";
 import { renew as renewCertificates } from "./rollout/certificates.ts";
+import { adoptClusterId } from "./rollout/cluster_id.ts";
 import { Directory, onlyDeployment, platformIn } from "./rollout/directory.ts";
 import type { Driver } from "./rollout/driver.ts";
 import { drivers } from "./rollout/drivers.ts";
@@ -59,6 +60,8 @@ export async function up(call: Call): Promise<number> {
     hasInvitation: (name) => directory.hasInvitation(name),
     saveInvitation: (name, invitation) => directory.saveInvitation(name, invitation),
     releaseOf: (ask) => directory.releaseOf(ask),
+    clusterId: () => directory.clusterId(),
+    setClusterId: (id) => directory.setClusterId(id),
     keysOf: (name) => directory.keysOf(name),
     serialOf: (name) => directory.serialOf(name),
     // Prometheus does not read this copy of the directory.
@@ -178,7 +181,9 @@ export async function fetchDirectory(call: Call): Promise<number> {
       isDone = isDryRun || !changed.includes(configFile) && !changed.includes(addedFile);
       if (isDryRun) return rollout.say("dry run; nothing was changed");
       if (!isDone) return await regenerate(call, path, directory.platform);
-      for (const gap of await gapsIn(workspace, directory.platform, await rollout.look())) {
+      const found = await rollout.look();
+      await adoptClusterId(rollout, found);
+      for (const gap of await gapsIn(workspace, directory.platform, found)) {
         rollout.say(`warning: ${gap}`);
       }
       rollout.say(`${path} is up to date with the nodes`);
@@ -271,10 +276,19 @@ export async function running(
 
 /** On empty machines, `up` starts an empty cluster, in which the nodes of the configuration file need no invitation. */
 async function beforeUp(call: Call, directory: Directory): Promise<Directory> {
-  if (call.on("here") || !directory.hasBackups && directory.rebuilt.length === 0) return directory;
+  const clusterId = await directory.clusterId();
+  if (call.on("here") || !directory.hasBackups && clusterId === undefined && directory.rebuilt.length === 0) {
+    return directory;
+  }
   const driver = driverOf(call, directory);
   if (!await isBlank(driver, directory.nodes)) return directory;
-  const backup = await latestBackup(call, directory, driver);
+  if (clusterId !== undefined) {
+    await call.output.note(
+      `warning: no machine has data of cluster ${clusterId}, so ${configFile} gets a new cluster.id`,
+    );
+    if (!call.on("dry-run")) await directory.setClusterId(undefined);
+  }
+  const backup = directory.hasBackups ? await latestBackup(call, directory, driver) : null;
   if (backup !== null) {
     await call.output.note(
       `warning: no machine has data, so this starts an EMPTY cluster, although there is the backup ${backup}. ` +

@@ -32,7 +32,7 @@ function settingChanges(...contents: readonly (Uint8Array | undefined)[]): strin
   if (before === undefined || after === undefined) return [];
   return [...new Set([...before.keys(), ...after.keys()])].flatMap((key) => {
     const [old = "unset", next = "unset"] = [before.get(key), after.get(key)];
-    if (old === next) return [];
+    if (old === next || key === "cluster.id") return [];
     const shown = (value: string): string => value === "unset" || isPublic(key, value) ? value : "***";
     return [`${key} ${shown(old)} → ${shown(next)}`];
   });

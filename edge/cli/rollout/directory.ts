@@ -1,5 +1,6 @@
 /** A deployment directory as a rollout finds, reads and updates it. */
 import { refuse } from "../../config/read.ts";
+import { parseToml } from "../../config/toml.ts";
 import { keyText } from "../../network/link/keys/key.ts";
 import { readKeyFile } from "../../network/link/keys/key_file.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
@@ -29,6 +30,7 @@ import { type AskImage, type Release, releaseIn } from "../deploy/release.ts";
 import { type Roles, rolesFile } from "./roles.ts";
 import type { Records } from "./rollout.ts";
 import { certificateHolder } from "./systemd.ts";
+import { clusterIdIn, withClusterId } from "./cluster_id_line.ts";
 
 /** A platform, and a file that none of the later ones has. */
 const marks: readonly (readonly [platform: string, file: string])[] = [
@@ -109,6 +111,19 @@ export class Directory implements Records {
     for (const name of before) if (!names.includes(name)) await this.saveInvitation(name, null);
     const path = joinPath(this.path, addedFile);
     await replaceText(path, withRebuilt(await readTextIfThere(path), names));
+  }
+
+  async clusterId(): Promise<string | undefined> {
+    return clusterIdIn(await readTextIfThere(joinPath(this.path, configFile)) ?? "");
+  }
+
+  async setClusterId(id: string | undefined): Promise<void> {
+    if (id === await this.clusterId()) return;
+    const path = joinPath(this.path, configFile);
+    const text = withClusterId((await readTextIfThere(path))!, id);
+    // Throws if the section is written in a form that takes no further line.
+    parseToml({ path, text });
+    await replaceText(path, text);
   }
 
   releaseOf(ask: AskImage): Promise<Release | null> {

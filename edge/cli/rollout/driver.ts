@@ -40,6 +40,8 @@ export interface Driver {
   restart(node: DeployNode): Promise<void>;
   /** Gives a current node a configuration file whose changes need no restart. The node stays current. */
   amend?(node: DeployNode): Promise<void>;
+  /** Gives current nodes the file with `cluster.id`, for their next start. Absent where the file is part of the image. */
+  sendClusterId?(nodes: readonly DeployNode[], id: string): Promise<void>;
   /** Replaces the certificate and TLS key of a running node, which reloads them. They also apply to later starts. */
   sendCertificate(node: DeployNode): Promise<void>;
   /**

@@ -11,6 +11,7 @@ import { kustomization, tlsDirectory, tokenFile } from "../deploy/kubernetes.ts"
 import { setOf, setsOf } from "../deploy/kubernetes_regions.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { certificateTransfer } from "./certificate_transfer.ts";
+import { clusterIdIn, withoutClusterId } from "./cluster_id_line.ts";
 import type { Driver } from "./driver.ts";
 import { filesIn, inContainer, readScript, receiptName, receiptScript } from "./node_files.ts";
 import { documentIn } from "./survey.ts";
@@ -27,6 +28,7 @@ interface Metadata {
 
 interface Manifest {
   readonly kind: string;
+  readonly data?: Readonly<Record<string, string>>;
   readonly metadata: Metadata;
   readonly spec?: {
     readonly updateStrategy?: { readonly type?: string };
@@ -66,8 +68,16 @@ const deleteSeconds = 120;
 
 export function kubernetesDriver(workspace: Workspace): Driver {
   const { label, shipsCertificates } = workspace.plan;
-  let rendering: Promise<readonly Manifest[]> | undefined;
-  const manifests = (): Promise<readonly Manifest[]> => rendering ??= render(workspace);
+  const clusterId = async (): Promise<string | undefined> =>
+    clusterIdIn(await workspace.read(configFile) ?? "");
+  /** By `cluster.id`, which a rollout adds to the configuration while it runs. */
+  const renderings = new Map<string | undefined, Promise<readonly Manifest[]>>();
+  const manifests = async (): Promise<readonly Manifest[]> => {
+    const id = await clusterId();
+    if (!renderings.has(id)) renderings.set(id, render(workspace));
+    return renderings.get(id)!;
+  };
+  let appliedId: string | undefined;
   /** Pods that `prepare` has just created from the present files. */
   let fresh = new Set<string>();
 
@@ -97,8 +107,19 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     return (await workspace.must(`get the ${kind} ${name}`, words)).trim() !== "";
   }
 
-  /** The template names the image and, by its hash, the configuration. */
+  /** The template names the image and the configuration. That name changes with `cluster.id`, so the content stands in for it. */
   async function digestOf({ spec }: Manifest): Promise<string> {
+    let template = JSON.stringify(spec?.template);
+    for (const { metadata: { name }, data } of await manifests()) {
+      if (data?.[configFile] === undefined) continue;
+      const content = JSON.stringify({ ...data, [configFile]: withoutClusterId(data[configFile]) });
+      template = template.replaceAll(JSON.stringify(name), () => content);
+    }
+    return hashOf(JSON.stringify([template, await workspace.digestOf([])]));
+  }
+
+  /** As rollouts up to 0.3.0 have annotated their pods. */
+  async function olderDigestOf({ spec }: Manifest): Promise<string> {
     return hashOf(JSON.stringify([spec?.template, await workspace.digestOf([])]));
   }
 
@@ -107,7 +128,9 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     if (set === undefined) {
       refuse(`nodes.yaml: it has no StatefulSet for ${node.name}; ${regenerate(workspace)}`);
     }
-    return pod?.metadata.annotations?.[annotation] === await digestOf(set);
+    return [await digestOf(set), await olderDigestOf(set)].includes(
+      pod?.metadata.annotations?.[annotation] ?? "",
+    );
   }
 
   /** The sets of added regions whose pods could not start yet. `wanted` are members, or have just been invited. */
@@ -178,7 +201,7 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     );
   }
 
-  return {
+  const driver: Driver = {
     async stateOf(node) {
       const pod = await podOf(node);
       if (pod === null) return "absent";
@@ -267,6 +290,12 @@ export function kubernetesDriver(workspace: Workspace): Driver {
         );
       }
       fresh = new Set(nodes.filter((_, index) => pods[index] === null).map(({ name }) => name));
+      appliedId = await clusterId();
+    },
+    async sendClusterId(nodes, id) {
+      if (appliedId === id) return;
+      // Other changes of the directory wait for their own rollout.
+      if ((await Promise.all(nodes.map(driver.isCurrent))).every(Boolean)) await driver.prepare!(nodes);
     },
     install: () => Promise.resolve(),
     async restart(node) {
@@ -341,6 +370,7 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     },
     logOf: ({ name }) => `kubectl logs ${name} --all-containers`,
   };
+  return driver;
 }
 
 function regenerate({ directory }: Workspace): string {

@@ -1,14 +1,14 @@
 /** The command level in a rollout: refuses a release that is too old for it, holds it during an upgrade, and lets it rise. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { ClusterStatus } from "../../../services/api.ts";
 import { currentLevel, oldestLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
 import { holdMarker } from "../../node/markers.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { dataPath } from "../deploy/systemd.ts";
+import { shareClusterId } from "./cluster_id.ts";
 import { allOf } from "./lock.ts";
 import { levelOfVersion, type Release } from "../deploy/release.ts";
 import { type Rollout, rolloutLine } from "./rollout.ts";
-import { isUnreachable, type Survey, troubleOf } from "./survey.ts";
+import { isUnreachable, statusesIn, type Survey, troubleOf } from "./survey.ts";
 import { complaintOf } from "./workspace.ts";
 
 /** Throws if the directory's release could not run in this cluster. Returns null if the release is unknown. */
@@ -140,6 +140,7 @@ export async function finish(rollout: Rollout, lost: readonly string[]): Promise
       ? null
       : `${late.name} ${troubleOf(now.seen.get(late.name)) ?? "does not have it yet"}`;
   });
+  await shareClusterId(rollout, members(found));
   rollout.say(`the upgrade is finished: all nodes have command level ${commandLevel}`);
 }
 
@@ -165,10 +166,6 @@ function installed({ records }: Rollout, { seen, config }: Survey): readonly Dep
     seen.get(name)?.kind !== "absent" && !isUnreachable(seen.get(name)) &&
     (config?.nodes.some((node) => node.name === name) ?? true)
   );
-}
-
-function statusesIn({ seen }: Survey): ClusterStatus[] {
-  return [...seen.values()].flatMap((one) => one.kind === "responds" ? [one.status] : []);
 }
 
 /** For a script of `Driver.exec`. Every image sets the variable. */

@@ -31,6 +31,9 @@ export interface Records extends Pick<Plan, "label" | "nodes" | "regions"> {
   /** Those that have yet to be set. A rollout of only this machine keeps none. */
   savedRoles?(): Promise<Roles>;
   saveRoles?(roles: Roles): Promise<void>;
+  /** The setting `cluster.id`. Undefined removes it. */
+  clusterId?(): Promise<string | undefined>;
+  setClusterId?(id: string | undefined): Promise<void>;
   hasInvitation(node: string): Promise<boolean>;
   /** Null deletes it. */
   saveInvitation(node: string, invitation: string | null): Promise<void>;

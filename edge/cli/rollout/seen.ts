@@ -13,6 +13,7 @@ import {
   type Versions,
 } from "./versions.ts";
 import type { Workspace } from "./workspace.ts";
+import { clusterIdIn, withClusterId } from "./cluster_id_line.ts";
 
 /** It is neither in git nor in `secrets`: with either, it would reach a copy whose other half is outdated. */
 export const stateDirectory = ".rollout";
@@ -50,9 +51,15 @@ export class Seen {
     if (isReturn && !(await this.#git(["rev-list", "HEAD"]))?.includes(receipt!.commit ?? "none")) {
       return false;
     }
-    const blob = await this.#git(["hash-object", "--stdin", `--path=${path}`], textOf(theirs.content));
-    return blob !== null &&
-      (await this.#git(["rev-list", "--objects", "--full-history", "HEAD", "--", path]) ?? "").includes(blob);
+    const objects = await this.#git(["rev-list", "--objects", "--full-history", "HEAD", "--", path]) ?? "";
+    const text = textOf(theirs.content);
+    // The file may have been committed before or after it got `cluster.id`.
+    const ids = path === configFile ? [undefined, clusterIdIn(textOf(own?.content))] : [];
+    for (const form of [text, ...ids.map((id) => withClusterId(text, id))]) {
+      const blob = await this.#git(["hash-object", "--stdin", `--path=${path}`], form);
+      if (blob !== null && objects.includes(blob)) return true;
+    }
+    return false;
   }
 
   /**

@@ -134,3 +134,7 @@ export function reaches(sighting: Sighting | undefined, peer: string): boolean {
   return sighting?.kind === "responds" &&
     sighting.status.nodes.some(({ name, connected }) => name === peer && connected);
 }
+
+export function statusesIn({ seen }: Survey): ClusterStatus[] {
+  return [...seen.values()].flatMap((one) => one.kind === "responds" ? [one.status] : []);
+}

@@ -180,6 +180,13 @@ echo ${await this.#workspace.digestOf(shared)} > ${record}.digest`;
     await this.#send(node, "update", [configFile], [put(configFile, configPath, 640), record]);
   }
 
+  async sendClusterId(nodes: readonly DeployNode[], id: string): Promise<void> {
+    await allOf(nodes.map(async (node) => {
+      const said = await this.#must(node, "check", `grep -q ${id} ${configPath} || echo lacking`);
+      if (/^lacking$/m.test(said) && await this.isCurrent(node)) await this.amend(node);
+    }));
+  }
+
   sendCertificate(node: DeployNode): Promise<void> {
     return this.#send(node, "renew the certificate of", this.#pairOf(node), this.#putPair(node));
   }

@@ -9,6 +9,7 @@ import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { tryBackups } from "./backup_check.ts";
 import { serveCertificates } from "./certificates.ts";
+import { adoptClusterId, refuseAllEmpty, shareClusterId } from "./cluster_id.ts";
 import { checkRelease, hold, reportHold } from "./levels.ts";
 import { allOf } from "./lock.ts";
 import {
@@ -80,6 +81,7 @@ class Up {
         isInvited || found.seen.get(name)!.kind === "absent"
       );
     const release = await checkRelease(rollout, found);
+    await adoptClusterId(rollout, found);
     if (!rollout.isDryRun) await this.#checkAll(found);
     const held = this.#options.holds ? await hold(rollout, found, release) : null;
     // A cluster with shards stores its configuration at once, so a repetition could not tell that these are outdated.
@@ -103,6 +105,7 @@ class Up {
     await this.#recordOthers(found, newcomers);
     await this.#addRegions(found, newcomers);
     if (found.config !== null) await setSavedRoles(rollout);
+    await shareClusterId(rollout, [...members, ...newcomers]);
     if (!rollout.isDryRun) await tryBackups(rollout);
     reportHold(rollout, this.#started.size === 0 ? found : await rollout.look(), held);
     for (const line of this.#options.isRestoring ? [] : unrestored(rollout.records, found.config)) {
@@ -369,6 +372,7 @@ class Up {
         );
         if (config?.version) await refuseLostQuorum(rollout, found, needed);
         await refuseEmptied(rollout, found, needed);
+        await refuseAllEmpty(rollout, found);
         lossCheckAt = rollout.clock.mono() + lossCheckMs;
       }
       const away = config?.nodes.map(({ name }) =>

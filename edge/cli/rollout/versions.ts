@@ -11,7 +11,7 @@ import { unitFile } from "../deploy/systemd.ts";
 import type { Driver } from "./driver.ts";
 import { executableDigestName, executablePath, type NodeFiles, receiptName } from "./node_files.ts";
 import { documentIn } from "./survey.ts";
-import { outputOf, type Workspace } from "./workspace.ts";
+import { configDigest, outputOf, type Workspace } from "./workspace.ts";
 
 export const executableFile = "carillon";
 export const kustomizationFile = "kustomization.yaml";
@@ -69,8 +69,8 @@ export function bytesOf(text: string): Uint8Array {
   return new TextEncoder().encode(text);
 }
 
-export function versionOf(content: Uint8Array): Version {
-  return { digest: contentDigest(content), content };
+export function versionOf(content: Uint8Array, path?: string): Version {
+  return { digest: path === configFile ? configDigest(content) : contentDigest(content), content };
 }
 
 export async function versionsIn(workspace: Workspace): Promise<Versions> {
@@ -81,7 +81,7 @@ export async function versionsIn(workspace: Workspace): Promise<Versions> {
     ...[secretPaths.token, secretPaths.tokenEnv, ...plan.shipsCertificates ? [secretPaths.ca] : []],
     ...(await workspace.nodeSecrets()).map((name) => `${secretPaths.node}/${name}`),
   ]);
-  for (const path of paths) versions.set(path, versionOf(await readBytes(joinPath(directory, path))));
+  for (const path of paths) versions.set(path, versionOf(await readBytes(joinPath(directory, path)), path));
   if (shipsExecutable(versions) && (await workspace.present([executableFile])).length > 0) {
     versions.set(executableFile, { digest: await fileDigest(joinPath(directory, executableFile)) });
   }
@@ -120,7 +120,7 @@ export function installedOn(node: DeployNode, files: NodeFiles, own: Versions): 
   }
   const versions = new Map(recorded);
   for (const [path, content] of files) {
-    if (recorded.has(path) || own.has(path)) versions.set(path, versionOf(content));
+    if (recorded.has(path) || own.has(path)) versions.set(path, versionOf(content, path));
   }
   if (files.has(secretPaths.tokenEnv) && versions.has(secretPaths.tokenEnv)) {
     // The node shows only its token, and the file may have further variables.

@@ -1,13 +1,15 @@
 /** What drivers work with: the files of a deployment directory, and tools that run in it. */
 import { CarillonError } from "../../../core/errors.ts";
+import { contentDigest } from "../../runtime/copies.ts";
 import { type Connection, withConnection } from "../../runtime/ssh.ts";
 import { fileDigest, namesIn, type Ran, type RunOptions, runTool } from "../../runtime/subprocess.ts";
-import { isThere, joinPath, readTextIfThere } from "../../runtime/system.ts";
+import { isThere, joinPath, readBytes, readTextIfThere } from "../../runtime/system.ts";
 import { hashOf } from "../../security/credentials/secret.ts";
 import { printable } from "../../util/escape.ts";
 import { settingsIn } from "../deploy/carried.ts";
 import { configFile, nodeFilesDirectory, secretPaths } from "../deploy/files.ts";
 import type { Plan } from "../deploy/platform.ts";
+import { withoutClusterId } from "./cluster_id_line.ts";
 
 /** The limit for a command that builds an image or copies the executable. */
 export const slowMs: number = 15 * 60_000;
@@ -77,6 +79,9 @@ export class Workspace {
   async digestOf(paths: readonly string[]): Promise<string> {
     const shared = (await this.nodeSecrets()).map((name) => `${secretPaths.node}/${name}`);
     const lines = (await this.present([...paths, secretPaths.ca, ...shared])).map(async (path) => {
+      if (path === configFile) {
+        return `${path} ${configDigest(await readBytes(joinPath(this.directory, path)))}`;
+      }
       if (!this.#digests.has(path)) this.#digests.set(path, fileDigest(joinPath(this.directory, path)));
       return `${path} ${await this.#digests.get(path)}`;
     });
@@ -104,6 +109,13 @@ export class Workspace {
   async must(action: string, command: readonly string[], options?: RunOptions): Promise<string> {
     return outputOf(action, await this.run(command, options));
   }
+}
+
+/** The digest that the configuration file has without `cluster.id`. */
+export function configDigest(content: Uint8Array): string {
+  const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(content);
+  const rest = withoutClusterId(text);
+  return contentDigest(rest === text ? content : new TextEncoder().encode(rest));
 }
 
 export function outputOf(action: string, ran: Ran): string {

@@ -6,8 +6,9 @@ import type { ClusterConfig } from "../../../cluster/document/config_view.ts";
 import { addedFile } from "../../deploy/files.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
 import { regionOf, restoreLine, unrestoredRegions } from "../loss.ts";
+import { areWaitingEmpty } from "../cluster_id.ts";
 import { type Rollout, rolloutLine } from "../rollout.ts";
-import { type Survey, troubleOf } from "../survey.ts";
+import { statusesIn, type Survey, troubleOf } from "../survey.ts";
 import { namesOf, up } from "../up.ts";
 import { quote } from "../workspace.ts";
 import type { Verified } from "./backups.ts";
@@ -31,7 +32,10 @@ export async function restoreCluster(
   const { directory, machines } = request;
   const { nodes } = directory;
   const found = await machines.look(rollout);
-  const statuses = [...found.seen.values()].flatMap((one) => one.kind === "responds" ? [one.status] : []);
+  // Nodes that a platform has started on empty volumes are no cluster, and `cluster.id` keeps them from becoming one.
+  const statuses = await directory.clusterId() !== undefined && areWaitingEmpty(found)
+    ? []
+    : statusesIn(found);
   const open = statuses.filter((status) => !isClosed(status));
   const backup = open.length === 0
     ? await lastBackup(rollout, request)
@@ -91,7 +95,7 @@ export async function restoreCluster(
     );
     await rewrite();
     await machines.move();
-  }
+  } else await directory.setClusterId(undefined);
   return (next) => fill(next, request, backup, layout);
 }
 

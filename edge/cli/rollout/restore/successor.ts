@@ -6,6 +6,7 @@ import { keyFileText, newKeyPair } from "../../../network/link/keys/node_key.ts"
 import { joinPath, readTextIfThere, replacePrivateText } from "../../../runtime/system.ts";
 import { loadAsNode } from "../../deploy/cluster.ts";
 import { configFile, secretsDirectory } from "../../deploy/files.ts";
+import { withClusterLine, withoutClusterId } from "../cluster_id_line.ts";
 import { type Directory, replaceText } from "../directory.ts";
 import { runtime } from "#runtime";
 
@@ -19,7 +20,7 @@ export async function successorOf(directory: Directory, backup: string): Promise
     const pair = newKeyPair(runtime.cryptography, () => runtime.entropy());
     return { name, old, pair, key: keyText(pair.publicKey) };
   });
-  const text = withRestoredFrom(before, backup).replace(keySetting, (setting) => {
+  const text = withRestoredFrom(withoutClusterId(before), backup).replace(keySetting, (setting) => {
     const node = nodes.find(({ old }) => old.some((key) => setting.includes(key)));
     return node === undefined ? setting : `key = "${node.key}"`;
   });
@@ -48,7 +49,5 @@ export async function successorOf(directory: Directory, backup: string): Promise
 function withRestoredFrom(text: string, backup: string): string {
   const line = `restoredFrom = ${JSON.stringify(backup)}`;
   const rest = text.replace(/^[ \t]*(?:cluster\.)?restoredFrom\s*=.*\r?\n?/m, "");
-  const heading = /^\uFEFF?[ \t]*\[\s*cluster\s*\].*(\r?\n)/m;
-  if (heading.test(rest)) return rest.replace(heading, (all, end) => `${all}${line}${end}`);
-  return rest.replace(/^\uFEFF?/, () => `cluster.${line}\n`);
+  return withClusterLine(rest, line);
 }

@@ -17,7 +17,7 @@ import { type DeployNode, hostOf } from "../../../../edge/cli/deploy/platform.ts
 import type { Driver } from "../../../../edge/cli/rollout/driver.ts";
 import { drivers } from "../../../../edge/cli/rollout/drivers.ts";
 import { receiptName } from "../../../../edge/cli/rollout/node_files.ts";
-import { Workspace } from "../../../../edge/cli/rollout/workspace.ts";
+import { configDigest, Workspace } from "../../../../edge/cli/rollout/workspace.ts";
 import { type Ended, runProgram } from "../../../harness/program.ts";
 import { SimulatedProgram } from "../../../harness/simulation/program.ts";
 import { Simulation } from "../../../harness/simulation/simulation.ts";
@@ -188,8 +188,8 @@ export class Site implements AsyncDisposable {
         if (action !== null) this.#note(`${action} ${node.name}`);
         return await effect(node);
       };
-    const record = (node: DeployNode): void =>
-      writeFileSync(path(node, "started"), this.#read("carillon.toml"));
+    const digest = (): string => configDigest(readFileSync(join(this.directory, "carillon.toml")));
+    const record = (node: DeployNode): void => writeFileSync(path(node, "started"), digest());
     return {
       keepsRetiredData: this.keepsRetiredData,
       check: () => this.onCheck(),
@@ -199,7 +199,7 @@ export class Site implements AsyncDisposable {
         return existsSync(path(node, "data")) ? "stopped" : "absent";
       }),
       mayHaveData: on(null, (node) => existsSync(path(node, "data/superblock"))),
-      isCurrent: on(null, (node) => textOf(path(node, "started")) === this.#read("carillon.toml")),
+      isCurrent: on(null, (node) => textOf(path(node, "started")) === digest()),
       install: on("install", async (node) => {
         this.#install(node.name, hostOf(node));
         succeeded(await runProgram(["config", "check", ...this.#settings(node.name, hostOf(node))]));

@@ -1,0 +1,83 @@
+/** Writes `cluster.id` to a deployment, so that its nodes never begin an empty cluster. Nodes report an id only once level 5 is final. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { ClusterStatus } from "../../../services/api.ts";
+import { clusterIdLevel } from "../../network/link/cluster_gate.ts";
+import { sleep } from "../../util/timer.ts";
+import { configFile } from "../deploy/files.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+import { levelOfVersion } from "../deploy/release.ts";
+import { type Rollout, rolloutLine } from "./rollout.ts";
+import { statusesIn, type Survey } from "./survey.ts";
+
+/** A cluster draws its id within moments of its start or upgrade, unless a member is down. */
+const looksMax = 5;
+const pauseMs = 500;
+
+/** Must precede an installation, which would take the id away from a node. Throws if the nodes could not start with the directory's. */
+export async function adoptClusterId(rollout: Rollout, found: Survey): Promise<void> {
+  const { records, say } = rollout;
+  const own = await records.clusterId?.();
+  const ids = [...new Set(statusesIn(found).flatMap(({ clusterId }) => clusterId ?? []))];
+  if (own !== undefined && ids.length > 0 && !ids.includes(own)) {
+    throw new CarillonError(
+      "check-failed",
+      `Cannot continue: ${configFile} is for cluster ${own}, but the nodes run cluster ${
+        ids[0]
+      }, so they may have started ` +
+        `on empty disks. Check their volumes. Only to keep the running cluster, remove the id from [cluster]; try: ${
+          rolloutLine(records, "run")
+        } -- doctor`,
+    );
+  }
+  if (own !== undefined || ids.length !== 1 || records.setClusterId === undefined) return;
+  if (!rollout.begins(`writing cluster.id to ${configFile}`, `write cluster.id to ${configFile}`)) return;
+  await records.setClusterId(ids[0]).catch((error: Error) =>
+    say(`warning: add id = "${ids[0]}" to [cluster] by hand: ${error.message}`)
+  );
+}
+
+/** The last step of a rollout. `nodes` are running. */
+export async function shareClusterId(rollout: Rollout, nodes: readonly DeployNode[]): Promise<void> {
+  const { records, driver, clock, say } = rollout;
+  if (rollout.isDryRun || records.clusterId === undefined) return;
+  const before = await records.clusterId();
+  for (let looks = 1; before === undefined && looks <= looksMax; looks++) {
+    const found = await rollout.look();
+    await adoptClusterId(rollout, found);
+    if (!statusesIn(found).every(isAboutToDraw)) break;
+    await sleep(clock, pauseMs);
+  }
+  const id = await records.clusterId();
+  if (id === undefined) return;
+  if (driver.sendClusterId !== undefined) await driver.sendClusterId(nodes, id);
+  else if (before === undefined) say("each node gets cluster.id with its next image");
+}
+
+function isAboutToDraw({ clusterId, heldLevel, durability, version }: ClusterStatus): boolean {
+  return clusterId === undefined && heldLevel === undefined && durability !== "memory" &&
+    (levelOfVersion(version) ?? 0) >= clusterIdLevel;
+}
+
+/** Whether all nodes that respond are empty, and have begun no cluster. */
+export function areWaitingEmpty(found: Survey): boolean {
+  return statusesIn(found).every(({ clusterId, configurationGroup, groups }) =>
+    clusterId === undefined && configurationGroup?.decided === 0 &&
+    groups.every(({ decided }) => decided === 0)
+  );
+}
+
+/** Throws if every node has started without its data, since `cluster.id` would make them wait forever. */
+export async function refuseAllEmpty({ records }: Rollout, found: Survey): Promise<void> {
+  const id = await records.clusterId?.();
+  if (
+    id === undefined || !found.config?.nodes.every(({ name }) => found.seen.get(name)?.kind === "responds")
+  ) return;
+  if (!areWaitingEmpty(found) || found.responding.length < records.nodes.length) return;
+  throw new CarillonError(
+    "check-failed",
+    `Cannot find the data of cluster ${id}: all nodes have started empty. Check their volumes. Only to begin an empty cluster, ` +
+      `remove the id from [cluster] in ${configFile}, and add --restart. If the disks are lost, they need a restore; try: ${
+        rolloutLine(records, "restore")
+      }`,
+  );
+}
