@@ -40,20 +40,20 @@ async function start(count: number, options: Partial<NodeOptions> = {}): Promise
   return { cluster, settings, crashes, [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose]() };
 }
 
-async function write(cluster: Cluster): Promise<void> {
-  await cluster.ready();
+async function write(cluster: Cluster, nodes = cluster.ids): Promise<void> {
+  await cluster.ready(...nodes);
   await cluster.node(1).kv.put("paid", "yes");
   await cluster.sleep(2_000);
 }
 
 /** Begins the cluster anew at command level 4, which has no id. */
-async function hold(cluster: Cluster): Promise<void> {
-  await cluster.restart(cluster.ids, (directory) => {
+async function hold(cluster: Cluster, nodes = cluster.ids): Promise<void> {
+  await cluster.restart(nodes, (directory) => {
     wipe(directory);
     mkdirSync(directory);
     writeFileSync(`${directory}/${holdMarker.file(4)}`, "");
   });
-  await write(cluster);
+  await write(cluster, nodes);
 }
 
 async function idOf(cluster: Cluster, node: number): Promise<string> {
@@ -137,6 +137,31 @@ test("a node that has missed the id stays out of an empty cluster", async () => 
   await hold(cluster);
   await beginAgain(cluster);
   await cluster.open(4);
+  await cluster.sleep(3_000);
+  expect(crashes).toEqual([expect.stringMatching(/^n4: .*have begun an empty cluster/)]);
+  await recoverFromSurvivor(cluster);
+});
+
+test("without any id, the first ballots keep a survivor out of an empty cluster", async () => {
+  await using site = await start(4);
+  const { cluster, crashes } = site;
+  await hold(cluster);
+  cluster.kill(4);
+  await hold(cluster, acceptors);
+  await cluster.open(4);
+  await cluster.sleep(3_000);
+  expect(crashes).toEqual([expect.stringMatching(/^n4: .*have begun an empty cluster/)]);
+});
+
+test("a survivor does not roll back to a cluster that has no id yet", async () => {
+  await using site = await start(4);
+  const { cluster, crashes } = site;
+  cluster.kill(4);
+  await hold(cluster, acceptors);
+  await cluster.node(1).kv.delete("paid");
+  await cluster.open(4);
+  await cluster.sleep(3_000);
+  await cluster.control(1).finishUpgrade([]);
   await cluster.sleep(3_000);
   expect(crashes).toEqual([expect.stringMatching(/^n4: .*have begun an empty cluster/)]);
   await recoverFromSurvivor(cluster);

@@ -1,6 +1,6 @@
 /** The superblock: redundancy, ownership of the directory, and detection of copies. */
 import { expect, test } from "bun:test";
-import { cp, mkdtemp, rename, rm } from "node:fs/promises";
+import { cp, mkdtemp, readFile, rename, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
@@ -295,4 +295,11 @@ test("after a partly failed sync, two copies agree whichever sectors of the repa
       expect([cached, durable, found]).toEqual([cached, durable, "agree"]);
     }
   }
+});
+
+test("format 7 ends with the cluster's id", async () => {
+  const saved = await readFile(new URL("../../../data/superblock_7.bin", import.meta.url));
+  const state = decodeCopy(saved, 0, runtime.crc32)!;
+  expect(state).toMatchObject({ level: 5, cluster: "test", clusterId: "0123456789abcdef".repeat(2) });
+  expect(saved.equals(encodeCopy(state, 0, runtime.crc32))).toBe(true);
 });
