@@ -8,7 +8,7 @@ import type { Founded } from "../../core/effects.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import type { Durability } from "../../core/node.ts";
-import { metaId, type Topology } from "../../core/topology.ts";
+import { allGroups, metaId, type Topology } from "../../core/topology.ts";
 import type { GroupView } from "../../core/view.ts";
 import type { Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
@@ -111,9 +111,19 @@ export class ClusterIdentity {
   }
 
   /** Passes the host's event of this name on, unless it would roll back to what may be another cluster. */
-  behind(group: GroupId, isInvalid: boolean, fetch: (isInvalid: boolean) => void): void {
+  behind(group: GroupId, isInvalid: boolean, passOn: (isInvalid: boolean) => void): void {
     if (isInvalid) this.#invalid.add(group);
-    if (this.#mayRollBack(group)) fetch(this.#invalid.delete(group));
+    if (this.#mayRollBack(group)) passOn(this.#invalid.delete(group));
+  }
+
+  /** A diverged replica looks for a checkpoint by itself. It must find none while its rollback waits. */
+  ignoresOffer(replica: string): boolean {
+    if (this.#invalid.size === 0) return false;
+    // The name of a replica lists its groups, and an offer may add a suffix.
+    return allGroups(this.#options.topology).some(({ id, name }) =>
+      this.#invalid.has(id) && this.#group(id)?.isDiverged &&
+      (replica.startsWith(name) || replica.includes(`+${name}`, 1))
+    );
   }
 
   /**

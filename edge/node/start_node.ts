@@ -409,6 +409,7 @@ export class RunningNode {
       onMessage: (from, message) => {
         // A quorum does not wait for a slow disk. Dropped commands are fetched later, like lost ones.
         if (hasCommands(message) && this.#isBacklogged()) return;
+        if (message.kind === "offer" && this.cluster.ignoresOffer(message.replica)) return;
         switch (message.kind) {
           case "advisory":
             return this.onAdvisories.forEach((listener) => listener(from, message));

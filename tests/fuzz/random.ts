@@ -204,6 +204,7 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
         echoSentAt: u53() / 1_000,
         echoHeldMs: random.number(20) / 7,
         nextInMs: 75,
+        ...yes() && { clusterId: random.pick(["", "0f".repeat(16), "a1".repeat(16)]) },
         hurry: yes(),
         beats: many(random, 5, () => randomBeat(random)),
         probes: many(random, 3, () => randomProbe(random)),

@@ -43,7 +43,7 @@ test("a rollout writes the id without a restart, and a restore replaces nodes th
   await site.lose("");
   for (const name of ["fra-1", "fra-2"]) site.bootEmpty(name);
   await site.noticed();
-  expect(await site.refused("up")).toContain("all nodes have started empty");
+  expect((await site.rollout("up")).stderr).toContain("all nodes have started empty");
   await site.must("restore --yes");
   expect(await site.at("fra-1", "kv get paid")).toBe("yes");
   expect([id, undefined]).not.toContain(clusterIdIn(readFileSync(path, "utf8")));

@@ -298,7 +298,7 @@ test("after a partly failed sync, two copies agree whichever sectors of the repa
 });
 
 test("format 7 ends with the cluster's id", async () => {
-  const saved = await readFile(new URL("../../../data/superblock_7.bin", import.meta.url));
+  const saved = await readFile(new URL("../../../data/superblock_7_with_id.bin", import.meta.url));
   const state = decodeCopy(saved, 0, runtime.crc32)!;
   expect(state).toMatchObject({ level: 5, cluster: "test", clusterId: "0123456789abcdef".repeat(2) });
   expect(saved.equals(encodeCopy(state, 0, runtime.crc32))).toBe(true);
