@@ -1,6 +1,6 @@
 /** The vote statuses that this node's own replicas can give. */
 import { assert } from "../../core/assert.ts";
-import type { GroupId } from "../../core/ids.ts";
+import type { GroupId, Millis } from "../../core/ids.ts";
 import { comparePositions, latest, type Position, start } from "../../core/position.ts";
 import { groupById, hasGroup, nextGroupOf } from "../../core/topology.ts";
 import type { Orderer } from "../replica/orderer.ts";
@@ -49,6 +49,11 @@ export class LocalVotes {
   /** Also for a group in which this node has no role. */
   isLeaderless(group: GroupId): boolean {
     return hasGroup(this.#orderer.topology, group) && this.#orderer.coordinatorOf(group) === 0;
+  }
+
+  /** By the steady time. */
+  isOlder({ major }: Position, ms: Millis): boolean {
+    return this.#orderer.timekeeping.now() - major >= ms * 1_000;
   }
 
   /** Whether this node announces the group's votes and logs its decisions: the coordinator, if that has a replica. */

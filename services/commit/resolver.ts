@@ -27,7 +27,7 @@ const tickMs = 50;
 const overdueMs = 250;
 /** After this time, other nodes are queried for votes, and any replica logs a decision. */
 const stepInMs = 500;
-/** After this time a group gives up an undecided read lock, so that the writes behind it never count as blocked. */
+/** After this time a group gives up an undecided read lock, and executes the writes behind it. */
 const readLockMs = 2 * stepInMs;
 
 export interface ResolverOptions {
@@ -276,7 +276,8 @@ export class Resolver {
       let isStuck = false;
       for (const parked of replica.parking.all) {
         const watch = this.#watchOf(parked, ms);
-        isStuck ||= parked.outcome === null && nowMs - watch.decidedMs >= blockedMs;
+        const expiresMs = isReadLock(parked) ? watch.sinceMs + readLockMs : Infinity;
+        isStuck ||= parked.outcome === null && nowMs - Math.min(watch.decidedMs, expiresMs) >= blockedMs;
         const isDue = watch.dueMs <= nowMs;
         if (isDue) watch.dueMs = nowMs + stepInMs;
         if (parked.blockedBy !== null && !isDue) continue;

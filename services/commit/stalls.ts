@@ -3,7 +3,7 @@
  * with such a command are refused (call/blocked.ts).
  */
 import type { GroupId, Millis } from "../../core/ids.ts";
-import { type CommandId, nameOf, type Parked } from "../machines/parking/parked.ts";
+import { type CommandId, isReadLock, nameOf, type Parked } from "../machines/parking/parked.ts";
 import { willCommit } from "../machines/parking/speculation.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Ledger } from "./ledger.ts";
@@ -39,13 +39,18 @@ export class Stalls {
   mark(replica: Replica, parked: Parked, wait: Wait, isStuck: boolean, known: Causes): void {
     const { nowMs } = this.#ledger;
     parked.isCongested = false;
-    for (const earlier of parked.waitsFor) parked.isCongested ||= earlier.isCongested;
-    if (parked.blockedBy === null && !this.#isOverdue(replica, parked, wait)) return;
+    // Requests meet only the end of a queue, which on a busy key is never old enough itself.
+    let followsBlocked = false;
+    for (const earlier of isReadLock(parked) ? [] : parked.waitsFor) {
+      parked.isCongested ||= earlier.isCongested;
+      followsBlocked ||= earlier.blockedBy !== null;
+    }
+    if (parked.blockedBy === null && !followsBlocked && !this.#isOverdue(replica, parked, wait)) return;
     const missing = this.#missingFor(replica, parked, known);
     known.set(parked, missing);
     if (missing.length > 0) wait.missedMs = nowMs;
     const isLate = nowMs - wait.missedMs >= blockedMs;
-    const isOwn = this.#local.isLeaderless(replica.home) || isLate && isStuck;
+    const isOwn = this.#local.isLeaderless(replica.home) || (isLate || followsBlocked) && isStuck;
     parked.isCongested ||= isLate && !isOwn;
     replica.parking.block(parked, missing.length > 0 ? missing : isOwn ? [replica.home] : null);
   }
@@ -64,11 +69,13 @@ export class Stalls {
 
   /**
    * A node that has restarted or caught up has only just parked the command, but the log shows how long it has
-   * waited. Timestamps jump with clocks, so they are used only if a group has no coordinator.
+   * waited. Timestamps jump with clocks and after a crash, so they are used only if a group has no coordinator, and
+   * this node's steady time agrees.
    */
   #isOverdue(replica: Replica, { position, participants }: Parked, { sinceMs }: Wait): boolean {
     if (this.#ledger.nowMs - sinceMs >= blockedMs) return true;
     return replica.applied.major - position.major >= blockedMs * 1_000 &&
+      this.#local.isOlder(position, blockedMs) &&
       participants.some((group) => this.#local.isLeaderless(group));
   }
 
@@ -79,6 +86,8 @@ export class Stalls {
     // The map grows during iteration. Commands that are already marked need not be visited again.
     const open = new Map([[first, replica]]);
     for (const [parked, home] of open) {
+      // Its group gives it up alone, whatever precedes it, so no other group can block the writes to its range.
+      if (isReadLock(parked)) continue;
       const causes = known.get(parked) ?? (parked === first ? null : parked.blockedBy);
       if (causes !== null) {
         for (const group of causes) found.add(group);

@@ -301,30 +301,6 @@ export const findings: readonly Finding[] = [
     },
   },
   {
-    name: "keys-blocked-early",
-    summary:
-      "Calls on the keys of an undecided multi-group command fail with `no-quorum` before the 1.25 s of Limits. During an election, a replica takes the command's age from timestamps (stalls.ts), which have probably jumped with a restart.",
-    harm: "transient",
-    oracle: "errors",
-    message: /^nothing explains no-quorum .*\(disturbed: n\d.*an earlier command on the same data waits for/,
-    counted: ["unexplained: blocked within a second"],
-    seen: {
-      commit: "a0e6c5c8",
-      target: { simulator: "world" },
-      seed: 1452,
-      message:
-        "nothing explains no-quorum for the call of transferrer 8 at n2 from 988 to 988 ms (disturbed: n1 n1-n2 n1-n3): Cannot commit a transaction: an earlier command on the same data waits for group g2, which does not respond; nothing was written, so try again later",
-      plan: [
-        "features: groups,registers,watches,sinks,transfers,counts,backups,deno-kv,etcd-port,hasty,crowd,frequent-checkpoints,short-logs,range-layers,short-history,key-moves,cancels,stream-resets,permanent-fault,cut,handover,wipe,spoil,fast-restarts,lagging-node,confined",
-        '26.7 order {"kind":"move-keys","from":"z-","to":null,"group":"g2","cancelAfterMs":4.336704395245761}',
-        '297.7 crash how="kill" target=1 downMs=1',
-        "364.0 spoil target=1 downMs=3.84",
-        "472.7 slow-path from=3 to=1 byMs=150 lastsMs=1500",
-        "523.9 wipe target=1 downMs=22.51",
-      ],
-    },
-  },
-  {
     name: "async-move-spoils-backup",
     summary:
       "After a power failure has interrupted a move under `async`, a backup succeeds, but has another number of keys than it declares, and cannot be read. The cause is probably that of async-move-loses-old-keys.",
@@ -384,36 +360,6 @@ export const findings: readonly Finding[] = [
         '1873.1 crash how="kill" target=3 downMs=111.45',
         "2465.5 outage target=4 downMs=5 lastsMs=794.54",
         '2966.6 order {"kind":"votes","group":"g1","candidates":["n2","n4","n1","n3"],"count":3,"shape":"star"}',
-      ],
-    },
-  },
-  {
-    name: "blocked-log-blocks-unrelated-keys",
-    summary:
-      "While a region is down, an append to its log is undecided and a log is moving, puts of unrelated keys in the healthy regions fail with `no-quorum`. The cause has not been traced.",
-    harm: "transient",
-    oracle: "errors",
-    message:
-      /^nothing explains no-quorum .*: Cannot (put|insert|update|delete) "[^"]+": an earlier command on the same data waits for/,
-    counted: ["orders: move-logs", "marks: commit: blocked by an unreachable group"],
-    seen: {
-      commit: "0844cbd7",
-      target: { simulator: "world" },
-      seed: 272817045,
-      message:
-        'nothing explains no-quorum for the call of pipeline 1 at n1 from 3409 to 3410 ms (disturbed: n1-n2 n2 n2-n3): Cannot put "a-piped-0-6": an earlier command on the same data waits for group g2, which does not respond; nothing was written, so try again later',
-      plan: [
-        "features: regions,registers,pipelines,logs,queues,log-deletions,remote,tokens,hasty,busy,range-layers,log-moves,crash,break,slow-path,failed-sync,region-cuts,confined",
-        "177.1 slow-path from=2 to=3 byMs=100 lastsMs=6412.57",
-        "190.9 break nodes=[2,3]",
-        '346.8 order {"kind":"move-logs","selection":{"name":"fleeting"},"group":"g2"}',
-        '743.0 cut shape={"between":[[2],[1]]} target=2 lastsMs=1013.38 breaks=false',
-        "785.6 slow-path from=3 to=2 byMs=10 lastsMs=3.28",
-        '1288.6 crash how="stop" target=2 downMs=7.39',
-        '1722.6 cut shape={"between":[[2],[3]]} target=2 lastsMs=145.64 breaks=true',
-        "2006.6 failed-sync target=2",
-        '2184.1 crash how="power" target=2 downMs=1626.12',
-        'fails: nothing explains no-quorum for the call of register 1 at n3 from 3508 to 3509 ms (disturbed: n1-n2 n2 n2-n3): Cannot put "z-r3-0": an earlier command on the same data waits for group g2, which does not respond; nothing was written, so try again later',
       ],
     },
   },

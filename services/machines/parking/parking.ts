@@ -287,6 +287,8 @@ export class Parking implements Machine {
       );
       parked.waitsFor.add(earlier);
       earlier.holdsBack.add(parked);
+      // A read lock leaves without waiting for them, and must not spread their refusals over its range.
+      if (isReadLock(parked)) continue;
       parked.blockedBy ??= earlier.blockedBy;
       parked.isCongested ||= earlier.isCongested;
     }

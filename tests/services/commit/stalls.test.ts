@@ -6,13 +6,16 @@ import { Ledger } from "../../../services/commit/ledger.ts";
 import type { LocalVotes } from "../../../services/commit/local_votes.ts";
 import { blockedMs, Stalls } from "../../../services/commit/stalls.ts";
 import { absent, unknown, type VoteStatus } from "../../../services/commit/votes.ts";
+import { stamp, txnService } from "../../../services/machines/command.ts";
 import { readParked } from "../../../services/machines/parking/parked.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 
+const bytes = stamp(new Uint8Array(32), txnService, 0);
+
 /** Whom group 1 blames, `ageMs` after group 2 has responded that it cannot vote yet. */
 function blamed(ageMs: number, leaderless: readonly GroupId[]): readonly GroupId[] | null {
-  const command = { position: start, origin: 7, participants: [1, 2], bytes: new Uint8Array(32) };
+  const command = { position: start, origin: 7, participants: [1, 2], bytes };
   const parked = readParked({ ...command, isShared: false, isDelegated: true }, null, new Reader())!;
   const parking = {
     find: () => parked,
@@ -41,7 +44,7 @@ test("a group without a quorum is blamed although its replicas respond", () => {
 });
 
 test("a group whose old vote is dropped gets time to respond again", () => {
-  const command = { position: start, origin: 7, participants: [1, 2, 3], bytes: new Uint8Array(32) };
+  const command = { position: start, origin: 7, participants: [1, 2, 3], bytes };
   const parked = readParked({ ...command, isShared: false, isDelegated: true }, null, new Reader())!;
   const parking = { block: (_: unknown, groups: GroupId[] | null) => parked.blockedBy = groups };
   const local = {

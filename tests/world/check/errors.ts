@@ -189,10 +189,7 @@ export class Errors {
     const isExplained = isExpected(attempt.expects ?? [], failure) || this.#explain(attempt, failure);
     if (["timeout", "patience", "cancelled"].includes(failure.code)) this.causes.abandoned();
     if (isExplained) return;
-    const { coverage, loop } = this.#world;
-    if (failure.message.includes(blocked) && this.#multiGroupMs < outageMsMin) {
-      coverage.add("unexplained: blocked within a second");
-    }
+    const { loop } = this.#world;
     const { who, calledAt, kind = "call" } = attempt;
     const what = `the ${kind} of ${who} from ${Math.round(calledAt)} to ${Math.round(loop.queue.now)} ms`;
     const faults = this.causes.availability.disturbances.describe(calledAt);
