@@ -24,6 +24,7 @@ import { hasCode } from "../util/errors.ts";
 import { type Platform, randomFraction, randomId, type Timers } from "../util/timer.ts";
 import { warnOnce } from "../util/warnings.ts";
 import { continuations, Nesting, Read } from "./transact_misuse.ts";
+import { leadingPart, reached, type Scan, scanAt, scanCurrent } from "./transact_scans.ts";
 import { covers, ReadSet, type Snapshot } from "./transact_snapshots.ts";
 import { type AddTo, entryAfter, Writes } from "./transact_writes.ts";
 
@@ -111,6 +112,7 @@ async function retrying<T>(
     // A commit needs the current state, so a snapshot helps only a run that commits nothing.
     snapshot = "value" in result && !run.isReadOnly ? null : await readSet.snapshotAfter(
       run.ranges,
+      run.limited,
       (request) => deadline.paced(() => store.snapshot(request, deadline.forCommit())),
     );
   }
@@ -120,6 +122,8 @@ async function retrying<T>(
 class Run implements api.Transaction {
   /** What it has asked to read. */
   readonly ranges: KeyRange[] = [];
+  /** The whole ranges of the scans that have ended at their limit. */
+  readonly limited: KeyRange[] = [];
   readonly #store: Store;
   readonly #clock: Timers;
   readonly #deadline: Deadline;
@@ -171,10 +175,11 @@ class Run implements api.Transaction {
 
   async #load(binary: string): Promise<api.Entry | null> {
     const key = binaryBytes(binary);
-    const { entry, position } = await this.#readRange(
-      { from: binary, to: `${binary}\0` },
-      (state) => this.#read((options) => this.#store.kv.read(key, { ...options, ...state })),
-    );
+    const range = { from: binary, to: `${binary}\0` };
+    const read = (state: api.KvReadOptions): ReturnType<api.Kv["read"]> =>
+      this.#read((options) => this.#store.kv.read(key, { ...options, ...state }));
+    this.ranges.push(range);
+    const { entry, position } = await this.#readRange(range, (at) => read({ at }), () => read(current));
     const check: Check = { name: quoted(binary), addTo: (txn, options) => txn.check(key, entry, options) };
     this.#addCheck(check, entry === null ? [] : [entry], position);
     return entry;
@@ -218,39 +223,23 @@ class Run implements api.Transaction {
     { reverse, keysOnly }: { readonly reverse: boolean; readonly keysOnly: boolean },
   ): Promise<api.Entry[]> {
     const name = `the range from ${quoted(range.from)}`;
-    const scan = { ...boundsOf(range), reverse, keysOnly };
-    const next = (state: api.ScanOptions, left: number): Promise<api.Page> => {
-      const some = Math.min(left, limits.pageItemsMax);
-      return this.#read((options) => this.#store.kv.scan({ ...options, ...scan, ...state, limit: some }));
-    };
-    const { entries, position } = await this.#readRange(range, async (state) => {
-      let page = await next(state, limit);
-      const entries = [...page.entries];
-      const hasMore = (): boolean => page.cursor !== null && entries.length < limit;
-      // The position of a page is linearizable only for that page's keys.
-      const whole = state === current && hasMore() ? await this.#positionOf(range) : null;
-      const position = whole ?? page.position;
-      if (whole !== null) entries.length = 0;
-      try {
-        for (let isFirst = whole !== null; isFirst || hasMore(); isFirst = false) {
-          page = await next(
-            { at: position, ...!isFirst && { cursor: page.cursor! } },
-            limit - entries.length,
-          );
-          entries.push(...page.entries);
-        }
-      } catch (error) {
-        if (state === current && hasCode(error, "compacted")) this.#lost = name;
+    const page: Scan["page"] = (part, state) =>
+      this.#read((options) =>
+        this.#store.kv.scan({ ...options, ...boundsOf(part), reverse, keysOnly, ...state })
+      );
+    const scan = { range, limit, reverse, page };
+    const index = this.ranges.push(range) - 1;
+    const part = leadingPart(scan, this.#snapshot?.ranges ?? []) ?? range;
+    const { entries, position } = await this.#readRange(limit === Infinity ? range : part, async (at) => {
+      const scanned = await scanAt({ ...scan, range: part }, at);
+      return scanned.entries.length === limit || covers([part], range) ? scanned : null;
+    }, () =>
+      scanCurrent(scan, (part) => this.#positionOf(part)).catch((error: unknown) => {
+        if (hasCode(error, "compacted")) this.#lost = name;
         throw error;
-      }
-      return { entries, position };
-    });
-    // The keys beyond the limit have no effect on the result.
-    if (entries.length === limit) {
-      const last = binaryString(entries.at(-1)!.keyBytes);
-      if (reverse) range = { from: last, to: range.to };
-      else if (last.length < limits.keyBytesMax) range = { from: range.from, to: `${last}\0` };
-    }
+      }));
+    range = this.ranges[index] = reached(scan, entries);
+    if (range !== scan.range) this.limited.push(scan.range);
     const check: Check = {
       name,
       addTo: (txn, options) => txn.checkRange(boundsOf(range), position, options),
@@ -268,19 +257,23 @@ class Run implements api.Transaction {
       });
   }
 
-  /** Reads from the snapshot if that covers the range and is still retained, and otherwise the current state. */
-  async #readRange<T>(range: KeyRange, read: (state: api.KvReadOptions) => Promise<T>): Promise<T> {
-    this.ranges.push(range);
+  /** Reads from the snapshot if that covers the range, is still retained and suffices, and otherwise the current state. */
+  async #readRange<T>(
+    range: KeyRange,
+    readAt: (position: api.Version) => Promise<T | null>,
+    readCurrent: () => Promise<T>,
+  ): Promise<T> {
     const snapshot = this.#snapshot;
     if (snapshot !== null && covers(snapshot.ranges, range)) {
       try {
-        return await read({ at: snapshot.position });
+        const result = await readAt(snapshot.position);
+        if (result !== null) return result;
       } catch (error) {
         if (!hasCode(error, "compacted", "behind")) throw error;
       }
     }
     this.#hasReadCurrent = true;
-    return await read(current);
+    return await readCurrent();
   }
 
   put(key: api.Key, value: api.Value, options?: api.PutOptions): void {
