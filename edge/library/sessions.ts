@@ -46,10 +46,7 @@ const oneCaller: Callers = {
   inSession: (_, start) => start(),
 };
 
-/**
- * `node` and `client`: the session of a handle that `open` returns, which only its `session` reads use. A node's own replicas
- * never go back, so it does not pay for the position of an absent key. `user`: all reads use it by default.
- */
+/** `node` and `client`: the session of a handle that `open` returns, which only its `session` reads use. `user`: all reads use it by default. */
 type Kind = "node" | "client" | "user";
 
 const empty: string = formatPosition(start);
@@ -157,11 +154,6 @@ class State {
     return this.kind === "user" && options?.consistency === undefined;
   }
 
-  /** Whether the session also needs the position at which a read with these options has found keys absent. */
-  followsAbsence(options: api.KvReadOptions | undefined): boolean {
-    return !isOutside(options) && (this.kind !== "node" || this.covers(options));
-  }
-
   /** The consistency is left out, so that a node that ignores the token reads linearizably. */
   optionsFor(options: api.ReadOptions | undefined): api.ReadOptions {
     const { consistency: _, ...rest } = options ?? {};
@@ -209,29 +201,27 @@ class Tracker implements Invoker {
 
 /** These results lack the position of the read, so they are made of calls that have it. */
 class TrackedKv extends InvokedKv {
-  readonly #state: State;
   readonly #callers: Callers;
   readonly #pausing: Pausing | undefined;
 
   constructor(kv: api.Kv, state: State, callers: Calls["callers"]) {
     super(new Tracker(kv, state));
-    this.#state = state;
     this.#callers = callers ?? oneCaller;
     this.#pausing = callers;
   }
 
   override get(key: api.Key, options?: api.KvReadOptions): Promise<api.Entry | null> {
-    if (!this.#state.followsAbsence(options)) return super.get(key, options);
+    if (isOutside(options)) return super.get(key, options);
     return this.read(key, options).then(({ entry }) => entry);
   }
 
   override getMany(keys: readonly api.Key[], options?: api.KvReadOptions): Promise<(api.Entry | null)[]> {
-    if (!this.#state.followsAbsence(options)) return super.getMany(keys, options);
+    if (isOutside(options)) return super.getMany(keys, options);
     return this.#callers.together(() => getMany(this, keys, options, this.#pausing));
   }
 
   override list(options?: api.ScanOptions): AsyncIterable<api.Entry> {
-    if (!this.#state.followsAbsence(options)) return super.list(options);
+    if (isOutside(options)) return super.list(options);
     return this.#callers.owned(list(this, options, this.#pausing));
   }
 }

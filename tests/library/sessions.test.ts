@@ -155,3 +155,18 @@ test("plain HTTP keeps a session by sending back one header", async () => {
   token = "cookie";
   expect(await send(1, "z")).toBe("400");
 });
+
+test("an embedded node's own session includes that it has found a key absent", async () => {
+  await using cluster = await start();
+  const node = cluster.node(2);
+  const { kv } = node;
+  for (
+    const read of [() => kv.get("a"), () => kv.getMany(["a"]), () => Array.fromAsync(kv.list({ end: "b" }))]
+  ) {
+    await cluster.node(1).kv.put("a", "old");
+    await cluster.sleep(1_000);
+    await cluster.node(1).kv.delete("a");
+    await read();
+    expect(await cluster.node(3).session(node.sessionToken()).kv.get("a")).toBeNull();
+  }
+});
