@@ -175,6 +175,7 @@ export class Transport {
           settings,
           operation.lane,
           () => scheduler.run({ ...operation, settings }, this.#mayShare()),
+          () => operation.request(),
         ),
     );
   }
@@ -218,7 +219,10 @@ export class Transport {
     this.#nearest?.poll(given.subject !== undefined);
     const call = this.#session === null ? given : { ...given, session: this.#session };
     if (this.#tokenFunction === null) return this.#request(call, null);
-    return this.#withToken(call, (call) => this.#unresolved.send(call, "", () => this.#request(call, null)));
+    return this.#withToken(
+      call,
+      (call) => this.#unresolved.send(call, "", () => this.#request(call, null), () => call),
+    );
   }
 
   /** Whether the program's own code may run for a request. */
@@ -323,22 +327,16 @@ export class Transport {
     // Only the caller limits the request. The timeout is that of a probe.
     const deadline = new Deadline(this.clock, request.signal, this.#closing, defaultTimeoutMs);
     deadline.disarm();
-    let { url } = this.#nodes.current;
     try {
       return await this.#exchange({ isWrite: write, isKeyed: false }, deadline, null, async ({ node }) => {
-        url = node.url;
         const response = await passUntil(
           request.signal,
           this.#closing,
-          (signal) => this.#pass(`${url}${pathname}${search}`, { ...outgoing, signal }),
+          (signal) => this.#pass(`${node.url}${pathname}${search}`, { ...outgoing, signal }),
         );
         this.#nodes.responded(node);
         return response;
       });
-    } catch (error) {
-      // `fetch` reports an aborted request like a broken connection.
-      if (!(error instanceof CarillonError) || error.code !== "cancelled") throw error;
-      throw unreachable(url, error.cause, error.outcome === "unknown");
     } finally {
       deadline.clear();
     }

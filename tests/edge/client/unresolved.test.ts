@@ -49,7 +49,9 @@ test("a refreshed JWT may retry, and another user may use the key for other data
   const unresolved = new UnresolvedWrites();
   const send = (sub: string, exp: number, lane: string, attempt = () => Promise.resolve("sent")) => {
     const token = `e30.${Buffer.from(JSON.stringify({ iss: "idp", sub, exp })).toString("base64url")}.c2ln`;
-    return unresolved.send({ ...once, token }, lane, attempt).catch(({ code }: CarillonError) => code);
+    return unresolved.send({ ...once, token }, lane, attempt, () => ({ method: "PUT", path: lane })).catch((
+      { code }: CarillonError,
+    ) => code);
   };
   await send(
     "ada",
@@ -64,4 +66,36 @@ test("a refreshed JWT may retry, and another user may use the key for other data
     await send("bob", 1, "a/"),
   ])
     .toEqual(["key-reused", "sent", "sent", "sent"]);
+  expect(await Promise.all([send("ada", 1, "c/"), send("bob", 1, "c/")])).toEqual(["sent", "sent"]);
+});
+
+test("a write that is still running is not repeated under another credential", async () => {
+  await using cluster = await started(1, { options: () => ({ token: root }) });
+  const admin = await cluster.client("n1", root);
+  const tokens = [
+    await tokenFor(admin, "old", ["keys *=write"]),
+    await tokenFor(admin, "new", ["keys *=write"]),
+  ];
+  let token = tokens[0];
+  await using client = await open(cluster.url("n1"), { token: () => token });
+  const first = client.kv.increment("n", 1, once);
+  token = tokens[1];
+  const [retry, other] = [failure(client.kv.increment("n", 1, once)), client.kv.increment("n", 10, once)];
+  expect(await retry).toMatchObject({ code: "key-reused", outcome: "unknown" });
+  await Promise.all([first, other]);
+  expect((await admin.kv.get("n"))?.text()).toBe("11");
+});
+
+test("an aborted `fetch` is cancelled, and only a write may have been applied", async () => {
+  await using cluster = await started(3);
+  const client = await cluster.client("n1");
+  cluster.isolate([1]);
+  for (const [method, outcome] of [["GET", "none"], ["DELETE", "unknown"]] as const) {
+    const stop = new AbortController();
+    const request = new Request("http://node/v1/kv/a", { method, signal: stop.signal });
+    const failed = failure(Promise.resolve(client.fetch(request)));
+    await cluster.sleep(50);
+    stop.abort();
+    expect(await failed).toMatchObject({ code: "cancelled", outcome });
+  }
 });
