@@ -89,6 +89,11 @@ export class Liveness {
     return this.#silent.has(node);
   }
 
+  /** It has not responded for half of the time after which it counts as silent. */
+  isDoubtful(node: NodeId): boolean {
+    return (this.#monitored.get(node)?.quietTicks ?? 0) >= doubtTicks;
+  }
+
   /** Moves the nodes that have failed, or are behind in one of the groups, to the end. Checks whether they are back. */
   healthyFirst(nodes: readonly NodeId[], groups: readonly GroupId[]): readonly NodeId[] {
     if (this.#silent.size + this.#refused.size + this.#behind.size === 0) return nodes;

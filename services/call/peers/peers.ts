@@ -353,6 +353,8 @@ export class Peers {
     const names = groups.map((group) => groupName(orderer.topology, group));
     const outage = (): CarillonError | undefined =>
       groups.map((group) => prolongedOutage(orderer, group, what())).find((error) => error !== null);
+    const isDown = (group: GroupId): boolean =>
+      hasGroup(orderer.topology, group) && (orderer.outage(group)?.forMs ?? 0) > 0;
     let mayBeApplied = false;
     const final = (error: CarillonError): CarillonError =>
       effect === "read" ? withoutOutcome(error) : mayBeApplied ? withOutcome(error, "unknown") : error;
@@ -362,6 +364,8 @@ export class Peers {
       if (turn.isOver) break;
       // If all are silent, one is tried in case it has just returned.
       if (this.#liveness.isSilent(node) && (index > 0 || outage() !== undefined)) continue;
+      // A late ping alone may only wait for a new link.
+      if (index > 0 && this.#liveness.isDoubtful(node) && groups.some(isDown)) continue;
       try {
         return await attempt(node, nodes.slice(index + 1), turn);
       } catch (error) {
