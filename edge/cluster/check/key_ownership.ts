@@ -107,7 +107,9 @@ async function repairable({ context }: Pass, survey: KeySurvey): Promise<readonl
       dispute.sources.map((source) => hasKeysToMerge(context, source, dispute)),
     );
     const sources = dispute.sources.filter((_, at) => isNeeded[at]);
-    if (dispute.allows === "merge" || dispute.missed === null && sources.length === 0) {
+    // A stale copy is the only evidence that watches have to be ended, so it stays until the owner can do that.
+    const isMereCopy = dispute.missed === null && sources.length === 0 && !dispute.wasServedStale;
+    if (dispute.allows === "merge" || isMereCopy) {
       disputes.push({ ...dispute, sources });
     }
   }
@@ -129,8 +131,8 @@ async function* resolve(
     attempt: 1,
   }));
   // Taking the keys again also ends the watches that began with outdated entries.
-  const taken = moves.filter(({ missed, sources, wasServedStale, allows }) =>
-    missed !== null || sources.length > 0 || wasServedStale && allows === "merge"
+  const taken = moves.filter(({ missed, sources, wasServedStale }) =>
+    missed !== null || sources.length > 0 || wasServedStale
   );
   for (const move of taken) {
     const { owner, missed, sources } = move;
