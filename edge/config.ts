@@ -41,7 +41,7 @@ import { parseToml } from "./config/toml.ts";
 import { unusedSettings } from "./config/unused.ts";
 import { unknownVariables, Values } from "./config/values.ts";
 import type { TokenCredential } from "./security/credentials/record.ts";
-import { literalWarnings } from "./security/credentials/subjects.ts";
+import { grantWarnings } from "./security/credentials/subjects.ts";
 import { didYouMean } from "./util/suggest.ts";
 
 export type { ConfigSources, Origin };
@@ -210,7 +210,7 @@ export function loadConfig(sources: ConfigSources): Config {
       ...unknownVariables(sources.environment),
       ...unusedSettings(values, listed, isLinked),
       ...values.durationWarnings(),
-      ...credentials?.flatMap(literalWarnings) ?? [],
+      ...credentials?.flatMap(grantWarnings) ?? [],
       ...sources.environment["CARILLON_LISTEN_TOKEN"] === "" && !values.isGiven("listen.token")
         ? ["CARILLON_LISTEN_TOKEN is empty, so the node has no token and accepts every request"]
         : [],

@@ -23,7 +23,7 @@ import {
 import { call, type Known, type Names } from "../../services/operations/options.ts";
 import { type StepSignature, stepSignatures as steps } from "../../services/operations/steps.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
-import { literalWarnings } from "../security/credentials/subjects.ts";
+import { grantWarnings } from "../security/credentials/subjects.ts";
 import { asksForDryRun, checkOptions, refuseIgnored, warnOfMonths, warnOnce } from "../util/warnings.ts";
 import { copyOfOperand, copyOfOptions } from "./copies.ts";
 import { transactRefusesKey } from "./transact.ts";
@@ -59,8 +59,8 @@ export function checked(
 
 /** Warns after the call, which has validated the grants. */
 function checkedAdmin(admin: Admin): Admin {
-  const warn = <T extends Parameters<typeof literalWarnings>[0]>(credential: T): T => {
-    literalWarnings(credential).forEach(warnOnce);
+  const warn = <T extends Parameters<typeof grantWarnings>[0]>(credential: T): T => {
+    grantWarnings(credential).forEach(warnOnce);
     return credential;
   };
   return {

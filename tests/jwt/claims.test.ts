@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { forbiddenTo } from "../../edge/access/caller.ts";
 import { Rights } from "../../edge/access/rights.ts";
 import { grantsText } from "../../edge/security/credentials/grants.ts";
-import { literalWarnings } from "../../edge/security/credentials/subjects.ts";
+import { grantWarnings } from "../../edge/security/credentials/subjects.ts";
 import { grants } from "../edge/security/credentials/callers.ts";
 import { failure } from "../harness/failure.ts";
 import { newSigner } from "../harness/provider.ts";
@@ -91,8 +91,8 @@ test("a placeholder needs a separator, and is literal unless the issuer defines 
   const literal = await verifierOf({ keys, grants: grants("keys t/{org}/*=read") });
   const caller = await literal.verify(await signer.sign({ org: "acme" }));
   expect(grantsText(caller!.rights.grants)).toBe("keys t/{org}/*=read");
-  expect(literalWarnings(literal.issuers[0]!)).toHaveLength(1);
-  expect(literalWarnings(await issuerOf({ keys, grants: templates, claims: { org: "org" } }))).toEqual([]);
+  expect(grantWarnings(literal.issuers[0]!)).toHaveLength(1);
+  expect(grantWarnings(await issuerOf({ keys, grants: templates, claims: { org: "org" } }))).toEqual([]);
 });
 
 test("place neither includes nor follows from reading and writing, and every right allows locate", () => {
@@ -103,4 +103,15 @@ test("place neither includes nor follows from reading and writing, and every rig
   expect(allowed("keys t/1/*=write", "t/1/", "t/10")).toEqual(["read", "write", "locate"]);
   expect(allowed("keys t/1/*=place", "t/1", "t/2")).toEqual([]);
   expect(() => grants("keys t/1/=place")).toThrow("the right place needs a prefix");
+});
+
+test("a claim that users can edit gets a warning", async () => {
+  const warnings = async (org: string) =>
+    grantWarnings(await issuerOf({ keys, grants: templates, claims: { org } }));
+  for (const claim of ["user_metadata.org", "unsafe_metadata.org", "unsafeMetadata.a.b"]) {
+    expect(await warnings(claim)).toEqual([
+      expect.stringContaining(`{org} from "${claim}", which users can`),
+    ]);
+  }
+  expect(await warnings("app_metadata.org")).toEqual([]);
 });

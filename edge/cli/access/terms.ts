@@ -3,7 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { grantOfText } from "../../security/credentials/grants.ts";
 import { type CredentialTerms, type Grant, readOnlyGrants } from "../../security/credentials/record.ts";
 import type { Call } from "../command.ts";
-import { literalWarnings } from "../../security/credentials/subjects.ts";
+import { grantWarnings } from "../../security/credentials/subjects.ts";
 
 /** The values of `termFlags`. `validMs` is relative, so that the node's clock decides when it ends. */
 export function termsOf(
@@ -14,7 +14,7 @@ export function termsOf(
   if (grants.length === 0) {
     call.fail("it needs --read-only, or at least one of --keys, --logs, --groups and --cluster");
   }
-  for (const warning of literalWarnings({ name: call.operands[0]!, grants, issuer: { claims } })) {
+  for (const warning of grantWarnings({ name: call.operands[0]!, grants, issuer: { claims } })) {
     void call.output.note(`${call.output.paint("yellow", "!", "stderr")} ${warning}`);
   }
   return {

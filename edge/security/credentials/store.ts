@@ -11,7 +11,7 @@ import { failureLog } from "../../util/failure_log.ts";
 import type { Timers } from "../../util/timer.ts";
 import { type CredentialChange, full, isSame } from "./changes.ts";
 import type { Credential, IssuerCredential, TokenCredential } from "./record.ts";
-import { literalWarnings } from "./subjects.ts";
+import { grantWarnings } from "./subjects.ts";
 
 /** In the configuration group, whose keys no data route can name. */
 export const credentialsKey = "credentials";
@@ -190,7 +190,7 @@ export class CredentialStore {
     this.#isReadable = credentials !== null;
     const known = new Set(this.#stored);
     this.#stored = reusing(this.#stored, credentials ?? []);
-    for (const warning of this.#stored.filter((one) => !known.has(one)).flatMap(literalWarnings)) {
+    for (const warning of this.#stored.filter((one) => !known.has(one)).flatMap(grantWarnings)) {
       this.#options.log?.(`The ${warning}`);
     }
     this.#index();

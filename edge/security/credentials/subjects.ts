@@ -113,8 +113,14 @@ function isKnown(name: string, claims: ClaimNames): boolean {
   return name === "sub" || Object.hasOwn(claims, name);
 }
 
-/** Warns of grants that look like templates or patterns. They are valid, because a key may contain any character. */
-export function literalWarnings(
+/** Supabase, Auth0 and Clerk keep in these what users may set. */
+const editableClaim = /(^|[./])(user|unsafe)_?metadata([./]|$)/i;
+
+/**
+ * Warns of claims that users can edit, and of grants that look like templates or patterns. Those are valid, because a key may
+ * contain any character.
+ */
+export function grantWarnings(
   { name, grants, issuer }: {
     readonly name: string;
     readonly grants: readonly Grant[];
@@ -122,7 +128,14 @@ export function literalWarnings(
   },
 ): string[] {
   const known = ["sub", ...Object.keys(issuer?.claims ?? {})].map((one) => `{${one}}`);
-  return grants.flatMap((grant) => {
+  const editable = Object.entries(issuer?.claims ?? {}).filter(([, claim]) => editableClaim.test(claim))
+    .map(([placeholder, claim]) =>
+      `credential "${name}" takes {${placeholder}} from ${
+        shown(claim)
+      }, which users can usually edit, and so reach ` +
+      "the data of others; use a claim that only your server sets, such as one in app_metadata"
+    );
+  const literals = grants.flatMap((grant) => {
     if (grant.kind !== "keys") return [];
     const text = grant.name ?? grant.prefix;
     const literal = text.match(/\$?\{+[^{}]*\}+|\*/g)?.find((part) => !known.includes(part));
@@ -136,4 +149,5 @@ export function literalWarnings(
       } literally: ${why}`,
     ];
   });
+  return [...editable, ...literals];
 }

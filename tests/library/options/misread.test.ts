@@ -1,7 +1,7 @@
 /** Arguments that suggest more than they say either have that effect, or cause a warning. */
 import { expect, spyOn, test } from "bun:test";
 import { allowsOrigin } from "../../../edge/config/origins.ts";
-import { literalWarnings } from "../../../edge/security/credentials/subjects.ts";
+import { grantWarnings } from "../../../edge/security/credentials/subjects.ts";
 import { open } from "../../../mod.ts";
 import { runProgram } from "../../harness/program.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -67,7 +67,7 @@ test("a grant with an unknown placeholder stays literal, and its creator and the
 test.each([["{sub}/", 0], ["{sub}/{org}/", 1], ["${sub}/", 1], ["{SUB}/", 1], ["shop/*", 1]])(
   "the prefix %s has %d warnings",
   (prefix, count) => {
-    expect(literalWarnings({ name: "a", grants: [{ kind: "keys", prefix, rights: ["read"] }] })).toHaveLength(
+    expect(grantWarnings({ name: "a", grants: [{ kind: "keys", prefix, rights: ["read"] }] })).toHaveLength(
       count,
     );
   },
