@@ -279,6 +279,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   upgraded.onLevel((level) => level >= 3 && replicas.storeHistory());
   upgraded.onLevel((level) => level >= 4 && replicas.storeScopes());
   upgraded.onLevel((level) => level >= 4 && replicas.storeMessages());
+  upgraded.onLevel((level) => level >= 5 && replicas.storeSpans());
   const restoreGate = new RestoreGate();
   restoreGate.adopt(orderer.topology, replicas.all);
   const applications = { ...context, restoreGate };

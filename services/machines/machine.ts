@@ -89,7 +89,7 @@ export interface Machine extends Partial<State> {
   /** KV machine only: etcd's revision, which has a checkpoint section of its own, and adds to the claims of commands. */
   readonly revisions?: State & { claims(position: Position, claims: readonly Claim[]): readonly Claim[] };
   /** Multicast machine only: the messages for listeners, which have a checkpoint section of their own. */
-  readonly retained?: State;
+  readonly retained?: State & { storesSpans: boolean };
   /** Called instead of `apply` for a command whose idempotency key has been used before. */
   passOver?(position: Position): void;
   /**

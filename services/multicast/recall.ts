@@ -52,7 +52,7 @@ export class Recall {
     if (!this.#havePassed(wake)) return null;
     const { groups, upTo } = this.#trimmed;
     const hosted = groups.map((group) => this.#context.replicas.messages(group));
-    this.#checkEvicted(hosted.map(({ machine }) => machine.retained.evictedUpTo).reduce(latest));
+    this.#checkEvicted(hosted.map(({ machine }) => machine.retained));
     let next: { readonly retained: RetainedMessages; readonly first: Retained } | undefined;
     for (const { machine: { retained } } of hosted) {
       const first = retained.firstAfter(this.#after);
@@ -84,11 +84,13 @@ export class Recall {
     return true;
   }
 
-  #checkEvicted(evictedUpTo: Position): void {
+  #checkEvicted(all: readonly RetainedMessages[]): void {
+    const evictedUpTo = all.map((retained) => retained.evictedUpTo).reduce(latest);
     const { upTo, skip } = this.#trimmed;
     // The journal has everything after `upTo`.
     const oldest = comparePositions(evictedUpTo, upTo) < 0 ? evictedUpTo : upTo;
     if (comparePositions(oldest, this.#after) <= 0) return;
+    if (!all.some((retained) => retained.mayLack(this.#after, upTo))) return;
     if (!skip(oldest)) throw evicted(this.#context, oldest);
     this.#after = oldest;
   }

@@ -504,6 +504,12 @@ export class Replica {
       isDelegated;
   }
 
+  /** See `RetainedMessages.storesSpans`. */
+  storeSpans(): void {
+    const retained = this.#machines[multicastService]?.retained;
+    if (retained !== undefined) retained.storesSpans = true;
+  }
+
   readonly #run: Visit = (position, bytes, at, end, origin) => {
     const service = bytes[at]!;
     if (service >= keyedBit) return this.#applyOnce(position, bytes, at, end, origin);

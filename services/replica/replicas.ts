@@ -118,6 +118,7 @@ export class Replicas {
   #storesHistory = false;
   #storesScopes = false;
   #storesMessages = false;
+  #storesSpans = false;
   /** The groups that this node served at the last call of `haveLeft`. */
   #served: readonly GroupId[];
 
@@ -169,6 +170,12 @@ export class Replicas {
   storeMessages(): void {
     this.#storesMessages = true;
     for (const replica of this.all) replica.storesMessages = true;
+  }
+
+  /** The same for the spans between evicted messages, and command level 5. */
+  storeSpans(): void {
+    this.#storesSpans = true;
+    for (const replica of this.all) replica.storeSpans();
   }
 
   /** Frees space on a full disk. Each group keeps enough for listeners that merely reconnect. */
@@ -451,6 +458,7 @@ export class Replicas {
     });
     replica.storesHistory = this.#storesHistory;
     replica.storesMessages = this.#storesMessages;
+    if (this.#storesSpans) replica.storeSpans();
     if (this.#storesScopes) replica.idempotency.storeScopes();
     replica.parking.events = {
       onCommitVote: (command, vote) => this.parkingEvents.onCommitVote(command, vote),

@@ -36,45 +36,6 @@ export const findings: readonly Finding[] = [
     },
   },
   {
-    name: "needless-compacted-for-listener",
-    summary:
-      "A replica knows only its last eviction. So a listener at a trimmed position gets `compacted`, although the journal has all its messages.",
-    harm: "transient",
-    oracle: "retention",
-    message:
-      /missed nothing from \w+ to \w+; a replica has evicted a later message, which the journal still has$/,
-    counted: ["features: messages"],
-    seen: {
-      commit: "03b49d31",
-      target: {
-        simulator: "world",
-        only: [
-          "groups",
-          "messages",
-          "pipelines",
-          "short-history",
-          "short-logs",
-          "frequent-checkpoints",
-          "crash",
-        ],
-      },
-      seed: 52,
-      message:
-        "n3's other listener got `compacted`, and missed nothing from 00246139e2fd08000100 to 00246139f6137b0003ff; a replica has evicted a later message, which the journal still has",
-      plan: [
-        "features: groups,pipelines,messages,frequent-checkpoints,short-logs,short-history,crash",
-        '32.0 crash how="stop" target=4 downMs=526.67',
-        '91.7 crash how="stop" target=0 downMs=1.76',
-        '237.9 crash how="kill" target=0 downMs=9.59',
-        '384.5 crash how="power" target=0 downMs=173.23',
-        '679.7 crash how="stop" target=0 downMs=23.89',
-        '766.5 crash how="power" target=0 downMs=73.38',
-        '899.1 crash how="power" target=3 downMs=1393.9',
-        '1360.8 crash how="kill" target=0 downMs=19.09',
-      ],
-    },
-  },
-  {
     name: "async-move-hangs",
     summary:
       "Under `async`, a power failure can roll back steps of a move in its source, its target or the configuration. The move then does not end, and nodes may keep different configurations.",

@@ -5,6 +5,7 @@
  *
  *   item head: service u8 · position 10 bytes          item body: that of the command
  *   checkpoint section: evicted up to 10 bytes · messages u32
+ *   from command level 5, if 2^31 is added to `messages`: · quiet spans u16 · two positions for each
  */
 import { comparePositions, latest, type Position, start } from "../../../core/position.ts";
 import { positionBytes, Reader, Writer } from "../../memory/bytes.ts";
@@ -15,6 +16,7 @@ import type { Items } from "../snapshot.ts";
 import type { DataFile } from "../store/data_file.ts";
 import type { DataFiles } from "../store/data_files.ts";
 import { type Message, parseMessage } from "./command.ts";
+import { QuietSpans, type Span } from "./quiet_spans.ts";
 
 export interface RetainedLimits {
   readonly retainedMessages: number;
@@ -29,8 +31,16 @@ export interface Retained {
 const headBytes = 1 + positionBytes;
 const bodyAt = 2 + headBytes;
 const sectionBytes = positionBytes + 4;
+const hasSpans = 2 ** 31;
+
+function sizeWith(spans: number): number {
+  return sectionBytes + 2 + spans * 2 * positionBytes;
+}
 
 export class RetainedMessages implements State {
+  /** Whether snapshots include the quiet spans, which 0.3.0 cannot read. */
+  storesSpans = false;
+  readonly #quiet = new QuietSpans();
   readonly #limits: RetainedLimits;
   readonly #writer = new Writer(0);
   #files: DataFiles;
@@ -52,11 +62,19 @@ export class RetainedMessages implements State {
     return this.#evictedUpTo;
   }
 
+  /** Whether a message after the first position, and up to the second, may have been evicted. */
+  mayLack(after: Position, upTo: Position): boolean {
+    return comparePositions(after, this.#evictedUpTo) < 0 && !this.#quiet.has(after, upTo);
+  }
+
   /** Positions ascend, except those of messages that were parked. */
   add(position: Position, body: Uint8Array): void {
     const files = this.#files;
     // File boundaries must not depend on what a node retains.
-    if (comparePositions(position, this.#evictedUpTo) <= 0) return files.announce(bodyAt + body.byteLength);
+    if (comparePositions(position, this.#evictedUpTo) <= 0) {
+      this.#quiet.remove(position);
+      return files.announce(bodyAt + body.byteLength);
+    }
     const address = files.add(bodyAt + body.byteLength);
     this.#writer.reset(files.bytes, files.at).u16(headBytes).u8(multicastService).position(position).bytes(
       body,
@@ -97,11 +115,15 @@ export class RetainedMessages implements State {
 
   snapshot(): Items {
     const [evictedUpTo, count] = [this.#evictedUpTo, this.#count];
-    let size = sectionBytes;
+    const spans = this.storesSpans ? [...this.#quiet.all] : [];
+    let size = spans.length > 0 ? sizeWith(spans.length) : sectionBytes;
     return {
       next: () => size,
       write(writer: Writer): void {
-        writer.position(evictedUpTo).u32(count);
+        writer.position(evictedUpTo);
+        if (spans.length === 0) writer.u32(count);
+        else writer.u32(count + hasSpans).u16(spans.length);
+        for (const [after, before] of spans) writer.position(after).position(before);
         size = 0;
       },
       close: () => size = 0,
@@ -110,12 +132,22 @@ export class RetainedMessages implements State {
 
   restore(position: Position, files: DataFiles): RetainedLoader {
     const messages: Retained[] = [];
+    const spans: Span[] = [];
     let [evictedUpTo, count] = [start, 0];
     return {
-      measure: () => sectionBytes,
+      measure(bytes: Uint8Array, at: number, end: number): number {
+        if (end - at < sectionBytes) return sectionBytes;
+        const reader = new Reader().reset(bytes, at + positionBytes, end);
+        if (reader.u32() < hasSpans) return sectionBytes;
+        return sizeWith(end - at < sizeWith(0) ? 0 : reader.u16());
+      },
       take(bytes: Uint8Array, at: number, end: number): boolean {
         const reader = new Reader().reset(bytes, at, end);
         [evictedUpTo, count] = [reader.position(), reader.u32()];
+        for (let left = count < hasSpans ? 0 : reader.u16(); left > 0; left--) {
+          spans.push([reader.position(), reader.position()]);
+        }
+        count %= hasSpans;
         return false;
       },
       takeRetained(head: Reader, address: number): void {
@@ -124,10 +156,14 @@ export class RetainedMessages implements State {
       },
       finish: () => {
         this.#replace(files, messages.sort((a, b) => comparePositions(a.position, b.position)), evictedUpTo);
-        if (messages.length === count) return;
-        // A data file is lost, and it is unknown which messages it had.
-        this.shrink(0);
-        this.#evictedUpTo = position;
+        if (messages.length !== count) {
+          // A data file is lost, and it is unknown which messages it had.
+          this.shrink(0);
+          this.#evictedUpTo = position;
+        }
+        this.#quiet.all = spans;
+        // After a restart, the node learns the cluster's level only a moment later.
+        this.storesSpans ||= spans.length > 0;
       },
     };
   }
@@ -135,6 +171,7 @@ export class RetainedMessages implements State {
   /** A checkpoint without this section does not tell which messages preceded it. */
   clear(position: Position, files: DataFiles): void {
     this.#replace(files, [], position);
+    this.#quiet.all = [];
   }
 
   get #count(): number {
@@ -156,6 +193,7 @@ export class RetainedMessages implements State {
     const present = this.#files.follow(address);
     this.#bytes -= this.#files.size(present) - bodyAt;
     this.#files.free(present);
+    this.#quiet.add([this.#evictedUpTo, position]);
     this.#evictedUpTo = latest(this.#evictedUpTo, position);
     if (this.#oldest * 2 <= this.#messages.length) return;
     this.#messages = this.#messages.slice(this.#oldest);

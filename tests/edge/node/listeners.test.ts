@@ -191,3 +191,15 @@ test.each(["damaged", "missing"])("a message whose data file is %s is not skippe
     fate === "missing" ? ["<4>"] : ["<3>", "<4>"],
   );
 });
+
+test("a listener at a trimmed position gets a burst that only the journal still has", async () => {
+  await using cluster = await start(1, 1, { retainedMessages: 2 });
+  const n1 = cluster.node("n1");
+  const { position: first } = await n1.multicast(["a"], "1");
+  const { position: last } = await n1.multicast(["a"], "2");
+  await n1.multicast(["b"], "3");
+  await trim(cluster);
+  await Promise.all([..."4567"].map((text) => n1.multicast(["a"], text)));
+  expect(await heard(n1, ["a", "b"], last)).toEqual([..."34567"]);
+  expect((await failure(heard(n1, ["a"], first))).code).toBe("compacted");
+});

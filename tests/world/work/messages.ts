@@ -5,11 +5,9 @@
  */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
-import { formatPosition } from "../../../core/position.ts";
 import { spanningGroup } from "../../../core/topology.ts";
 import type { DeliveryEvent } from "../../../services/api.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
-import { multicastService } from "../../../services/machines/command.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
@@ -41,8 +39,6 @@ interface Listener {
 interface Eviction {
   readonly listener: Listener;
   readonly oldest: string;
-  /** The last message that each replica had evicted at that time. */
-  readonly lastEvicted: readonly string[];
 }
 
 export class Messages implements Users {
@@ -263,40 +259,23 @@ export class Messages implements Users {
     // Then a replica may not know which messages it lacks.
     if ((this.#isDamaged(listener) || since === null || upTo < since) && excused("unknown-messages")) return;
     demand(this.#mayEvict(listener) && excused("bounded-messages"), "retention", why);
-    const isTrimmed = error.message.includes("no longer retained") && upTo < oldest;
-    this.#evictions.push({ listener, oldest, lastEvicted: isTrimmed ? this.#lastEvicted(listener) : [] });
-  }
-
-  #lastEvicted({ groups }: Listener): string[] {
-    return [...this.#kit.world.machines.values()].flatMap(({ incarnation }) => {
-      if (!incarnation?.up) return [];
-      const { replicas, orderer } = incarnation.services!.context;
-      return orderer.topology.groups
-        .filter(({ id, name }) => groups.includes(name) && replicas.replicaOf(id, multicastService))
-        .map(({ id }) => formatPosition(replicas.messages(id).machine.retained.evictedUpTo));
-    });
+    this.#evictions.push({ listener, oldest });
   }
 
   #checkEviction(
-    { listener: { who, groups, upTo }, oldest, lastEvicted }: Eviction,
+    { listener: { who, groups, upTo }, oldest }: Eviction,
     marks: Map<string, string>,
   ): void {
-    const hasMissed = (isEvicted: (position: string) => boolean): boolean =>
-      [...this.#sent].some(([mark, sent]) => {
-        const position = sent.position || marks.get(mark);
-        // A spanning group evicts its messages together, whichever groups they address.
-        return (!this.#chains || this.#reaches(groups, sent.groups)) && !this.#refused.has(mark) &&
-          (position === undefined || position > upTo && isEvicted(position));
-      });
+    const hasMissed = [...this.#sent].some(([mark, sent]) => {
+      const position = sent.position || marks.get(mark);
+      // A spanning group evicts its messages together, whichever groups they address.
+      return (!this.#chains || this.#reaches(groups, sent.groups)) && !this.#refused.has(mark) &&
+        (position === undefined || position > upTo && position <= oldest);
+    });
     demand(
-      hasMissed((position) => position <= oldest),
+      hasMissed,
       "retention",
-      () =>
-        `${who} got \`compacted\`, and missed nothing from ${upTo} to ${oldest}${
-          hasMissed((position) => lastEvicted.includes(position))
-            ? "; a replica has evicted a later message, which the journal still has"
-            : ""
-        }`,
+      () => `${who} got \`compacted\`, and missed nothing from ${upTo} to ${oldest}`,
     );
   }
 

@@ -3,7 +3,9 @@ import { expect, test } from "bun:test";
 import { start } from "../../../../core/position.ts";
 import { multicastService } from "../../../../services/machines/command.ts";
 import { encodeMessage } from "../../../../services/machines/multicast/command.ts";
+import { QuietSpans, spansKept } from "../../../../services/machines/multicast/quiet_spans.ts";
 import fixture from "../../../data/messages_1.json";
+import withSpans from "../../../data/messages_2.json";
 import { checkpointOf, install, storeOn, Written } from "./kit.ts";
 
 function open(...texts: string[]) {
@@ -38,4 +40,30 @@ test("below command level 4, a checkpoint has no section for messages, and a res
   const { store, node, held } = open("one", "two");
   await install(node, store, await checkpointOf(node, store));
   expect([await held(), node.replica.files.newest.liveBytes]).toEqual([["after 2"], 0]);
+});
+
+const at = (major: number) => ({ ...start, major });
+
+test("from command level 5, a checkpoint has the spans between evicted messages", async () => {
+  const { store, node } = open("one", "two", "six", "ten");
+  node.replica.storesMessages = true;
+  node.replica.storeSpans();
+  const { position, bytes } = await checkpointOf(node, store);
+  expect(Buffer.from(bytes).toString("base64")).toBe(withSpans.checkpoint);
+  const other = open();
+  await install(other.node, store, { position, bytes });
+  const { retained } = other.node.messages!;
+  const first = { ...position, major: 1 };
+  expect(await other.held()).toEqual(["after 2", "six", "ten"]);
+  expect([retained.mayLack(first, at(2)), retained.mayLack(start, first)]).toEqual([false, true]);
+  // A parked message takes effect late.
+  retained.add(at(2), new Uint8Array(1));
+  expect(retained.mayLack(first, at(2))).toBe(true);
+});
+
+test("a long span outlasts a burst of messages", () => {
+  const spans = new QuietSpans();
+  spans.add([at(0), at(1_000)]);
+  for (let major = 1_000; major < 9_000; major++) spans.add([at(major), at(major + 1)]);
+  expect([spans.has(at(0), at(999)), spans.all.length < 2 * spansKept]).toEqual([true, true]);
 });
