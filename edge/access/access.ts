@@ -158,6 +158,7 @@ export class Access {
       isDraining: this.isDraining,
       samples,
       supports: (...args) => node.carillon.supports?.(...args) ?? true,
+      namesTenants: () => node.carillon.context?.upgraded.reached(5) ?? false,
       backendOf: backends(node, shared),
       hintsFor(caller, hasUrls) {
         const { context } = node.carillon;

@@ -1,5 +1,6 @@
 /** An authenticated caller. Making one compiles its grants, so it is cached for as long as its token is valid. */
 import type { CarillonError } from "../../core/errors.ts";
+import { tenantLength } from "../../services/machines/idempotency/tenant.ts";
 import { toBase64Url } from "../../services/memory/text.ts";
 import {
   anonymousName,
@@ -25,6 +26,8 @@ export interface Caller {
   readonly rights: Rights;
   /** Identifies name and subject in idempotency keys and limits. Empty if there is no credential. */
   readonly scope: string;
+  /** Identifies the values of the placeholders besides `{sub}` in idempotency keys, if its issuer has any. */
+  readonly tenant?: string | undefined;
 }
 
 /** What a verified JWT says. */
@@ -49,7 +52,18 @@ export function rootCaller(token: string | null): Caller {
 export function callerOf(token: string, credential: Credential, claims: Claims | null = null): Caller {
   const { name } = credential;
   const scope = toBase64Url(sha256(JSON.stringify([name, claims?.subject ?? null])).subarray(0, 12));
-  return { token, name, credential, claims, rights: new Rights((claims ?? credential).grants), scope };
+  const tenant = claims?.values?.size
+    ? toBase64Url(sha256(JSON.stringify([...claims.values]))).slice(0, tenantLength)
+    : undefined;
+  return {
+    token,
+    name,
+    credential,
+    claims,
+    rights: new Rights((claims ?? credential).grants),
+    scope,
+    tenant,
+  };
 }
 
 const adapterCallers = new WeakMap<Caller, Caller>();

@@ -4,6 +4,7 @@
  */
 import { CarillonError, restated } from "../../core/errors.ts";
 import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
+import { withTenant } from "../../services/machines/idempotency/tenant.ts";
 import { toBase64Url } from "../../services/memory/text.ts";
 import { sha256 } from "../security/credentials/secret.ts";
 
@@ -17,6 +18,7 @@ interface Keyed {
 /** Calls `run` with the arguments, the last of which may be options with a key. Errors show the caller's own key. */
 export function withScopedKey<T>(
   scope: string,
+  tenant: string | undefined,
   args: readonly unknown[],
   run: (args: readonly unknown[]) => T,
 ): T {
@@ -24,7 +26,8 @@ export function withScopedKey<T>(
   if (options?.idempotencyKey === undefined) return run(args);
   const key = parseIdempotencyKey(options.idempotencyKey);
   const scoped = key.length > plainLengthMax ? `~${scope}#${toBase64Url(sha256(key))}` : `~${scope} ${key}`;
-  const result = run(args.with(-1, { ...options, idempotencyKey: scoped }));
+  const idempotencyKey = tenant === undefined ? scoped : withTenant(scoped, tenant);
+  const result = run(args.with(-1, { ...options, idempotencyKey }));
   if (!(result instanceof Promise)) return result;
   return result.catch((error: unknown) => {
     if (!(error instanceof CarillonError) || typeof error.facts["idempotencyKey"] !== "string") throw error;

@@ -29,6 +29,8 @@ export interface Stages {
   readonly samples: KeySamples | null;
   readonly backendOf: (caller: Caller) => Backend;
   readonly supports: Service["supports"];
+  /** Whether all nodes accept an idempotency key that names a tenant. */
+  readonly namesTenants: () => boolean;
   /** Null if this node has all groups. */
   readonly hintsFor: (caller: Caller, hasUrls: boolean) => Hints | null;
 }
@@ -227,9 +229,10 @@ export class Pipeline {
   #run<T>(args: readonly unknown[], run: Run<T>): T {
     const caller = this.#caller;
     const backend = this.#stages.backendOf(caller);
+    const tenant = caller.tenant !== undefined && this.#stages.namesTenants() ? caller.tenant : undefined;
     return caller.scope === ""
       ? run(backend, args)
-      : withScopedKey(caller.scope, args, (args) => run(backend, args));
+      : withScopedKey(caller.scope, tenant, args, (args) => run(backend, args));
   }
 
   /** Cancels a call that waits, such as for a lock or a job, when its caller is revoked. */

@@ -16,6 +16,14 @@ export function parseIdempotencyKey(key: unknown): string {
   );
 }
 
+/** Like `parseIdempotencyKey`, behind the service boundary, which may have added a tenant. */
+export function parseScopedKey(key: unknown): string {
+  // deno-lint-ignore no-control-regex
+  return typeof key === "string" && /^\x01[\w-]{11}[\x20-\x7e]{1,243}$/.test(key)
+    ? key
+    : parseIdempotencyKey(key);
+}
+
 /** For operations that cannot honour a key and must not ignore it. Throws `bad-request` if there is one. */
 export function refuseIdempotencyKey(options: CallOptions | undefined, what: string, why: string): void {
   if (options === undefined || (options as { idempotencyKey?: string }).idempotencyKey === undefined) return;

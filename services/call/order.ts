@@ -5,7 +5,8 @@ import type { IdempotentOptions } from "../api.ts";
 import { currentLevel, levelOf } from "./command_levels.ts";
 import type { Context } from "./context.ts";
 import { type Effects, effectsOf, withOutcome } from "./effects.ts";
-import { inProgress, parseIdempotencyKey } from "./idempotency.ts";
+import { plainKey } from "../machines/idempotency/tenant.ts";
+import { inProgress, parseScopedKey } from "./idempotency.ts";
 import { refuseBlocked, until } from "./blocked.ts";
 import type { Parked } from "../machines/parking/parked.ts";
 import { KeyInUse } from "../machines/parking/errors.ts";
@@ -105,7 +106,8 @@ async function strictly<T extends Ordered>(
 /** Allows one request per idempotency key at a time, so a pending command is not proposed again. */
 async function sendOnce<T>(context: Context, command: Command, parts: number): Promise<T> {
   const { what, options, service, group, bytes, partOf, identity = bytes } = command;
-  const key = parseIdempotencyKey(options!.idempotencyKey);
+  const scoped = parseScopedKey(options!.idempotencyKey);
+  const key = context.upgraded.reached(5) ? scoped : plainKey(scoped);
   const name = `${group} ${key}`;
   if (context.running.has(name)) throw inProgress(what(), key);
   context.running.add(name);

@@ -6,7 +6,8 @@ import type { GroupId } from "../../core/ids.ts";
 import { spanningGroup } from "../../core/topology.ts";
 import type { IdempotentOptions } from "../api.ts";
 import type { Context } from "./context.ts";
-import { idempotencyKeyMax, parseIdempotencyKey } from "./idempotency.ts";
+import { idempotencyKeyMax, parseScopedKey } from "./idempotency.ts";
+import { plainKey } from "../machines/idempotency/tenant.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import { Hash } from "../memory/hash.ts";
 import { toBase64Url } from "../memory/text.ts";
@@ -47,6 +48,11 @@ export function routeTo(
  * alone would treat the command as a retry. So the key is scoped to the set of groups.
  */
 function keyAmong(key: string, groups: readonly GroupId[]): string {
-  const name = `${parseIdempotencyKey(key)} (groups ${groups.join()})`;
-  return name.length <= idempotencyKeyMax ? name : toBase64Url(binaryBytes(new Hash().text(name).digest()));
+  const name = `${parseScopedKey(key)} (groups ${groups.join()})`;
+  if (name.length <= idempotencyKeyMax) return name;
+  // The plain key must be the same with and without a tenant.
+  const plain = plainKey(name);
+  return plain.length <= idempotencyKeyMax
+    ? plain
+    : toBase64Url(binaryBytes(new Hash().text(plain).digest()));
 }

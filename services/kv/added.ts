@@ -8,7 +8,7 @@ import { formatPosition, latest, type Position, start } from "../../core/positio
 import type { CallOptions, IdempotentOptions } from "../api.ts";
 import { executed } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
-import { parseIdempotencyKey } from "../call/idempotency.ts";
+import { parseScopedKey } from "../call/idempotency.ts";
 import type { Partitions } from "../call/partitions.ts";
 import { passed } from "../call/ready.ts";
 import type { AddAttempt } from "../call/anywhere.ts";
@@ -70,7 +70,7 @@ export function earlierAttempt(
   const copied = new Set(arrivals.filter(({ at }) => keyAt(at) >= bounds.from).map(({ source }) => source));
   const parts = partitions.within(from, bounds.from, false).filter(({ group }) => !copied.has(group));
   if (parts.length === 0) return null;
-  const key = parseIdempotencyKey(options.idempotencyKey);
+  const key = parseScopedKey(options.idempotencyKey);
   const { signal, timeoutMs } = options;
   const limits = { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
   const attempts = parts.map(({ group, ...range }) =>

@@ -123,7 +123,9 @@ async function copyDeletions(context: Context, options: CallOptions): Promise<vo
   const { replicas, upgraded } = context;
   const copied = replicas.ownCatalog().replica.idempotency.ofHome;
   const records = [...replicas.firstCatalog().replica.idempotency.ofHome.from(start)]
-    .filter(({ key, outcome }) => isOutcomeOfWhich(outcome) && copied.find(key, start) === undefined);
+    .filter(({ key, fingerprint, outcome }) =>
+      isOutcomeOfWhich(outcome) && copied.find(key, start, fingerprint) === undefined
+    );
   if (records.length === 0 || !await upgraded.supports(4, options, true)) return;
   MARK: mark?.("catalog move: deletions can still be retried");
   const command = { service: catalogService + keyedBit, group: metaId, what, options };

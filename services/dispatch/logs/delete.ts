@@ -5,7 +5,7 @@
 import { comparePositions, formatPosition, start } from "../../../core/position.ts";
 import type { IdempotentOptions, LogDeleted } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { parseIdempotencyKey, replayed } from "../../call/idempotency.ts";
+import { parseScopedKey, replayed } from "../../call/idempotency.ts";
 import { order } from "../../call/order.ts";
 import { ready } from "../../call/ready.ts";
 import { catalogService } from "../../machines/command.ts";
@@ -86,7 +86,7 @@ async function whichBeforeMove(
   // A replica that has applied the seal has all such keys, so the group need not be up.
   if (!machine.hasMoved) await ready(context, replica, withoutConsistency(options), what);
   // At the first position no key has expired, so this only reads.
-  if (replica.idempotency.ofHome.find(parseIdempotencyKey(options.idempotencyKey), start) === undefined) {
+  if (replica.idempotency.ofHome.find(parseScopedKey(options.idempotencyKey), start) === undefined) {
     return null;
   }
   const command = { service: catalogService, group: replica.home, bytes: encodeWhich(name), what, options };

@@ -13,6 +13,7 @@ import type { Loader } from "../restore.ts";
 import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
 import { type DataFilter, except, narrowed, recordsPerSummary, ScopeSummary } from "./scope.ts";
 import { ageMicrosMax } from "./table.ts";
+import { plainKey } from "./tenant.ts";
 import type { Items } from "../snapshot.ts";
 
 const none: readonly KeyedRecord[] = [];
@@ -146,5 +147,5 @@ export class AdoptedRecords implements State {
 }
 
 function nameOf({ key, fingerprint }: Keyed): string {
-  return fingerprint + key;
+  return fingerprint + plainKey(key);
 }

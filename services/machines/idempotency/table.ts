@@ -12,6 +12,7 @@ import type { Hash } from "../../memory/hash.ts";
 import type { Loader } from "../restore.ts";
 import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
 import { type DataFilter, except, narrowed, recordsPerSummary, ScopeSummary } from "./scope.ts";
+import { hasTenant, plainKey, TenantKeys } from "./tenant.ts";
 import type { Items } from "../snapshot.ts";
 
 /** An idempotency key expires after a day, measured by the timestamps of the group's commands. */
@@ -38,6 +39,7 @@ export class IdempotencyTable {
   storesScopes = false;
   readonly #limits: IdempotencyLimits;
   #records = new Map<string, IdempotencyRecord>();
+  #tenants = new TenantKeys();
   /**
    * Keys and records, oldest first, starting at `#oldest`. A Map has the same order, but skips over all deleted
    * entries to find its first. The lists are append-only, so a snapshot needs only their bounds.
@@ -65,12 +67,19 @@ export class IdempotencyTable {
 
   /**
    * Evicts the keys that have expired at `position`, then returns this key's record, or undefined if the key is new.
+   * The record of another tenant counts only if it has the `fingerprint`, or if none is given.
    */
-  find(key: string, position: Position): IdempotencyRecord | undefined {
+  find(key: string, position: Position, fingerprint?: string): IdempotencyRecord | undefined {
     while (this.#records.size > 0 && position.major - this.#first().position.major > this.#limits.ageMax) {
       this.#forget();
     }
-    return this.#records.get(key);
+    if (this.#tenants.isEmpty) return this.#records.get(plainKey(key));
+    const plain = plainKey(key);
+    // Sorted, because a replica that was restored from a checkpoint has added the keys in another order.
+    const others = Array.from(this.#tenants.of(plain), (one) => this.#records.get(one)!)
+      .sort((a, b) => comparePositions(a.position, b.position));
+    return others.find((record) => record.fingerprint === fingerprint) ?? this.#records.get(key) ??
+      this.#records.get(plain) ?? (hasTenant(key) && fingerprint !== undefined ? undefined : others[0]);
   }
 
   /**
@@ -127,6 +136,7 @@ export class IdempotencyTable {
   keep(key: string, record: IdempotencyRecord): void {
     if (this.#records.size >= this.#limits.countMax) this.#forget();
     this.#records.set(key, record);
+    this.#tenants.add(key);
     if (comparePositions(this.#kept.at(-1)?.position ?? start, record.position) > 0) {
       return this.#insert(key, record);
     }
@@ -187,6 +197,8 @@ export class IdempotencyTable {
     }, () => {
       this.#records = records;
       this.#keys = [...records.keys()];
+      this.#tenants = new TenantKeys();
+      for (const key of this.#keys) this.#tenants.add(key);
       this.#kept = [...records.values()];
       this.#oldest = 0;
       this.#summaries.clear();
@@ -208,6 +220,7 @@ export class IdempotencyTable {
   }
 
   #forget(): void {
+    this.#tenants.delete(this.#keys[this.#oldest]!);
     this.#records.delete(this.#keys[this.#oldest++]!);
     if (this.#summaries.size > 0 && (this.#removed + this.#oldest) % recordsPerSummary === 0) {
       this.#summaries.delete(this.#blockOf(this.#oldest - 1));

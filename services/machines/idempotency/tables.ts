@@ -71,7 +71,7 @@ export class IdempotencyTables {
 
   /** The records of a request whose command is at `position`: none, or one for each part. */
   find(keyed: Keyed, position: Position): readonly IdempotencyRecord[] {
-    const own = this.for(position).find(keyed.key, position);
+    const own = this.for(position).find(keyed.key, position, keyed.fingerprint);
     const adopted = this.#adopted?.find(keyed, position) ?? [];
     // The same idempotency key may have identified a different request in this group.
     const isOther = own?.fingerprint !== keyed.fingerprint && adopted.length > 0;

@@ -17,6 +17,7 @@ import { badRequest, type Machine, type Memo } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import { replayResult } from "../idempotency/tables.ts";
 import { keyReused } from "../idempotency/table.ts";
+import { plainKey } from "../idempotency/tenant.ts";
 import { Chunker, type Items } from "../snapshot.ts";
 import { CertainVotes } from "./certain_votes.ts";
 import { type Claim, ClaimTable } from "./claims.ts";
@@ -116,7 +117,7 @@ export class Parking implements Machine {
   }
 
   holderOf(idempotencyKey: string): Parked | undefined {
-    return this.#byKey.get(idempotencyKey)?.[0];
+    return this.#byKey.get(plainKey(idempotencyKey))?.[0];
   }
 
   conflicts(claims: readonly Claim[]): ReadonlySet<Parked> {
@@ -183,7 +184,7 @@ export class Parking implements Machine {
     const hasParticipants = participants.length > 0;
     const isRepeated = keyed !== null && idempotency.find(keyed, position).length > 0;
     // A move may have brought another group's part of the result, while this group's is still parked.
-    if (keyed !== null && !isShared && this.#byKey.has(keyed.key)) {
+    if (keyed !== null && !isShared && this.#byKey.has(plainKey(keyed.key))) {
       return this.#refuse(parked, new KeyInUse());
     }
     if (isRepeated) {
@@ -303,8 +304,8 @@ export class Parking implements Machine {
         this.#byRequest.set(origin, new Map([[request, parked]]));
       }
     }
-    const key = parked.keyed?.key;
-    if (key !== undefined) this.#byKey.set(key, [...this.#byKey.get(key) ?? [], parked]);
+    const key = parked.keyed && plainKey(parked.keyed.key);
+    if (key !== null) this.#byKey.set(key, [...this.#byKey.get(key) ?? [], parked]);
   }
 
   #count({ waitsFor, bytes }: Parked, sign: 1 | -1): void {
@@ -318,9 +319,10 @@ export class Parking implements Machine {
     if (requests?.get(parked.request) === parked) requests.delete(parked.request);
     if (requests?.size === 0) this.#byRequest.delete(parked.origin);
     if (parked.keyed === null) return;
-    const others = this.#byKey.get(parked.keyed.key)?.filter((other) => other !== parked) ?? [];
-    if (others.length > 0) this.#byKey.set(parked.keyed.key, others);
-    else this.#byKey.delete(parked.keyed.key);
+    const key = plainKey(parked.keyed.key);
+    const others = this.#byKey.get(key)?.filter((other) => other !== parked) ?? [];
+    if (others.length > 0) this.#byKey.set(key, others);
+    else this.#byKey.delete(key);
   }
 
   /** A retry shows that some group missed the earlier attempt. Returns that attempt, if it is parked. */
@@ -541,14 +543,8 @@ export class Parking implements Machine {
     if (outcome === null) return;
     const { key, fingerprint } = keyed as Keyed;
     const idempotency = this.#host.idempotency.for(position);
-    if (idempotency.find(key, position) === undefined) {
-      idempotency.keep(key, {
-        fingerprint,
-        position,
-        outcome,
-        scope: this.#host.idempotency.scopeOf(parked),
-      });
-    }
+    if (idempotency.find(key, position, fingerprint) !== undefined) return;
+    idempotency.keep(key, { fingerprint, position, outcome, scope: this.#host.idempotency.scopeOf(parked) });
   }
 
   #replace(taken: readonly Taken[], commits: Commits, position: Position): void {

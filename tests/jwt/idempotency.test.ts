@@ -1,0 +1,82 @@
+/** One user's idempotency keys in two organizations. */
+import { expect, test } from "bun:test";
+import { start } from "../../core/position.ts";
+import { parseTopology } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document/document.ts";
+import { IdempotencyTable } from "../../services/machines/idempotency/table.ts";
+import { withTenant } from "../../services/machines/idempotency/tenant.ts";
+import { Assembler } from "../../services/machines/restore.ts";
+import { Chunker } from "../../services/machines/snapshot.ts";
+import fixture from "../data/tenant_keys_1.json";
+import { grants, root } from "../edge/security/credentials/callers.ts";
+import { Cluster } from "../harness/cluster.ts";
+import { failure } from "../harness/failure.ts";
+import { claims, newSigner } from "../harness/provider.ts";
+import { until } from "../harness/until.ts";
+import { heldAtLevel } from "../harness/held.ts";
+
+const signer = await newSigner("one");
+
+test("organizations have their own keys, and no retry is applied twice after an upgrade, a refresh or a move", async () => {
+  const topology = parseTopology({
+    nodes: [{ name: "n1" }, { name: "n2" }],
+    groups: [
+      { name: "a", acceptors: ["n1"], learners: ["n1"], keys: [{ to: "u" }] },
+      { name: "b", acceptors: ["n2"], learners: ["n2"], keys: [{ from: "u" }] },
+    ],
+  });
+  await using cluster = await Cluster.start(withMeta(topology), {
+    ...heldAtLevel(4),
+    options: () => ({ token: root }),
+  });
+  await cluster.ready();
+  const { admin, kv } = cluster.node("n1");
+  const terms = { grants: grants("keys t/{org}/*=write", "keys u/{sub}/*=write"), claims: { org: "org" } };
+  await admin.createIssuer("web", { ...claims, keys: [signer.jwk], ...terms });
+  await cluster.sleep(500);
+  const as = async (org: string) => await cluster.client("n2", await signer.sign({ org }));
+  const count = async (org: string, key: string, idempotencyKey: string) =>
+    await (await as(org)).kv.increment(key, 1, { idempotencyKey });
+  await count("acme", "t/acme/n", "before");
+  expect((await failure(count("zeta", "t/zeta/n", "before"))).code).toBe("key-reused");
+  await admin.finishUpgrade();
+  await until("n2 has the level", () => cluster.at("n2").commandLevel() >= 5);
+  await count("acme", "t/acme/n", "before");
+
+  for (const org of ["acme", "zeta", "acme", "zeta"]) {
+    await count(org, `t/${org}/n`, "one");
+    await count(org, "u/ada/n", "own");
+    await (await as(org)).txn().sum(`t/${org}/n`, 10).sum("u/ada/n", 10).commit({ idempotencyKey: "both" });
+  }
+  expect(await failure(count("zeta", "t/zeta/other", "one"))).toMatchObject({
+    code: "key-reused",
+    facts: { idempotencyKey: "one" },
+  });
+  await admin.moveKeys("a", { prefix: "u/" });
+  await until("the move has ended", () => !cluster.control("n1").config().moves?.length);
+  await count("zeta", "u/ada/n", "own");
+  const entries = await kv.getMany(["t/acme/n", "t/zeta/n", "u/ada/n"]);
+  expect(entries.map((entry) => entry?.text())).toEqual(["12", "11", "21"]);
+});
+
+test("a restored table finds a retry that names no tenant, until its record is evicted", () => {
+  const [table, restored] = [0, 1].map(() => new IdempotencyTable({ countMax: 2, ageMax: 10 }));
+  const at = (major: number) => ({ ...start, major });
+  for (const [index, letter] of ["a", "b"].entries()) {
+    table!.keep(withTenant("k", letter.repeat(11)), {
+      fingerprint: letter.repeat(16),
+      position: at(1 + index),
+      outcome: letter,
+    });
+  }
+  const bytes = new Chunker(table!.snapshot()).next(1_000)!;
+  expect(Buffer.from(bytes).toString("base64")).toBe(fixture.table);
+  const loader = restored!.restore(at(2));
+  new Assembler(loader).add(bytes);
+  loader.finish();
+  expect([3, 12, 13].map((major) => restored!.find("k", at(major), "b".repeat(16))?.outcome)).toEqual([
+    "b",
+    "b",
+    undefined,
+  ]);
+});
