@@ -15,7 +15,6 @@ import type { CallOptions } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
-import { etcdKeys } from "../../services/machines/kv/etcd_layout.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import type { Change } from "./document/change.ts";
 import { invite, type Invited } from "./changes/membership.ts";
@@ -23,7 +22,7 @@ import type { ClusterCheck } from "./check/check.ts";
 import type { CheckReport, RecoveryResult, RepairReport } from "./check/report.ts";
 import type { ClusterConfig, Emptied, QuorumLoss } from "./document/config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document/document.ts";
-import { addGroup, keepingTogether, type NewGroup } from "./changes/keys.ts";
+import { addGroup, type NewGroup } from "./changes/keys.ts";
 import { startAtOnce, startJob, type StartMoves } from "./changes/move_jobs.ts";
 import { withMoves } from "./status/move_status.ts";
 import { removeGroup } from "./changes/removal.ts";
@@ -37,12 +36,11 @@ import type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval } from "./regio
 import { addRegion, removeRegion } from "./changes/regions/changes.ts";
 import { byOperator, logsByOperator } from "./changes/regions/targets.ts";
 import { addGlobal, removeGlobal } from "./changes/regions/global.ts";
-import { checkingLeases } from "./changes/regions/leases.ts";
 import { defaultPrefix, titleOf } from "./document/policy.ts";
-import { awaitingStore, checkingSharding } from "./regions/sharding.ts";
-import { type Incarnations, incarnationsIn, keepingEmptied } from "./changes/regions/shards.ts";
+import { awaitingStore } from "./regions/sharding.ts";
+import { type Incarnations, incarnationsIn } from "./changes/regions/shards.ts";
 import { configOf } from "./status/config_of.ts";
-import { checkCanClose, close, closedGroups, closing, keepingClosed, open } from "./changes/restoring.ts";
+import { checkCanClose, close, closedGroups, closing, open } from "./changes/restoring.ts";
 import type { RestoreSteps } from "./controllers/restore_steps.ts";
 import {
   checkNamed,
@@ -54,7 +52,6 @@ import {
   emptiedOf,
   forcedGroups,
   giveUpLost,
-  keepingCopies,
   lossesOf,
   recoverCommand,
   removeLost,
@@ -63,6 +60,7 @@ import {
   uncopiedGroups,
   withoutEmptied,
 } from "./recovery/recovery.ts";
+import type { Actor } from "./rules/rule.ts";
 import type { ConfigStore } from "./store/config_store.ts";
 
 const announcePollMs = 50;
@@ -96,8 +94,6 @@ export interface ControlOptions {
   readonly finishUpgrade?: (lost: readonly string[], options: CallOptions) => Promise<number>;
   /** Returns a new join token and its listing. */
   readonly newToken: () => { readonly token: string; readonly join: string };
-  /** Whether this node has an etcd port, whose keys must not be split over groups. */
-  readonly servesEtcd?: boolean | undefined;
   readonly effects?: Effects | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -147,14 +143,8 @@ export class ClusterControl {
   }
 
   /** Resolves when the change is committed; `pending` lists what it still waits for. */
-  async change(change: Change, dryRun: boolean): Promise<ClusterConfig> {
-    const { view, commandLevel = () => currentLevel } = this.#options;
-    change = checkingLeases(commandLevel, keepingCopies(view, change));
-    change = checkingSharding(commandLevel, keepingEmptied(keepingClosed(change)));
-    if (this.#options.servesEtcd) {
-      change = keepingTogether(etcdKeys, "because listen.etcd serves them", change);
-    }
-    const document = await this.#configStore.change(change, { dryRun });
+  async change(change: Change, dryRun: boolean, actor: Actor = "operator"): Promise<ClusterConfig> {
+    const document = await this.#configStore.change(change, { actor, dryRun });
     return this.#configOf(document);
   }
 
@@ -268,14 +258,16 @@ export class ClusterControl {
     const { token, join } = this.#options.newToken();
     const listed = ({ nodes }: ClusterDocument): string =>
       nodes.find(({ name }) => name === node.name)?.keys.join() ?? "";
-    const before = listed(await this.#configStore.change((current) => current, { dryRun: true }));
+    const before = listed(
+      await this.#configStore.change((current) => current, { actor: "operator", dryRun: true }),
+    );
     const document = await this.#configStore.change((current) => {
       // A later invitation replaces an earlier one, but not a concurrent one.
       if (listed(current) !== before) {
         refuse(`${node.name} was invited by another command at the same time`, "nodes ls");
       }
       return invite({ ...node, listing: join })(current);
-    }, { dryRun });
+    }, { actor: "operator", dryRun });
     return {
       config: this.#configOf(document),
       invitation: dryRun
@@ -375,6 +367,7 @@ export class ClusterControl {
     checkSilent(lost, { topology, view, emptied });
     if (emptied.groups.length > 0) checkSurvivors(topology, lost, [], emptied);
     const document = await this.#configStore.change(removeLost(withoutEmptied(lost, emptied), view), {
+      actor: "recovery",
       lost,
     });
     return this.#configOf(document);
@@ -401,7 +394,9 @@ export class ClusterControl {
       { self, now: view().groups[0]!.clock, incarnations: this.#incarnations },
       situation.emptied,
     );
-    return this.#configOf(await this.#configStore.change(closing(change, restoring), { lost }));
+    return this.#configOf(
+      await this.#configStore.change(closing(change, restoring), { actor: "recovery", lost }),
+    );
   }
 
   /** Removes the lost nodes, and brings the groups into line with the cluster. */
@@ -457,7 +452,7 @@ export class ClusterControl {
 
   async beginRestore(backup: string, names?: readonly string[]): Promise<ClusterConfig> {
     checkCanClose(this.#options.commandLevel?.() ?? currentLevel);
-    const config = await this.change(close(backup, names), false);
+    const config = await this.change(close(backup, names), false, "restore");
     await this.#options.restores.untilAdopted(config);
     return config;
   }
@@ -465,9 +460,12 @@ export class ClusterControl {
   /** Opens these groups to applications, or all that are closed. */
   async finishRestore(names?: readonly string[]): Promise<ClusterConfig> {
     const { restores } = this.#options;
-    const document = await this.#configStore.change((current) => current, { dryRun: true });
+    const document = await this.#configStore.change((current) => current, {
+      actor: "operator",
+      dryRun: true,
+    });
     const ends = await restores.beforeOpening(document, closedGroups(document, names));
-    const config = await this.change(open(names, ends), false);
+    const config = await this.change(open(names, ends), false, "restore");
     if (ends.size > 0) await restores.untilAdopted(config);
     return config;
   }

@@ -109,6 +109,8 @@ export class ClusterAgent {
       valueBytesMax: services.context.limits.valueBytesMax,
       keys: () => this.#keys,
       view,
+      commandLevel: () => services.commandLevel(),
+      servesEtcd: options.servesEtcd,
       isUnmixed: () => node.releases.clusterLevel > 0,
       complete: (next) => advanceJobs(withLeaseHolders(next, services.commandLevel())),
       adopt: (_, stored) => this.#adopt(stored),
@@ -183,7 +185,6 @@ export class ClusterAgent {
           if (error.code === "unreachable") return [];
           throw error;
         }),
-      servesEtcd: options.servesEtcd,
       homesOf,
       placer: this.#placer,
       newToken: () => {

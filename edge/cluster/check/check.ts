@@ -89,7 +89,7 @@ export class ClusterCheck {
     const options = { timeoutMs: askMs };
     const document = await this.#document(options).catch(async () => {
       // This waits longer, and explains a missing quorum.
-      await this.#options.configStore?.change((same) => same, { dryRun: true, lost });
+      await this.#options.configStore?.change((same) => same, { actor: "recovery", dryRun: true, lost });
       return await this.#document(options);
     });
     await this.#record(configuration.repair(this.#pass(document, options, new Unchecked()), []));

@@ -44,7 +44,7 @@ export const finished: Invariant = {
     // Only an operator may remove nodes.
     if (lostNodes(pass, forced).length > 0) return;
     // Every change restores the acceptors.
-    await pass.configStore?.change((document) => document);
+    await pass.configStore?.change((document) => document, { actor: "repair" });
     for (const { name } of forced) yield `Group ${name} returns to its configured acceptors`;
   },
 };

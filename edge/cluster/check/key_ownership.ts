@@ -66,7 +66,7 @@ export const keyOwnership: Invariant = {
     await configStore.change((current) => {
       checkNoNewMove(current, document.moves ?? 0);
       return moves === (current.moves ?? 0) ? current : { ...current, moves };
-    });
+    }, { actor: "repair" });
     if (last > (document.moves ?? 0)) {
       yield "The configuration has lost its latest key moves; check: carillon keys ls";
     }
@@ -138,7 +138,10 @@ async function* resolve(
     const { owner, missed, sources } = move;
     await mergeKeys(context, owner, move, sources);
     // Taking ownership would undo the hand-over of a move that has begun meanwhile.
-    await configStore!.change((current) => checkNoNewMove(current, last + moves.length), { dryRun: true });
+    await configStore!.change((current) => checkNoNewMove(current, last + moves.length), {
+      actor: "repair",
+      dryRun: true,
+    });
     await ownKeys(context, owner, move);
     if (missed === null && sources.length === 0) continue;
     yield `Group ${name(owner)} serves ${keysText(move)} again. ${
@@ -186,7 +189,9 @@ async function endAgain(
   const wasCompleted = holdings.get(target)!.over.includes(number) &&
     holdings.get(source)!.moving.some((range) => range.number === number && binaryText(range.from) === from);
   const name = groupName(document, target);
-  await configStore!.change(wasCompleted ? advanceMove(move, "committed") : cancelMoves(from, to, name));
+  await configStore!.change(wasCompleted ? advanceMove(move, "committed") : cancelMoves(from, to, name), {
+    actor: "repair",
+  });
   return `The move of ${rangeText(move)} to group ${name} is ${
     wasCompleted ? "committed again" : "cancelled"
   }`;

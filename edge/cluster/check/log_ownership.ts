@@ -48,7 +48,7 @@ export const logOwnership: Invariant = {
     await configStore?.change((current) => {
       if ((current.logBatches ?? 0) !== logBatches) throw overtaken(what);
       return latest === logBatches ? current : { ...current, logBatches: latest };
-    });
+    }, { actor: "repair" });
     if (latest > logBatches) yield "The configuration has lost its latest log moves; check: carillon log ls";
     // One pass alone can mistake a log that moves, or is in a new group.
     const confirmed = new Set(violations.map(({ subject }) => subject));

@@ -11,7 +11,6 @@ import { silentIn } from "../document/placement.ts";
 import { forcedGroups } from "../recovery/recovery.ts";
 import { canVote } from "../document/refusals.ts";
 import { hasBegun } from "../document/voters.ts";
-import { automatically } from "../rules/automatic.ts";
 import { endRegion, withPolicy } from "../changes/regions/changes.ts";
 import { betterRoundTrips } from "../regions/distances.ts";
 import { policyOf, type RegionPolicy, type RoundTrip, shardsOf } from "../document/policy.ts";
@@ -79,7 +78,7 @@ export class RegionKeeper {
         id === first && successor !== undefined && this.#coordinates(document, id) &&
         endRegion(name)(document) !== document
       ) {
-        await configStore.change(endRegion(name));
+        await configStore.change(endRegion(name), { actor: "reconciler" });
         continue;
       }
       if (id === first) await this.#stepShards(document, id);
@@ -94,7 +93,7 @@ export class RegionKeeper {
         );
         this.#repairer.noteChange(current, before!, after!, silentIn(view()));
         return plan.document;
-      });
+      }, { actor: "keeper" });
     }
   }
 
@@ -126,14 +125,14 @@ export class RegionKeeper {
     if (!await this.#repairer.hasRoom(document, next)) return;
     const isFirstJob = policy.attempt === undefined && policyOf(next, first)!.attempt !== undefined;
     const contents = isFirstJob ? await balancer?.contents() : undefined;
-    await configStore.change(automatically((current) => {
+    await configStore.change((current) => {
       const next = step(current, contents);
       if (planOf(current, next) !== plan) return current;
       MARK: mark?.("shards: about to create one", next.groups.length > current.groups.length);
       MARK: mark?.("shards: about to empty one", policyOf(next, first)!.emptying !== undefined);
       MARK: mark?.("shards: about to close one", closedIn(next) > closedIn(current));
       return next;
-    }));
+    }, { actor: "automatic" });
   }
 
   /** Counts a poll, and returns whether enough in a row have had this plan. An empty plan is none. */
@@ -179,7 +178,7 @@ export class RegionKeeper {
       if (now?.name !== policy.name) return current;
       const roundTrips = betterRoundTrips(now, measured);
       return roundTrips === null ? current : withPolicy(current, { ...now, roundTrips }, down);
-    });
+    }, { actor: "keeper" });
   }
 
   /** `roles` identifies the plan, and is empty if there is nothing for this node to change. */

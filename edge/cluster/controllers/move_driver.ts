@@ -130,7 +130,7 @@ export class MoveDriver {
     const { configStore, homesOf } = this.#options;
     const homes = await homesOf?.({ prefix: job.logs! }) ?? [];
     MARK: mark?.("job: has listed its logs");
-    await configStore.change(settleLogs(job, homes));
+    await configStore.change(settleLogs(job, homes), { actor: "reconciler" });
   }
 
   /**
@@ -153,7 +153,7 @@ export class MoveDriver {
       MARK: mark?.("move: cancelled");
       // The source goes first: a backup finds handed-over data through the target's record of the move.
       await steps.reclaim();
-      await configStore.change(steps.advance("reclaimed"));
+      await configStore.change(steps.advance("reclaimed"), { actor: "reconciler" });
       return;
     }
     if (isActive(move)) {
@@ -169,7 +169,7 @@ export class MoveDriver {
     if (move.stage === "reclaimed") await steps.discard();
     else if (steps.find(document)!.isOver) await steps.clear(document);
     MARK: mark?.("move: about to end");
-    await configStore.change(await steps.end(document));
+    await configStore.change(await steps.end(document), { actor: "reconciler" });
   }
 
   /** The copy is aborted when the move ends. */
@@ -188,7 +188,7 @@ export class MoveDriver {
         const next = steps.fail(error.reason)(document);
         isRecorded = next !== document;
         return next;
-      });
+      }, { actor: "reconciler" });
       if (isRecorded) log(changed.failedMoves!.at(-1)!.message);
       // A committed move starts over. After the end of a move, the groups differ because one deletes its copies.
       if (isActive(steps.find(changed) ?? { isOver: true })) throw error;
@@ -200,7 +200,9 @@ export class MoveDriver {
 
   /** Records that the move can no longer be cancelled. False if it has been cancelled, or completed. */
   async #commit(steps: Steps): Promise<boolean> {
-    return steps.find(await this.#options.configStore.change(steps.advance("committed")))?.stage ===
+    return steps.find(
+      await this.#options.configStore.change(steps.advance("committed"), { actor: "reconciler" }),
+    )?.stage ===
       "committed";
   }
 
@@ -208,10 +210,12 @@ export class MoveDriver {
   async #switchKeys(move: KeyMove): Promise<void> {
     this.#switching.add(move);
     try {
-      await this.#options.configStore.change((document) =>
-        isActive(moveIn(document, move.number) ?? { isOver: true })
-          ? switchKeys(...this.#switching)(document)
-          : document
+      await this.#options.configStore.change(
+        (document) =>
+          isActive(moveIn(document, move.number) ?? { isOver: true })
+            ? switchKeys(...this.#switching)(document)
+            : document,
+        { actor: "reconciler" },
       );
     } finally {
       this.#switching.delete(move);
@@ -268,7 +272,7 @@ export class MoveDriver {
     const steps: Steps = {
       find: (now) => batchIn(now, number),
       advance: (stage) => advanceBatch(move, stage),
-      switch: () => configStore.change(advanceBatch(move, "moved")),
+      switch: () => configStore.change(advanceBatch(move, "moved"), { actor: "reconciler" }),
       copy: (signal) => logMover.move(task, signal),
       fail: (reason) => failBatch(move, reason),
       clear: () => logMover.clear(task),

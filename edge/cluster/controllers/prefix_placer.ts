@@ -98,7 +98,7 @@ export class PrefixPlacer {
           configStore.change((current) => {
             ({ request, placed } = planPlacement(current, wish));
             return withPlacement(current, request);
-          }, { effects, signal })
+          }, { actor: "place", effects, signal })
         );
       }
       const job = jobFor(document, request)?.id;
@@ -150,6 +150,7 @@ export class PrefixPlacer {
         let next = withLogAtKey(seen, name, home);
         if (next !== null && next !== seen) {
           await configStore.change((current) => (next = withLogAtKey(current, name, home)) ?? current, {
+            actor: "place",
             signal,
           });
         }

@@ -148,8 +148,9 @@ export class Reconciler {
     this.#planned = { voters: key, polls: key === this.#planned.voters ? this.#planned.polls + 1 : 1 };
     if (voters === null || this.#planned.polls < stablePolls) return;
     this.#planned.polls = 0;
-    await configStore.change((current) =>
-      plan(current)?.join() === key ? setMetaVoters(current, voters) : current
+    await configStore.change(
+      (current) => plan(current)?.join() === key ? setMetaVoters(current, voters) : current,
+      { actor: "keeper" },
     );
   }
 
@@ -157,7 +158,9 @@ export class Reconciler {
     const { configStore, self, facts, view, handOver, services } = this.#options;
     const document = configStore.document!;
     const own = document.nodes.find(({ id }) => id === self);
-    if (this.#hasNewInfo(document)) await configStore.change(announce(self, facts()));
+    if (this.#hasNewInfo(document)) {
+      await configStore.change(announce(self, facts()), { actor: "reconciler" });
+    }
     const { groups } = view();
     if (own?.isDrained) {
       // Two drained nodes would pass a group back and forth.
@@ -183,7 +186,9 @@ export class Reconciler {
     this.#begin("regions", () => this.#keeper.poll(document));
     const leads = groups.some(({ group, coordinates }) => group === metaId && coordinates !== 0);
     const gone = leads ? this.#unneeded(document) : [];
-    if (gone.length > 0 || leads && configStore.isIncomplete) await configStore.change(dismiss(gone));
+    if (gone.length > 0 || leads && configStore.isIncomplete) {
+      await configStore.change(dismiss(gone), { actor: "reconciler" });
+    }
   }
 
   /** Runs a task in the background unless it is already running. The next poll restarts it after a failure. */
@@ -204,7 +209,9 @@ export class Reconciler {
     const { configStore, makeCheckpoints, self } = this.#options;
     await new Promise<void>((resolve) => void replica.confirm(replica.groups, () => resolve()));
     await makeCheckpoints();
-    if (!this.#closing.signal.aborted) await configStore.change(markReady(replica.home, self));
+    if (!this.#closing.signal.aborted) {
+      await configStore.change(markReady(replica.home, self), { actor: "reconciler" });
+    }
   }
 
   /** Acknowledges that this node creates no more logs in the group. Once all nodes have, checks that it has none. */
@@ -219,14 +226,16 @@ export class Reconciler {
         // Transactions from before 0.1.2 can be replayed only with the state of all their groups.
         await makeCheckpoints();
         MARK: mark?.("group removal: a node has checkpointed the other groups");
-        if (!this.#closing.signal.aborted) await configStore.change(closeGroup(id, self));
+        if (!this.#closing.signal.aborted) {
+          await configStore.change(closeGroup(id, self), { actor: "reconciler" });
+        }
       }
     } else if (unacknowledgedBy(document, closed).length === 0 && this.#removes(document)) {
       // Only this group's log records the outcome of its multi-group commands, so the other groups must learn it
       // first.
       if (document.order.merge === "ts") await services.barrier();
       const isEmpty = (await logsIn(name)).length === 0;
-      await configStore.change(endRemoval(id, isEmpty));
+      await configStore.change(endRemoval(id, isEmpty), { actor: "reconciler" });
     }
   }
 
@@ -247,8 +256,12 @@ export class Reconciler {
     }
     if (removes && closedSuccessor(document, id) === undefined) await services.logMover.forget(id);
     if (!fenced.includes(self)) {
-      if (await services.hasLoggedCommits(id)) await configStore.change(markFenced(id, self));
-    } else if (removes && settleLoss(id)(document) !== document) await configStore.change(settleLoss(id));
+      if (await services.hasLoggedCommits(id)) {
+        await configStore.change(markFenced(id, self), { actor: "reconciler" });
+      }
+    } else if (removes && settleLoss(id)(document) !== document) {
+      await configStore.change(settleLoss(id), { actor: "reconciler" });
+    }
   }
 
   /** Returns the leaving nodes, once every group has settled in the epoch without them and its new learners are ready. */

@@ -15,7 +15,6 @@ import { type ClusterDocument, withGroupReplaced } from "../document/document.ts
 import { repairedVoters, silentIn } from "../document/placement.ts";
 import { forcedGroups } from "../recovery/recovery.ts";
 import { canVote, namesOf } from "../document/refusals.ts";
-import { automatically } from "../rules/automatic.ts";
 import { isGlobal, policyOf, replaceAfterMsOf } from "../document/policy.ts";
 import { awaitsTurn, demoted, repaired } from "../changes/regions/repair.ts";
 import { membersOf } from "../changes/regions/roles.ts";
@@ -175,14 +174,14 @@ export class Repairer {
     if (planned === document || !await this.hasRoom(document, planned)) return;
     const membersIn = (one: ClusterDocument): string => membersOf(groupIn(one, id)!).join();
     let before: ClusterDocument | undefined;
-    const after = await configStore.change(automatically((current) => {
+    const after = await configStore.change((current) => {
       let next = this.#plan(current, id);
       // The room of other nodes has not been checked.
       if (next !== current && membersIn(next) !== membersIn(planned)) next = current;
       before = next === current ? undefined : current;
       MARK: mark?.("repair: about to replace a member", next !== current && id !== metaId);
       return next;
-    }));
+    }, { actor: "automatic" });
     if (before === undefined) return;
     MARK: mark?.("repair: a silent member is being replaced", id !== metaId);
     MARK: mark?.("repair: a silent voter of the configuration is being replaced", id === metaId);

@@ -9,6 +9,7 @@ import { metaId, type Topology } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions, Entry, Kv } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
+import { currentLevel } from "../../../services/call/command_levels.ts";
 import type { Effects } from "../../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { failureLog } from "../../util/failure_log.ts";
@@ -16,7 +17,8 @@ import { ChangeQueue } from "./change_queue.ts";
 import type { Change } from "../document/change.ts";
 import { type Base, ConfigEntries, type Written } from "./config_entries.ts";
 import { type ClusterDocument, documentKey, initialDocument, type PublicKeys } from "../document/document.ts";
-import { checkRoom } from "../rules/document_size.ts";
+import type { Actor } from "../rules/rule.ts";
+import { judge } from "../rules/table.ts";
 import { assertAllButKeys, assertChange, assertKeys } from "../rules/invariants.ts";
 import { silentIn } from "../document/placement.ts";
 import { outlineOf, type Stored } from "../document/range_layers.ts";
@@ -47,6 +49,9 @@ export interface ConfigStoreOptions {
   readonly view: () => NodeView;
   /** Whether no node is older than 0.1.2, not even one that is down. Default false. */
   readonly isUnmixed?: () => boolean;
+  /** Default: that of this release. */
+  readonly commandLevel?: () => number;
+  readonly servesEtcd?: boolean | undefined;
   /** Adds what follows from the rest of a document. Returns the same one if nothing is missing. */
   readonly complete?: (document: ClusterDocument) => ClusterDocument;
   /** The node's limit for values. See `checkRoom`. */
@@ -166,12 +171,13 @@ export class ConfigStore {
    */
   async change(
     make: Change,
-    { dryRun = false, lost, effects, signal }: {
+    { actor, dryRun = false, lost, effects, signal }: {
+      readonly actor: Actor;
       readonly dryRun?: boolean;
       readonly lost?: readonly string[];
       readonly effects?: Effects | undefined;
       readonly signal?: AbortSignal | undefined;
-    } = {},
+    },
   ): Promise<ClusterDocument> {
     const { layers, valueBytesMax: bytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
     // Before the first change, nodes of an earlier release may not be members of the configuration group.
@@ -181,11 +187,20 @@ export class ConfigStore {
       const view = this.#options.view();
       const isEarly = document.version === 0 && !layers?.isSupported();
       const base = isEarly ? withoutSharding(document, lost !== undefined) : document;
-      const made = make(withAcceptorsRestored(base, view), silentIn(view));
+      const [before, down] = [withAcceptorsRestored(base, view), silentIn(view)];
+      const made = make(before, down);
+      const boundsSize = this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null);
+      const { commandLevel = () => currentLevel, servesEtcd = false } = this.#options;
+      judge(before, made, {
+        actor,
+        view,
+        down,
+        commandLevel: commandLevel(),
+        servesEtcd,
+        room: { bytesMax, boundsSize },
+      });
       const next = this.#options.complete?.(made) ?? made;
       (dryRun ? assertChange : assertAllButKeys)(document, next);
-      const boundsSize = this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null);
-      if (lost === undefined) checkRoom(document, made, { bytesMax, boundsSize });
       return next;
     };
     // Each change reads for itself, so that without a quorum it fails within its own timeout.
@@ -310,7 +325,10 @@ export class ConfigStore {
       await sleep(after, retryMs, signal);
       if (signal.aborted || this.newest !== null) return;
       if (!layers?.isSupported() || this.#meta?.unseen?.length) continue;
-      await this.change((document) => document.version === 0 ? { ...document } : document, { signal })
+      await this.change((document) => document.version === 0 ? { ...document } : document, {
+        actor: "reconciler",
+        signal,
+      })
         .catch((error) => signal.aborted || onFailure(error));
     }
   }

@@ -42,19 +42,19 @@ function storeOn(kv: Kv, delayMs: number, onPut = () => {}) {
 test("waiting changes share a write, and a refusal, a dry run or a cancellation affects no other", async () => {
   await using node = await open({ http: false });
   await using store = storeOn(node.kv, 10);
-  const first = store.change(count);
+  const first = store.change(count, { actor: "operator" });
   await travel(5);
   const stop = new AbortController();
   const effects = [new Effects(), new Effects(), new Effects(), new Effects()];
   const results = Promise.allSettled([
-    store.change(count, { effects: effects[0] }),
+    store.change(count, { actor: "operator", effects: effects[0] }),
     store.change(() => {
       throw new Error("refused");
-    }, { effects: effects[1] }),
-    store.change(count, { effects: effects[2], signal: stop.signal }),
-    store.change((same) => same, { effects: effects[3] }),
-    store.change(count, { dryRun: true }),
-    store.change(count),
+    }, { actor: "operator", effects: effects[1] }),
+    store.change(count, { actor: "operator", effects: effects[2], signal: stop.signal }),
+    store.change((same) => same, { actor: "operator", effects: effects[3] }),
+    store.change(count, { actor: "operator", dryRun: true }),
+    store.change(count, { actor: "operator" }),
   ]);
   await travel(28);
   stop.abort();
@@ -78,10 +78,16 @@ test("a refusal that rests on a change which was not stored is decided again", a
     if (++puts === 2) throw new CarillonError("overloaded", "Cannot put: busy");
   });
   const once = (document: ClusterDocument) => document.moves === 1 ? count(document) : expect.unreachable();
-  const first = store.change(count);
+  const first = store.change(count, { actor: "operator" });
   await travel(5);
   const effects = new Effects();
-  expect(await Promise.allSettled([first, store.change(once, { effects }), store.change(once)]))
+  expect(
+    await Promise.allSettled([
+      first,
+      store.change(once, { actor: "operator", effects }),
+      store.change(once, { actor: "operator" }),
+    ]),
+  )
     .toMatchObject([
       { value: { moves: 1 } },
       { reason: { code: "overloaded" } },
@@ -96,19 +102,19 @@ test("a far node gets its turn while a near one changes the configuration withou
   await using far = storeOn(node.kv, 100);
   let [isOver, changes] = [false, 0];
   const busy = (async () => {
-    for (; !isOver; changes++) await near.change(count);
+    for (; !isOver; changes++) await near.change(count, { actor: "operator" });
   })();
   const began = performance.now();
-  await far.change(count).finally(() => isOver = true);
+  await far.change(count, { actor: "operator" }).finally(() => isOver = true);
   expect(performance.now() - began).toBeLessThan(1_500);
   await busy;
-  expect((await near.change((same) => same)).moves).toBe(changes + 1);
+  expect((await near.change((same) => same, { actor: "operator" })).moves).toBe(changes + 1);
 });
 
 test("other work runs during a large batch, and a change that is cancelled in it may be applied", async () => {
   await using node = await open({ http: false });
   await using store = storeOn(node.kv, 10);
-  const first = store.change(count);
+  const first = store.change(count, { actor: "operator" });
   await travel(5);
   const stop = new AbortController();
   let [applied, appliedBefore] = [0, 0];
@@ -118,8 +124,11 @@ test("other work runs during a large batch, and a change that is cancelled in it
       stop.abort();
     });
     return count(document);
-  }, { signal: stop.signal }).catch((error) => error);
-  const rest = Array.from({ length: 40 }, () => store.change((document) => (applied++, count(document))));
+  }, { actor: "operator", signal: stop.signal }).catch((error) => error);
+  const rest = Array.from(
+    { length: 40 },
+    () => store.change((document) => (applied++, count(document)), { actor: "operator" }),
+  );
   await first;
   expect((await Promise.all(rest)).at(-1)).toMatchObject({ version: 2, moves: 42 });
   expect(appliedBefore).toBeLessThan(10);

@@ -17,7 +17,6 @@ import { canMoveLogs, startLogMoves } from "../../changes/log_moves.ts";
 import { startJob } from "../../changes/move_jobs.ts";
 import { allWithin } from "../../document/ranges.ts";
 import { isInvited } from "../../document/refusals.ts";
-import { automatically } from "../../rules/automatic.ts";
 import type { RegionPolicy } from "../../document/policy.ts";
 import { groupsOfShards } from "../../changes/regions/roles.ts";
 import type { Contents } from "../../regions/spread.ts";
@@ -377,12 +376,12 @@ export class Balancer {
   async #commit(planned: Region, changes: readonly Change[]): Promise<boolean> {
     if (this.#isClosed) return false;
     let isApplied = false;
-    await this.#options.configStore.change(automatically((current, down) => {
+    await this.#options.configStore.change((current, down) => {
       const region = this.#region(current);
       isApplied = region !== null && this.#obstacle(region) === null && isSameLayout(planned, region);
       MARK: mark?.("balance: drops a stale plan", !isApplied);
       return isApplied ? changes.reduce((next, change) => change(next, down), current) : current;
-    }));
+    }, { actor: "automatic" });
     return isApplied;
   }
 
