@@ -76,13 +76,17 @@ export class CarillonError extends Error {
   }
 }
 
-/** The same failure in other words, with `error` as its cause. `changes` replace its details, and add to its facts. */
+/**
+ * The same failure in other words, with `error` as its cause. `changes` replace its details, and add to its facts.
+ * A new message drops the reason, which quotes the old one. `reworded` changes both.
+ */
 export function restated(error: CarillonError, message: string, changes: ErrorDetails = {}): CarillonError {
   const { code, outcome, retryable, retryAfterMs } = error;
   const kept = { outcome, retryable, ...retryAfterMs !== undefined && { retryAfterMs }, cause: error };
+  const { because: _because, wording: _wording, ...others } = error.facts;
   return new CarillonError(code, message, {
     ...kept,
     ...changes,
-    facts: { ...error.facts, ...changes.facts },
+    facts: { ...message === error.message ? error.facts : others, ...changes.facts },
   });
 }

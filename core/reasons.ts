@@ -1,5 +1,6 @@
 /** Why something failed or waits, as data. Code branches on a reason's `kind`, and never on a sentence. */
-import { CarillonError } from "./errors.ts";
+import { CarillonError, type ErrorCode, type ErrorDetails, restated } from "./errors.ts";
+import { splitMessage } from "./older_messages.ts";
 
 /** The cause of an error, of a pending change or of a node that is not ready. An error has it as `facts.because`. */
 export interface Reason {
@@ -7,7 +8,7 @@ export interface Reason {
   readonly kind: string;
   /** The name of the node, group, region, log or file that it is about. */
   readonly subject?: string;
-  /** The cause alone, for people: without the action, the outcome or advice. */
+  /** For people. In an error, the cause without the outcome or advice; in a list, the whole sentence. */
   readonly text: string;
   /** The command to run next, which works when pasted. */
   readonly next?: string;
@@ -18,4 +19,82 @@ export function reasonOf(error: unknown): Reason | undefined {
   if (!(error instanceof CarillonError)) return undefined;
   const reason = error.facts["because"] as Partial<Reason> | null | undefined;
   return typeof reason?.kind === "string" && typeof reason.text === "string" ? reason as Reason : undefined;
+}
+
+/** The parts of the message "Cannot ACTION: TEXT" + REMARK + "; try: NEXT   (NOTE)". */
+export interface Parts {
+  /** Default: the error's code. */
+  readonly kind?: string | undefined;
+  /** Only a name that the message has too, or that every caller may see. */
+  readonly subject?: string | undefined;
+  /** Without it, `text` begins the message. */
+  readonly action?: string | undefined;
+  readonly text: string;
+  /** The outcome and advice, with the punctuation before them, such as ". Nothing was changed". */
+  readonly remark?: string | undefined;
+  readonly next?: string | undefined;
+  /** What `next` does. */
+  readonly note?: string | undefined;
+}
+
+/** Builds an error whose facts hold the parts of its message, so that they reach peers and clients. */
+export function errorFrom(code: ErrorCode, parts: Parts, details: ErrorDetails = {}): CarillonError {
+  const facts = { ...details.facts, ...factsFrom(code, parts) };
+  return new CarillonError(code, messageFrom(parts), { ...details, facts });
+}
+
+/** The same failure with some parts replaced; `undefined` removes one. `details`: as for `restated`. */
+export function reworded(
+  error: CarillonError,
+  changes: Partial<Parts>,
+  details: ErrorDetails = {},
+): CarillonError {
+  const parts = { ...partsOf(error), ..."next" in changes && { note: undefined }, ...changes };
+  const facts = { ...details.facts, ...factsFrom(error.code, parts) };
+  return restated(error, messageFrom(parts), { ...details, facts });
+}
+
+/** Like `reworded`, but `remark` is added to the one that the error has. */
+export function extended(
+  error: CarillonError,
+  changes: Partial<Parts> & { readonly remark: string },
+  details: ErrorDetails = {},
+): CarillonError {
+  return reworded(error, { ...changes, remark: (partsOf(error).remark ?? "") + changes.remark }, details);
+}
+
+/** Works for every error, also for one from an older node. */
+export function partsOf(error: CarillonError): Parts {
+  const reason = reasonOf(error);
+  const parts = reason && { ...error.facts["wording"] as object, ...reason };
+  // An older node that forwards an error may change its message, and keeps its facts.
+  if (parts !== undefined && messageFrom(parts) === error.message) return parts;
+  return { kind: reason?.kind, subject: reason?.subject, ...splitMessage(error.message) };
+}
+
+/** The message without its next command. */
+export function withoutNext(error: CarillonError): string {
+  return messageFrom({ ...partsOf(error), next: undefined });
+}
+
+/** The next command as it is shown, with its note. */
+export function nextOf({ next, note }: Parts): string | undefined {
+  return next === undefined || note === undefined ? next : `${next}   (${note})`;
+}
+
+function messageFrom(parts: Parts): string {
+  const { action, text, remark = "", next } = parts;
+  const statement = action === undefined ? text : `Cannot ${action}: ${text}`;
+  return `${statement}${remark}${next === undefined ? "" : `; try: ${nextOf(parts)}`}`;
+}
+
+function factsFrom(
+  code: ErrorCode,
+  { kind = code, subject, text, next, action, remark, note }: Parts,
+): object {
+  return { because: defined({ kind, subject, text, next }), wording: defined({ action, remark, note }) };
+}
+
+function defined(fields: object): object {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));
 }

@@ -1,7 +1,6 @@
 /** Validation shared by the configuration changes. Every refusal names a helpful command that works when pasted. */
-import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
-import type { Reason } from "../../../core/reasons.ts";
+import { errorFrom, type Reason } from "../../../core/reasons.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import { shellWord as quoted } from "../../util/escape.ts";
 import type { ClusterDocument, ClusterNode } from "./document.ts";
@@ -13,12 +12,13 @@ export function refuse(
   command: string,
   about: Pick<Reason, "kind" | "subject"> = { kind: "invalid-change" },
 ): never {
-  const sentence = reason.endsWith("?") ? reason : `${reason}.`;
-  throw new CarillonError(
-    "bad-request",
-    `Cannot change the cluster: ${sentence} Nothing was changed; try: carillon ${command}`,
-    { facts: { because: { ...about, text: reason, next: `carillon ${command}` } satisfies Reason } },
-  );
+  throw errorFrom("bad-request", {
+    ...about,
+    action: "change the cluster",
+    text: reason,
+    remark: `${reason.endsWith("?") ? "" : "."} Nothing was changed`,
+    next: `carillon ${command}`,
+  });
 }
 
 export function nodeNamed({ nodes }: ClusterDocument, name: string): ClusterNode {
