@@ -93,6 +93,7 @@ export type {
 export type { ClientOptions, ConnectOptions } from "./edge/client.ts";
 export type { TokenFunction } from "./edge/client/token.ts";
 export { CarillonError, type ErrorCode, type ErrorDetails, type Outcome } from "./core/errors.ts";
+export type { Reason } from "./core/reasons.ts";
 export type {
   Added,
   Appended,

@@ -36,6 +36,7 @@ const subjects: readonly Subject[] = [
     "edge/client/token.ts",
     "services/api/common.ts",
     "core/errors.ts",
+    "core/reasons.ts",
     "edge/version.ts",
     "edge/requests/send.ts",
     "edge/runtime.ts",

@@ -1,5 +1,6 @@
 /** The liveness and readiness checks of a node. They need no token, so that orchestrators can use them. */
 import type { Blocked, ClusterStatus } from "../../services/api.ts";
+import { notReadyReasonsOf } from "../admin/older_reasons.ts";
 import { checkOf } from "../health/readiness.ts";
 import type { NodeFigures } from "./telemetry.ts";
 
@@ -34,14 +35,15 @@ export function readiness(
   status: ClusterStatus,
   { isDraining, filter }: ReadinessOptions,
 ): Readiness {
+  const notReadyReasons = notReadyReasonsOf(status);
   const disk = node.health?.disk?.();
+  const failing = (name: string): string =>
+    notReadyReasons.filter((reason) => checkOf(reason) === name).map(({ text }) => text).join(", ");
   const checks = [
-    ...["joined", "quorum", "lag"].map((name) =>
-      check(name, status.notReady.filter((reason) => checkOf(reason) === name).join(", "))
-    ),
+    ...["joined", "quorum", "lag"].map((name) => check(name, failing(name))),
     ...liveness(node),
     ...(disk === undefined ? [] : [check("disk", disk.full ? "writes are refused: the disk is full" : "")]),
-    check("draining", isDraining ? "the node is shutting down" : ""),
+    check("draining", isDraining ? "the node is shutting down" : failing("draining")),
   ];
   return { checks, details: () => detailsOf(node, status, filter) };
 }

@@ -24,19 +24,19 @@ import type { ClusterConfig, Emptied, QuorumLoss } from "./document/config_view.
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document/document.ts";
 import { addGroup, type NewGroup } from "./changes/keys.ts";
 import { startAtOnce, startJob, type StartMoves } from "./changes/move_jobs.ts";
-import { withMoves } from "./status/move_status.ts";
+import { pendingLists, withMoves } from "./status/move_status.ts";
 import { removeGroup } from "./changes/removal.ts";
 import { formatInvitation } from "./document/invitation.ts";
 import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./document/refusals.ts";
 import { addGroups, type NamedGroup } from "./changes/spanning.ts";
-import { pendingChanges } from "./status/pending.ts";
+import { adapting, pendingChanges } from "./status/pending.ts";
 import type { PrefixPlacer } from "./controllers/prefix_placer.ts";
 import { prefixRange } from "./document/prefixes.ts";
 import type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval } from "./regions/arguments.ts";
 import { addRegion, removeRegion } from "./changes/regions/changes.ts";
 import { byOperator, logsByOperator } from "./changes/regions/targets.ts";
 import { addGlobal, removeGlobal } from "./changes/regions/global.ts";
-import { defaultPrefix, titleOf } from "./document/policy.ts";
+import { defaultPrefix } from "./document/policy.ts";
 import { awaitingStore } from "./regions/sharding.ts";
 import { type Incarnations, incarnationsIn } from "./changes/regions/shards.ts";
 import { configOf } from "./status/config_of.ts";
@@ -119,9 +119,14 @@ export class ClusterControl {
     const document = configStore?.newest ?? null;
     if (document !== null) return this.#configOf(document);
     const pending = awaitingStore(topology).map((policy) =>
-      `${titleOf(policy)} is adapting to its policy as soon as all nodes are online and upgraded`
+      adapting(policy, "to its policy as soon as all nodes are online and upgraded")
     );
-    return { ...configOf(initialDocument(topology, keys())), moves: [], logMoves: [], pending };
+    return {
+      ...configOf(initialDocument(topology, keys())),
+      moves: [],
+      logMoves: [],
+      ...pendingLists(pending),
+    };
   }
 
   /** Undefined if the cluster has no configuration group. */
@@ -511,6 +516,6 @@ export class ClusterControl {
 
   #configOf(document: ClusterDocument): ClusterConfig {
     const view = this.#options.view();
-    return withMoves({ ...configOf(document), pending: pendingChanges(document, view) }, document, view);
+    return withMoves(configOf(document), pendingChanges(document, view), document, view);
   }
 }

@@ -3,6 +3,7 @@
  * region's group must not count at the nodes of other regions, whose own groups still work.
  */
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
+import type { Reason } from "../../core/reasons.ts";
 import { type GroupSpec, newcomersOf } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import { type RegionalTopology, shardsOf } from "../cluster/document/policy.ts";
@@ -45,7 +46,7 @@ export function ownGroups({ self, topology }: ReadinessSources): readonly GroupS
  * Returns a reason for each own group without a coordinator in which this node votes. A starting node also waits for
  * other groups that can elect one, since it may just not know that coordinator yet.
  */
-export function withoutCoordinator(sources: ReadinessSources): string[] {
+export function withoutCoordinator(sources: ReadinessSources): Reason[] {
   const { self, topology, view, upMs, wasReady } = sources;
   const seen = new Map(everyGroup(view).map((group) => [group.group, group]));
   const concerned = topology.groups.filter((group) => group.members.includes(self) && !isUnused(group));
@@ -62,9 +63,13 @@ export function withoutCoordinator(sources: ReadinessSources): string[] {
   );
   // A node that knows no coordinator at all is isolated.
   const reasons = awaited.length === 0 && leaderless.length === concerned.length ? leaderless : awaited;
-  return reasons.map((group) =>
-    `group ${group.name} has no coordinator${responds(group) ? " yet" : ": too few of its acceptors respond"}`
-  );
+  return reasons.map((group) => ({
+    kind: "no-coordinator",
+    subject: group.name,
+    text: `group ${group.name} has no coordinator${
+      responds(group) ? " yet" : ": too few of its acceptors respond"
+    }`,
+  }));
 }
 
 /**
@@ -78,23 +83,27 @@ export function isRegainingVote({ self, view }: ReadinessSources, id: GroupId): 
 }
 
 /** Returns a reason for each own group in which this node is far behind the other replicas. */
-export function farBehind(sources: ReadinessSources): string[] {
+export function farBehind(sources: ReadinessSources): Reason[] {
   const names = new Map<GroupId, string>(ownGroups(sources).map(({ id, name }) => [id, name]));
   return sources.view.groups.flatMap(({ group, behind: { entries, ms } = { entries: 0, ms: 0 } }) =>
     names.has(group) && (entries > readyLagEntries || ms > readyLagMs)
       ? [
-        `group ${names.get(group)} is ${entries} entries and ${
-          Math.round(ms / 1_000)
-        } s behind its other replicas`,
+        {
+          kind: "lagging",
+          subject: names.get(group)!,
+          text: `group ${names.get(group)} is ${entries} entries and ${
+            Math.round(ms / 1_000)
+          } s behind its other replicas`,
+        },
       ]
       : []
   );
 }
 
 /** The check of `/readyz` that reports a reason of the node's status. */
-export function checkOf(reason: string): "quorum" | "lag" | "joined" {
-  if (/^group \S+ has no coordinator/.test(reason)) return "quorum";
-  return /^group \S+ is \d+ entries/.test(reason) ? "lag" : "joined";
+export function checkOf({ kind }: Reason): "quorum" | "lag" | "draining" | "joined" {
+  if (kind === "drained" || kind === "stopping") return "draining";
+  return kind === "no-coordinator" ? "quorum" : kind === "lagging" ? "lag" : "joined";
 }
 
 /** A group that was added at run time and has no keys yet does not affect readiness. */

@@ -1,11 +1,12 @@
 /**
- * Builds a node's status from the core's view. The CLI, including that of earlier releases, matches on two prefixes
+ * Builds a node's status from the core's view. The CLI of releases before 0.4.0 matches on two prefixes
  * of the reasons in `notReady`: "group NAME " and "this node is drained: ".
  */
 import { restoringOf } from "../../services/call/restoring.ts";
 import { unconfirmedReason } from "../../core/founding.ts";
 import { ballotNode, ballotRound, type NodeId, type Now } from "../../core/ids.ts";
 import type { Durability } from "../../core/node.ts";
+import type { Reason } from "../../core/reasons.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { GroupView, NodeView, OutsideView } from "../../core/view.ts";
 import type { ClusterStatus, GroupStatus, Version, Wait } from "../../services/api.ts";
@@ -90,6 +91,7 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
       ...sources.foreigners?.has(id) && { otherCluster: sources.foreigners.get(id)! },
     };
   });
+  const notReadyReasons = notReady(sources);
   return {
     cluster: topology.cluster,
     ...sources.clusterId && { clusterId: sources.clusterId },
@@ -107,12 +109,13 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
     ...restoringOf(topology),
     ...sources.heldLevel !== undefined && { heldLevel: sources.heldLevel },
     ...sources.commandLevel !== undefined && { commandLevel: sources.commandLevel },
-    notReady: notReady(sources),
+    notReady: notReadyReasons.map(({ text }) => text),
+    notReadyReasons,
   };
 }
 
 /** Why the node is not ready; empty when it is. */
-export function notReady(sources: NotReadySources): string[] {
+export function notReady(sources: NotReadySources): Reason[] {
   const { self, topology, view, stopping, isDrained, isRemoved, lost = [], withheld = [] } = sources;
   const isExcused = (replica: string): boolean =>
     topology.groups.some((group) =>
@@ -121,7 +124,11 @@ export function notReady(sources: NotReadySources): string[] {
   return [
     ...(isRemoved
       ? [
-        "the cluster has removed this node while it was offline; to add this machine as a new node, move its data directory away and run carillon nodes invite on a member",
+        {
+          kind: "removed",
+          text:
+            "the cluster has removed this node while it was offline; to add this machine as a new node, move its data directory away and run carillon nodes invite on a member",
+        },
       ]
       : []),
     ...withoutCoordinator(sources),
@@ -132,27 +139,41 @@ export function notReady(sources: NotReadySources): string[] {
     ...replaying(sources),
     ...(view.isDuplicate
       ? [
-        "another process is running as this node, on a copy of its data directory, and neither can vote: stop one of them",
+        {
+          kind: "duplicate",
+          text:
+            "another process is running as this node, on a copy of its data directory, and neither can vote: stop one of them",
+        },
       ]
       : []),
-    ...withheld,
+    ...withheld.map((text) => ({ kind: "withheld", text })),
     ...(sources.lacksCredentials
       ? [
-        "this node has lost its data, and needs the configuration group once before it accepts stored tokens",
+        {
+          kind: "no-credentials",
+          text:
+            "this node has lost its data, and needs the configuration group once before it accepts stored tokens",
+        },
       ]
       : []),
-    ...lost.filter((name) => !isExcused(name)).map((name) =>
-      `the log that replica ${name} needs has been trimmed, and no checkpoint has been installed yet`
-    ),
-    ...(stopping ? ["this node is stopping"] : []),
-    ...(isDrained
-      ? [
-        `this node is drained: carillon nodes drain ${
-          nameOf(topology.nodes)(self)
-        } --undo returns it to service`,
-      ]
-      : []),
+    ...lost.filter((name) => !isExcused(name)).map((name) => ({
+      kind: "needs-checkpoint",
+      subject: name,
+      text: `the log that replica ${name} needs has been trimmed, and no checkpoint has been installed yet`,
+    })),
+    ...(stopping ? [{ kind: "stopping", text: "this node is stopping" }] : []),
+    ...(isDrained ? [drained(nameOf(topology.nodes)(self))] : []),
   ];
+}
+
+function drained(name: string): Reason {
+  const next = `carillon nodes drain ${name} --undo`;
+  return {
+    kind: "drained",
+    subject: name,
+    text: `this node is drained: ${next} returns it to service`,
+    next,
+  };
 }
 
 function configurationGroupOf(
@@ -240,7 +261,7 @@ function rolesOf(self: NodeId, group: GroupSpec, seen: GroupView | undefined): s
 }
 
 /** A node that may have lost its promises does not vote until it has recovered them from its peers. */
-function withoutVote(sources: NotReadySources): string[] {
+function withoutVote(sources: NotReadySources): Reason[] {
   const { self, topology, view } = sources;
   const toStart = view.groups.find(({ nodesToStart }) => nodesToStart)?.nodesToStart;
   return topology.groups
@@ -251,15 +272,25 @@ function withoutVote(sources: NotReadySources): string[] {
     .filter((group) => ownGroups(sources).includes(group) || isRegainingVote(sources, group.id))
     .map(({ id, name }) =>
       toStart !== undefined
-        ? `group ${name} waits, because ${toStart}`
+        ? { kind: "unconfirmed", subject: name, text: `group ${name} waits, because ${toStart}` }
         : view.groups.some(({ group, isUnconfirmed }) => group === id && isUnconfirmed)
-        ? `group ${name} waits, because ${unconfirmedReason} whether it is new or has lost its data; start all acceptors, also those of other groups`
-        : `group ${name} does not count this node's votes until it has recovered its promises from the other acceptors`
+        ? {
+          kind: "unconfirmed",
+          subject: name,
+          text:
+            `group ${name} waits, because ${unconfirmedReason} whether it is new or has lost its data; start all acceptors, also those of other groups`,
+        }
+        : {
+          kind: "regaining-vote",
+          subject: name,
+          text:
+            `group ${name} does not count this node's votes until it has recovered its promises from the other acceptors`,
+        }
     );
 }
 
 /** Reports groups in which so many acceptors have lost their promises that an operator must intervene. */
-function lostPromises(sources: NotReadySources): string[] {
+function lostPromises(sources: NotReadySources): Reason[] {
   const { self, topology, view, durability } = sources;
   const nodeName = nameOf(topology.nodes);
   return topology.groups.flatMap(({ id, name, acceptors, q1 }) => {
@@ -278,7 +309,13 @@ function lostPromises(sources: NotReadySources): string[] {
       recovering.length === 1 ? "has lost its" : "have lost their"
     } promises`;
     return [
-      `group ${name} cannot continue: ${who}, and too few acceptors remain to elect a coordinator; ${help}`,
+      {
+        kind: "lost-promises",
+        subject: name,
+        text:
+          `group ${name} cannot continue: ${who}, and too few acceptors remain to elect a coordinator; ${help}`,
+        ...durability !== "memory" && { next: "carillon recover" },
+      },
     ];
   });
 }
@@ -289,16 +326,20 @@ function awaitedGroups(sources: NotReadySources): readonly GroupSpec[] {
 }
 
 /** Until the log is replayed, this node would serve local reads from an old state. */
-function replaying(sources: NotReadySources): string[] {
+function replaying(sources: NotReadySources): Reason[] {
   const { view } = sources;
   return awaitedGroups(sources).flatMap(({ id, name }) => {
     const { toReplay = 0 } = view.groups.find(({ group }) => group === id) ?? {};
-    return toReplay === 0 ? [] : [`group ${name}: ${toReplay} log entries remain to be replayed`];
+    return toReplay === 0 ? [] : [{
+      kind: "replaying",
+      subject: name,
+      text: `group ${name}: ${toReplay} log entries remain to be replayed`,
+    }];
   });
 }
 
 /** Reports a log that has diverged from that of peers. A node that agrees with a quorum stays ready. */
-function divergence(sources: NotReadySources): string[] {
+function divergence(sources: NotReadySources): Reason[] {
   const { self, topology, view } = sources;
   const nodeName = nameOf(topology.nodes);
   return topology.groups.flatMap(({ id, name, acceptors, q2 }) => {
@@ -315,9 +356,13 @@ function divergence(sources: NotReadySources): string[] {
       divergent.length === 1 ? "has" : "have"
     } diverged from this node`;
     return [
-      isDiverged
-        ? `${others}; they are a quorum, so this node rolls back and resumes from their checkpoint`
-        : `${others}, and neither side is a quorum: start the other nodes, and the group continues with the majority's history`,
+      {
+        kind: "diverged",
+        subject: name,
+        text: isDiverged
+          ? `${others}; they are a quorum, so this node rolls back and resumes from their checkpoint`
+          : `${others}, and neither side is a quorum: start the other nodes, and the group continues with the majority's history`,
+      },
     ];
   });
 }

@@ -490,7 +490,7 @@ export class LocalNode implements LocalCarillon, Placement {
   }
 
   #notReady(): string[] {
-    const reasons = notReady(this.#readinessSources());
+    const reasons = notReady(this.#readinessSources()).map(({ text }) => text);
     this.#wasReady ||= reasons.length === 0;
     return reasons;
   }

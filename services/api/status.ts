@@ -1,4 +1,5 @@
 /** The result of `status()`: one node's view of itself and its cluster. */
+import type { Reason } from "../../core/reasons.ts";
 
 export interface GroupStatus {
   readonly id: number;
@@ -136,6 +137,8 @@ export interface ClusterStatus {
   readonly restoring?: { readonly backup: string; readonly groups?: readonly string[] };
   /** Why the node is not ready; empty when it is. */
   readonly notReady: readonly string[];
+  /** `notReady` as data, in the same order. Absent before 0.4.0. */
+  readonly notReadyReasons?: readonly Reason[];
 }
 
 /** A give-up or a recovery. What the group has lost is only in backups from before it. */

@@ -238,6 +238,16 @@ export interface ClusterConfig {
   readonly restoredFrom?: string;
   /** One sentence for each change that is committed but not complete. */
   readonly pending: readonly string[];
+  /** `pending` as data, in the same order. Absent before 0.4.0. */
+  readonly pendingReasons?: readonly {
+    /** A stable name. Later releases add kinds. */
+    readonly kind: string;
+    /** The node, group or region that it is about. */
+    readonly subject?: string;
+    readonly text: string;
+    /** The command to run next. */
+    readonly next?: string;
+  }[];
 }
 
 /** A group that has no quorum. */

@@ -59,6 +59,16 @@ export interface InviteResult {
   readonly restoredFrom?: string;
   /** One sentence for each change that is committed but not complete. */
   readonly pending: readonly string[];
+  /** `pending` as data, in the same order. Absent before 0.4.0. */
+  readonly pendingReasons?: readonly {
+    /** A stable name. Later releases add kinds. */
+    readonly kind: string;
+    /** The node, group or region that it is about. */
+    readonly subject?: string;
+    readonly text: string;
+    /** The command to run next. */
+    readonly next?: string;
+  }[];
   /** The secret for `carillon start --join`, valid for an hour. Null for a dry run. */
   readonly invitation: string | null;
 }
@@ -334,6 +344,16 @@ export interface RecoveryResult {
   readonly restoredFrom?: string;
   /** One sentence for each change that is committed but not complete. */
   readonly pending: readonly string[];
+  /** `pending` as data, in the same order. Absent before 0.4.0. */
+  readonly pendingReasons?: readonly {
+    /** A stable name. Later releases add kinds. */
+    readonly kind: string;
+    /** The node, group or region that it is about. */
+    readonly subject?: string;
+    readonly text: string;
+    /** The command to run next. */
+    readonly next?: string;
+  }[];
   /** What the repair has changed, and what was lost. */
   readonly repaired?: readonly string[];
   /** The groups that could not be checked completely. They may be damaged. */

@@ -3,9 +3,11 @@ import type { ClusterConfig, NodeConfig } from "../../cluster/document/config_vi
 import type { Credential } from "../../security/credentials/record.ts";
 
 /** The configuration without addresses, node keys and changes in progress. */
-export interface Layout
-  extends
-    Omit<ClusterConfig, "nodes" | "configurationGroup" | "moves" | "logMoves" | "moveJobs" | "pending"> {
+export interface Layout extends
+  Omit<
+    ClusterConfig,
+    "nodes" | "configurationGroup" | "moves" | "logMoves" | "moveJobs" | "pending" | "pendingReasons"
+  > {
   readonly nodes: readonly Pick<NodeConfig, "name" | "region">[];
 }
 
@@ -23,6 +25,7 @@ export function savedLayout(config: ClusterConfig): Layout {
     logMoves: _logMoves,
     moveJobs: _jobs,
     pending: _pending,
+    pendingReasons: _reasons,
     restoring: _restoring,
     ...rest
   } = config;

@@ -23,6 +23,13 @@ export const rangeCount = maybe(
   "The number of all ranges, if `Carillon-Ranges-Max` has shortened the list.",
 );
 
+export const reason = object({
+  kind: about(text, "A stable name. Later releases add kinds."),
+  subject: maybe(text, "The node, group or region that it is about."),
+  text,
+  next: maybe(text, "The command to run next."),
+});
+
 export type NodeConfig = Static<typeof NodeConfig>;
 export const NodeConfig = object({
   name: text,
@@ -213,6 +220,7 @@ export const ClusterConfig = object({
   ),
   restoredFrom: maybe(text, "The backup for which the cluster was bootstrapped."),
   pending: about(texts, "One sentence for each change that is committed but not complete."),
+  pendingReasons: maybe(list(reason), "`pending` as data, in the same order. Absent before 0.4.0."),
 });
 
 export type QuorumLoss = Static<typeof QuorumLoss>;

@@ -7,6 +7,7 @@ import type { GroupId, NodeId, Stamp } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { type GroupSpec, type LostGroup, nextGroupOf } from "../../../core/topology.ts";
 import { withoutRange } from "../../../core/key_ranges.ts";
+import type { Reason } from "../../../core/reasons.ts";
 import { isFirst } from "../../../services/replica/replicas.ts";
 import type { Change } from "../document/change.ts";
 import {
@@ -184,13 +185,17 @@ export function settleLoss(id: GroupId): Change {
   };
 }
 
-export function pendingLosses(document: ClusterDocument): string[] {
+export function pendingLosses(document: ClusterDocument): Reason[] {
   return (document.lostGroups ?? []).flatMap(({ name, fenced }) => {
     if (fenced === undefined) return [];
     const left = unacknowledgedBy(document, fenced).map((node) => node.name);
-    return `${givingUp}${name} waits ${
-      left.length > 0 ? `for ${left.join(", ")}` : "until its logs are deleted"
-    }`;
+    return {
+      kind: "giving-up",
+      subject: name,
+      text: `${givingUp}${name} waits ${
+        left.length > 0 ? `for ${left.join(", ")}` : "until its logs are deleted"
+      }`,
+    };
   });
 }
 

@@ -1,5 +1,6 @@
 /** Describes key and log moves for operators. */
 import type { GroupId } from "../../../core/ids.ts";
+import type { Reason } from "../../../core/reasons.ts";
 import { groupName } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
@@ -16,14 +17,21 @@ const cleanupsNamedMax = 3;
 /** Up to this many moves, a configuration is plain data. */
 const eagerMovesMax = 64;
 
-type Moving = Pick<ClusterConfig, "moves" | "logMoves" | "moveJobs" | "pending">;
+type Pending = Pick<ClusterConfig, "pending" | "pendingReasons">;
+type Moves = Pick<ClusterConfig, "moves" | "logMoves" | "moveJobs">;
+type Moving = Moves & Pending;
+
+export function pendingLists(reasons: readonly Reason[]): Pending {
+  return { pending: reasons.map(({ text }) => text), pendingReasons: reasons };
+}
 
 /**
- * Adds the moves and their `pending` sentences. Many are described only when they are read: a restore starts hundreds at a
+ * Adds the moves, and what is pending. Many are described only when they are read: a restore starts hundreds at a
  * time, and asks for responses without them.
  */
 export function withMoves(
-  config: Omit<ClusterConfig, "moves">,
+  config: Omit<ClusterConfig, "moves" | "pending">,
+  changes: readonly Reason[],
   document: ClusterDocument,
   view: NodeView,
 ): ClusterConfig {
@@ -35,11 +43,19 @@ export function withMoves(
       logMoves: logMoveStatuses(document, view),
       ...hasJobs && { moveJobs: jobStatuses(document) },
     };
-    return { ...moving, pending: [...config.pending, ...pendingMoves(moving)] };
+    return { ...moving, ...pendingLists([...changes, ...moveReasons(moving)]) };
   };
-  const { pending: _, ...result } = config;
+  const result = { ...config };
   if (movesOf(document).length <= eagerMovesMax) return { ...result, ...describe() };
-  for (const name of ["moves", "logMoves", ...hasJobs ? ["moveJobs"] as const : [], "pending"] as const) {
+  for (
+    const name of [
+      "moves",
+      "logMoves",
+      ...hasJobs ? ["moveJobs"] as const : [],
+      "pending",
+      "pendingReasons",
+    ] as const
+  ) {
     Object.defineProperty(result, name, { enumerable: true, get: () => (known ??= describe())[name] });
   }
   return result as ClusterConfig;
@@ -99,9 +115,11 @@ export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
 }
 
 /** The sentences of the moves and jobs that are worth waiting for. A job of several ranges speaks for its moves. */
-export function pendingMoves(
-  { moves = [], logMoves = [], moveJobs = [] }: Pick<ClusterConfig, "moves" | "logMoves" | "moveJobs">,
-): string[] {
+export function pendingMoves(moves: Moves): string[] {
+  return moveReasons(moves).map(({ text }) => text);
+}
+
+function moveReasons({ moves = [], logMoves = [], moveJobs = [] }: Moves): Reason[] {
   const busy = new Set(
     [...moves, ...logMoves].filter(({ state }) => state === "moving").map(({ job }) => job),
   );
@@ -121,7 +139,11 @@ export function pendingMoves(
       { description: `${cleanups} ranges have moved; the old copies are being deleted` },
     ]
     : pending;
-  return [...jobs, ...named, ...logMoves.filter(isPending)].map(({ description }) => description);
+  return [...jobs, ...named, ...logMoves.filter(isPending)].map((move) => ({
+    kind: "move",
+    ..."target" in move && { subject: move.target },
+    text: move.description,
+  }));
 }
 
 export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogMoveStatus[] {

@@ -1,5 +1,6 @@
 /** Describes the committed changes that are not complete yet, other than moves. */
 import type { NodeId } from "../../../core/ids.ts";
+import type { Reason } from "../../../core/reasons.ts";
 import { allGroups, groupName, metaId, newcomersOf } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document/document.ts";
@@ -9,9 +10,10 @@ import { isGlobal, type RegionPolicy, shardsOf, titleOf } from "../document/poli
 import { placed } from "../changes/regions/roles.ts";
 import { emptyingProblem, shardStepDelayMs, stepIfUp } from "../changes/regions/shards.ts";
 import { unacknowledgedBy } from "../changes/removal.ts";
+import { quoted } from "../document/refusals.ts";
 import { hasSettled } from "../document/voters.ts";
 
-export function pendingChanges(document: ClusterDocument, view: NodeView): string[] {
+export function pendingChanges(document: ClusterDocument, view: NodeView): Reason[] {
   const seen = new Map(everyGroup(view).map((group) => [group.group, group]));
   const names = new Map(document.nodes.map(({ id, name }) => [id, name]));
   const groups = allGroups(document).flatMap((group) => {
@@ -22,44 +24,66 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): strin
     const list = (some: readonly NodeId[]): string => some.map((node) => names.get(node) ?? node).join(", ");
     return [
       missing.length > 0
-        ? `${whose} has no quorum to change its acceptors: ${list(missing)} cannot be reached`
-        : `${whose} waits until ${list(acceptors)} ${
-          acceptors.length === 1 ? "is online" : "are all online"
-        } and caught up`,
+        ? {
+          kind: "acceptors-no-quorum",
+          subject: name,
+          text: `${whose} has no quorum to change its acceptors: ${list(missing)} cannot be reached`,
+        }
+        : {
+          kind: "acceptors-changing",
+          subject: name,
+          text: `${whose} waits until ${list(acceptors)} ${
+            acceptors.length === 1 ? "is online" : "are all online"
+          } and caught up`,
+        },
     ];
   });
-  const leaving = document.nodes.filter(({ isLeaving }) => isLeaving).map(({ name }) =>
-    `${name} leaves as soon as no group needs it`
-  );
+  const leaving = document.nodes.filter(({ isLeaving }) => isLeaving).map(({ name }) => ({
+    kind: "node-leaving",
+    subject: name,
+    text: `${name} leaves as soon as no group needs it`,
+  }));
   const learning = document.groups.flatMap((group) => {
     if (group.next === undefined) return [];
     const newcomers = newcomersOf(group).map((node) => names.get(node) ?? node);
     return [
-      newcomers.length > 0
-        ? `group ${group.name} waits until ${newcomers.join(", ")} ${
-          newcomers.length === 1 ? "has" : "have"
-        } caught up`
-        : `group ${group.name} waits until a majority of its new learners have checkpointed it`,
+      {
+        kind: "learners-changing",
+        subject: group.name,
+        text: newcomers.length > 0
+          ? `group ${group.name} waits until ${newcomers.join(", ")} ${
+            newcomers.length === 1 ? "has" : "have"
+          } caught up`
+          : `group ${group.name} waits until a majority of its new learners have checkpointed it`,
+      },
     ];
   });
   const closing = document.groups.flatMap(({ name, closed }) => {
     if (closed === undefined) return [];
     const left = unacknowledgedBy(document, closed).map((node) => node.name);
     return [
-      `group ${name} is removed as soon as ${
-        left.length === 0
-          ? "it is no longer in use"
-          : `${left.join(", ")} ${left.length === 1 ? "has" : "have"} acknowledged the change`
-      }`,
+      {
+        kind: "group-closing",
+        subject: name,
+        text: `group ${name} is removed as soon as ${
+          left.length === 0
+            ? "it is no longer in use"
+            : `${left.join(", ")} ${left.length === 1 ? "has" : "have"} acknowledged the change`
+        }`,
+      },
     ];
   });
   const down = silentIn(view);
   const regions = (document.regions ?? []).flatMap((policy) => {
     if (policy.successor !== undefined) {
       return [
-        `${isGlobal(policy) ? "the group for " : ""}${
-          titleOf(policy)
-        } is removed as soon as its keys and logs have moved`,
+        {
+          kind: "region-closing",
+          ...subjectOf(policy),
+          text: `${isGlobal(policy) ? "the group for " : ""}${
+            titleOf(policy)
+          } is removed as soon as its keys and logs have moved`,
+        },
       ];
     }
     const isPlaced = shardsOf(policy).every((id) =>
@@ -67,7 +91,7 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): strin
     );
     const its = policy.moreGroups === undefined ? "its group" : "its shards";
     return [
-      ...isPlaced ? [] : [`${titleOf(policy)} is adapting ${its} to the nodes that have changed`],
+      ...isPlaced ? [] : [adapting(policy, `${its} to the nodes that have changed`)],
       ...pendingShards(document, policy, down),
     ];
   });
@@ -82,21 +106,41 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): strin
   ];
 }
 
-function pendingShards(document: ClusterDocument, policy: RegionPolicy, down: readonly NodeId[]): string[] {
+function pendingShards(document: ClusterDocument, policy: RegionPolicy, down: readonly NodeId[]): Reason[] {
   if (policy.emptying === undefined) {
     const next = stepIfUp(document, policy, down);
     // A command that has removed a node must not wait for this, since an invitation may follow.
     if (next === document || shardStepDelayMs(policy, next) > 0) return [];
-    return [`${titleOf(policy)} is adapting the number of its shards`];
+    return [adapting(policy, "the number of its shards")];
   }
+  const subject = groupName(document, policy.emptying);
+  const problem = emptyingProblem(document, policy);
   return [
-    emptyingProblem(document, policy) ??
-      `shard ${groupName(document, policy.emptying)} is removed as soon as its keys and logs have moved`,
+    problem === null
+      ? {
+        kind: "shard-emptying",
+        subject,
+        text: `shard ${subject} is removed as soon as its keys and logs have moved`,
+      }
+      : {
+        kind: "shard-stuck",
+        subject,
+        text: problem,
+        next: `carillon regions set ${quoted(policy.name)} --shards ${policy.shards}`,
+      },
   ];
 }
 
+export function adapting(policy: RegionPolicy, what: string): Reason {
+  return { kind: "region-adapting", ...subjectOf(policy), text: `${titleOf(policy)} is adapting ${what}` };
+}
+
+function subjectOf(policy: RegionPolicy): Pick<Reason, "subject"> {
+  return isGlobal(policy) ? {} : { subject: policy.name };
+}
+
 /** Drained nodes that still coordinate a group which another acceptor could take over. */
-function draining({ nodes, groups }: ClusterDocument, view: NodeView): string[] {
+function draining({ nodes, groups }: ClusterDocument, view: NodeView): Reason[] {
   const [seen, { peers }] = [everyGroup(view), view];
   const drained = nodes.filter(({ isDrained }) => isDrained);
   const unable = new Set([
@@ -108,6 +152,10 @@ function draining({ nodes, groups }: ClusterDocument, view: NodeView): string[] 
       seen.filter(({ coordinator }) => coordinator === node.id).map(({ group }) => group),
     );
     return groups.filter(({ id, acceptors }) => led.has(id) && acceptors.some((one) => !unable.has(one)))
-      .map(({ name }) => `${node.name} is handing over group ${name}`);
+      .map(({ name }) => ({
+        kind: "handing-over",
+        subject: node.name,
+        text: `${node.name} is handing over group ${name}`,
+      }));
   });
 }

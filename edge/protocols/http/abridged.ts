@@ -33,11 +33,13 @@ export function abridged(result: Listing, rangesMax: number | undefined): object
 /** Does not read them, which would describe each. `pending` is never empty, so that no poll takes a change for complete. */
 function withoutMoves(config: object): object {
   const names = Object.keys(config).filter((name) =>
-    !["moves", "logMoves", "moveJobs", "pending"].includes(name)
+    !["moves", "logMoves", "moveJobs", "pending", "pendingReasons"].includes(name)
   );
+  const text = "changes in progress are not listed, because the request has Carillon-Ranges-Max: 0";
   return {
     ...Object.fromEntries(names.map((name) => [name, config[name as keyof object]])),
-    pending: ["changes in progress are not listed, because the request has Carillon-Ranges-Max: 0"],
+    pending: [text],
+    pendingReasons: [{ kind: "not-listed", text }],
   };
 }
 

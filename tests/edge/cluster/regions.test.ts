@@ -272,7 +272,7 @@ describe("the group of a region", () => {
 
     const [last, ...others] = empty.nodes.map((node) => markFenced(id, node.id));
     const waiting = apply(empty, ...others, settleLoss(id));
-    expect(pendingLosses(waiting)).toEqual(["giving up group sin waits for fra-1"]);
+    expect(pendingLosses(waiting)).toMatchObject([{ text: "giving up group sin waits for fra-1" }]);
     expect(apply(waiting, last!, settleLoss(id)).lostGroups).toEqual([{
       id,
       name: "sin",
@@ -503,7 +503,7 @@ test("a stored configuration with a group that is being given up keeps its meani
     JSON.parse(readFileSync(join(import.meta.dir, "../../data/lost_groups_1.json"), "utf8")),
   )!;
   const { id } = stored.lostGroups![0]!;
-  expect(pendingLosses(stored)).toEqual(["giving up group sin waits for fra-1"]);
+  expect(pendingLosses(stored)).toMatchObject([{ text: "giving up group sin waits for fra-1" }]);
   expect(apply(stored, markFenced(id, idOf(stored, "fra-1")), settleLoss(id)).lostGroups).toEqual([
     { id, name: "sin" },
   ]);

@@ -13,7 +13,7 @@ import {
   WriteReport,
 } from "../../../admin/results.ts";
 import { CheckReport, RecoveryResult, RepairReport } from "../../../cluster/check/report.ts";
-import { ClusterConfig, keyRange, rangeCount } from "../../../cluster/document/config_view.ts";
+import { ClusterConfig, keyRange, rangeCount, reason } from "../../../cluster/document/config_view.ts";
 import { BalanceReport } from "../../../cluster/regions/balance/report.ts";
 import {
   about,
@@ -189,6 +189,7 @@ export const clusterSchemas = {
       "The newest command level that all nodes support. It rises when the last node is upgraded.",
     ),
     notReady: texts,
+    notReadyReasons: maybe(list(reason), "`notReady` as data, in the same order. Absent before 0.4.0."),
   }),
   Link: LinkStatus,
   Links: LinkReport,
