@@ -11,6 +11,9 @@ import { type Rollout, rolloutLine } from "./rollout.ts";
 import { isUnreachable, statusesIn, type Survey, troubleOf } from "./survey.ts";
 import { complaintOf } from "./workspace.ts";
 
+/** The level of the first release that has `upgrade finish`. */
+const finishingLevel = 4;
+
 /** Throws if the directory's release could not run in this cluster. Returns null if the release is unknown. */
 export async function checkRelease(rollout: Rollout, found: Survey): Promise<Release | null> {
   const [node] = [...found.responding, ...installed(rollout, found)];
@@ -114,10 +117,11 @@ export async function finish(rollout: Rollout, lost: readonly string[]): Promise
   const found = await rollout.lookAlone(members);
   const statuses = statusesIn(found);
   const levels = statuses.map(({ version }) => levelOfVersion(version) ?? currentLevel);
-  // The held upgrade may be to an earlier release than that of this executable.
-  const target = statuses.some(({ heldLevel }) => heldLevel !== undefined)
-    ? Math.max(...levels)
-    : currentLevel;
+  // The upgrade may be to an earlier release than that of this executable, and may be finished already.
+  const [node] = found.responding;
+  const isHeld = statuses.some(({ heldLevel }) => heldLevel !== undefined);
+  const release = isHeld || node === undefined ? null : await releaseOf(rollout, node);
+  const target = Math.max(...levels, release?.level ?? 0, finishingLevel);
   const older = statuses.filter((_, index) => levels[index]! < target);
   if (older.length > 0) {
     const names = older.map(({ node }) => node).join(", ");

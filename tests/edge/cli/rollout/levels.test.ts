@@ -80,6 +80,8 @@ test("an upgrade is held, rolled back and finished, and then the earlier release
   await fleet.run((rollout) => finish(rollout, []), { isDryRun: true });
   expect(fleet.level).toBe(3);
   await fleet.run((rollout) => finish(rollout, []));
+  // A repetition succeeds, although this executable is of a later release.
+  await fleet.run((rollout) => finish(rollout, []));
 
   [fleet.release, fleet.actions.length, fleet.box("fra-1").state] = [1, 0, "stopped"];
   expect(await failureOf(fleet.run(up))).toContain("it is too old");
