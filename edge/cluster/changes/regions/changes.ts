@@ -11,12 +11,13 @@ import { startAtOnce, type StartMoves } from "../move_jobs.ts";
 import { prefixRange } from "../../document/prefixes.ts";
 import { canVote, groupNamed, isInvited, namesOf, quote, quoted, refuse } from "../../document/refusals.ts";
 import { removeGroup } from "../removal.ts";
-import { planRoles } from "../../regions/plan.ts";
+import { planRoles, type Roles } from "../../regions/plan.ts";
 import {
   defaultPolicy,
   defaultPrefix,
   globalPolicy,
   isGlobal,
+  nodesPerShard,
   policyOf,
   type RegionPolicy,
   regionsToSurvive,
@@ -26,7 +27,7 @@ import {
 } from "../../document/policy.ts";
 import { noRoles, placedAll, situationOf, withRoles } from "./roles.ts";
 import { shardingFlags, withSharding } from "../../regions/sharding.ts";
-import { adoptableGroups, withEmptyingResumed } from "./shards.ts";
+import { adoptableGroups, type Incarnations, lastKnown, withEmptyingResumed } from "./shards.ts";
 import type { NewRegion, RegionRemoval, RegionUpdate } from "../../regions/arguments.ts";
 import { intoRegion } from "./targets.ts";
 
@@ -34,7 +35,7 @@ import { intoRegion } from "./targets.ts";
 export function addRegion(
   name: string,
   given: NewRegion,
-  incarnations: ReadonlyMap<NodeId, number>,
+  incarnations: Incarnations,
   homes?: readonly GroupId[],
   start: StartMoves = startAtOnce,
 ): Change {
@@ -182,17 +183,35 @@ function withAdopted(document: ClusterDocument, policy: RegionPolicy): RegionPol
 export function withGroup(
   document: ClusterDocument,
   policy: Omit<RegionPolicy, "group">,
-  incarnations: ReadonlyMap<NodeId, number>,
+  incarnations: Incarnations,
   name: string = policy.name,
 ): ClusterDocument {
   const down = document.nodes.map(({ id }) => id).filter((id) => !incarnations.has(id));
-  const roles = planRoles(policy, situationOf(document, noRoles, down));
+  const roles = firstRoles(document, policy, down);
   if (roles.acceptors.length === 0) {
     const whose = isGlobal(policy) ? "the cluster" : `region ${quote(policy.name)}`;
     refuse(`the nodes of ${whose} cannot be reached, or are drained`, "nodes ls");
   }
   const [acceptors, learners] = [namesOf(document, roles.acceptors), namesOf(document, roles.learners)];
-  return addGroup(name, { acceptors, learners }, incarnations)(document);
+  const founders = new Map(roles.acceptors.map((node) => [node, lastKnown(incarnations, node)]));
+  return addGroup(name, { acceptors, learners }, founders)(document);
+}
+
+/**
+ * Fewer than three votes do not survive the loss of a disk. So a node that is away gets the third, and the two others begin
+ * without it.
+ */
+function firstRoles(
+  document: ClusterDocument,
+  policy: Omit<RegionPolicy, "group">,
+  down: readonly NodeId[],
+): Roles {
+  const plan = (absent: readonly NodeId[]): Roles =>
+    planRoles(policy, situationOf(document, noRoles, absent));
+  const roles = plan(down);
+  if (roles.acceptors.length === 0 || roles.acceptors.length >= nodesPerShard) return roles;
+  return down.map((away) => plan(down.filter((id) => id !== away)))
+    .find(({ acceptors }) => acceptors.length === nodesPerShard) ?? roles;
 }
 
 /** The named group, one that has the region's name, or the cluster's only group if it votes only in the region. */

@@ -22,13 +22,14 @@ import {
   policyOf,
   shardsOf,
 } from "../../document/policy.ts";
+import type { Incarnations } from "./shards.ts";
 
 /** `homes`: the groups that have logs with the prefix. `incarnations`: those of the reachable nodes. */
 export function addGlobal(
   prefix: string,
   { group: named }: NewGlobal,
   homes: readonly GroupId[],
-  incarnations: ReadonlyMap<NodeId, number>,
+  incarnations: Incarnations,
   start: StartMoves = startAtOnce,
 ): Change {
   return (document, down = []) => {
@@ -98,7 +99,7 @@ export function removeGlobal(
 function withGlobal(
   document: ClusterDocument,
   named: string | undefined,
-  incarnations: ReadonlyMap<NodeId, number>,
+  incarnations: Incarnations,
   down: readonly NodeId[],
 ): ClusterDocument {
   const { groups, regions = [] } = document;

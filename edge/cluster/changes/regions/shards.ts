@@ -39,11 +39,20 @@ import { type Contents, planSpread } from "../../regions/spread.ts";
 export const shrinkDelayMs = 60_000;
 
 /** The current incarnation of each reachable node. */
-export type Incarnations = ReadonlyMap<NodeId, number>;
+export interface Incarnations extends ReadonlyMap<NodeId, number> {
+  /** The last ones that were seen of all peers. */
+  readonly seen?: ReadonlyMap<NodeId, number>;
+}
 
 export function incarnationsIn({ peers, incarnation }: NodeView, self: NodeId): Incarnations {
   const reachable = peers.filter((peer) => !peer.suspected && peer.incarnation !== 0);
-  return new Map([...reachable.map((peer) => [peer.node, peer.incarnation] as const), [self, incarnation]]);
+  const current = new Map(reachable.map((peer) => [peer.node, peer.incarnation])).set(self, incarnation);
+  return Object.assign(current, { seen: new Map(peers.map((peer) => [peer.node, peer.incarnation])) });
+}
+
+/** What a new group names for a founder. One that is away votes on its return if its journal has this incarnation, and otherwise rejoins. */
+export function lastKnown(incarnations: Incarnations, node: NodeId): number {
+  return incarnations.get(node) ?? incarnations.seen?.get(node) ?? 0;
 }
 
 /** The next step of creating, emptying or removing a shard, or the same object. Needs command level 4. */
@@ -300,7 +309,7 @@ function failureOf({ failedMoves }: ClusterDocument, { attempt }: RegionPolicy):
 }
 
 /**
- * The group stays a shard until every node has acknowledged its removal, so that it keeps its replicas. If it has got a log
+ * The group stays a shard until its removal is complete, so that it keeps its replicas. If it has got a log
  * by then, it opens again and is emptied once more.
  */
 function closed(document: ClusterDocument, policy: RegionPolicy, shard: GroupSpec): ClusterDocument {
