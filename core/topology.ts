@@ -56,6 +56,8 @@ export interface GroupSpec extends Quorums {
    * `next.learners`, and can hold one only once it is among `learners`. Absent if there are none. Needs command level 3.
    */
   readonly leaseHolders?: readonly NodeId[];
+  /** The group has yet to begin, so it gets no data and may be replaced. Needs command level 5. */
+  readonly isNew?: true;
   /** The group is being removed; these nodes no longer create logs in it. */
   readonly closed?: readonly NodeId[];
   readonly proposers: readonly NodeId[];
@@ -395,6 +397,10 @@ export function groupName(topology: Topology, id: GroupId): string {
 
 export function hasGroup(topology: Topology, id: GroupId): boolean {
   return indexOf(topology).byId.has(id);
+}
+
+export function isNewGroup(topology: Topology, id: GroupId): boolean {
+  return indexOf(topology).byId.get(id)?.isNew === true;
 }
 
 /** False for a group that is being removed or has been removed. */

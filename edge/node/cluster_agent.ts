@@ -4,6 +4,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { replaceTopology } from "../../core/topology.ts";
 import type { ReadOptions } from "../../services/api.ts";
 import { closedSuccessor } from "../../services/call/restoring.ts";
+import { untilStored } from "../../services/call/stored_level.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { announceRestore } from "../../services/losses/announce.ts";
 import { plainName } from "../../services/machines/log/command.ts";
@@ -17,6 +18,8 @@ import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, publicKeysOf } from "../cluster/document/document.ts";
 import { announcementOf } from "../cluster/recovery/losses.ts";
 import { advanceJobs } from "../cluster/changes/move_jobs.ts";
+import { withNewGroups } from "../cluster/changes/new_groups.ts";
+import { silentIn } from "../cluster/document/placement.ts";
 import { PrefixPlacer } from "../cluster/controllers/prefix_placer.ts";
 import type { Stored } from "../cluster/document/range_layers.ts";
 import { Reconciler } from "../cluster/controllers/reconciler.ts";
@@ -112,7 +115,10 @@ export class ClusterAgent {
       commandLevel: () => services.commandLevel(),
       servesEtcd: options.servesEtcd,
       isUnmixed: () => node.releases.clusterLevel > 0,
-      complete: (next) => advanceJobs(withLeaseHolders(next, services.commandLevel())),
+      complete: (next, before = next) => {
+        const level = services.commandLevel();
+        return advanceJobs(withLeaseHolders(withNewGroups(before, next, level), level));
+      },
       adopt: (_, stored) => this.#adopt(stored),
       after,
       log,
@@ -174,7 +180,11 @@ export class ClusterAgent {
       self,
       commandLevel: () => services.commandLevel(),
       restores: new RestoreSteps(services, view),
-      finishUpgrade: (lost, options) => services.context.upgraded.finish(lost, options),
+      finishUpgrade: async (lost, options) => {
+        const level = await services.context.upgraded.finish(lost, options);
+        await untilStored(services.context, level, silentIn(view()));
+        return level;
+      },
       announceRestore: (options, replaces) => announceRestore(services.context, options, replaces),
       force: async (group) => node.force(group, await announcementOf(services.context, group, view)),
       survey: (nodes) => node.survey(nodes),

@@ -79,7 +79,10 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
       log(`The file "${options.data}/${file}" was damaged, and is repaired`);
     }
     const more = membership?.wasDamaged ? { repaired: [...recovery.repaired ?? [], membersFile] } : {};
-    const levelHold = await readHold(disk, journal.level);
+    const levelHold = {
+      ...await readHold(disk, journal.level),
+      ...disk && { markedLevel: () => journal.level },
+    };
     return { core, incarnation, disk, membership, journal, levelHold, recovery: { ...recovery, ...more } };
   } catch (error) {
     await journal.close();

@@ -1,7 +1,7 @@
 /** Waits for the commands in flight in all groups, whichever node proposed them. */
 import { comparePositions, type Position, start } from "../../core/position.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { isOpen } from "../../core/topology.ts";
+import { isNewGroup, isOpen } from "../../core/topology.ts";
 import type { Context } from "./context.ts";
 import { encodeExpire } from "../machines/kv/command.ts";
 import { order } from "./order.ts";
@@ -21,7 +21,7 @@ export async function barrier(context: Context): Promise<void> {
   const { peers, orderer } = context;
   const last = await localBarrier(context, start);
   if (!peers.isNeeded || !peers.isReady) return;
-  const remote = orderer.topology.groups.filter(({ id }) => !peers.has(id));
+  const remote = orderer.topology.groups.filter(({ id }) => !peers.has(id) && isAwaited(context, id));
   await Promise.all(remote.map(({ id }) => peers.call(barrierCall, [id], { group: id, last }, { what })));
 }
 
@@ -39,10 +39,16 @@ export async function hasLoggedCommits(context: Context, lost: GroupId): Promise
 
 function orderNoOps(context: Context): Promise<readonly { readonly position: Position }[]> {
   return Promise.all(Array.from(
-    context.replicas.kvs.keys(),
+    [...context.replicas.kvs.keys()].filter((group) => isAwaited(context, group)),
     (group) =>
       order(context, { service: kvService, group, bytes: encodeExpire(0), what, options: undefined }),
   ));
+}
+
+/** A group that is new or closed has no data, so it must not hold up the others while it lacks a quorum. */
+function isAwaited({ orderer }: Context, group: GroupId): boolean {
+  const isEmpty = isNewGroup(orderer.topology, group) || !isOpen(orderer.topology, group);
+  return !isEmpty || orderer.coordinatorOf(group) !== 0;
 }
 
 const barrierCall = peerCall(
@@ -58,9 +64,8 @@ async function localBarrier(context: Context, atLeast: Position): Promise<Positi
   const replies = await orderNoOps(context);
   // Spanning groups accept no such command, but their clocks must reach the same position.
   const last = [atLeast, ...replies.map(({ position }) => position)].sort(comparePositions).at(-1)!;
-  await Promise.all(
-    context.replicas.ofUsers.map((replica) => passed(context, replica, last, undefined, what)),
-  );
+  const awaited = context.replicas.ofUsers.filter(({ home }) => isAwaited(context, home));
+  await Promise.all(awaited.map((replica) => passed(context, replica, last, undefined, what)));
   // A removed group can no longer report its commit votes.
   const { topology } = context.orderer;
   await until(
@@ -68,7 +73,7 @@ async function localBarrier(context: Context, atLeast: Position): Promise<Positi
     undefined,
     what,
     () =>
-      context.replicas.ofUsers.flatMap(({ parking }) => [...parking.all])
+      awaited.flatMap(({ parking }) => [...parking.all])
         .find(({ participants, outcome }) =>
           outcome === null && !participants.every((group) => isOpen(topology, group))
         ),

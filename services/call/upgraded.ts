@@ -55,6 +55,8 @@ export interface Hold {
   /** What this node had stored when it started. */
   readonly level: Level | null;
   save(level: Level | null): Promise<void>;
+  /** The level below which releases refuse this node's directory. Absent without one. */
+  readonly markedLevel?: () => number;
 }
 
 /** Why a feature is not available, and what to do. */
@@ -174,6 +176,17 @@ export class Upgraded {
   /** Whether all nodes are known to have this level. May be a false negative right after startup. */
   reached(level: Level): boolean {
     return this.#level >= level;
+  }
+
+  /** Like `reached`, but asks a quorum, so that it is no false negative. */
+  async isRecorded(level: Level): Promise<boolean> {
+    if (!this.reached(level)) await this.#raise({}, false, "linearizable");
+    return this.reached(level);
+  }
+
+  /** Whether this node has the level, and can no longer be rolled back below it. */
+  hasStored(level: Level): boolean {
+    return this.reached(level) && (this.#hold?.markedLevel?.() ?? level) >= level;
   }
 
   /**

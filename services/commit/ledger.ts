@@ -6,7 +6,7 @@ import type { GroupId, Millis } from "../../core/ids.ts";
 import { type CommandId, nameOf } from "../machines/parking/parked.ts";
 import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { LocalVotes } from "./local_votes.ts";
-import { absent, hasVoted, isFinal, unknown, type VoteStatus } from "./votes.ts";
+import { hasVoted, isFinal, unknown, type VoteStatus } from "./votes.ts";
 
 /** An entry is kept for one or two periods after its last use. A period ends early when it has this many. */
 const periodMs = 2_000;
@@ -78,7 +78,7 @@ export class Ledger {
   /** The best that is known, from a replica of this node or from another node. `asker`: see `voteStatusOf`. */
   statusOf(group: GroupId, entry: Entry, asker: GroupId): VoteStatus {
     const local = this.#local;
-    if (local.isRemoved(group)) return absent;
+    if (local.isRemoved(group)) return local.lost.ofRemoved(group, local.healthy(asker, entry.service));
     const own = local.statusOf(group, entry, asker);
     if (isFinal(own)) return own;
     const reported = this.reportOf(entry, group)?.status ?? own;

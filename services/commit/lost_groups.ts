@@ -8,7 +8,7 @@ import type { LostGroup } from "../../core/topology.ts";
 import { type CommandId, nameOf } from "../machines/parking/parked.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
-import { unknown, type VoteStatus } from "./votes.ts";
+import { absent, unknown, type VoteStatus } from "./votes.ts";
 
 interface Confirmation {
   /** The number of settled groups when it was requested. */
@@ -19,6 +19,8 @@ interface Confirmation {
 export class LostGroups {
   readonly #orderer: Orderer;
   readonly #confirmations = new WeakMap<Replica, Confirmation>();
+  /** By removed group: whether the replica has caught up since it first asked for that group's vote. */
+  readonly #caughtUp = new WeakMap<Replica, Map<GroupId, boolean>>();
 
   constructor(orderer: Orderer) {
     this.#orderer = orderer;
@@ -37,6 +39,20 @@ export class LostGroups {
     if (lost.length === 0) return yes;
     const isFinal = lost.every(isSettled) && this.#isCurrent(replica, lostGroups.filter(isSettled).length);
     return isFinal ? { kind: "absent", predecessors: yes.predecessors } : unknown;
+  }
+
+  /**
+   * The vote of a group that no longer exists. A removal waits until the decisions are logged, but not for every replica. One
+   * that lags would take a committed command for aborted, and vote on later ones accordingly.
+   */
+  ofRemoved(group: GroupId, asker: Replica | undefined): VoteStatus {
+    if (asker === undefined || this.includesAny([group])) return absent;
+    const caughtUp = this.#caughtUp.get(asker) ?? new Map<GroupId, boolean>();
+    if (!caughtUp.has(group)) {
+      this.#caughtUp.set(asker, caughtUp.set(group, false));
+      asker.confirm(asker.groups, () => caughtUp.set(group, true));
+    }
+    return caughtUp.get(group) ? absent : unknown;
   }
 
   /** Whether the replica has applied the commits that were logged before the groups were settled. */

@@ -12,7 +12,7 @@ import { logClaim } from "../machines/parking/claims.ts";
 import { ready } from "../call/ready.ts";
 import type { BadRequest } from "../machines/machine.ts";
 import { parseValue } from "../call/values.ts";
-import { type CatalogResult, encodeCreate, encodeReplace } from "../machines/log/catalog.ts";
+import { type CatalogResult, encodeCreate, encodeReplace, type Fenced } from "../machines/log/catalog.ts";
 import { hasLeftFirstGroup, orderInCatalog } from "./catalog_calls.ts";
 import { generationOf, type Homed, plainName, storedName } from "../machines/log/command.ts";
 import { type Found, hasArrived, isLost, knownLog, withoutConsistency } from "./find.ts";
@@ -20,6 +20,8 @@ import { retentionOf } from "./retain.ts";
 import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
 import { pastMs } from "../call/time.ts";
+import { untilBegun } from "../call/new_groups.ts";
+import { pastFence } from "./fences.ts";
 
 export class Logs {
   readonly context: Context;
@@ -55,10 +57,18 @@ export class Logs {
       : encodeCreate(name, home, isChosen);
     const check = (): void => {
       context.restoreGate.check([home], what);
-      // The removal of a group waits only for the commands that were proposed before it began.
+      // Below command level 5, a removal waits only for the commands that were proposed before it began.
       if (!isOpen(context.orderer.topology, home)) context.replicas.log(home);
     };
-    return (await orderInCatalog<CatalogResult>(context, { bytes, what, options, check })).result;
+    const beginning = untilBegun(context, [home], what, options);
+    if (beginning !== null) await beginning;
+    return await pastFence<Exclude<CatalogResult, BadRequest>>(
+      context,
+      bytes,
+      what,
+      async (bytes) =>
+        (await orderInCatalog<CatalogResult | Fenced>(context, { bytes, what, options, check })).result,
+    );
   }
 
   /** Lists a log in a group, which this node need not replicate, unless it is listed in any. */

@@ -16,6 +16,7 @@ import { parseValue } from "../call/values.ts";
 import { encodeMessage } from "../machines/multicast/command.ts";
 import type { MulticastResult } from "../machines/multicast/machine.ts";
 import { routeTo } from "../call/route.ts";
+import { untilBegun } from "../call/new_groups.ts";
 
 export async function multicast(
   context: Context,
@@ -41,6 +42,8 @@ export async function sendMessage(
 ): Promise<Multicasted> {
   const { names, groups, content } = message;
   const what = () => `multicast to ${names.join(", ")}`;
+  const beginning = untilBegun(context, groups, what, options);
+  if (beginning !== null) await beginning;
   const route = routeTo(context, groups, options);
   const local = route.groups.length === 1 ? context.replicas.messages(route.group) : null;
   const command = { ...route, service: multicastService, bytes: encodeMessage({ groups, ...content }), what };

@@ -73,35 +73,6 @@ export const findings: readonly Finding[] = [
     },
   },
   {
-    name: "group-begins-with-one-vote",
-    summary:
-      "Global data that is added while one of three regions is away begins with one acceptor, so it does not survive the loss of one disk.",
-    harm: "lasting",
-    oracle: "redundancy",
-    message: /^the added group global has begun with one vote, /,
-    counted: ["planned orders: add-global"],
-    seen: {
-      commit: "e9e592c0",
-      target: {
-        simulator: "world",
-        only: [
-          "regions",
-          "young-groups",
-          "write-once",
-        ],
-      },
-      seed: 4,
-      message: "the added group global has begun with one vote, and loses it with the data of n1",
-      plan: [
-        "features: regions,write-once,young-groups,wipe",
-        "635.7 wipe target=3 downMs=4016.47",
-        '1800.0 order {"kind":"add-global","prefix":"north/young/"}',
-        "1802.5 wipe target=3 downMs=5",
-        "2866.3 wipe target=0 downMs=11.28",
-      ],
-    },
-  },
-  {
     name: "dry-run-delays-erasure",
     summary:
       "A revert that fails or meets a move, even a dry run, can keep its hold on the history for ten minutes. Erasures wait for it.",
@@ -160,27 +131,6 @@ export const findings: readonly Finding[] = [
     },
   },
   {
-    name: "group-removal-waits-for-dead-node",
-    summary:
-      "An empty group is not removed while any member is down, because every node must acknowledge the removal (reconciler.ts).",
-    harm: "lasting",
-    oracle: "changes",
-    message: /^the removal of the empty group \S+ waits only for the broken minority$/,
-    counted: ["permanent faults: of any kind"],
-    seen: {
-      commit: "0b254654",
-      target: { simulator: "world", only: ["dead-node", "group-removal"] },
-      seed: 1,
-      message: "the removal of the empty group spare waits only for the broken minority",
-      plan: [
-        "features: one-region,registers,group-removal,dead-node",
-        '230.0 order {"kind":"move-keys","from":"n","to":"o","group":"spare"}',
-        '841.1 order {"kind":"retire","group":"spare"}',
-        '1146.1 order {"kind":"retire","group":"spare"}',
-      ],
-    },
-  },
-  {
     name: "repair-gives-one-host-a-quorum",
     summary:
       "While one of three hosts is away, a repair moves its votes to a host that has one already. They move back only some time after its return, so the failure of the next host stops the group.",
@@ -200,23 +150,6 @@ export const findings: readonly Finding[] = [
         '1589.8 crash how="power" target=1 downMs=5516.42',
         '1589.8 crash how="power" target=4 downMs=5516.42',
       ],
-    },
-  },
-  {
-    name: "new-shard-on-dead-nodes",
-    summary:
-      "A shard that is given to nodes which have just failed never has a quorum. A repair needs that quorum, and nothing replaces the empty shard.",
-    harm: "lasting",
-    oracle: "shards",
-    message: /^the region does not settle: the new shard \S+ was given to nodes that had just failed/,
-    counted: ["features: permanent-fault"],
-    seen: {
-      commit: "0b254654",
-      target: { simulator: "world", only: ["hosts", "lost-members"], seconds: 1 },
-      seed: 2,
-      message:
-        "the region does not settle: the new shard g1.2 was given to nodes that had just failed: g1 votes at 2,3,4 and is at 2,3,4; g1.2 votes at 4,5,6 and is at 4",
-      plan: ["features: hosts,routed,shards,lost-members,permanent-fault"],
     },
   },
   {

@@ -1,6 +1,6 @@
 /** A held upgrade on whole nodes. They begin with the hold, as if all had just been upgraded. */
 import { expect, test } from "bun:test";
-import { existsSync, rmSync } from "node:fs";
+import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
@@ -88,6 +88,18 @@ test("a cluster that is held at level 4 has the features of 0.3.0, and no later 
   );
   await cluster.node("n3").admin.finishUpgrade();
   await expectLevels(cluster, [currentLevel, undefined, false]);
+});
+
+test("every node has stored the level when an upgrade is finished", async () => {
+  await using cluster = await held(["n1", "n2", "n3"], 4);
+  await expectLevels(cluster, [4, 4, true]);
+  await cluster.node("n1").admin.finishUpgrade();
+  cluster.kill(...cluster.names);
+  // The superblock's format is its level + 2.
+  const levels = cluster.names.map((name) =>
+    readFileSync(join(cluster.directory(name), "superblock"))[4]! - 2
+  );
+  expect(levels).toEqual([currentLevel, currentLevel, currentLevel]);
 });
 
 test("a single node holds its level", async () => {

@@ -1,6 +1,6 @@
 /**
- * Removes an empty group in two phases. Every node first acknowledges that it creates no more logs in the group; then
- * one node checks the catalog again and deletes it. Its id is never reused, because journals still refer to it.
+ * Removes an empty group in two phases. The group is first closed to new logs; then one node checks the catalog again and
+ * deletes it (controllers/group_remover.ts). Its id is never reused, because journals still refer to it.
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { nextGroupOf } from "../../../core/topology.ts";
@@ -88,13 +88,17 @@ export function endRemoval(id: GroupId, isEmpty: boolean): Change {
       const { closed: _, ...rest } = group;
       return withGroupReplaced(document, rest);
     }
-    const { firstGroups = document.groups.filter(isFirst).length } = document;
-    return {
-      ...document,
-      firstGroups,
-      nextGroup: nextGroupOf(document),
-      groups: document.groups.filter((one) => one !== group),
-      ...document.regions && { regions: document.regions.map((policy) => withoutShard(policy, id)) },
-    };
+    return withoutGroup(document, id);
+  };
+}
+
+export function withoutGroup(document: ClusterDocument, id: GroupId): ClusterDocument {
+  const { firstGroups = document.groups.filter(isFirst).length } = document;
+  return {
+    ...document,
+    firstGroups,
+    nextGroup: nextGroupOf(document),
+    groups: document.groups.filter((group) => group.id !== id),
+    ...document.regions && { regions: document.regions.map((policy) => withoutShard(policy, id)) },
   };
 }

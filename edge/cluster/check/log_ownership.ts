@@ -11,6 +11,7 @@ import {
   encodeCreate,
   encodeRehome,
   encodeRemove,
+  type Fenced,
   type Moved,
 } from "../../../services/machines/log/catalog.ts";
 import type { CatalogEntry } from "../../../services/machines/log/catalog_items.ts";
@@ -18,6 +19,7 @@ import { encodeDeleteLog, generationOf, storedName } from "../../../services/mac
 import { quote } from "../document/refusals.ts";
 import type { Invariant, Pass, Violation } from "./invariant.ts";
 import { type LogCopy, type LogDispute, type Misplaced, surveyLogs } from "./log_survey.ts";
+import { pastFence } from "../../../services/log/fences.ts";
 
 const what = "repair these logs";
 const concurrentLogs = 32;
@@ -221,9 +223,13 @@ async function setAside(pass: Pass, entry: CatalogEntry, { group, name: source }
   }
 }
 
-async function inCatalog({ context, options }: Pass, bytes: Uint8Array): Promise<CatalogResult> {
+function inCatalog(pass: Pass, bytes: Uint8Array): Promise<CatalogResult> {
+  return pastFence(pass.context, bytes, () => what, (bytes) => orderOnce(pass, bytes));
+}
+
+async function orderOnce({ context, options }: Pass, bytes: Uint8Array): Promise<CatalogResult | Fenced> {
   const group: GroupId = catalogGroup(context) ?? metaId;
-  const { result } = await orderAt<CatalogResult | Moved>(
+  const { result } = await orderAt<CatalogResult | Fenced | Moved>(
     context,
     { service: catalogService, group, bytes, what },
     false,

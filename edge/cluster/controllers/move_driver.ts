@@ -9,7 +9,7 @@
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
-import { metaId } from "../../../core/topology.ts";
+import { isNewGroup, metaId } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import { MoveFailure } from "../../../services/call/move_steps.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
@@ -141,6 +141,8 @@ export class MoveDriver {
     const { self } = this.#options;
     // Without the configuration group, a move could hand its data over but not commit.
     if (coordinatorIn(view, metaId) === 0) return false;
+    // A new group may still be replaced.
+    if (needed.length > 1 && needed.some((id) => isNewGroup(document, id))) return false;
     const [first] = needed as [GroupId];
     return (chosenAmong(document, view, needed, first) ?? chosenAmong(document, view, [first], first)) ===
       self;

@@ -1,11 +1,11 @@
 /**
  * Carries out committed configuration changes in the background. It announces this node's keys and addresses, hands
  * over groups while the node is drained, reports when a new replica has caught up, removes leaving nodes, drives moves,
- * finishes group removals, and places the configuration group and the groups of regions.
+ * starts and removes groups, and places the configuration group and the groups of regions.
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
-import { mark } from "../../../core/mark.ts";
-import { allGroups, type GroupSpec, type LostGroup, metaId } from "../../../core/topology.ts";
+import { allGroups, type GroupSpec, hasRole, type LostGroup, metaId } from "../../../core/topology.ts";
+import { everyGroup, type NodeView } from "../../../core/view.ts";
 import { closedSuccessor } from "../../../services/call/restoring.ts";
 import { announceLoss } from "../../../services/losses/announce.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
@@ -20,24 +20,27 @@ import { chosenAmong, MoveDriver, type MoveDriverOptions } from "./move_driver.t
 import { betterVoters, silentIn } from "../document/placement.ts";
 import { forcedGroups } from "../recovery/recovery.ts";
 import { type KeeperOptions, pollMs, RegionKeeper, sampleMs } from "./keeper.ts";
-import { closeGroup, endRemoval, unacknowledgedBy } from "../changes/removal.ts";
+import { newGroupSets } from "../changes/new_groups.ts";
+import { GroupRemover, type GroupRemoverOptions } from "./group_remover.ts";
+import { GroupStarter } from "./group_starter.ts";
 import { hasSettled } from "../document/voters.ts";
 
 /** Votes move only after this many consecutive polls have found the same better acceptors. */
 const stablePolls = 8;
 
-export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions, "survey" | "onRepair"> {
+export interface ReconcilerOptions
+  extends
+    MoveDriverOptions,
+    Pick<KeeperOptions, "survey" | "onRepair">,
+    Pick<GroupRemoverOptions, "makeCheckpoints" | "logsIn"> {
   /** This node's current keys and addresses. */
   readonly facts: () => NodeInfo;
   /** `fallbacks` may take over even if they have recently handed the group over themselves. */
   readonly handOver: (group: GroupId, fallbacks: readonly NodeId[]) => void;
   readonly services:
     & MoveDriverOptions["services"]
-    & Pick<Services, "barrier" | "context" | "hasLoggedCommits" | "replicas">;
-  /** Checkpoints every replica that has changed since its last checkpoint. */
-  readonly makeCheckpoints: () => Promise<void>;
-  /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */
-  readonly logsIn: (group: string) => Promise<readonly string[]>;
+    & GroupRemoverOptions["services"]
+    & Pick<Services, "hasLoggedCommits" | "replicas">;
   readonly balancer?: (KeeperOptions["balancer"] & { wake(): void }) | undefined;
   readonly after: (ms: number, callback: () => void) => () => void;
   /** Reports unexpected failures. */
@@ -47,6 +50,8 @@ export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions
 export class Reconciler {
   readonly #options: ReconcilerOptions;
   readonly #keeper: RegionKeeper;
+  readonly #starter: GroupStarter;
+  readonly #remover: GroupRemover;
   #cancel: (() => void) | null = null;
   #cancelSample: (() => void) | null = null;
   readonly #closing = new AbortController();
@@ -67,6 +72,8 @@ export class Reconciler {
   constructor(options: ReconcilerOptions) {
     this.#options = options;
     this.#keeper = new RegionKeeper(options);
+    this.#starter = new GroupStarter(options);
+    this.#remover = new GroupRemover(options);
     this.#moves = new MoveDriver(options);
   }
 
@@ -83,11 +90,17 @@ export class Reconciler {
     if (document === null) return;
     const hasMoves = this.#moves.review(document);
     if (hasMoves && !this.#closing.signal.aborted) this.#driveMoves(document);
+    for (const [group] of newGroupSets(document)) {
+      this.#begin(`start ${group!.id}`, () => this.#starter.start(group!, this.#closing.signal));
+    }
+    this.#remover.review(document);
     this.#sampleLater(document);
     this.#options.balancer?.wake();
     const own = document.nodes.find(({ id }) => id === self);
     const isBusy = document.nodes.some(({ isLeaving }) => isLeaving) || hasMoves ||
-      document.groups.some(({ next, closed }) => next !== undefined || closed !== undefined) ||
+      document.groups.some(({ next, closed, isNew }) =>
+        next !== undefined || closed !== undefined || isNew
+      ) ||
       document.lostGroups?.some(({ fenced }) => fenced !== undefined) ||
       own?.isDrained || this.#hasNewInfo(document) || this.#maySpread(document) ||
       this.#keeper.isBusy(document) || this.#options.configStore.isIncomplete;
@@ -175,7 +188,9 @@ export class Reconciler {
       if (next?.learners.includes(self) && !next.ready.includes(self) && replica !== undefined) {
         this.#begin(replica, () => this.#learn(replica));
       }
-      if (closed !== undefined) this.#begin(`close ${id}`, () => this.#close(document, group));
+      if (closed !== undefined) {
+        this.#begin(`close ${id}`, () => this.#remover.poll(document, group, this.#closing.signal));
+      }
     }
     for (const lost of document.lostGroups ?? []) {
       if (lost.fenced !== undefined) this.#begin(`give up ${lost.id}`, () => this.#giveUp(document, lost));
@@ -198,7 +213,7 @@ export class Reconciler {
     void act().catch(this.#onFailure).finally(() => this.#inProgress.delete(what));
   }
 
-  /** One node completes removals. */
+  /** One node completes a give-up. */
   #removes(document: ClusterDocument): boolean {
     const { self, view } = this.#options;
     return chosenAmong(document, view(), [], metaId) === self;
@@ -211,31 +226,6 @@ export class Reconciler {
     await makeCheckpoints();
     if (!this.#closing.signal.aborted) {
       await configStore.change(markReady(replica.home, self), { actor: "reconciler" });
-    }
-  }
-
-  /** Acknowledges that this node creates no more logs in the group. Once all nodes have, checks that it has none. */
-  async #close(document: ClusterDocument, { id, name, closed = [] }: GroupSpec): Promise<void> {
-    const { configStore, self, view, logsIn, services, makeCheckpoints } = this.#options;
-    if (!closed.includes(self)) {
-      // A log creation may be in flight to the catalog's group, and pending commands for this group need their
-      // results.
-      const catalog = document.groups.find(({ spans }) => spans.length === 0)!.id;
-      const both = view().groups.filter(({ group }) => [catalog, metaId, id].includes(group));
-      if (both.every(({ pendingCommands }) => pendingCommands === 0)) {
-        // Transactions from before 0.1.2 can be replayed only with the state of all their groups.
-        await makeCheckpoints();
-        MARK: mark?.("group removal: a node has checkpointed the other groups");
-        if (!this.#closing.signal.aborted) {
-          await configStore.change(closeGroup(id, self), { actor: "reconciler" });
-        }
-      }
-    } else if (unacknowledgedBy(document, closed).length === 0 && this.#removes(document)) {
-      // Only this group's log records the outcome of its multi-group commands, so the other groups must learn it
-      // first.
-      if (document.order.merge === "ts") await services.barrier();
-      const isEmpty = (await logsIn(name)).length === 0;
-      await configStore.change(endRemoval(id, isEmpty), { actor: "reconciler" });
     }
   }
 
@@ -264,10 +254,23 @@ export class Reconciler {
     }
   }
 
-  /** Returns the leaving nodes, once every group has settled in the epoch without them and its new learners are ready. */
+  /** Returns the leaving nodes whose groups have settled in the epoch without them, and have their new learners. */
   #unneeded(document: ClusterDocument): NodeId[] {
     const view = this.#options.view();
-    const isDone = allGroups(document).every((group) => group.next === undefined && hasSettled(group, view));
-    return isDone ? document.nodes.filter(({ isLeaving }) => isLeaving).map(({ id }) => id) : [];
+    const changing = allGroups(document).filter((group) =>
+      group.next !== undefined || !hasSettled(group, view)
+    );
+    return document.nodes.filter(({ id, isLeaving }) =>
+      isLeaving && !changing.some((group) => mayNeed(group, id, view))
+    ).map(({ id }) => id);
   }
+}
+
+/** Whether a group that is changing may depend on the node. Its change can wait for ever for another, which is dead. */
+function mayNeed(group: GroupSpec, node: NodeId, view: NodeView): boolean {
+  const seen = everyGroup(view).find((one) => one.group === group.id);
+  // The node may vote in an epoch before the one that is seen, or between that and the wanted one.
+  const knowsVoters = seen !== undefined && seen.coordinator !== 0 && !seen.isUnsettled &&
+    seen.epoch >= (group.epoch?.number ?? 0) - 1;
+  return !knowsVoters || seen.acceptors.includes(node) || hasRole(group, node);
 }

@@ -122,6 +122,18 @@ export function withoutShard(policy: RegionPolicy, id: GroupId): RegionPolicy {
   return left.length === 0 ? rest : { ...rest, moreGroups: left };
 }
 
+/** For groups that are replaced under other ids. */
+export function withGroupsMapped(policy: RegionPolicy, mapped: (id: GroupId) => GroupId): RegionPolicy {
+  return {
+    ...policy,
+    group: mapped(policy.group),
+    ...policy.moreGroups && { moreGroups: policy.moreGroups.map(mapped) },
+    ...policy.emptying !== undefined && { emptying: mapped(policy.emptying) },
+    ...policy.attempt && { attempt: { ...policy.attempt, targets: policy.attempt.targets.map(mapped) } },
+    ...policy.successor !== undefined && { successor: mapped(policy.successor) },
+  };
+}
+
 /** Replaces the policy with the same name. */
 export function withPolicyReplaced<T extends RegionalTopology>(topology: T, policy: RegionPolicy): T {
   return { ...topology, regions: topology.regions!.map((one) => one.name === policy.name ? policy : one) };

@@ -20,7 +20,7 @@ import {
 import { addGroup, type NewGroup } from "../changes/keys.ts";
 import { mergedBy } from "../changes/learners.ts";
 import { canVote, quote, refuse } from "../document/refusals.ts";
-import { nodesPerShard, policyOf } from "../document/policy.ts";
+import { nodesPerShard, policyOf, withGroupsMapped } from "../document/policy.ts";
 import { unacknowledgedBy } from "../changes/removal.ts";
 
 /** The node that gives groups up. */
@@ -137,16 +137,7 @@ function succeeded(document: ClusterDocument, lost: GroupSpec, ids: readonly Gro
       one.id === lost.id ? { ...one, successor: successor.id } : one
     ),
     groups: groups.with(-1, { ...successor, keys }),
-    ...regions && {
-      regions: regions.map((policy) => ({
-        ...policy,
-        group: mapped(policy.group),
-        ...policy.moreGroups && { moreGroups: policy.moreGroups.map(mapped) },
-        ...policy.emptying !== undefined && { emptying: mapped(policy.emptying) },
-        ...policy.attempt && { attempt: { ...policy.attempt, targets: policy.attempt.targets.map(mapped) } },
-        ...policy.successor !== undefined && { successor: mapped(policy.successor) },
-      })),
-    },
+    ...regions && { regions: regions.map((policy) => withGroupsMapped(policy, mapped)) },
     ...openMoves && {
       openMoves: openMoves.flatMap((move) =>
         leaving.includes(move)

@@ -4,7 +4,7 @@
  */
 import { assert } from "../../../core/assert.ts";
 import { compareKeys, differenceOf, indexFrom, overlapsAny } from "../../../core/key_ranges.ts";
-import { allGroups, type GroupSpec, nextGroupOf } from "../../../core/topology.ts";
+import { allGroups, type GroupSpec, isNewGroup, nextGroupOf } from "../../../core/topology.ts";
 import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "../document/document.ts";
 import { contains, isBefore, overlap } from "../document/ranges.ts";
 import { isGlobal, type RegionPolicy, shardsOf, titleOf } from "../document/policy.ts";
@@ -143,7 +143,7 @@ function assertJobs(before: ClusterDocument, after: ClusterDocument): void {
     holds(old !== undefined || id > (before.moveJobsStarted ?? 0), `job ${id} would begin again`);
     holds(
       old === undefined ||
-        old.target === target &&
+        (old.target === target || isNewGroup(before, old.target)) &&
           (next === undefined || old.next !== undefined && isBefore(old.next, next, true)),
       `job ${id} would go back`,
     );

@@ -38,6 +38,12 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): Reaso
         },
     ];
   });
+  // A healthy group begins within a round trip or two, and calls wait for that.
+  const beginning = document.groups.flatMap(({ id, name, isNew }) => {
+    const missing = isNew ? seen.get(id)?.missing.map((node) => names.get(node) ?? node) ?? [] : [];
+    const text = `the new group ${name} has yet to begin: ${missing.join(", ")} cannot vote`;
+    return missing.length > 0 ? [{ kind: "group-beginning", subject: name, text }] : [];
+  });
   const leaving = document.nodes.filter(({ isLeaving }) => isLeaving).map(({ name }) => ({
     kind: "node-leaving",
     subject: name,
@@ -97,6 +103,7 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): Reaso
   });
   return [
     ...regions,
+    ...beginning,
     ...groups,
     ...learning,
     ...closing,

@@ -53,7 +53,7 @@ export interface ConfigStoreOptions {
   readonly commandLevel?: () => number;
   readonly servesEtcd?: boolean | undefined;
   /** Adds what follows from the rest of a document. Returns the same one if nothing is missing. */
-  readonly complete?: (document: ClusterDocument) => ClusterDocument;
+  readonly complete?: (document: ClusterDocument, before?: ClusterDocument) => ClusterDocument;
   /** The node's limit for values. See `checkRoom`. */
   readonly valueBytesMax?: number;
   /** Applies the document to this node. */
@@ -199,7 +199,7 @@ export class ConfigStore {
         servesEtcd,
         room: { bytesMax, boundsSize },
       });
-      const next = this.#options.complete?.(made) ?? made;
+      const next = this.#options.complete?.(made, document) ?? made;
       (dryRun ? assertChange : assertAllButKeys)(document, next);
       return next;
     };

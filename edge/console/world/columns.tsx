@@ -105,6 +105,8 @@ export function describe(command: Command): string {
     }
     case "expire":
       return "delete expired keys";
+    case "fence-group":
+      return "close or open a group for new logs";
     case "move-catalog":
       return "move the log catalog";
     case "move-logs":

@@ -13,6 +13,7 @@
  *   rehome: 7 · home group u16 · logs u16 · each: name length u8 · stored name · earlier moves u32
  *   remember: 8 · the outcome of a `which` in the first group, which is thereby stored under its idempotency key
  *   replace: 9 · lost group u16 · as in create
+ *   fence:  10 · group u16 · 2 × the rank of a configuration + (the group is closed in it: 1), 7 bytes
  *
  * `remove` follows the deletion in the home group, and `generation` identifies the log; see `storedName`. `which`
  * changes nothing. Its result is stored under the idempotency key of a deletion, so that a retry refers to the same
@@ -40,6 +41,7 @@ import {
   emptyCatalog,
   entryBytes,
   entryOf,
+  fenceName,
   readEntry,
   readRetention,
   retentionBytes,
@@ -60,6 +62,17 @@ export const opRehome = 7;
 /** Command level 4. */
 export const opRemember = 8;
 export const opReplace = 9;
+/** Command level 5. */
+export const opFence = 10;
+
+/** The group is closed in the configuration of this rank, so no log was created; see services/log/fences.ts. */
+export interface Fenced {
+  readonly kind: "fenced";
+  readonly group: GroupId;
+  readonly rank: number;
+}
+
+type FenceResult = { readonly kind: "noted" } | BadRequest;
 
 /** This group does not have the catalog. Nothing has changed. */
 export interface Moved {
@@ -154,6 +167,13 @@ export function encodeRehome(home: GroupId, logs: readonly MovingLog[]): Uint8Ar
   return writer.out;
 }
 
+/** The highest rank prevails, so late and repeated commands do no harm. */
+export function encodeFence(group: GroupId, rank: number, isClosed: boolean): Uint8Array {
+  const writer = new Writer(headerBytes + 10);
+  writer.at = headerBytes;
+  return writer.u8(opFence).u16(group).u53(2 * rank + (isClosed ? 1 : 0)).out;
+}
+
 export function encodeRemember(outcome: string): Uint8Array {
   const writer = new Writer(headerBytes + 1 + outcome.length);
   writer.at = headerBytes;
@@ -227,6 +247,8 @@ export class Catalog implements Machine {
     | SealResult
     | CopyResult
     | RehomeResult
+    | FenceResult
+    | Fenced
     | Moved {
     const op = reader.u8();
     if (op === opSeal) return this.#seal(reader);
@@ -237,7 +259,19 @@ export class Catalog implements Machine {
     if (op === opRemove) return this.#remove(reader);
     if (op === opWhich) return this.#which(reader);
     if (op === opRehome) return this.#rehome(reader);
+    if (op === opFence) return this.#fence(reader);
     return this.#create(op, reader);
+  }
+
+  #fence(reader: Reader): FenceResult {
+    const [name, value] = [fenceName(reader.u16()), reader.u53()];
+    if (!reader.done) return badRequest;
+    if (value > (this.#generations.get(name) ?? 0)) {
+      this.#own();
+      if (this.#generations.has(name)) this.#generations.set(name, value);
+      else addEntry(this.#state, { name, home: 0, retention: null, generations: value });
+    }
+    return { kind: "noted" };
   }
 
   #remember(reader: Reader): WhichResult {
@@ -279,7 +313,7 @@ export class Catalog implements Machine {
     return last;
   }
 
-  /** Like `all`, but with deleted logs and complete entries. */
+  /** Like `all`, but with deleted logs, fences and complete entries. */
   entries(cursor: string, limit: number): CatalogEntry[] {
     const entries: CatalogEntry[] = [];
     const state = this.#state;
@@ -292,13 +326,16 @@ export class Catalog implements Machine {
     return entries;
   }
 
-  #create(op: number, reader: Reader): CatalogResult {
+  #create(op: number, reader: Reader): CatalogResult | Fenced {
     if (op !== opCreate && op !== opReplace) return badRequest;
     const lost = op === opReplace ? reader.u16() : null;
     const strict = reader.u8();
     const home = reader.u16();
     const name = reader.binary(reader.u8());
     if (strict > 1 || home === 0 || !reader.done || !logName.test(name)) return badRequest;
+    const fence = this.#generations.get(fenceName(home)) ?? 0;
+    const isUnlisted = (this.home(name) ?? lost) === lost;
+    if (isUnlisted && fence % 2 === 1) return { kind: "fenced", group: home, rank: (fence - 1) / 2 };
     if (this.home(name) === lost) this.#unlist(name);
     const existing = this.home(name);
     const generation = this.#generations.get(name) ?? 0;

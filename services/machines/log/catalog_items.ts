@@ -8,6 +8,9 @@
  *   end:   0 u8
  *
  * A deleted log has home 0. In checkpoint version 2, an entry ends after the group.
+ *
+ * From command level 5, the fence of a group is stored like a deleted log, with its value as the number of deletions. So it is
+ * checkpointed, compared and moved with the rest.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Retention } from "../../api.ts";
@@ -52,6 +55,11 @@ export interface CatalogEntry {
   readonly retention: Retention | null;
   readonly generations: number;
   readonly moved?: Relocation | undefined;
+}
+
+/** No log has such a name. */
+export function fenceName(group: GroupId): string {
+  return `#${group}`;
 }
 
 export function entryOf(
@@ -107,7 +115,8 @@ export function readEntry(reader: Reader, last: string, isOld = false): CatalogE
   const retention = follows & hasRetention ? readRetention(reader) : null;
   const generations = follows & hasGeneration ? reader.u53() : 0;
   const moved = follows & hasRelocation ? { origin: reader.u16(), count: reader.u32() } : undefined;
-  const isValid = reader.ok && logName.test(name) && name > last && (home > 0 || generations > 0);
+  const isNamed = logName.test(name) || home === 0 && /^#\d+$/.test(name);
+  const isValid = reader.ok && isNamed && name > last && (home > 0 || generations > 0);
   return isValid ? { name, home, retention, generations, moved } : null;
 }
 

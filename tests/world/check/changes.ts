@@ -1,11 +1,9 @@
 /** Every change that the cluster has accepted must complete after healing. */
-import { allGroups, type GroupSpec } from "../../../core/topology.ts";
+import { allGroups } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { excused } from "../../search/excusing.ts";
-import { demand } from "../../sim/oracle/violation.ts";
 import { openMovesOf } from "../losses.ts";
 import type { World } from "../world.ts";
-import { isInvited } from "./refusals.ts";
 
 /** The incomplete changes, as the operator and the remaining nodes see them. */
 export function owedChanges(world: World): string[] {
@@ -26,6 +24,7 @@ export function owedChanges(world: World): string[] {
   return [
     ...Array.from(world.operator.orders.open, ({ what }) => `the response to ${what}`),
     ...atNodes,
+    ...world.topology.groups.filter(({ isNew }) => isNew).map(({ name }) => `group ${name} to begin`),
     ...world.members.isChanging ? ["the operator to change the members"] : [],
   ];
 }
@@ -42,30 +41,10 @@ export function describeHang(world: World): string {
   return `still waiting for ${[...owedChanges(world), ...cause].join("; ")}`;
 }
 
-/** The empty groups whose removal all nodes have acknowledged, except broken ones that stay members. */
-export function stuckRemovals(world: World): GroupSpec[] {
-  const { nodes, groups } = world.topology as ClusterDocument;
-  return groups.filter(({ closed }) => {
-    const silent = nodes.filter((node) => closed?.includes(node.id) === false && !isInvited(node));
-    return silent.length > 0 &&
-      silent.every(({ id, isLeaving }) => world.faults.broken.has(id) && !isLeaving);
-  });
-}
-
-export function checkRemovals(world: World): void {
-  const [stuck] = stuckRemovals(world);
-  demand(
-    stuck === undefined,
-    "changes",
-    () => `the removal of the empty group ${stuck!.name} waits only for the broken minority`,
-  );
-}
-
-/** Whether the run must continue without this pending change. `checkRemovals` reports a stuck removal at its end. */
+/** Whether the run must continue without this pending change. */
 function needsBroken(world: World, sentence: string): boolean {
   const { broken } = world.faults;
   if (broken.size === 0) return false;
-  if (stuckRemovals(world).some(({ name }) => sentence.startsWith(`group ${name} is removed`))) return true;
   if (sentence.endsWith("as soon as all nodes are online and upgraded")) return excused("unstored-policy");
   const group = allGroups(world.topology).find(({ name }) => sentence.includes(`group ${name} waits until`));
   if (group === undefined) return false;

@@ -10,7 +10,6 @@ import { excused } from "../../search/excusing.ts";
 import { demand, Violation } from "../../sim/oracle/violation.ts";
 import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
-import { checkRemovals } from "./changes.ts";
 import { type Subject, validReason } from "./refusals.ts";
 
 /** Returns what the change waits for. */
@@ -75,7 +74,6 @@ export class Orders {
   /** Call this after the other checks. */
   check(): void {
     if (this.#prevented !== null) throw this.#prevented;
-    checkRemovals(this.#world);
   }
 
   async #repeat(command: Command): Promise<boolean> {

@@ -13,7 +13,7 @@ import { shardedRegion, windowMs } from "../features/shards.ts";
 import { insist } from "../orders.ts";
 import { tenants } from "../work/routed.ts";
 import type { World } from "../world.ts";
-import { owedChanges, stuckRemovals } from "./changes.ts";
+import { owedChanges } from "./changes.ts";
 import { decisiveHost } from "./hosts.ts";
 import { ownerOf } from "./residency.ts";
 import { shardsIn } from "./shards.ts";
@@ -24,8 +24,6 @@ const quietMs: Millis = 10 * windowMs;
 const steadyMsMax: Millis = 20_000;
 /** Longer than a lease and an election. */
 const outageMs: Millis = 2_500;
-/** For this long, the others may not have noticed that a node has failed. */
-const undetectedMs: Millis = 1_500;
 
 export async function checkSettling(world: World, prng: Prng): Promise<void> {
   const { operator, plan } = world;
@@ -79,16 +77,6 @@ function flawOf(world: World): string | null {
         "; ",
       )
     }`;
-  const stillborn = groups.find(({ id, acceptors, epoch, keys }) =>
-    world.shardChanges.addedAt.get(id)! < world.faults.healedAt + undetectedMs &&
-    epoch === undefined && keys.length === 0 &&
-    2 * acceptors.filter((node) => broken.has(node)).length > acceptors.length
-  );
-  if (stillborn !== undefined) {
-    return flaw(`the new shard ${stillborn.name} was given to nodes that had just failed`);
-  }
-  // The run fails for that at its end.
-  if (stuckRemovals(world).some((group) => groups.includes(group))) return null;
   if (emptying !== undefined) return flaw("a shard is being emptied");
   if (shards === undefined) return groups.length > 1 ? flaw("it still has shards") : null;
   const fitting = Math.max(1, Math.floor(members.length / 3));

@@ -27,8 +27,6 @@ const pollMs: Millis = 100;
 
 export class ShardChanges {
   readonly counts = { shardsCreated: 0, shardsRemoved: 0, shardVotesMoved: 0, shardKeysMoved: 0 };
-  /** When a node first adopted a configuration with each group. */
-  readonly addedAt = new Map<GroupId, Millis>();
   readonly #world: World;
   readonly #snapshots = new Map<number, Snapshot>();
   /** For each node that has been silent or full, the newest version when that was first seen. */
@@ -49,7 +47,6 @@ export class ShardChanges {
       if (!(snapshot.version > 0)) return;
       if (this.#snapshots.size === 0) loop.queue.after(0, () => this.#watchFailures());
       this.#snapshots.set(snapshot.version, snapshot);
-      for (const { id } of snapshot.groups) if (!this.addedAt.has(id)) this.addedAt.set(id, loop.queue.now);
       // The node would catch a violation, and adopt the configuration again.
       try {
         upgrade.adopted(snapshot);

@@ -1,0 +1,43 @@
+/**
+ * Keeps logs out of a group that is being removed, even if their creator has an old configuration
+ * (docs/design/placement.md#removing-a-group).
+ */
+import { CarillonError } from "../../core/errors.ts";
+import { mark } from "../../core/mark.ts";
+import { groupName, isOpen, type Topology } from "../../core/topology.ts";
+import type { Context } from "../call/context.ts";
+import { type CatalogResult, encodeFence, type Fenced } from "../machines/log/catalog.ts";
+
+export type Configuration = Topology & { readonly version?: number };
+
+/**
+ * Orders a command of the catalog through `order`. It lifts the fence of a group that has opened again, and throws `joining`
+ * for any other.
+ */
+export async function pastFence<Result extends CatalogResult>(
+  { orderer: { topology } }: Context,
+  bytes: Uint8Array,
+  what: () => string,
+  order: (bytes: Uint8Array) => Promise<Result | Fenced>,
+): Promise<Result> {
+  for (;;) {
+    // Each proposal writes its own header.
+    const result = await order(bytes.slice());
+    if (result.kind !== "fenced") return result;
+    const { group, rank } = result;
+    if (rank >= rankOf(topology) || !isOpen(topology, group)) {
+      MARK: mark?.("group removal: the catalog refuses a late log");
+      const why = `group "${groupName(topology, group)}" is being removed`;
+      throw new CarillonError("joining", `Cannot ${what()}: ${why}; nothing was written`, {
+        retryable: true,
+      });
+    }
+    MARK: mark?.("group removal: the fence of a reopened group is lifted");
+    await order(encodeFence(group, rankOf(topology), false));
+  }
+}
+
+/** Orders the configurations of a cluster. A recovery may lose versions, so its epoch comes first. */
+export function rankOf({ meta, version = 0 }: Configuration): number {
+  return (meta?.forcedEpoch ?? 0) * 2 ** 32 + version;
+}

@@ -1,0 +1,188 @@
+/** A group whose nodes fail while it is being added. */
+import { expect, test } from "bun:test";
+import { parseTopology, type Topology } from "../../../core/topology.ts";
+import { addGroup } from "../../../edge/cluster/changes/keys.ts";
+import { newGroupSets, withNewGroups, withReplaced } from "../../../edge/cluster/changes/new_groups.ts";
+import { addGroups } from "../../../edge/cluster/changes/spanning.ts";
+import { initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
+import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { giveUpGroups } from "../../../edge/cluster/recovery/give_up.ts";
+import { Cluster, wipe } from "../../harness/cluster.ts";
+import { reaching } from "../../harness/marks.ts";
+import { until } from "../../harness/until.ts";
+import { nodesIn } from "./regional.ts";
+
+const replaced = "new group: one that cannot begin is replaced";
+const founders = ["fra-1", "fra-2", "fra-3"];
+/** The configuration group needs only the first node. */
+const plain = parseTopology({
+  nodes: nodesIn({ fra: 3 }),
+  groups: [{ name: "main", acceptors: ["fra-1"], keys: [{}] }],
+});
+
+async function start(topology: Topology): Promise<Cluster> {
+  const cluster = await Cluster.start(withMeta(topology), { durability: "sync" });
+  await cluster.settled();
+  await cluster.sleep(500);
+  return cluster;
+}
+
+function completed(cluster: Cluster): Promise<unknown> {
+  const pending = () => cluster.control(1).config().pending;
+  return until(() => `nothing is pending: ${pending()}`, () => pending().length === 0, 30_000);
+}
+
+function groupsOf(cluster: Cluster): string[] {
+  return cluster.control(1).config().groups.map(({ id, name, acceptors }) =>
+    `${id} ${name}: ${acceptors.toSorted()}`
+  );
+}
+
+test(
+  "a group whose founders lose their disks is replaced, and its move completes",
+  reaching([replaced, "new group: a call waits for its beginning"], async () => {
+    await using cluster = await start(plain);
+    const node = cluster.node(1);
+    await node.kv.put("t/key", "1");
+    await node.log("t/log").create();
+    cluster.kill(2, 3);
+    await node.admin.addGroup("side", { acceptors: founders });
+    await node.admin.moveKeys("side", { prefix: "t/" });
+    await expect(node.log("early").create({ group: "side" })).rejects.toMatchObject({
+      code: "no-quorum",
+      outcome: "none",
+    });
+    await cluster.restart([2, 3], wipe);
+    await completed(cluster);
+    expect(groupsOf(cluster)[1]).toBe(`3 side: ${founders}`);
+    expect(cluster.control(1).groupsOfKeys()("t/key")).toBe("side");
+    expect((await cluster.node(2).kv.get("t/key"))?.text()).toBe("1");
+    expect(await node.log("t/log").info()).toMatchObject({ group: "side" });
+    expect(await node.log("early").create({ group: "side" })).toMatchObject({ created: true });
+  }),
+);
+
+test("a group gets no data until the configuration records its beginning", async () => {
+  await using cluster = await start(plain);
+  const node = cluster.node(1);
+  await node.kv.put("t/key", "1");
+  // Every node still takes the group for new, although it has a coordinator.
+  await node.admin.addGroup("side", { acceptors: founders });
+  const isNew = () => node.components.topology.groups[1]?.isNew === true;
+  const waits = cluster.ids.map((id) => {
+    const kv = cluster.at(id).cluster!;
+    const put = kv.put.bind(kv);
+    kv.put = (key, value, options) =>
+      key === "cluster" && !JSON.stringify(value).includes('"isNew"')
+        ? Promise.reject(new Error("held back"))
+        : put(key, value, options);
+    return () => kv.put = put;
+  });
+  await node.admin.moveKeys("side", { from: "t/" });
+  await cluster.sleep(1_000);
+  const refused = { code: "timeout", outcome: "none" };
+  await expect(node.multicast(["side"], "x", { timeoutMs: 300 })).rejects.toMatchObject(refused);
+  await expect(node.log("early").create({ group: "side", timeoutMs: 300 })).rejects.toMatchObject(refused);
+  expect([isNew(), cluster.at(1).stats().replicas.find(({ group }) => group === "side")!.commands]).toEqual([
+    true,
+    0,
+  ]);
+  for (const end of waits) end();
+  await node.multicast(["side"], "x");
+  await completed(cluster);
+});
+
+test("a group that has begun is not replaced, even without keys", async () => {
+  await using cluster = await start(plain);
+  await cluster.node(1).admin.addGroup("side", { acceptors: founders });
+  await cluster.sleep(50);
+  await cluster.node(1).multicast(["side"], "x");
+  await cluster.restart([2, 3], wipe);
+  await cluster.sleep(10_000);
+  expect(groupsOf(cluster)[1]).toBe(`2 side: ${founders}`);
+});
+
+test("a group on named nodes waits for them, and begins once the operator names others", async () => {
+  await using cluster = await start(plain);
+  const { admin } = cluster.node(1);
+  cluster.kill(2, 3);
+  await admin.addGroup("side", { acceptors: founders });
+  await cluster.sleep(6_000);
+  expect(groupsOf(cluster)[1]).toBe(`2 side: ${founders}`);
+  expect((await admin.config()).pending).toEqual([
+    "the new group side has yet to begin: fra-2, fra-3 cannot vote",
+  ]);
+  await admin.setGroup("side", { acceptors: ["fra-1"] });
+  await completed(cluster);
+  await cluster.node(1).multicast(["side"], "x");
+});
+
+test(
+  "a shard on spares that have just died is added again on others",
+  reaching([replaced], async () => {
+    const regions = [{ name: "fra", shards: 1, balance: false }];
+    await using cluster = await start(parseCluster({ nodes: nodesIn({ fra: 8 }), regions }));
+    await completed(cluster);
+    const paused = cluster.pauseAt("shards: about to create one");
+    await cluster.node(1).admin.setRegion("fra", { shards: 2 });
+    const { resume } = await paused;
+    cluster.kill(5, 6);
+    resume();
+    await until(
+      () => `${groupsOf(cluster)}`,
+      () => groupsOf(cluster)[1] === "3 fra.2: fra-4,fra-7,fra-8",
+      30_000,
+    );
+  }),
+);
+
+test(
+  "a region whose chosen nodes have just died begins on its others",
+  reaching([replaced], async () => {
+    const groups = [{ name: "main", acceptors: ["iad-1"], keys: [{}] }];
+    await using cluster = await start(parseTopology({ nodes: nodesIn({ iad: 1, fra: 5 }), groups }));
+    cluster.kill("fra-1", "fra-2");
+    await cluster.node(1).admin.addRegion("fra", {});
+    await completed(cluster);
+    expect(groupsOf(cluster)[1]).toBe("3 fra: fra-3,fra-4,fra-5");
+    expect(cluster.control(1).groupsOfKeys()("fra/key")).toBe("fra");
+  }),
+);
+
+test.each(["iad-1", "sin-1"])("global data that is added while %s is away has three votes", async (away) => {
+  await using cluster = await start(parseTopology({ nodes: nodesIn({ fra: 1, iad: 1, sin: 1 }) }));
+  cluster.kill(away);
+  await cluster.sleep(3_000);
+  expect(await cluster.carillon(1, ["global", "add", "flags/"])).toMatchObject({ code: 0 });
+  expect(groupsOf(cluster)[1]).toBe("2 global: fra-1,iad-1,sin-1");
+  await cluster.node(1).kv.put("flags/a", "1");
+  cluster.kill(1);
+  await cluster.open(away);
+  await cluster.sleep(6_000);
+  expect((await cluster.node(away).kv.get("flags/a"))?.text()).toBe("1");
+  await cluster.node(away).kv.put("flags/a", "2");
+});
+
+const founded = initialDocument(withMeta(plain), {});
+const running = (incarnation: number) => new Map([1, 2, 3].map((node) => [node, incarnation]));
+const added = addGroup("side", { acceptors: founders }, running(1))(founded);
+
+test("only a group that provably has no data is new", () => {
+  const marked = withNewGroups(founded, added, 5);
+  expect(newGroupSets(marked).flat().map(({ name }) => name)).toEqual(["side"]);
+  expect(withNewGroups(founded, added, 4)).toBe(added);
+  const recovered = { ...marked, meta: { ...marked.meta, forcedEpoch: 1 } };
+  expect(newGroupSets(withNewGroups(marked, recovered, 5))).toEqual([]);
+  const givenUp = giveUpGroups([2], { self: 1, now: 1, incarnations: running(2) }, (same) => same)(added);
+  expect(withNewGroups(added, givenUp, 5)).toBe(givenUp);
+});
+
+test("groups that are merged are replaced together, and only by other founders", () => {
+  const groups = [{ name: "a" }, { name: "b" }, { name: "apart" }, { name: "both", spans: ["a", "b"] }]
+    .map((group) => ({ ...group, acceptors: founders }));
+  const marked = withNewGroups(founded, addGroups(groups, running(1), 5)(founded), 5);
+  const [set] = newGroupSets(marked);
+  expect(withReplaced(marked, set!, running(1))).toBe(marked);
+  expect(withReplaced(marked, set!, running(2)).groups.map(({ id, name, spans }) => `${id} ${name} ${spans}`))
+    .toEqual(["1 main ", "6 a ", "8 b ", "4 apart ", "7 both 6,8"]);
+});
