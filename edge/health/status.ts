@@ -131,6 +131,7 @@ export function notReady(sources: NotReadySources): Reason[] {
         },
       ]
       : []),
+    ...otherClusters(sources),
     ...withoutCoordinator(sources),
     ...farBehind(sources),
     ...withoutVote(sources),
@@ -174,6 +175,20 @@ function drained(name: string): Reason {
     text: `this node is drained: ${next} returns it to service`,
     next,
   };
+}
+
+/** A node that has its quorums without those peers stays ready. */
+function otherClusters(sources: NotReadySources): Reason[] {
+  if (!sources.foreigners?.size || withoutCoordinator(sources).length === 0) return [];
+  return [...sources.foreigners].map(([peer, id]) => {
+    const subject = nameOf(sources.topology.nodes)(peer);
+    return {
+      kind: "other-cluster",
+      subject,
+      text: `node ${subject} is refused, because it belongs to another cluster, ${id}`,
+      next: "carillon doctor",
+    };
+  });
 }
 
 function configurationGroupOf(

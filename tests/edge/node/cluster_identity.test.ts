@@ -235,6 +235,7 @@ test("a wrong cluster.id stops only its own node", async () => {
   await cluster.restart([2, 3], wipe);
   await cluster.sleep(4_000);
   expect(crashes).toHaveLength(1);
+  expect((await cluster.node(1).status()).notReady.join()).toContain(`another cluster, ${otherId}`);
 });
 
 test("a standalone node with cluster.id does not start on an empty directory", async () => {
