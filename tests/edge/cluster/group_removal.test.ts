@@ -12,7 +12,6 @@ import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 
 const names = ["n1", "n2", "n3"];
-const without = "group removal: continues without a node";
 
 async function start(options: ClusterOptions = {}, acceptors = names, level = 5): Promise<Cluster> {
   const groups = [{ name: "main", keys: [{}] }, { name: "side", acceptors }];
@@ -54,7 +53,7 @@ test("a group is removed under unbroken load", async () => {
 
 test(
   "a node with a full disk delays a removal only for a while",
-  reaching([without], async () => {
+  reaching(["group removal: continues without a node"], async () => {
     await using cluster = await start({ hasPageCache: true });
     cluster.machine("n3").disk.full = true;
     await cluster.node("n1").admin.removeGroup("side");
@@ -64,22 +63,25 @@ test(
 
 test(
   "a node that has missed a removal creates no log in the group",
-  reaching([without, "group removal: the catalog refuses a late log"], async () => {
-    // The node alone is a quorum of the group, so it could also acknowledge appends.
-    await using cluster = await start({}, ["n3"]);
-    const heal = cluster.partition(["n3"]);
-    const late = cluster.node("n3").log("late").create({ group: "side", timeoutMs: 30_000 }).catch((error) =>
-      error
-    );
-    await cluster.sleep(100);
-    const resume = cluster.pause("n3");
-    await cluster.node("n1").admin.removeGroup("side");
-    await removed(cluster);
-    heal();
-    resume();
-    expect(await late).toMatchObject({ outcome: "none" });
-    expect(await cluster.node("n1").log("late").create()).toMatchObject({ group: "main", created: true });
-  }),
+  reaching(
+    ["group removal: continues without a node", "group removal: the catalog refuses a late log"],
+    async () => {
+      // The node alone is a quorum of the group, so it could also acknowledge appends.
+      await using cluster = await start({}, ["n3"]);
+      const heal = cluster.partition(["n3"]);
+      const late = cluster.node("n3").log("late").create({ group: "side", timeoutMs: 30_000 }).catch((
+        error,
+      ) => error);
+      await cluster.sleep(100);
+      const resume = cluster.pause("n3");
+      await cluster.node("n1").admin.removeGroup("side");
+      await removed(cluster);
+      heal();
+      resume();
+      expect(await late).toMatchObject({ outcome: "none" });
+      expect(await cluster.node("n1").log("late").create()).toMatchObject({ group: "main", created: true });
+    },
+  ),
 );
 
 test(

@@ -12,7 +12,6 @@ import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 import { nodesIn } from "./regional.ts";
 
-const replaced = "new group: one that cannot begin is replaced";
 const founders = ["fra-1", "fra-2", "fra-3"];
 /** The configuration group needs only the first node. */
 const plain = parseTopology({
@@ -40,26 +39,29 @@ function groupsOf(cluster: Cluster): string[] {
 
 test(
   "a group whose founders lose their disks is replaced, and its move completes",
-  reaching([replaced, "new group: a call waits for its beginning"], async () => {
-    await using cluster = await start(plain);
-    const node = cluster.node(1);
-    await node.kv.put("t/key", "1");
-    await node.log("t/log").create();
-    cluster.kill(2, 3);
-    await node.admin.addGroup("side", { acceptors: founders });
-    await node.admin.moveKeys("side", { prefix: "t/" });
-    await expect(node.log("early").create({ group: "side" })).rejects.toMatchObject({
-      code: "no-quorum",
-      outcome: "none",
-    });
-    await cluster.restart([2, 3], wipe);
-    await completed(cluster);
-    expect(groupsOf(cluster)[1]).toBe(`3 side: ${founders}`);
-    expect(cluster.control(1).groupsOfKeys()("t/key")).toBe("side");
-    expect((await cluster.node(2).kv.get("t/key"))?.text()).toBe("1");
-    expect(await node.log("t/log").info()).toMatchObject({ group: "side" });
-    expect(await node.log("early").create({ group: "side" })).toMatchObject({ created: true });
-  }),
+  reaching(
+    ["new group: one that cannot begin is replaced", "new group: a call waits for its beginning"],
+    async () => {
+      await using cluster = await start(plain);
+      const node = cluster.node(1);
+      await node.kv.put("t/key", "1");
+      await node.log("t/log").create();
+      cluster.kill(2, 3);
+      await node.admin.addGroup("side", { acceptors: founders });
+      await node.admin.moveKeys("side", { prefix: "t/" });
+      await expect(node.log("early").create({ group: "side" })).rejects.toMatchObject({
+        code: "no-quorum",
+        outcome: "none",
+      });
+      await cluster.restart([2, 3], wipe);
+      await completed(cluster);
+      expect(groupsOf(cluster)[1]).toBe(`3 side: ${founders}`);
+      expect(cluster.control(1).groupsOfKeys()("t/key")).toBe("side");
+      expect((await cluster.node(2).kv.get("t/key"))?.text()).toBe("1");
+      expect(await node.log("t/log").info()).toMatchObject({ group: "side" });
+      expect(await node.log("early").create({ group: "side" })).toMatchObject({ created: true });
+    },
+  ),
 );
 
 test("a group gets no data until the configuration records its beginning", async () => {
@@ -119,7 +121,7 @@ test("a group on named nodes waits for them, and begins once the operator names 
 
 test(
   "a shard on spares that have just died is added again on others",
-  reaching([replaced], async () => {
+  reaching(["new group: one that cannot begin is replaced"], async () => {
     const regions = [{ name: "fra", shards: 1, balance: false }];
     await using cluster = await start(parseCluster({ nodes: nodesIn({ fra: 8 }), regions }));
     await completed(cluster);
@@ -138,7 +140,7 @@ test(
 
 test(
   "a region whose chosen nodes have just died begins on its others",
-  reaching([replaced], async () => {
+  reaching(["new group: one that cannot begin is replaced"], async () => {
     const groups = [{ name: "main", acceptors: ["iad-1"], keys: [{}] }];
     await using cluster = await start(parseTopology({ nodes: nodesIn({ iad: 1, fra: 5 }), groups }));
     cluster.kill("fra-1", "fra-2");
