@@ -83,10 +83,16 @@ export class CarillonError extends Error {
 export function restated(error: CarillonError, message: string, changes: ErrorDetails = {}): CarillonError {
   const { code, outcome, retryable, retryAfterMs } = error;
   const kept = { outcome, retryable, ...retryAfterMs !== undefined && { retryAfterMs }, cause: error };
-  const { because: _because, wording: _wording, ...others } = error.facts;
+
   return new CarillonError(code, message, {
     ...kept,
     ...changes,
-    facts: { ...message === error.message ? error.facts : others, ...changes.facts },
+    facts: { ...message === error.message ? error.facts : factsWithoutReason(error), ...changes.facts },
   });
+}
+
+/** For an error that takes over the facts of another, but not its message. */
+export function factsWithoutReason(error: CarillonError | undefined): Readonly<Record<string, unknown>> {
+  const { because: _because, wording: _wording, ...others } = error?.facts ?? {};
+  return others;
 }

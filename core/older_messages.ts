@@ -1,4 +1,4 @@
-/** Nodes before 0.4.0 send an error's message without its parts. */
+/** Reads the messages of nodes before 0.4.0, which send neither parts nor kinds. */
 
 interface Split {
   readonly action?: string;
@@ -19,4 +19,14 @@ export function splitMessage(message: string): Split {
     remark: body.slice(statement.length),
     ...next !== undefined && { next },
   };
+}
+
+/** Early nodes report the outcome `none` when they have no room for the response to an applied write. */
+export function lacksRoomForResponse(message: string): boolean {
+  return /now: the answer has \d+ bytes/.test(message);
+}
+
+/** Why history has ended before its time; undefined if it was only compacted. */
+export function causeOfCompaction(message: string): string | undefined {
+  return /: ((?:keys moved|values of) .*); retry/.exec(message)?.[1];
 }

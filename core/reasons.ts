@@ -63,6 +63,28 @@ export function extended(
   return reworded(error, { ...changes, remark: (partsOf(error).remark ?? "") + changes.remark }, details);
 }
 
+/** Like `reworded`, for a caller that has its own outcome to report. The advice of the old remark goes with it. */
+export function withRemark(error: CarillonError, remark: string, details: ErrorDetails = {}): CarillonError {
+  return reworded(error, { remark, ...partsOf(error).remark && { next: undefined } }, details);
+}
+
+/** Shows a value that the error quotes, such as a key or position in its facts, as `shown`. Null if it quotes none. */
+export function substituted(
+  error: CarillonError,
+  value: string,
+  shown: string,
+  details: ErrorDetails = {},
+): CarillonError | null {
+  const inLast = (text: string): string => {
+    const at = text.lastIndexOf(value);
+    return text.slice(0, at) + shown + text.slice(at + value.length);
+  };
+  const parts = reasonOf(error) && partsOf(error);
+  const name = (["remark", "text", "action"] as const).find((name) => parts?.[name]?.includes(value));
+  if (name !== undefined) return reworded(error, { [name]: inLast(parts![name]!) }, details);
+  return error.message.includes(value) ? restated(error, inLast(error.message), details) : null;
+}
+
 /** Works for every error, also for one from an older node. */
 export function partsOf(error: CarillonError): Parts {
   const reason = reasonOf(error);
@@ -70,6 +92,11 @@ export function partsOf(error: CarillonError): Parts {
   // An older node that forwards an error may change its message, and keeps its facts.
   if (parts !== undefined && messageFrom(parts) === error.message) return parts;
   return { kind: reason?.kind, subject: reason?.subject, ...splitMessage(error.message) };
+}
+
+/** The message without its remark and next command. */
+export function statementOf(error: CarillonError): string {
+  return messageFrom({ ...partsOf(error), remark: undefined, next: undefined });
 }
 
 /** The message without its next command. */
@@ -82,16 +109,17 @@ export function nextOf({ next, note }: Parts): string | undefined {
   return next === undefined || note === undefined ? next : `${next}   (${note})`;
 }
 
-function messageFrom(parts: Parts): string {
+export function messageFrom(parts: Parts): string {
   const { action, text, remark = "", next } = parts;
   const statement = action === undefined ? text : `Cannot ${action}: ${text}`;
   return `${statement}${remark}${next === undefined ? "" : `; try: ${nextOf(parts)}`}`;
 }
 
-function factsFrom(
+/** For subclasses, which cannot use `errorFrom`. */
+export function factsFrom(
   code: ErrorCode,
   { kind = code, subject, text, next, action, remark, note }: Parts,
-): object {
+): Record<string, unknown> {
   return { because: defined({ kind, subject, text, next }), wording: defined({ action, remark, note }) };
 }
 

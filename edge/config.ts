@@ -6,6 +6,7 @@
  *     parseCluster(config.topology);
  */
 import type { Durability } from "../core/node.ts";
+import { errorFrom } from "../core/reasons.ts";
 import { Partitions } from "../services/call/partitions.ts";
 import { type Domains, domainsOf } from "./cluster/document/domains.ts";
 import { type ClusterInput, parseCluster } from "./cluster/regions/input.ts";
@@ -232,12 +233,12 @@ export function checkSafety(config: Config, insecure: boolean): void {
   const keyless = withoutKeys(config);
   if (keyless.length > 0) {
     const [what, line] = keyless.length === 1 ? ["it has", "its line"] : ["they have", "their lines"];
-    refuse(
-      `[[nodes]] ${
-        keyless.map((name) => `"${name}"`).join(", ")
-      }: ${what} no key, and nodes authenticate each other by their keys; ` +
-        `run "carillon init" on each and paste ${line} key = "ck1_…"`,
-    );
+    throw errorFrom("config", {
+      kind: "no-node-key",
+      action: `use [[nodes]] ${keyless.map((name) => `"${name}"`).join(", ")}`,
+      text: `${what} no key, and nodes authenticate each other by their keys`,
+      remark: `; run "carillon init" on each and paste ${line} key = "ck1_…"`,
+    });
   }
   checkJoins(config.keys, config.links.driver);
   checkRootToken(config.tokens, config.credentials ?? []);
@@ -366,7 +367,10 @@ export function loadNodes(sources: ConfigSources): readonly NodeInput[] {
 function tlsOf(values: Values): Pick<Config, "tls"> {
   const [cert, key, ca] = (["tls.cert", "tls.key", "tls.ca"] as const).map((setting) => values.get(setting));
   const etcdClientCa = values.get("tls.etcdClientCa");
-  if (etcdClientCa && !cert) refuse(`${values.place("tls.etcdClientCa")}: it needs tls.cert and tls.key`);
+  if (etcdClientCa && !cert) {
+    const subject = values.place("tls.etcdClientCa");
+    throw errorFrom("config", { subject, action: `use ${subject}`, text: "it needs tls.cert and tls.key" });
+  }
   const tls = {
     ...cert && { cert },
     ...key && { key },

@@ -3,6 +3,7 @@
  * write by using its key first. The keys of root callers stay as they are, so that retries work across an upgrade.
  */
 import { CarillonError, restated } from "../../core/errors.ts";
+import { substituted } from "../../core/reasons.ts";
 import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
 import { withTenant } from "../../services/machines/idempotency/tenant.ts";
 import { toBase64Url } from "../../services/memory/text.ts";
@@ -31,8 +32,8 @@ export function withScopedKey<T>(
   if (!(result instanceof Promise)) return result;
   return result.catch((error: unknown) => {
     if (!(error instanceof CarillonError) || typeof error.facts["idempotencyKey"] !== "string") throw error;
-    const { facts } = error;
-    const message = error.message.replace(JSON.stringify(facts["idempotencyKey"]), () => JSON.stringify(key));
-    throw restated(error, message, { facts: { idempotencyKey: key }, cause: undefined });
+    const details = { facts: { idempotencyKey: key }, cause: undefined };
+    throw substituted(error, JSON.stringify(error.facts["idempotencyKey"]), JSON.stringify(key), details) ??
+      restated(error, error.message, details);
   }) as T;
 }

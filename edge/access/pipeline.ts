@@ -1,5 +1,6 @@
 /** The steps between an authenticated caller and the services: authorize and admit. */
 import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type { Watch } from "../../services/api.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
@@ -265,11 +266,11 @@ export class Pipeline {
     const { isDraining, nodeName, admission, limits, quotas } = this.#stages;
     // Writes in flight are completed. New ones are refused, since another node can take them.
     if (writes && isDraining()) {
-      throw new CarillonError(
-        "draining",
-        `Cannot write here: node ${nodeName} is stopping; nothing was written, so send it to another node`,
-        { retryable: true, retryAfterMs: drainedMs },
-      );
+      throw errorFrom("draining", {
+        action: "write here",
+        text: `node ${nodeName} is stopping`,
+        remark: "; nothing was written, so send it to another node",
+      }, { retryable: true, retryAfterMs: drainedMs });
     }
     const admitted = admission.enter(bytes, limits.timeoutMs, isRenewal);
     if (this.#caller.credential !== null) {

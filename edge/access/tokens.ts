@@ -3,6 +3,7 @@
  * all clients have it. A stream whose token has been removed is ended.
  */
 import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 
 export interface TokenChange {
   readonly added: number;
@@ -54,11 +55,12 @@ export function tokenRevoked(): CarillonError {
 /** See `PeerTransport.checkToken`. A peer call has no rights of its own, so only a root token will do. */
 export function checkPassedToken(tokens: Tokens, token: string): void {
   if (tokens.accepts(token)) return;
-  throw new CarillonError(
-    "unauthenticated",
-    "Cannot authenticate: the node that has the data requires a token, and the node that was called has none to check " +
-      "it with; nothing was done, so send a root token, or give that node the cluster's token (listen.token)",
-  );
+  throw errorFrom("unauthenticated", {
+    action: "authenticate",
+    text:
+      "the node that has the data requires a token, and the node that was called has none to check it with",
+    remark: "; nothing was done, so send a root token, or give that node the cluster's token (listen.token)",
+  });
 }
 
 function sameText(a: string, b: string): boolean {

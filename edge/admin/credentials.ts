@@ -1,6 +1,6 @@
 /** Administers the credentials of the node in this process. */
-import { CarillonError } from "../../core/errors.ts";
 import type { Now } from "../../core/ids.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import type { Services } from "../../services/services.ts";
 import { clusterMs, type NodeHealth, timeAt } from "../health/health.ts";
@@ -91,11 +91,12 @@ async function store(
 ): Promise<void> {
   if (added.length === 0) return;
   if (tokens.none && !options.dryRun) {
-    throw new CarillonError(
-      "bad-request",
-      "Cannot add a credential: this node has no root token, so it accepts every request anyway. Nothing was changed; " +
-        "first set listen.token at every node, or run: carillon dev --token SECRET",
-    );
+    throw errorFrom("bad-request", {
+      action: "add a credential",
+      text: "this node has no root token, so it accepts every request anyway",
+      remark:
+        ". Nothing was changed; first set listen.token at every node, or run: carillon dev --token SECRET",
+    });
   }
   for (const { name } of added) checkNotConfigured(credentials, name, "add", "use another name");
   // An earlier release would take `place` or `purge` for the right to read, and a placeholder for one prefix of all subjects.
@@ -104,12 +105,12 @@ async function store(
     grants.some(({ rights }) => rights.some((right) => right === "place" || right === "purge"))
   );
   if (newer !== undefined && await supports?.(4) === false) {
-    throw new CarillonError(
-      "joining",
-      `Cannot add credential "${newer.name}": the rights place and purge, and claims in grants, need all nodes to be upgraded. ` +
-        "Nothing was changed; try: carillon status",
-      { retryable: true, retryAfterMs: 1_000 },
-    );
+    throw errorFrom("joining", {
+      action: `add credential "${newer.name}"`,
+      text: "the rights place and purge, and claims in grants, need all nodes to be upgraded",
+      remark: ". Nothing was changed",
+      next: "carillon status",
+    }, { retryable: true, retryAfterMs: 1_000 });
   }
   await credentials.change(change, {
     signal: options.signal,
@@ -125,9 +126,9 @@ function checkNotConfigured(
   advice: string,
 ): void {
   if (configured.every((one) => one.name !== name)) return;
-  throw new CarillonError(
-    "bad-request",
-    `Cannot ${verb} credential "${name}": it is listed in this node's configuration. Nothing was changed; ${advice}`,
-    { facts: { credential: name } },
-  );
+  throw errorFrom("bad-request", {
+    action: `${verb} credential "${name}"`,
+    text: "it is listed in this node's configuration",
+    remark: `. Nothing was changed; ${advice}`,
+  }, { facts: { credential: name } });
 }

@@ -1,5 +1,6 @@
 /** Connects a command to the node at `--url`, CARILLON_URL or localhost, in that order. */
-import { CarillonError, restated } from "../../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
+import { extended } from "../../core/reasons.ts";
 import type { Value } from "../../services/api.ts";
 import type { Placement } from "../../services/api.ts";
 import type { Admin, CarillonWithAdmin, ClusterConfig } from "../admin/api.ts";
@@ -141,10 +142,9 @@ function namingProxy(proxied: Proxied | null, error: unknown): unknown {
     !["unreachable", "timeout", "internal"].includes(error.code)
   ) return error;
   const { variable, host } = proxied;
-  return restated(
-    error,
-    `${error.message} (sent through the proxy in ${variable}; to connect directly, set no_proxy=${host})`,
-  );
+  return extended(error, {
+    remark: ` (sent through the proxy in ${variable}; to connect directly, set no_proxy=${host})`,
+  });
 }
 
 export function timeoutOf(call: Call): { readonly timeoutMs?: number } {

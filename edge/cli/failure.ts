@@ -1,5 +1,6 @@
 /** Turns an error into what a failed command reports: a message, the next command to try, and an exit code. */
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
+import { nextOf, partsOf, reasonOf, withoutNext } from "../../core/reasons.ts";
 import { shellWord as word } from "../util/escape.ts";
 import { exits, UsageError } from "./command.ts";
 
@@ -67,8 +68,7 @@ export function failureOf(
   if (error.facts["removed"] === true) {
     return { exit: exits.removed, message, next: "carillon nodes ls   (with the --url of another node)" };
   }
-  // Some messages already name the command to try.
-  const [, reason = message, named] = /^(.*); try: (carillon .+)$/s.exec(message) ?? [];
+  const [reason, named] = [withoutNext(error), nextOf(partsOf(error))];
   if (error.outcome === "unknown") {
     const doubt = / may /.test(reason) ? "" : " (the write may have been applied)";
     const next = resumeCommand(error, words, [...operands, ...target]) ?? named ??
@@ -103,11 +103,9 @@ function nextFor(error: CarillonError, words: readonly string[], operands: reado
       // For a backup, the full disk may be the local one.
       return words[0] === "backup" ? null : "carillon doctor   (shows which disks are full)";
     case "not-found":
-      // With --also, the missing log may be any of them: its name is in the message.
+      // With --also, the missing log may be any of them.
       if (words.join(" ") === "log append") {
-        return `carillon log create ${
-          word(/^Cannot find log "([^"]+)"/.exec(error.message)?.[1] ?? operands[0])
-        }`;
+        return `carillon log create ${word(error.facts["log"] as string | undefined ?? operands[0])}`;
       }
       if (words[0] === "journal") return "carillon config show --origin   (node.data is the data directory)";
       return words[0] === "log" || words[0] === "queue"
@@ -128,7 +126,7 @@ function nextFor(error: CarillonError, words: readonly string[], operands: reado
     case "unexpected-offset":
       return `carillon log info ${word(operands[0])}`;
     case "config":
-      return nextForConfig(error.message, words[0]);
+      return nextForConfig(error, words[0]);
     case "trimmed":
     case "past-tail":
       return "the same command with --clamp, which starts at the nearest record";
@@ -138,10 +136,10 @@ function nextFor(error: CarillonError, words: readonly string[], operands: reado
 }
 
 /** Null unless TLS was the reason why a node could not be reached. */
-export function nextForTls({ facts, message }: CarillonError, node: string = "NODE"): string | null {
-  const [, address = "localhost:4100"] = /^Cannot reach https?:\/\/(\S+): /.exec(message) ?? [];
+export function nextForTls(error: CarillonError, node: string = "NODE"): string | null {
+  const address = reasonOf(error)?.subject?.replace(/^https?:\/\//, "") ?? "localhost:4100";
   const host = address.replace(/(:\d+)?(\/.*)?$/, "");
-  switch (facts["tls"]) {
+  switch (error.facts["tls"]) {
     case "unknown-ca":
       return "export CARILLON_CA=tls/ca.crt   (the certificate of the CA that issued the node's)";
     case "expired":
@@ -214,14 +212,14 @@ function resumeCommand(
 }
 
 /** Either a setting is wrong, or something else already uses the port or the directory. */
-function nextForConfig(message: string, verb = ""): string {
-  const port = /port is in use/.test(message);
-  const directory = /another process is using it|it belongs to|it was copied|as data directory/.test(message);
+function nextForConfig(error: CarillonError, verb = ""): string {
+  const { kind, subject = "" } = reasonOf(error) ?? {};
+  const [port, directory] = [kind === "port-in-use", kind === "unusable-directory"];
   if (["init", "deploy", "cert", "backup"].includes(verb)) return `carillon ${verb} --help`;
-  if (/^Cannot use (tls\.|--ca|CARILLON_CA)/.test(message)) {
+  if (/^(tls\.|--ca|CARILLON_CA)/.test(subject)) {
     return "carillon cert --help   (creates a CA and certificates)";
   }
-  if (/run "carillon init"/.test(message)) {
+  if (kind === "no-node-key") {
     return "carillon init   (creates the node key and prints the node's entry for the configuration file)";
   }
   if (verb === "journal") return "carillon status   (queries the running node)";

@@ -1,5 +1,6 @@
 /** carillon rollout …: applies a directory that `carillon deploy` has generated. The steps are in `rollout/`. */
-import { CarillonError, restated } from "../../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
+import { partsOf, reworded } from "../../core/reasons.ts";
 import { onStopSignals } from "../runtime/program.ts";
 import { isAlive } from "../runtime/subprocess.ts";
 import { hostName, isThere, processId } from "../runtime/system.ts";
@@ -264,11 +265,11 @@ export async function running(
     await Promise.race([steps(rollout).finally(() => stopping), interrupted]);
     return exits.fine;
   } catch (error) {
-    if (!(error instanceof CarillonError) || error.message.includes("; try: ")) throw error;
-    throw restated(
-      error,
-      `${error.message}; try: ${commandLine(call, directory)}   (continues where this run has stopped)`,
-    );
+    if (!(error instanceof CarillonError) || partsOf(error).next !== undefined) throw error;
+    throw reworded(error, {
+      next: commandLine(call, directory),
+      note: "continues where this run has stopped",
+    });
   } finally {
     await rollout.end().finally(off);
   }

@@ -5,6 +5,7 @@
  * those of later ticks: see gathering.ts.
  */
 import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { cancelled, closed, errorOfProblem, NoResponse } from "../requests/failure.ts";
 import type { Send } from "../requests/send.ts";
@@ -561,10 +562,11 @@ export class Scheduler {
   /** An error costs more than a call, and an overloaded client refuses many. */
   #overloaded(now: number): CarillonError {
     if (this.#refusal === null || now > this.#refusal.until) {
-      const message =
-        `Cannot send this request in time: ${this.#pending.size} calls of this client are waiting ` +
-        "for the cluster; nothing was sent, so reduce the load, or retry later";
-      const error = new CarillonError("overloaded", message, { retryable: true, retryAfterMs: 1_000 });
+      const error = errorFrom("overloaded", {
+        action: "send this request in time",
+        text: `${this.#pending.size} calls of this client are waiting for the cluster`,
+        remark: "; nothing was sent, so reduce the load, or retry later",
+      }, { retryable: true, retryAfterMs: 1_000 });
       this.#refusal = { error, until: now + pollMs };
     }
     return this.#refusal.error;

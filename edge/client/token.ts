@@ -1,5 +1,6 @@
 /** The access token of a call: a fixed text, or what the program's function returns for this call. */
 import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { cancelled, closed } from "../requests/failure.ts";
 import type { Timers } from "../util/timer.ts";
@@ -16,11 +17,11 @@ export function parseToken(given: unknown): string | null {
   // JavaScript programs also pass the Buffer that `readFileSync` returns.
   const token = String(given).trim();
   if (/^[\t\x20-\x7e\x80-\xff]*$/.test(token)) return token;
-  throw new CarillonError(
-    "config",
-    "Cannot use the access token: it has a line break or another character that HTTP does not allow; " +
-      "nothing was sent, so pass only the token itself",
-  );
+  throw errorFrom("config", {
+    action: "use the access token",
+    text: "it has a line break or another character that HTTP does not allow",
+    remark: "; nothing was sent, so pass only the token itself",
+  });
 }
 
 /** Calls the function immediately, and waits for it no longer than the call may take. All errors have outcome `none`. */
@@ -49,11 +50,11 @@ export async function askForToken(
     if (deadline?.ended === "cancelled") throw cancelled("none", cause);
     const isLate = deadline?.ended === "timeout";
     const why = isLate ? `has not returned in ${timeoutMs} ms` : `has failed (${String(cause)})`;
-    throw new CarillonError(
-      isLate ? "timeout" : "unauthenticated",
-      `Cannot get the access token: the token function ${why}; nothing was sent, so try again`,
-      { retryable: true, cause },
-    );
+    throw errorFrom(isLate ? "timeout" : "unauthenticated", {
+      action: "get the access token",
+      text: `the token function ${why}`,
+      remark: "; nothing was sent, so try again",
+    }, { retryable: true, cause });
   } finally {
     deadline?.clear();
   }

@@ -1,5 +1,6 @@
 /** Sends requests to one of several nodes, and fails over to the next when `attempts.ts` allows a retry. */
 import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { type Activities, sleep } from "../../services/call/activities.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { effectsOf } from "../../services/call/effects.ts";
@@ -513,9 +514,11 @@ export class Transport {
       // A container's address disappears when its node stops. A write sent there would time out with outcome
       // `unknown`.
       if (answer.header("carillon-draining") !== null) {
-        const message =
-          `Cannot write at ${url}: the node is stopping; nothing was written, so send it to another node`;
-        throw new CarillonError("draining", message, { retryable: true });
+        throw errorFrom("draining", {
+          action: `write at ${url}`,
+          text: "the node is stopping",
+          remark: "; nothing was written, so send it to another node",
+        }, { retryable: true });
       }
     } catch (error) {
       throw share.over ? new NoResponse(url, share.ms, "none") : error;

@@ -8,8 +8,11 @@ import { CarillonError } from "../../core/errors.ts";
 
 /** The input is malformed. None of it has been used. */
 export class DecodeError extends CarillonError {
-  constructor(message: string) {
-    super("corrupt", `Cannot decode: ${message}`);
+  readonly problem: string;
+
+  constructor(problem: string) {
+    super("corrupt", `Cannot decode: ${problem}`);
+    this.problem = problem;
   }
 }
 

@@ -34,7 +34,7 @@ export function encodeCbor(value: unknown): Uint8Array<ArrayBuffer> {
     scan(bytes, true, cborItemsMax);
     return bytes;
   } catch (cause) {
-    const why = cause instanceof DecodeError ? cause.message.replace("Cannot decode: ", "") : reason(cause);
+    const why = cause instanceof DecodeError ? cause.problem : reason(cause);
     throw new CarillonError("bad-request", `Cannot encode the value as CBOR: ${why}`, { cause });
   }
 }

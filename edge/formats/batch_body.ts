@@ -106,7 +106,7 @@ export function callsOfCbor(body: Uint8Array): readonly unknown[] {
     document = reader.next();
   } catch (error) {
     if (!(error instanceof DecodeError)) throw error;
-    throw badRequest(error.message.replace("Cannot decode", "Cannot read the body"));
+    throw badRequest(`Cannot read the body: ${error.problem}`);
   }
   if (!isMap(document) || reader.at < body.byteLength) {
     throw badRequest("Cannot read the body: it is not one complete CBOR map");

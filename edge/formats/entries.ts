@@ -1,5 +1,6 @@
 /** Parses entries from JSON lines or CBOR items in the form that scans return, so that an export can be imported. */
-import { CarillonError, restated } from "../../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
+import { partsOf, reworded } from "../../core/reasons.ts";
 import { checkTtl } from "../../services/kv/ttl.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { parseKey } from "../../services/machines/keys.ts";
@@ -51,8 +52,11 @@ export function checkItem(
 
 /** The same error, naming the line or item that caused it. */
 export function causedBy(what: string, error: CarillonError): CarillonError {
-  const { message } = error;
-  return restated(error, `Cannot import ${what}: ${message[0]!.toLowerCase()}${message.slice(1)}`);
+  const { action, text } = partsOf(error);
+  return reworded(error, {
+    action: `import ${what}`,
+    text: action === undefined ? text[0]!.toLowerCase() + text.slice(1) : `cannot ${action}: ${text}`,
+  });
 }
 
 function naming<T>(what: string, check: () => T): T {

@@ -3,6 +3,7 @@
  * operation, and the fields that it accepts.
  */
 import { CarillonError } from "../../core/errors.ts";
+import { extended } from "../../core/reasons.ts";
 import type { CheckOptions, Key, KeyBounds, Txn, TxnResult } from "../../services/api.ts";
 import { parseDuration } from "../../services/call/duration.ts";
 import { parseOperandText } from "../../services/machines/txn/numbers.ts";
@@ -154,7 +155,7 @@ function addOperation(txn: Txn, item: Item): void {
     const guess = verb === undefined
       ? item.names.map((name) => didYouMean(name.slice(0, 64), all)).join("")
       : "";
-    throw badRequest(`Cannot read ${item.what}: it needs exactly one of ${all.join(", ")}${guess}`);
+    throw new ItemError(`Cannot read ${item.what}: it needs exactly one of ${all.join(", ")}${guess}`);
   }
   const { fields, hasValue, add } = verbs[verb]!;
   item.refuseOthers(verb, fields, hasValue);
@@ -166,7 +167,9 @@ function addCheck(txn: Txn, item: Item): void {
   if (item.has("range")) {
     item.refuseOthers("range", ["since", "unrenewedSince"]);
     const since = item.get("since");
-    if (typeof since !== "string") throw badRequest(`Cannot read ${item.what}: "since" must be a position`);
+    if (typeof since !== "string") {
+      throw new ItemError(`Cannot read ${item.what}: "since" must be a position`);
+    }
     return void txn.checkRange(item.range("range"), since, checkOptionsOf(item));
   }
   item.refuseOthers("key", item.has("version") ? ["version", "unrenewedSince"] : ["version"], true);
@@ -174,12 +177,12 @@ function addCheck(txn: Txn, item: Item): void {
   const hasValue = item.valueFields.some((field) => item.has(field));
   if (hasValue === item.has("version")) {
     const trouble = hasValue ? "it has both a version and a value" : 'it needs a "version" or a value';
-    throw badRequest(`Cannot read ${item.what}: ${trouble}`);
+    throw new ItemError(`Cannot read ${item.what}: ${trouble}`);
   }
   if (hasValue) return void txn.checkValue(key, item.value());
   const version = item.get("version");
   if (version !== null && typeof version !== "string") {
-    throw badRequest(
+    throw new ItemError(
       `Cannot read ${item.what}: "version" must be text, or null if there must be no entry`,
     );
   }
@@ -190,7 +193,14 @@ function checkOptionsOf(item: Item): CheckOptions | undefined {
   if (!item.has("unrenewedSince")) return undefined;
   const unrenewedSince = item.get("unrenewedSince");
   if (typeof unrenewedSince === "string") return { unrenewedSince };
-  throw badRequest(`Cannot read ${item.what}: "unrenewedSince" must be a position`);
+  throw new ItemError(`Cannot read ${item.what}: "unrenewedSince" must be a position`);
+}
+
+/** An error that already names its item. */
+class ItemError extends CarillonError {
+  constructor(message: string, facts: Readonly<Record<string, unknown>> = {}) {
+    super("bad-request", message, { facts });
+  }
 }
 
 /** A check or an operation, as it was sent. */
@@ -221,9 +231,8 @@ class Item {
     try {
       add(txn, this);
     } catch (error) {
-      if (!(error instanceof CarillonError) || error.message.includes(this.what)) throw error;
-      const { code, message, facts } = error;
-      throw new CarillonError(code, `${message}; this is ${this.what}`, { facts, cause: error });
+      if (!(error instanceof CarillonError) || error instanceof ItemError) throw error;
+      throw extended(error, { remark: `; this is ${this.what}` });
     }
   }
 
@@ -237,7 +246,7 @@ class Item {
     const values = hasValue ? [...this.valueFields, "type"] : [];
     const known = name === "key" ? [...fields, ...values] : [...values, ...fields];
     const taken = known.length === 0 ? "nothing else" : known.map((field) => `"${field}"`).join(", ");
-    throw badRequest(
+    throw new ItemError(
       `Cannot use field ${quote(unknown)} of ${this.what}: with "${name}" it may have ${taken}${
         didYouMean(unknown.slice(0, 64), known)
       }`,
@@ -249,13 +258,13 @@ class Item {
     const text = this.get(name);
     const encoded = this.names.some((field) => field.endsWith("64")) ? this.get(`${name}64`) : undefined;
     if (text !== undefined && encoded !== undefined) {
-      throw badRequest(`Cannot read ${this.what}: it has both "${name}" and "${name}64"`);
+      throw new ItemError(`Cannot read ${this.what}: it has both "${name}" and "${name}64"`);
     }
     if (typeof text === "string" || text instanceof Uint8Array && name !== "append") return text;
     const bytes = typeof encoded === "string" ? fromBase64(encoded) : null;
     if (bytes !== null) return bytes;
     const form = encoded === undefined ? `"${name}" must be text` : `"${name}64" must be base64url`;
-    throw badRequest(`Cannot read ${this.what}: ${form}`);
+    throw new ItemError(`Cannot read ${this.what}: ${form}`);
   }
 
   /** Those of these keys that are given. */
@@ -280,7 +289,7 @@ class Item {
     const known = flag === undefined ? bounds.flatMap((bound) => [bound, `${bound}64`]) : [flag];
     const unknown = this.names.find((field) => !known.includes(field));
     if (unknown === undefined) return flag === undefined ? this.keys(bounds) : { [flag]: true };
-    throw badRequest(
+    throw new ItemError(
       `Cannot use field ${quote(unknown)} in the range of ${this.what}: it may have ${known.join(", ")}`,
       { field: unknown },
     );
@@ -325,7 +334,7 @@ class Item {
     const form = given[0];
     if (form === undefined || given.length > 1) {
       const forms = this.valueFields.map((field) => `"${field}"`).join(", ");
-      throw badRequest(`Cannot read ${this.what}: it needs exactly one of ${forms}`);
+      throw new ItemError(`Cannot read ${this.what}: it needs exactly one of ${forms}`);
     }
     const value = this.get(form);
     const type = this.has("type") ? this.get("type") : defaultTypes[form];
@@ -337,7 +346,7 @@ class Item {
   }
 
   #refuse(name: string, what: string): never {
-    throw badRequest(`Cannot read ${this.what}: "${name}" must be ${what}`, { field: name });
+    throw new ItemError(`Cannot read ${this.what}: "${name}" must be ${what}`, { field: name });
   }
 }
 

@@ -1,5 +1,6 @@
 /** `Carillon.transact`, for an embedded node and for the client: optimistic concurrency control (docs/design/transactions.md). */
-import { CarillonError, restated } from "../../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type * as api from "../../services/api.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { withOutcome } from "../../services/call/effects.ts";
@@ -317,7 +318,7 @@ class Run implements api.Transaction {
         if (resends && await this.#deadline.pause(error.retryAfterMs ?? resendMs)) continue;
         if (isDoubtful || error.outcome === "applied") this.#nesting.noteCommit();
         if (!isDoubtful) throw error;
-        throw withOutcome(restated(error, error.message.replace(`; ${notApplied}`, "")), "unknown");
+        throw withOutcome(error, "unknown");
       }
     }
   }
@@ -345,11 +346,12 @@ class Run implements api.Transaction {
     const isFinished = this.#state === "returned" && (isReadOnly || awaited.length === 0);
     this.#state = isFinished ? "over" : "unfinished";
     if (isFinished) return this.#deadline.checkSignal();
-    throw new CarillonError(
-      "bad-request",
-      "Cannot commit a transaction: its function returned before its reads and writes had ended; nothing was written, " +
-        "so await them all, as with for…of or Promise.all in place of forEach(async …)",
-    );
+    throw errorFrom("bad-request", {
+      action: "commit a transaction",
+      text: "its function returned before its reads and writes had ended",
+      remark:
+        "; nothing was written, so await them all, as with for…of or Promise.all in place of forEach(async …)",
+    });
   }
 
   async #send(
@@ -376,9 +378,11 @@ class Run implements api.Transaction {
     if (this.#checks.length < 2 || !this.#hasReadCurrent || this.#lost !== null) return this.#lost;
     return await this.#deadline.paced(() => this.#send(() => {}, {})).catch((error: unknown) => {
       if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
-      const message =
-        "Cannot check what a transaction has read: its groups did not respond; nothing was written";
-      throw new CarillonError(error.code, message, { retryable: error.retryable, cause: error });
+      throw errorFrom(error.code, {
+        action: "check what a transaction has read",
+        text: "its groups did not respond",
+        remark: "; nothing was written",
+      }, { retryable: error.retryable, cause: error });
     });
   }
 
@@ -466,13 +470,10 @@ class Deadline {
     const { signal } = this.#options;
     const leftMs = Math.ceil(this.#endsAt - this.#clock.mono());
     if (leftMs > 0) return { timeoutMs: Math.min(leftMs, limits.timeoutMs), ...signal && { signal } };
-    throw new CarillonError(
-      "timeout",
-      `Cannot finish a transaction within ${this.#timeoutMs} ms; ${notApplied}`,
-      {
-        retryable: true,
-      },
-    );
+    throw errorFrom("timeout", {
+      text: `Cannot finish a transaction within ${this.#timeoutMs} ms`,
+      remark: `; ${notApplied}`,
+    }, { retryable: true });
   }
 
   forCommit(): api.CallOptions {
@@ -501,12 +502,11 @@ class Deadline {
 
   gaveUp(tries: number, conflict: string): CarillonError {
     if (this.#options.signal?.aborted) return cancelled();
-    return new CarillonError(
-      "timeout",
-      `Cannot commit a transaction within ${this.#timeoutMs} ms: each of its ${tries} runs met a conflict, the last ` +
-        `on ${conflict}; ${notApplied}. Try again, or use increment, which does not conflict`,
-      { retryable: true, facts: { tries } },
-    );
+    return errorFrom("timeout", {
+      action: `commit a transaction within ${this.#timeoutMs} ms`,
+      text: `each of its ${tries} runs met a conflict, the last on ${conflict}`,
+      remark: `; ${notApplied}. Try again, or use increment, which does not conflict`,
+    }, { retryable: true, facts: { tries } });
   }
 }
 
@@ -514,7 +514,11 @@ class Deadline {
 const notApplied = "its own writes were not applied, but any that its function made without tx remain";
 
 function cancelled(): CarillonError {
-  return new CarillonError("cancelled", `Cannot finish a transaction: it was cancelled; ${notApplied}`);
+  return errorFrom("cancelled", {
+    action: "finish a transaction",
+    text: "it was cancelled",
+    remark: `; ${notApplied}`,
+  });
 }
 
 /** Whether a check for renewals was refused by such a node, or because the cluster still has one. */

@@ -1,5 +1,6 @@
 /** The handle of a mirror: it checks the arguments, runs the copier, and tells the program how far that has got. */
-import { CarillonError, restated } from "../../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
+import { extended } from "../../core/reasons.ts";
 import type { Carillon, Entry, Version, WatchRange } from "../../services/api.ts";
 import type { Platform } from "../util/timer.ts";
 import { checkOptions, warnOnce } from "../util/warnings.ts";
@@ -201,10 +202,9 @@ function parseSink(sink: MirrorSink | Map<string, Entry>): MirrorSink {
 
 function advised(error: Error): Error {
   if (!(error instanceof CarillonError) || error.code !== "unauthenticated") return error;
-  return restated(
-    error,
-    `${error.message}; a mirror outlasts its token only if open() has a token function that renews it`,
-  );
+  return extended(error, {
+    remark: "; a mirror outlasts its token only if open() has a token function that renews it",
+  });
 }
 
 function invalid(why: string): CarillonError {

@@ -9,7 +9,7 @@ import { superblockFile } from "../storage/journal/superblock.ts";
 import type { Disk } from "../runtime.ts";
 import { dialledMarker } from "./markers.ts";
 import { connectPeers, type PeerOptions } from "./peers.ts";
-import type { Reason } from "../../core/reasons.ts";
+import { errorFrom, type Reason } from "../../core/reasons.ts";
 
 /** A peer retries a refused connection within a second, and its handshake takes a few round trips. */
 const listenMs: Millis = 2_000;
@@ -46,14 +46,15 @@ export function begunAgain(
   const differ = ids === undefined
     ? ""
     : `it belongs to cluster ${ids.own}, and its peers to cluster ${ids.theirs}. Unless it is the wrong directory, `;
-  return new CarillonError(
-    "config",
-    `Cannot use "${root}" in this cluster: ${differ}the other nodes have lost their data and have begun an empty cluster, so ` +
-      `this directory may hold the last copy. Nothing was deleted. To continue from it, stop those nodes, move all ` +
-      `but node.key out of their data directories, start this node before them, and run "carillon recover". To join ` +
-      `the empty cluster instead, move all but node.key out of this directory, and correct cluster.id if it is set`,
-    because("other-cluster", root, "its peers belong to another cluster"),
-  );
+  return errorFrom("config", {
+    action: `use "${root}" in this cluster`,
+    text: `${differ}the other nodes have lost their data and have begun an empty cluster, ` +
+      "so this directory may hold the last copy",
+    remark: ". Nothing was deleted. To continue from it, stop those nodes, " +
+      "move all but node.key out of their data directories, start this node before them, " +
+      'and run "carillon recover". To join the empty cluster instead, ' +
+      "move all but node.key out of this directory, and correct cluster.id if it is set",
+  }, because("other-cluster", root, "its peers belong to another cluster"));
 }
 
 /** The error of an empty node that has `cluster.id`, and finds no peer with data. */
@@ -70,12 +71,12 @@ export function withoutData(root: string, clusterId: string): CarillonError {
 /** `whoBelongs`: such as "the other nodes belong". */
 export function notAsSet(clusterId: string, whoBelongs: string, found: string): CarillonError {
   const text = `${whoBelongs} to cluster ${found}`;
-  return new CarillonError(
-    "config",
-    `Cannot use cluster.id ${clusterId}: ${text}. Nothing was deleted. Check that the nodes have the right data directories; ` +
+  return errorFrom("config", {
+    action: `use cluster.id ${clusterId}`,
+    text,
+    remark: ". Nothing was deleted. Check that the nodes have the right data directories; " +
       `if that is the cluster you want, set cluster.id = "${found}"`,
-    because("other-cluster", found, text),
-  );
+  }, because("other-cluster", found, text));
 }
 
 function because(

@@ -1,5 +1,7 @@
 /** Turns failed requests into CarillonErrors that report whether a write may have been applied. */
 import { CarillonError, type ErrorCode, errorCodes, type Outcome } from "../../core/errors.ts";
+import { lacksRoomForResponse } from "../../core/older_messages.ts";
+import { errorFrom, factsFrom, messageFrom } from "../../core/reasons.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import { inBrowser } from "./platform.ts";
 import type { Answer } from "./send.ts";
@@ -61,8 +63,7 @@ export function errorOfProblem(
       facts: Object.fromEntries(Object.entries(document).filter(([name]) => !fixed.includes(name))),
     },
   );
-  // Nodes of an earlier release report `none` when they have no room for the response to an applied write.
-  const isLate = write && code === "overloaded" && /now: the answer has \d+ bytes/.test(error.message);
+  const isLate = write && code === "overloaded" && lacksRoomForResponse(error.message);
   return isLate ? withOutcome(error, "unknown") : error;
 }
 
@@ -165,10 +166,18 @@ export class NoResponse extends CarillonError {
   readonly #ms: number;
 
   constructor(url: string, ms: number, outcome: Outcome, cause?: unknown) {
-    const message = `Cannot wait longer for ${url}: no response in ${ms} ms${
-      adviceFor(outcome)
-    }${browserHint}`;
-    super("timeout", message, { outcome, retryable: true, cause });
+    const parts = {
+      subject: url,
+      action: `wait longer for ${url}`,
+      text: `no response in ${ms} ms`,
+      remark: adviceFor(outcome) + browserHint,
+    };
+    super("timeout", messageFrom(parts), {
+      outcome,
+      retryable: true,
+      facts: factsFrom("timeout", parts),
+      cause,
+    });
     this.#ms = ms;
   }
 
@@ -178,19 +187,22 @@ export class NoResponse extends CarillonError {
 }
 
 export function closed(outcome: Outcome): CarillonError {
-  const message = `Cannot finish this request: this client has been closed${adviceFor(outcome)}`;
-  return new CarillonError("closed", message, { outcome });
+  return errorFrom("closed", {
+    action: "finish this request",
+    text: "this client has been closed",
+    remark: adviceFor(outcome),
+  }, { outcome });
 }
 
 export function unreachable(url: string, cause: unknown, unknown: boolean): CarillonError {
   const tls = tlsFailureOf(cause);
   const outcome = unknown ? "unknown" : "none";
-  return new CarillonError("unreachable", `Cannot reach ${url}: ${reasonOf(cause)}${adviceFor(outcome)}`, {
-    outcome,
-    retryable: true,
-    ...tls && { facts: { tls } },
-    cause,
-  });
+  return errorFrom("unreachable", {
+    subject: url,
+    action: `reach ${url}`,
+    text: reasonOf(cause),
+    remark: adviceFor(outcome),
+  }, { outcome, retryable: true, ...tls && { facts: { tls } }, cause });
 }
 
 /** For a response that lacks `Carillon-Position`, which every node sends. */
@@ -201,6 +213,9 @@ export function foreign(url: string, write: boolean): CarillonError {
 }
 
 export function cancelled(outcome: Outcome, cause: unknown): CarillonError {
-  const message = `Cannot finish this request: the caller has cancelled it${adviceFor(outcome)}`;
-  return new CarillonError("cancelled", message, { outcome, cause });
+  return errorFrom("cancelled", {
+    action: "finish this request",
+    text: "the caller has cancelled it",
+    remark: adviceFor(outcome),
+  }, { outcome, cause });
 }

@@ -7,7 +7,7 @@ import { type FileHandle, open as openNow, readdir, rename, rm, stat, statfs } f
 import { join, resolve } from "node:path";
 import { platform } from "node:process";
 import type { Disk, DiskFile, DiskSpace, Pace } from "../runtime.ts";
-import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { withReservedFiles } from "./files.ts";
 import { lockDirectory } from "./lock.ts";
 import { makeDirectoryDurably, syncDirectory } from "./directories.ts";
@@ -37,13 +37,14 @@ const uncachedFlags = platform === "linux" ? constants.O_RDWR | constants.O_DIRE
 export async function openDisk(directory: string, { flags }: { readonly flags: boolean }): Promise<Disk> {
   const root = resolve(directory);
   await makeDirectoryDurably(root).catch((error: unknown): never => {
-    throw new CarillonError(
-      "config",
-      `Cannot use "${root}" as data directory: ${describeSystemError(error)}`,
-      {
-        cause: error,
-      },
-    );
+    throw errorFrom("config", {
+      kind: "unusable-directory",
+      subject: root,
+      action: `use "${root}" as data directory`,
+      text: describeSystemError(error),
+    }, {
+      cause: error,
+    });
   });
   const path = (file: string): string => {
     if (!/^[\w.-]+$/.test(file)) {

@@ -1,5 +1,6 @@
 /** Explains why a server could not listen, in the same words on every runtime. */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 
 /** By Node's codes and Deno's names. Bun reports EAGAIN for an unknown host. */
 const descriptions: Readonly<Record<string, string>> = {
@@ -19,5 +20,10 @@ export function cannotListen(
 ): CarillonError {
   const { code, name, message } = cause as Error & { readonly code?: string };
   const description = descriptions[code ?? ""] ?? descriptions[name] ?? message;
-  return new CarillonError("config", `Cannot listen on ${host}:${port}: ${description}`, { cause });
+  const isInUse = code === "EADDRINUSE" || name === "AddrInUse";
+  return errorFrom("config", {
+    ...isInUse && { kind: "port-in-use" },
+    action: `listen on ${host}:${port}`,
+    text: description,
+  }, { cause });
 }

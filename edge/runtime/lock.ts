@@ -15,7 +15,8 @@ import { connect, createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { platform } from "node:process";
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 
 const namePattern = /^lock-[0-9a-f]{16}$/;
 /** Systems allow paths of 107 bytes for a socket on Linux, and 103 on others. */
@@ -63,7 +64,7 @@ export async function lockDirectory(
   };
   try {
     if (await isOurs()) return release;
-    throw new CarillonError("config", `Cannot use "${directory}": another process is using it`);
+    throw directoryInUse(directory);
   } catch (error) {
     await release();
     throw error;
@@ -167,5 +168,14 @@ function answers(path: string): Promise<boolean> {
       "error",
       (error: Error & { code?: string }) => resolve(!noListener.includes(error.code ?? "")),
     );
+  });
+}
+
+export function directoryInUse(directory: string): CarillonError {
+  return errorFrom("config", {
+    kind: "unusable-directory",
+    subject: directory,
+    action: `use "${directory}"`,
+    text: "another process is using it",
   });
 }

@@ -1,5 +1,5 @@
 /** One call, from its start to the results of all its partitions: its deadline, and what is known of its outcome. */
-import { CarillonError, type Outcome } from "../../core/errors.ts";
+import { CarillonError, factsWithoutReason, type Outcome } from "../../core/errors.ts";
 import type { Timers } from "../util/timer.ts";
 
 export interface CallTerms {
@@ -53,7 +53,10 @@ export class Call {
         outcome,
         retryable: isTemporary && (outcome === "none" || this.terms.idempotencyKey !== undefined),
         ...known?.retryAfterMs !== undefined && { retryAfterMs: known.retryAfterMs },
-        facts: { ...known?.facts, partitions: this.awaited.size > 0 ? [...this.awaited.keys()] : partitions },
+        facts: {
+          ...factsWithoutReason(known),
+          partitions: this.awaited.size > 0 ? [...this.awaited.keys()] : partitions,
+        },
         cause,
       }),
     );

@@ -4,7 +4,8 @@
  */
 import { toJsonSchemaDefs } from "@valibot/to-json-schema";
 import * as v from "valibot";
-import { CarillonError, type ErrorCode } from "../../core/errors.ts";
+import type { ErrorCode } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 
 export type Schema<T = unknown> = v.GenericSchema<T>;
 export type Entries = Readonly<Record<string, Schema>>;
@@ -214,10 +215,11 @@ export function parse<T>(
   const [{ path = [], message, input }] = result.issues;
   const { within = "", limit }: Partial<Rejection> = input instanceof Rejection ? input : {};
   const parts = path.map(({ key }) => typeof key === "number" ? `[${key}]` : `, ${key}`).join("");
-  const text = `Cannot use ${place}${parts}${within}: ${message}`;
+  const subject = `${place}${parts}${within}`;
+  const invalid = { kind: "invalid-value", subject, action: `use ${subject}`, text: message };
   throw limit === undefined
-    ? new CarillonError(code, text)
-    : new CarillonError("too-large", text, { facts: { limit } });
+    ? errorFrom(code, invalid)
+    : errorFrom("too-large", invalid, { facts: { limit } });
 }
 
 /** Such as "it must be a string"; null if the value is valid. */

@@ -2,7 +2,7 @@
  * Decodes user-supplied text: files saved by editors and PowerShell, request bodies, and piped input. A leading
  * byte-order mark is honoured. All other text must be UTF-8; the encoding is never guessed.
  */
-import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 
 export type Decoded =
   /** Without its byte-order mark. */
@@ -71,7 +71,12 @@ export async function* utf8Chunks(
 
 function passerFor(head: Uint8Array, what: string): (bytes: Uint8Array, more: boolean) => Uint8Array {
   const refuse = (problem: string): never => {
-    throw new CarillonError("bad-request", `Cannot read ${what}: ${problem}; ${remedy}`);
+    throw errorFrom("bad-request", {
+      kind: "bad-encoding",
+      action: `read ${what}`,
+      text: problem,
+      remark: `; ${remedy}`,
+    });
   };
   const form = formOf(head);
   if (form === "UTF-8") return (bytes) => bytes;

@@ -1,5 +1,6 @@
 /** Why a backup fails. */
-import { CarillonError, restated } from "../../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
+import { extended } from "../../core/reasons.ts";
 import type { Undecided } from "./missing.ts";
 import type { Absence } from "./reach.ts";
 
@@ -12,7 +13,7 @@ export function unavailable(absences: readonly Absence[], hasRest: boolean): Car
   const closed = absences.find(({ cause }) => cause?.facts["restoring"] !== undefined)?.cause;
   if (closed !== undefined) {
     return hasRest
-      ? restated(closed, `${closed.message}; ${partialAdvice}`, { facts: { partial: true } })
+      ? extended(closed, { remark: `; ${partialAdvice}` }, { facts: { partial: true } })
       : closed;
   }
   const down = absences.filter(({ isDown }) => isDown);

@@ -1,7 +1,8 @@
 /** The effect of parked commands on requests: reads wait for them, and fail fast once they are blocked. */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { groupName } from "../../core/topology.ts";
 import type { Blocked, CallOptions, ReadOptions } from "../api.ts";
 import type { Context } from "./context.ts";
@@ -127,12 +128,11 @@ export function refusalOfPart(
 }
 
 function congestedError(what: string): CarillonError {
-  return new CarillonError(
-    "overloaded",
-    `Cannot ${what}: multi-group commands on the same data arrive faster than their groups can exchange votes; ` +
-      "nothing was written, so try again later, send fewer at a time, or spread them over more keys",
-    { retryable: true, retryAfterMs: 1_000 },
-  );
+  return errorFrom("overloaded", {
+    action: what,
+    text: "multi-group commands on the same data arrive faster than their groups can exchange votes",
+    remark: "; nothing was written, so try again later, send fewer at a time, or spread them over more keys",
+  }, { retryable: true, retryAfterMs: 1_000 });
 }
 
 export function blockedError(
@@ -144,16 +144,15 @@ export function blockedError(
   const who = groups.length === 1
     ? `group ${groups[0]}, which does`
     : `groups ${groups.join(", ")}, which do`;
-  return new CarillonError(
-    "no-quorum",
-    `Cannot ${what}: an earlier command on the same data waits for ${who} not respond; ` +
-      "nothing was written, so try again later",
-    {
-      retryable: true,
-      retryAfterMs: 1_000,
-      facts: { groups, sinceMs: unixMs(position.major, timekeeping.times()) },
-    },
-  );
+  return errorFrom("no-quorum", {
+    action: what,
+    text: `an earlier command on the same data waits for ${who} not respond`,
+    remark: "; nothing was written, so try again later",
+  }, {
+    retryable: true,
+    retryAfterMs: 1_000,
+    facts: { groups, sinceMs: unixMs(position.major, timekeeping.times()) },
+  });
 }
 
 /** The maximum number of keys, and of logs, in a report. */

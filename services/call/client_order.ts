@@ -3,10 +3,11 @@
  * (docs/design/calls.md). The node waits until its own time has reached the position. Adopting the timestamp instead would
  * let any client move the cluster's clock.
  */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import type { Micros, Millis } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import { formatPosition, type Position } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import { foreignAheadMs, orderWaitMsMax } from "../limits.ts";
 import type { Context } from "./context.ts";
@@ -100,9 +101,9 @@ function behind(position: Position, aheadMs: Millis): CarillonError {
   const advice = aheadMs > foreignAheadMs
     ? "send it without that position if the cluster has been restored or recreated since"
     : "try again, or use another node";
-  return new CarillonError(
-    "behind",
-    `Cannot order this write after ${after}: that is ${aheadMs} ms ahead of this node's clock; nothing was written, so ${advice}`,
-    { retryable: true, retryAfterMs: Math.min(aheadMs, orderWaitMsMax), facts: { after, aheadMs } },
-  );
+  return errorFrom("behind", {
+    action: `order this write after ${after}`,
+    text: `that is ${aheadMs} ms ahead of this node's clock`,
+    remark: `; nothing was written, so ${advice}`,
+  }, { retryable: true, retryAfterMs: Math.min(aheadMs, orderWaitMsMax), facts: { after, aheadMs } });
 }

@@ -3,7 +3,8 @@
  * what its call has already written. So each call carries an `Effects` in its options, `order.ts` records
  * every command there, and the entry point of the call corrects the error before it is thrown.
  */
-import { CarillonError, type Outcome, restated } from "../../core/errors.ts";
+import { CarillonError, type Outcome } from "../../core/errors.ts";
+import { withRemark } from "../../core/reasons.ts";
 
 const key: unique symbol = Symbol("effects");
 
@@ -42,14 +43,14 @@ export class Effects {
  */
 export function withOutcome(error: CarillonError, outcome: Exclude<Outcome, "none">): CarillonError {
   if (error.outcome !== "none") return error;
-  const { code, facts } = error;
-  const message = error.message.replace(/[;,] nothing was (written|done|changed|appended)\b.*$/s, "");
+
   if (outcome === "applied") {
     const advice = "the write has been applied, so do not repeat it";
-    return new CarillonError(code, `${message}; ${advice}`, { outcome, facts, cause: error });
+    const { code, message, facts } = withRemark(error, `; ${advice}`);
+    return new CarillonError(code, message, { outcome, facts, cause: error });
   }
   const advice = "the write may have been applied, wholly or in part, so read before you repeat it";
-  return restated(error, `${message}; ${advice}`, { outcome });
+  return withRemark(error, `; ${advice}`, { outcome });
 }
 
 export function effectsOf(options: object | undefined): Effects | undefined {

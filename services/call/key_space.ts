@@ -2,8 +2,9 @@
  * Refuses new keys while the key index of some replica is full. The proposer does this before ordering: budgets differ
  * between nodes, so replicas that refused a command themselves would diverge.
  */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { errorFrom } from "../../core/reasons.ts";
 
 export interface FullIndex {
   /** The node's name. */
@@ -21,12 +22,11 @@ export interface KeySpace {
 export const unlimitedKeys: KeySpace = { isShort: false, fullIndexOf: () => null };
 
 export function indexFull(what: string, { node, limitBytes }: FullIndex): CarillonError {
-  return new CarillonError(
-    "too-large",
-    `Cannot ${what}: the key index of node ${node} has used up its ${
-      Math.round(limitBytes / 2 ** 20)
-    } MiB of memory, so new keys are refused; nothing was written. Delete keys, or give that node more memory ` +
-      "(node.memoryMb)",
-    { facts: { limit: limitBytes, fullNode: node } },
-  );
+  return errorFrom("too-large", {
+    action: what,
+    text:
+      `the key index of node ${node} has used up its ${Math.round(limitBytes / 2 ** 20)} MiB of memory, ` +
+      "so new keys are refused",
+    remark: "; nothing was written. Delete keys, or give that node more memory (node.memoryMb)",
+  }, { facts: { limit: limitBytes, fullNode: node } });
 }

@@ -1,7 +1,8 @@
 /** Parses a `Moment`: a position, or a time that stands for one. The client shares this file; only a node knows the time. */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import { type Micros, wallBeginsAtMs } from "../../core/ids.ts";
 import { parsePosition, type Position } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type { Moment } from "../api.ts";
 import { parseDuration } from "./duration.ts";
 import { whyNoPosition } from "./parse.ts";
@@ -56,7 +57,11 @@ export function isPosition(moment: Moment): moment is string {
 
 export function unusableMoment(text: string, why: string): CarillonError {
   const quoted = JSON.stringify(text.slice(0, 64));
-  return new CarillonError("bad-position", `Cannot use ${quoted} as a position or time: ${why}`);
+  return errorFrom("bad-position", {
+    subject: text.slice(0, 64),
+    action: `use ${quoted} as a position or time`,
+    text: why,
+  });
 }
 
 /** Also reads `10 minutes` and `1h 30m`. */

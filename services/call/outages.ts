@@ -2,10 +2,11 @@
  * Fails requests early when their group has no quorum, so that they do not wait for their timeout and crowd
  * out requests that can succeed. See docs/design/calls.md.
  */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import type { Position } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { groupName, hasGroup, type Topology } from "../../core/topology.ts";
 import type { GroupOutage, Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -145,9 +146,11 @@ export class Outages {
 function groupGone(): CarillonError {
   MARK: mark?.("give-up: a held write has lost its group");
   const why = "its group was given up or removed while it waited for a quorum";
-  return new CarillonError("no-quorum", `Cannot order a command: ${why}; nothing was written, so try again`, {
-    retryable: true,
-  });
+  return errorFrom("no-quorum", {
+    action: "order a command",
+    text: why,
+    remark: "; nothing was written, so try again",
+  }, { retryable: true });
 }
 
 /** The error of a request that needs the group; null unless it is known to have had no quorum for a while. */
@@ -166,13 +169,18 @@ export function noQuorum(
   const namesOf = (ids: typeof missing): string[] =>
     topology.nodes.filter((node) => ids.includes(node.id)).map(({ name }) => name);
   const nodes = namesOf(missing);
-  return new CarillonError(
-    "no-quorum",
-    `Cannot ${what}: group ${group} has no quorum, because ${
-      emptied === undefined
-        ? `${nodes.join(", ")} cannot be reached; try again later`
-        : `the data of ${namesOf(emptied).join(", ")} is lost; try: carillon recover`
-    }`,
-    { retryable: true, retryAfterMs: 1_000, facts: { groups: [group], missing: nodes } },
-  );
+  return errorFrom("no-quorum", {
+    subject: group,
+    action: what,
+    ...emptied === undefined
+      ? {
+        text: `group ${group} has no quorum, because ${nodes.join(", ")} cannot be reached`,
+        remark: "; try again later",
+      }
+      : {
+        kind: "lost-data",
+        text: `group ${group} has no quorum, because the data of ${namesOf(emptied).join(", ")} is lost`,
+        next: "carillon recover",
+      },
+  }, { retryable: true, retryAfterMs: 1_000, facts: { groups: [group], missing: nodes } });
 }

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { differenceOf, firstIndex, withDifference } from "../../core/key_ranges.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type { KeyRange, Topology } from "../../core/topology.ts";
 import { overlap } from "../machines/keys.ts";
 import { rangeFrom } from "../machines/sorted_ranges.ts";
@@ -74,11 +75,11 @@ export class Partitions {
       if (!move.isSourceLost || move.stage !== "committed") continue;
       const keys = { from: textBinary(move.from), to: move.to === null ? null : textBinary(move.to) };
       if (!overlap(keys, { from, to }) || this.within(keys.from, keys.to, false).length > 0) continue;
-      throw new CarillonError(
-        "no-quorum",
-        "Cannot use these keys yet: some are still moving from a group that was given up. Nothing was changed; try again",
-        { retryable: true },
-      );
+      throw errorFrom("no-quorum", {
+        action: "use these keys yet",
+        text: "some are still moving from a group that was given up",
+        remark: ". Nothing was changed; try again",
+      }, { retryable: true });
     }
   }
 

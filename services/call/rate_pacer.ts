@@ -2,7 +2,7 @@
  * Fits a call that consists of several requests into its credential's rate. If it failed with its first refused request,
  * every retry would spend the allowance on the same requests, and fail again.
  */
-import { CarillonError } from "../../core/errors.ts";
+import { CarillonError, factsWithoutReason } from "../../core/errors.ts";
 import type { CallOptions } from "../api.ts";
 import { defaultServiceLimits } from "../limits.ts";
 
@@ -63,7 +63,7 @@ export class RatePacer {
       "too-large",
       `Cannot make the ${this.#requests} requests of this call within ${timeoutMs} ms: credential "${credential}" is limited ` +
         `to ${limit} requests per second; ask for fewer keys, use a scan, or raise timeoutMs`,
-      { facts: refusal.facts, cause: refusal },
+      { facts: factsWithoutReason(refusal), cause: refusal },
     );
   }
 }

@@ -2,10 +2,11 @@
  * Keeps applications away from the groups that are closed for a restore (docs/design/recovery.md). It is asked where a replica is read
  * or a command is proposed, so it does not matter how a call got there, or what the node that received it knew.
  */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
 import { comparePositions, parsePosition, type Position } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { allGroups, groupById, hasGroup, type Topology } from "../../core/topology.ts";
 import type { Replica } from "../replica/replica.ts";
 import { closedSuccessor, closedText } from "./restoring.ts";
@@ -41,11 +42,11 @@ export class RestoreGate {
     if (backup === undefined) return null;
     MARK: mark?.("restore: an application is refused");
     const why = closedText({ backup, ...topology.restoring === undefined && { groups: [group!.name] } });
-    return new CarillonError("joining", `Cannot ${what()}: ${why}; nothing was written, so try again later`, {
-      retryable: true,
-      retryAfterMs: 1_000,
-      facts: { restoring: backup },
-    });
+    return errorFrom("joining", {
+      action: what(),
+      text: why,
+      remark: "; nothing was written, so try again later",
+    }, { retryable: true, retryAfterMs: 1_000, facts: { restoring: backup } });
   }
 
   /** Throws the first refusal. */

@@ -2,7 +2,7 @@
  * Strict calls. After one returns, any new operation, on any node and in any group, gets a later position.
  * Without `strict`, that holds only for operations on the same node, or that share a group with the call.
  */
-import { CarillonError, type Outcome } from "../../core/errors.ts";
+import { CarillonError, factsWithoutReason, type Outcome } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
 import { allGroups, type GroupSpec, metaId } from "../../core/topology.ts";
@@ -57,7 +57,8 @@ export async function passedByAll(
     ]);
   } catch (error) {
     if (outcome === "none" || !(error instanceof CarillonError)) throw error;
-    const { code, retryAfterMs, facts } = error;
+    const { code, retryAfterMs } = error;
+    const facts = factsWithoutReason(error);
     throw new CarillonError(
       code,
       `Cannot ${what()} strictly: it was applied, but not every group has passed its position in time`,

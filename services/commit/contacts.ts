@@ -3,7 +3,7 @@
  * a part needs. It probes these groups, and sends a command only while all of its groups respond. Otherwise the
  * reachable groups would park it, and block its keys for the whole outage.
  */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import {
   type GroupId,
   type Micros,
@@ -13,6 +13,7 @@ import {
   originNode,
   type Stamp,
 } from "../../core/ids.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { groupById, groupName, hasGroup } from "../../core/topology.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import { anyIncarnation, type Courier } from "./courier.ts";
@@ -123,19 +124,17 @@ export class Contacts {
     const cause = wiped.length > 0
       ? `the data of ${wiped.join(", ")} is lost`
       : `${nodes.join(", ")} cannot be reached`;
-    const remedy = wiped.length > 0 ? "; try: carillon recover" : ", so try again later";
+    const remedy = wiped.length > 0
+      ? { kind: "lost-data", remark: "; nothing was written", next: "carillon recover" }
+      : { remark: "; nothing was written, so try again later" };
     const why = missing.length > 0
       ? `group ${name} has no quorum, because ${cause}`
       : `no replica of group ${name} (${nodes.join(", ")}) responds and knows a coordinator`;
-    return new CarillonError(
-      "no-quorum",
-      `Cannot ${what()}: ${why}; nothing was written${remedy}`,
-      {
-        retryable: true,
-        retryAfterMs: 1_000,
-        facts: { groups: [name], missing: nodes },
-      },
-    );
+    return errorFrom("no-quorum", { action: what(), text: why, subject: name, ...remedy }, {
+      retryable: true,
+      retryAfterMs: 1_000,
+      facts: { groups: [name], missing: nodes },
+    });
   }
 
   onState(from: Origin, { group, sentMs, timing, missing }: Response & { readonly kind: "state" }): void {

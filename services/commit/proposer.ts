@@ -23,6 +23,7 @@ import {
 import { defaultLimits } from "../../core/limits.ts";
 import { mark } from "../../core/mark.ts";
 import { tickMicros } from "../../core/multi_group.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { groupName, isOpen } from "../../core/topology.ts";
 import type { Requests } from "../replica/requests.ts";
 import { freesSpace } from "../summary.ts";
@@ -149,9 +150,10 @@ export class Proposer {
     const { orderer, requests } = this.#options;
     // Other nodes could order it, but a node with a full disk refuses every write that needs space.
     if (groups.some((group) => orderer.isLeftBehind(group)) && needsSpace(proposed)) {
-      const why = "the disk of this node is full; nothing was written, so send the request to another node";
+      const text = "the disk of this node is full";
+      const remark = "; nothing was written, so send the request to another node";
       const retry = { retryable: true, retryAfterMs: 5_000 };
-      requests.fail(request, new CarillonError("disk-full", `Cannot ${what()}: ${why}`, retry));
+      requests.fail(request, errorFrom("disk-full", { action: what(), text, remark }, retry));
       return () => {};
     }
     const name = `${service} ${groups}`;

@@ -1,6 +1,6 @@
 /** Runs a call at a replica of its groups. That node does not pass it on, because nodes may disagree about the topology. */
-import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type { CallOptions, IdempotentOptions, Value, WriteOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { tracked } from "../call/effects.ts";
@@ -124,8 +124,9 @@ function operationNamed(subject: Subject, method: string): Operation {
     : consumerOperations;
   const operation = Object.hasOwn(operations, method) ? operations[method] : undefined;
   if (typeof operation?.scope === "string" && !operation.isStream) return operation;
-  const why = "the node that has the data does not support it; nothing was written, so upgrade all nodes";
-  throw new CarillonError("joining", `Cannot run the method ${JSON.stringify(method)}: ${why}`, {
+  const text = "the node that has the data does not support it";
+  const remark = "; nothing was written, so upgrade all nodes";
+  throw errorFrom("joining", { action: `run the method ${JSON.stringify(method)}`, text, remark }, {
     retryable: true,
   });
 }

@@ -2,9 +2,10 @@
  * Reads as of a time (docs/design/store.md). The node that a client calls turns the time into a position, so replicas and other
  * nodes see only positions.
  */
-import { CarillonError, restated } from "../../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
 import { type Micros, wallBeginsAtMs } from "../../core/ids.ts";
 import { formatPosition, parsePosition, type Position } from "../../core/position.ts";
+import { extended, substituted } from "../../core/reasons.ts";
 import type { Leap, Times } from "../../core/timekeeper.ts";
 import { toleranceMicros } from "../../core/witnesses.ts";
 import type { KvReadOptions, Moment, Page, ScanOptions, Version } from "../api.ts";
@@ -92,12 +93,10 @@ export function withReach<T>(context: Context, error: T): T | CarillonError {
   const position = typeof oldest === "string" && known === undefined ? parsePosition(oldest) : null;
   const oldestAtMs = position === null || position.major === 0 ? undefined : timeAt(context, position);
   if (oldestAtMs === undefined) return error;
-  const at = error.message.lastIndexOf(oldest as string);
-  const end = at === -1 ? error.message.length : at + (oldest as string).length;
   const time = ` (${timeText(oldestAtMs)})`;
-  return restated(error, error.message.slice(0, end) + time + error.message.slice(end), {
-    facts: { oldestAtMs },
-  });
+  const details = { facts: { oldestAtMs } };
+  return substituted(error, oldest as string, oldest + time, details) ??
+    extended(error, { remark: time }, details);
 }
 
 /** An inherited leap is taken to be long ago. The other guess would turn a recent time into a very old position. */

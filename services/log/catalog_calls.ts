@@ -4,6 +4,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { metaId } from "../../core/topology.ts";
 import type { CallOptions, IdempotentOptions, ReadOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
@@ -107,7 +108,7 @@ async function finishMove(
     // The outcome of the copy is not that of the caller's command, which has changed nothing so far.
     if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
     const why = "the list of logs is moving to the configuration group, which did not respond";
-    throw new CarillonError(error.code, `Cannot ${what()}: ${why}; nothing was written`, {
+    throw errorFrom(error.code, { action: what(), text: why, remark: "; nothing was written" }, {
       retryable: true,
       cause: error,
     });

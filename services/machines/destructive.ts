@@ -1,13 +1,14 @@
 /** The rule for calls that delete, revoke or move: an argument that would be ignored must not widen them. */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 
 /** `why` includes the remedy. */
 export function unclearArgument(parameter: string, why: string): CarillonError {
-  return new CarillonError(
-    "bad-request",
-    `Cannot use ${JSON.stringify(parameter.slice(0, 64))}: ${why}. Nothing was changed`,
-    { facts: { parameter: parameter.slice(0, 64) } },
-  );
+  return errorFrom("bad-request", {
+    action: `use ${JSON.stringify(parameter.slice(0, 64))}`,
+    text: why,
+    remark: ". Nothing was changed",
+  }, { facts: { parameter: parameter.slice(0, 64) } });
 }
 
 /** Throws if one of these limits is present without a value, as it is after a failed lookup. */

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { type Micros, wallBeginsAtMs } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type { CallOptions, Delay, IdempotentOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { durationMsMax } from "../call/duration.ts";
@@ -83,10 +84,9 @@ export function delayOf([offset, due]: readonly [number, Micros], times: Times):
 }
 
 function tooManyDelays(log: string, what: string): CarillonError {
-  return new CarillonError(
-    "too-large",
-    `Cannot ${what}: a log can have at most ${delayedMax} delayed records. Nothing was written; ` +
-      "wait until some are due, or spread them over several logs",
-    { facts: { log, limit: delayedMax } },
-  );
+  return errorFrom("too-large", {
+    action: what,
+    text: `a log can have at most ${delayedMax} delayed records`,
+    remark: ". Nothing was written; wait until some are due, or spread them over several logs",
+  }, { facts: { log, limit: delayedMax } });
 }

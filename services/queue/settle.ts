@@ -1,6 +1,7 @@
 /** Orders the settlement of jobs, and moves failed ones to the dead-letter log. */
 import { CarillonError } from "../../core/errors.ts";
 import { formatPosition } from "../../core/position.ts";
+import { errorFrom, extended } from "../../core/reasons.ts";
 import { groupName } from "../../core/topology.ts";
 import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
@@ -134,12 +135,12 @@ async function existingDeadLetters(
   } catch (error) {
     if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
     const group = groupName(context.orderer.topology, home);
-    throw new CarillonError(
-      "forbidden",
-      `Cannot dead-letter records of log "${log}": log "${name}" does not exist, and the caller lacks the right "manage" ` +
-        `to create it. The jobs stay in the queue; try: carillon log create ${name} --group ${group}`,
-      { facts: { resource: "log", right: "manage", log: name } },
-    );
+    throw errorFrom("forbidden", {
+      action: `dead-letter records of log "${log}"`,
+      text: `log "${name}" does not exist, and the caller lacks the right "manage" to create it. ` +
+        "The jobs stay in the queue",
+      next: `carillon log create ${name} --group ${group}`,
+    }, { facts: { resource: "log", right: "manage", log: name } });
   }
 }
 
@@ -154,14 +155,12 @@ async function createDeadLetters(
     return await logs.listIn(name, home, options);
   } catch (error) {
     if (!(error instanceof CarillonError) || error.code !== "no-quorum") throw error;
-    const { code, message, outcome, facts } = error;
     const group = groupName(logs.context.orderer.topology, home);
-    throw new CarillonError(
-      code,
-      `${message}. Until then, failed jobs stay in log "${log}". To avoid this, create dead-letter logs in advance: ` +
+    throw extended(error, {
+      remark:
+        `. Until then, failed jobs stay in log "${log}". To avoid this, create dead-letter logs in advance: ` +
         `carillon log create ${name} --group ${group}`,
-      { outcome, retryable: true, retryAfterMs: 1_000, facts: { ...facts, failures: name }, cause: error },
-    );
+    }, { retryable: true, retryAfterMs: 1_000, facts: { failures: name } });
   }
 }
 

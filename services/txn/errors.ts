@@ -1,5 +1,6 @@
 /** The errors of committing a transaction. Each reports whether its writes were applied. Keys are binary strings. */
 import { CarillonError, type Outcome } from "../../core/errors.ts";
+import { errorFrom, extended } from "../../core/reasons.ts";
 import type { Version } from "../api.ts";
 import { binaryText } from "../memory/text.ts";
 import { exactRange } from "../machines/txn/numbers.ts";
@@ -11,13 +12,11 @@ const applied = "its writes were applied, so do not repeat it";
 /** `outcome` is "applied" only during an upgrade, when the replicas cannot reject the transaction. */
 export function readsTooMuch(limit: number, outcome: Outcome, facts: object = {}): CarillonError {
   const action = outcome === "none" ? "commit a transaction" : "return what a transaction has read";
-  return new CarillonError(
-    "too-large",
-    `Cannot ${action}: its gets and lists exceed ${limit} bytes or ${readEntriesMax} entries; ` +
-      (outcome === "none" ? "nothing was written" : applied) +
-      ". Read less at once, or use scan",
-    { outcome, facts: { ...facts, limit } },
-  );
+  return errorFrom("too-large", {
+    action,
+    text: `its gets and lists exceed ${limit} bytes or ${readEntriesMax} entries`,
+    remark: `; ${outcome === "none" ? "nothing was written" : applied}. Read less at once, or use scan`,
+  }, { outcome, facts: { ...facts, limit } });
 }
 
 export function noNumber(action: string, key: string): CarillonError {
@@ -31,22 +30,19 @@ export function unfit(
   action: string,
   { key, number }: { readonly key: string; readonly number: number },
 ): CarillonError {
-  return new CarillonError(
-    "bad-request",
-    `Cannot ${action}: the entry ${quoted(key)} holds another kind of value; nothing was written`,
-    { facts: { operation: number } },
-  );
+  return errorFrom("bad-request", {
+    action,
+    text: `the entry ${quoted(key)} holds another kind of value`,
+    remark: "; nothing was written",
+  }, { facts: { operation: number } });
 }
 
 export function inexact(action: string, key: string): CarillonError {
-  return new CarillonError(
-    "bad-request",
-    `Cannot ${action}: the number in ${
-      quoted(key)
-    } or the result would be rounded (${exactRange}); nothing was ` +
-      "written. Compute it in the program, and write it with a condition",
-    { facts: { key: binaryText(key) } },
-  );
+  return errorFrom("bad-request", {
+    action,
+    text: `the number in ${quoted(key)} or the result would be rounded (${exactRange})`,
+    remark: "; nothing was written. Compute it in the program, and write it with a condition",
+  }, { facts: { key: binaryText(key) } });
 }
 
 /** During an upgrade, a concurrent sum can take a number out of range after this node has checked it. */
@@ -61,10 +57,11 @@ export function rounded(position: Version): CarillonError {
 
 /** For an error that occurs after the transaction has been committed at `position`. */
 export function committed(cause: unknown, position: Version): CarillonError {
-  const { code, message, facts } = cause instanceof CarillonError
+  const error = cause instanceof CarillonError
     ? cause
     : new CarillonError("internal", `Cannot return what a transaction has read: ${cause}`);
-  return new CarillonError(code, `${message}; ${applied}`, {
+  const { code, message, facts } = extended(error, { remark: `; ${applied}` });
+  return new CarillonError(code, message, {
     outcome: "applied",
     facts: { ...facts, position },
     cause,
@@ -72,11 +69,11 @@ export function committed(cause: unknown, position: Version): CarillonError {
 }
 
 export function forgotten(): CarillonError {
-  return new CarillonError(
-    "key-reused",
-    `Cannot ${what()}: its idempotency key has been used before, and not all groups remember the outcome; nothing was ` +
-      "done now",
-  );
+  return errorFrom("key-reused", {
+    action: what(),
+    text: "its idempotency key has been used before, and not all groups remember the outcome",
+    remark: "; nothing was done now",
+  });
 }
 
 function quoted(key: string): string {

@@ -1,5 +1,5 @@
 /** Splits the key range of a step by group. */
-import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import type { Partition, Partitions } from "../call/partitions.ts";
 import type { KeyRange } from "../machines/keys.ts";
 
@@ -12,12 +12,12 @@ export const partsMax = 16_384;
 export function partsOf(partitions: Partitions, { from, to }: KeyRange): Partition[] {
   const parts = partitions.covering(from, to);
   if (parts.length > partsMax) {
-    throw new CarillonError(
-      "too-large",
-      `Cannot commit a transaction: one of its ranges consists of ${parts.length} placed ranges, and at most ` +
-        `${partsMax} are allowed; nothing was written, so use a narrower range`,
-      { facts: { limit: partsMax } },
-    );
+    throw errorFrom("too-large", {
+      action: "commit a transaction",
+      text:
+        `one of its ranges consists of ${parts.length} placed ranges, and at most ${partsMax} are allowed`,
+      remark: "; nothing was written, so use a narrower range",
+    }, { facts: { limit: partsMax } });
   }
   return parts.length > 0 ? parts : [{ from, to: from, group: partitions.groupOf(from) }];
 }

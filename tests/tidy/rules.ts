@@ -341,7 +341,7 @@ export function problems({ sources }: Tree): Violation[] {
   const errors = sources.find(({ path }) => path === "core/errors.ts");
   const table = sources.find(({ path }) => path === "edge/formats/problems.ts");
   if (errors === undefined) {
-    return [{ path: "core/errors.ts", line: 1, sentence: "Cannot check error codes: the file is gone" }];
+    return [{ path: "core/errors.ts", "core/reasons.ts", line: 1, sentence: "Cannot check error codes: the file is gone" }];
   }
   if (table === undefined) {
     return [{

@@ -4,6 +4,7 @@
  */
 import { jwtVerify } from "jose/jwt/verify";
 import { CarillonError } from "../../../core/errors.ts";
+import { reasonOf } from "../../../core/reasons.ts";
 import type { Runtime } from "../../runtime.ts";
 import { grantList } from "../../security/credentials/grants.ts";
 import { algorithmsOf, type PublicKey } from "../../security/credentials/public_key.ts";
@@ -205,7 +206,8 @@ export class JwtVerifier implements Verifier {
       try {
         if (payload.allow !== undefined) allow = parse(grantList, payload.allow, 'its claim "allow"');
       } catch (error) {
-        refuse((error as Error).message.replace(/^Cannot use /, ""));
+        const invalid = reasonOf(error);
+        refuse(invalid ? `${invalid.subject}: ${invalid.text}` : (error as Error).message);
       }
       const verified = { source, key, claims, allow, caller: null };
       this.#verified.set(token, verified);

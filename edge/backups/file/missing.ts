@@ -1,5 +1,5 @@
 /** Describes what a partial backup lacks. */
-import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { Missing, MissingKeys, Undecided } from "../../../services/backup/missing.ts";
 import type { NamedKey } from "../../../services/memory/text.ts";
 import type { Head } from "./content.ts";
@@ -21,13 +21,11 @@ export function describeMissing({ groups, keys, logs, undecided, unlistedLogs }:
 /** Throws `check-failed` for a partial backup. */
 export function refusePartial({ missing }: Pick<Head, "missing">): void {
   if (missing === undefined) return;
-  throw new CarillonError(
-    "check-failed",
-    `Cannot restore this backup without --partial: it lacks ${
-      describeMissing(missing).join("; ")
-    }; nothing was written`,
-    { facts: { missing, partial: true } },
-  );
+  throw errorFrom("check-failed", {
+    action: "restore this backup without --partial",
+    text: `it lacks ${describeMissing(missing).join("; ")}`,
+    remark: "; nothing was written",
+  }, { facts: { missing, partial: true } });
 }
 
 function describeUndecided({ by, keys, ranges, logs }: Undecided): string {

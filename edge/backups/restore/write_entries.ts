@@ -1,5 +1,6 @@
 /** Writes entries to a cluster in bulk. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { extended } from "../../../core/reasons.ts";
 import type { Carillon } from "../../../services/api.ts";
 import { encodeResponse } from "../../codec/cbor_response.ts";
 import { type NewEntry, remainingTtl } from "../../formats/entries.ts";
@@ -60,7 +61,7 @@ export async function writeEntries(
       return together ?? await writeSingly(carillon, part, options, clock.unixMs);
     }).catch((error: unknown) => {
       if (written === 0 || !(error instanceof CarillonError)) throw error;
-      throw restated(error, `${error.message} (an earlier request has written ${written} entries)`, {
+      throw extended(error, { remark: ` (an earlier request has written ${written} entries)` }, {
         outcome: "unknown",
       });
     });

@@ -2,7 +2,8 @@
  * Chooses the backup to restore. The newest is often the wrong one: a location can be shared with other clusters, and a
  * cluster continues to make backups after it has lost its data. Where the manifests prove nothing, the user must choose.
  */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { extended } from "../../../core/reasons.ts";
 import type { DataLoss } from "../../../services/api.ts";
 import type { StoredBackup, StoredPart } from "./catalog.ts";
 import { manualSeries } from "./layout.ts";
@@ -131,7 +132,7 @@ export function otherCluster(source: string, target: string): string {
 
 export function namingEarlier(error: CarillonError, before: string | undefined): CarillonError {
   if (before === undefined) return error;
-  return restated(error, `${error.message}; for the one before it, pass --backup ${before}`);
+  return extended(error, { remark: `; for the one before it, pass --backup ${before}` });
 }
 
 /** The parts that have the wanted groups. */

@@ -1,6 +1,7 @@
 /** Encrypts backups in the age format, to public keys. Nodes never have a private key, and `age -d` reads the files. */
 import { Decrypter, Encrypter, generateX25519Identity, identityToRecipient } from "age-encryption";
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 
 /** Throws `config` if one is not a public key of age. */
 export function checkRecipients(recipients: readonly string[], place: string): void {
@@ -47,10 +48,12 @@ export async function* decrypted(
       throw new CarillonError("corrupt", `Cannot read ${name}: ${why}`, { cause });
     }
     const own = (await Promise.all(identities.map(identityToRecipient))).join(", ");
-    throw new CarillonError(
-      "config",
-      `Cannot decrypt ${name}: it was encrypted to another key than ${own}; pass that key's file as --identity`,
-    );
+    throw errorFrom("config", {
+      kind: "needs-identity",
+      action: `decrypt ${name}`,
+      text: `it was encrypted to another key than ${own}`,
+      remark: "; pass that key's file as --identity",
+    });
   }
 }
 

@@ -1,5 +1,6 @@
 /** Finds the stored backup that a restore needs, and reads it. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom, reasonOf } from "../../../core/reasons.ts";
 import { newSha256 } from "../../runtime/digest.ts";
 import { joined } from "../../util/text.ts";
 import type { Destination } from "../destinations/destination.ts";
@@ -20,6 +21,8 @@ import {
 import { decrypted } from "./encryption.ts";
 
 export interface Search extends Wanted {
+  /** The advice if no backup is found. */
+  readonly whereToLook?: string;
   /** False for a backup that is known to be of another cluster. It does not apply to a named one. */
   readonly considers?: (backup: StoredBackup) => boolean;
   /** The private keys. */
@@ -50,7 +53,12 @@ export async function findBackup(destinations: readonly Destination[], search: S
     const alike = backups.filter((one) => name && (one.name.startsWith(name) || name.includes(one.name)));
     const others = (alike.length > 0 ? alike : backups).slice(-3).map((one) => one.name).join(", ");
     const choices = others && `it has others, such as ${others}. Give --backup a whole name, or `;
-    throw new CarillonError("not-found", `Cannot find ${what} in ${where}; ${choices}${whereToLook}`);
+    throw errorFrom("not-found", {
+      kind: "no-backup",
+      subject: name,
+      text: `Cannot find ${what} in ${where}`,
+      remark: `; ${choices}${search.whereToLook ?? whereToLook}`,
+    });
   }
   const choice = name === undefined
     ? choose(await withGroups(backups, search), search, where)
@@ -73,7 +81,7 @@ export async function findBackup(destinations: readonly Destination[], search: S
       throw new CarillonError("corrupt", `Cannot read the backup ${backup.name}: ${damage}`);
     } catch (error) {
       const isOfBackup = error instanceof CarillonError && !error.retryable &&
-        !/--identity/.test(error.message);
+        reasonOf(error)?.kind !== "needs-identity";
       throw isOfBackup ? namingEarlier(error, choice.before) : error;
     }
   };
@@ -186,8 +194,10 @@ export async function* plain(
     return yield* decrypted(hasArmour ? withoutArmour(all, name) : all, identities, name);
   }
   await source.return?.();
-  throw new CarillonError(
-    "config",
-    `Cannot read ${name}: it is encrypted; pass the file of its key as --identity`,
-  );
+  throw errorFrom("config", {
+    kind: "needs-identity",
+    action: `read ${name}`,
+    text: "it is encrypted",
+    remark: "; pass the file of its key as --identity",
+  });
 }

@@ -1,5 +1,6 @@
 /** carillon issuer create and ls. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { grantsText } from "../../security/credentials/grants.ts";
 import { discoveryUrl, jwtLifetimeMsMax } from "../../security/credentials/issuer.ts";
 import { readPublicKeys } from "../../security/credentials/key_files.ts";
@@ -89,8 +90,11 @@ function claimsOf(call: Call): Record<string, string> | undefined {
 
 function withAdvice(error: unknown): never {
   if (!(error instanceof CarillonError) || error.code !== "exists-differently") throw error;
-  const why = "a different credential has this name. Nothing was changed; add --replace, or use another name";
-  throw new CarillonError(error.code, `Cannot create issuer "${error.facts["credential"]}": ${why}`);
+  throw errorFrom(error.code, {
+    action: `create issuer "${error.facts["credential"]}"`,
+    text: "a different credential has this name",
+    remark: ". Nothing was changed; add --replace, or use another name",
+  });
 }
 
 async function keysIn(call: Call, path: string): Promise<readonly PublicKey[]> {

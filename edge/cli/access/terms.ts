@@ -1,5 +1,6 @@
 /** The terms of a credential, from flags and as text. */
 import { CarillonError } from "../../../core/errors.ts";
+import { reasonOf } from "../../../core/reasons.ts";
 import { grantOfText } from "../../security/credentials/grants.ts";
 import { type CredentialTerms, type Grant, readOnlyGrants } from "../../security/credentials/record.ts";
 import type { Call } from "../command.ts";
@@ -34,7 +35,8 @@ function grantsOf(call: Call): readonly Grant[] {
     );
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
-    return call.fail(error.message.replace(/^Cannot use /, ""));
+    const invalid = reasonOf(error);
+    return call.fail(invalid ? `${invalid.subject}: ${invalid.text}` : error.message);
   }
   if (cluster !== undefined) grants.push({ kind: "cluster", rights: [cluster] });
   if (!call.on("read-only")) return grants;

@@ -1,5 +1,5 @@
 /** carillon token create, ls, show and revoke. */
-import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { Credential, CredentialList, Identity } from "../../admin/api.ts";
 import { grantsText, grantText } from "../../security/credentials/grants.ts";
 import { parseName } from "../../security/credentials/parse.ts";
@@ -112,6 +112,9 @@ function withKinds({ credentials, configured }: CredentialList): readonly Listed
 }
 
 function missing(verb: string, name: string): never {
-  const why = "there is no such credential; try: carillon token ls";
-  throw new CarillonError("not-found", `Cannot ${verb} "${parseName(name)}": ${why}`);
+  throw errorFrom("not-found", {
+    action: `${verb} "${parseName(name)}"`,
+    text: "there is no such credential",
+    next: "carillon token ls",
+  });
 }

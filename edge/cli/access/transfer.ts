@@ -1,5 +1,6 @@
 /** carillon token export and import. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { Credential } from "../../admin/api.ts";
 import { credentialsBodyBytesMax, parseCredentials } from "../../security/credentials/parse.ts";
 import { decodeText } from "../../util/text.ts";
@@ -40,13 +41,20 @@ export async function importCredentials(call: Call): Promise<number> {
 
 function withAdvice(error: unknown): never {
   if (!(error instanceof CarillonError) || error.code !== "exists-differently") throw error;
-  const why = "a different one has this name. Nothing was changed; add --existing keep or --existing replace";
-  throw new CarillonError(error.code, `Cannot import credential "${error.facts["credential"]}": ${why}`);
+  throw errorFrom(error.code, {
+    action: `import credential "${error.facts["credential"]}"`,
+    text: "a different one has this name",
+    remark: ". Nothing was changed; add --existing keep or --existing replace",
+  });
 }
 
 async function credentialsIn(call: Call, path: string): Promise<readonly Credential[]> {
   const refuse = (why: string): never => {
-    throw new CarillonError("bad-request", `Cannot import ${nameOf(path)}: ${why}. Nothing was changed`);
+    throw errorFrom("bad-request", {
+      action: `import ${nameOf(path)}`,
+      text: why,
+      remark: ". Nothing was changed",
+    });
   };
   const decoded = decodeText(await bytesOf(call, path, { bytesMax: credentialsBodyBytesMax, refuse }));
   if ("problem" in decoded) return refuse(decoded.problem);

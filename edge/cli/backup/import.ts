@@ -1,5 +1,6 @@
 /** carillon kv import and log import: read the output of `kv ls --ndjson` and `log read --ndjson`. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { extended } from "../../../core/reasons.ts";
 import type { Log, LogInfo } from "../../../services/api.ts";
 import { widestServiceLimits } from "../../../services/limits.ts";
 import { keysPrefix, metadataOf } from "../../../services/machines/kv/etcd_layout.ts";
@@ -129,8 +130,8 @@ async function open(call: Call, log: Log, first: number): Promise<LogInfo> {
   const settings = { ...(group === undefined ? {} : { group }), ...(first === 0 ? {} : { first }) };
   return await log.create({ ...settings, ...timeoutOf(call) }).catch((error: unknown) => {
     if (!(error instanceof CarillonError) || error.facts["next"] === undefined) throw error;
-    throw new CarillonError(error.code, `${error.message}; with --append, the records get new offsets`, {
-      facts: { ...error.facts, offset: first },
+    throw extended(error, { remark: "; with --append, the records get new offsets" }, {
+      facts: { offset: first },
     });
   });
 }
@@ -185,13 +186,13 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
   /** Adds the progress so far to the error. `first` is what the user must do before repeating the import. */
   const after = (error: unknown, first: string): unknown => {
     if (!(error instanceof CarillonError)) return error;
-    const { code, message } = error;
+    const { code } = error;
     const told = done === 0
       ? error.outcome === "none" ? "nothing was written" : `some may have been written; ${remedy}`
       : `${count(done, what)} before that ${done === 1 ? "was" : "were"} written; ${first}${remedy}`;
     // After an invalid line or Ctrl-C, the outcome is known.
     const outcome = first === "" && code !== "cancelled" ? "unknown" : "applied";
-    return restated(error, `${message}; ${told}`, {
+    return extended(error, { remark: `; ${told}` }, {
       outcome: done === 0 ? error.outcome : outcome,
       facts: { written: done, ...(appends ? { appends } : {}) },
     });

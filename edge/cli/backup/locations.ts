@@ -1,5 +1,6 @@
 /** What the operands of the backup commands name: files, or the directories and buckets of scheduled backups. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { reworded } from "../../../core/reasons.ts";
 import type { Destination } from "../../backups/destinations/destination.ts";
 import { type Location, parseLocation, regionMark, withFormer } from "../../backups/destinations/location.ts";
 import { openDestination } from "../../backups/destinations/open.ts";
@@ -111,7 +112,7 @@ export async function withInput<T>(
   const endpoint = call.text("endpoint") === undefined ? [] : ["--endpoint", call.text("endpoint")!];
   const ls = `carillon backup ls ${[...operands, ...endpoint].map(word).join(" ")}`;
   const atDestination = (error: unknown): never => {
-    throw error instanceof CarillonError ? restated(error, `${error.message}; try: ${ls}`) : error;
+    throw error instanceof CarillonError ? reworded(error, { next: ls }) : error;
   };
   return await withDestinations(call, async (destinations, named) => {
     const search = { ...await wanted(), identities, where: placesOf(call) };

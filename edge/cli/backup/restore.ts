@@ -1,5 +1,6 @@
 /** carillon backup restore: restores a backup into a running cluster of any topology. */
 import { CarillonError, restated } from "../../../core/errors.ts";
+import { errorFrom, extended } from "../../../core/reasons.ts";
 import type { Carillon } from "../../../services/api.ts";
 import { overlap } from "../../../services/machines/keys.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
@@ -155,14 +156,12 @@ async function restoreInto(
   if (omissions.length > 0 || existing === undefined && await found() !== null) {
     flags.push(...omissions.flatMap(({ flags }) => flags));
     const where = prefix === undefined ? "" : " with this prefix";
-    throw new CarillonError(
-      "check-failed",
-      [
-        `Cannot restore into this cluster: it has data${where}, such as ${await found()}; nothing was written`,
-        ...omissions.map(({ text }) => text),
-      ].join(". "),
-      { facts: existing === "replace" ? { replaces: true } : {} },
-    );
+    throw errorFrom("check-failed", {
+      kind: "has-data",
+      action: "restore into this cluster",
+      text: `it has data${where}, such as ${await found()}`,
+      remark: ["; nothing was written", ...omissions.map(({ text }) => text)].join(". "),
+    }, { facts: existing === "replace" ? { replaces: true } : {} });
   }
   // In a cluster that is in use, a credential that is absent may have been revoked.
   const addsCredentials = savedCredentials.length > 0 && !await isInUse() &&
@@ -353,9 +352,9 @@ function stopped(error: unknown, { counts: { keys, records } }: Restore, keep: b
   if (!(error instanceof CarillonError)) {
     return error;
   }
-  const { code, message } = error;
+  const { code } = error;
   const done = `${count(keys, "key")} and ${count(records, "record")} were written before`;
-  return restated(error, `${message}; ${done}`, {
+  return extended(error, { remark: `; ${done}` }, {
     outcome: keys + records === 0 ? error.outcome : code === "cancelled" ? "applied" : "unknown",
     // The repeated command needs the same flags, or it would keep the remaining keys unchanged.
     facts: { keys, records, ...(keep ? {} : { replaces: true }) },

@@ -1,6 +1,7 @@
 /** The calls with which a restore begins and ends. A token without the right, an older node or another group prevents no restore. */
 import { CarillonError } from "../../../core/errors.ts";
 import { formatPosition, parsePosition, start } from "../../../core/position.ts";
+import { errorFrom, withoutNext } from "../../../core/reasons.ts";
 import { nearMicros } from "../../../core/timekeeper.ts";
 import type { Kv } from "../../../services/api.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
@@ -73,16 +74,13 @@ export async function checkCluster(
   }
   if (findings.length === 0) return;
   const found = findings.map(({ message }) => message).join(". ");
-  throw new CarillonError(
-    "internal",
-    `The backup is restored, but the cluster fails its check. ${found}; try: ${findings[0]!.command}`,
-    { outcome: "applied", retryable: false },
-  );
+  throw errorFrom("internal", {
+    text: `The backup is restored, but the cluster fails its check. ${found}`,
+    next: findings[0]!.command,
+  }, { outcome: "applied", retryable: false });
 }
 
 function reasonOf(error: unknown): string {
   if (!(error instanceof CarillonError) || error.code === "cancelled") throw error;
-  return error.code === "not-found"
-    ? "the node runs an earlier release"
-    : error.message.replace(/; try: .*$/, "");
+  return error.code === "not-found" ? "the node runs an earlier release" : withoutNext(error);
 }

@@ -1,5 +1,6 @@
 /** Restores the tokens and issuers of a backup, and names each that it does not. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { extended } from "../../../core/reasons.ts";
 import type { Admin, Credential } from "../../admin/api.ts";
 import type { Settings } from "../../backups/file/layout.ts";
 import { retriesOn } from "../../backups/restore/retry.ts";
@@ -84,7 +85,7 @@ export async function restoreCredentials(
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
     if (!refusals.includes(error.code)) {
-      throw restated(error, `${error.message}; the data was restored, but the credentials may not be`, {
+      throw extended(error, { remark: "; the data was restored, but the credentials may not be" }, {
         outcome: "unknown",
       });
     }

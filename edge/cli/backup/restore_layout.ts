@@ -1,7 +1,9 @@
 /** Recreates the layout of a backup before its data is written, and reports how the cluster still differs. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import { normalized, overlapsAny } from "../../../core/key_ranges.ts";
+import { errorFrom, extended } from "../../../core/reasons.ts";
 import type { Admin, CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
+import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import type { Head } from "../../backups/file/content.ts";
 import type { Layout } from "../../backups/file/layout.ts";
 import { displacement, type Plan, planLayout, type Scope, type Step } from "../../backups/restore/plan.ts";
@@ -174,12 +176,11 @@ export async function checkPlacement(
   if (!isAccepted) config = await settled(call, carillon.admin, config, config.version, [group]);
   const relocations = displacement(head.layout, config, group);
   if (relocations.length > 0 && !isAccepted) {
-    throw new CarillonError(
-      "check-failed",
-      `Cannot restore ${relocations[0]}; nothing was written. Bring the group back to its region first, ` +
+    throw errorFrom("check-failed", {
+      text: `Cannot restore ${relocations[0]}`,
+      remark: "; nothing was written. Bring the group back to its region first, " +
         "or accept the other region with --layout keep",
-      { facts: { relocations } },
-    );
+    }, { facts: { relocations } });
   }
   await list(call, "This layout stores data in regions where it was not:", relocations);
   return {
@@ -241,13 +242,14 @@ async function settled(
     );
   const regions =
     before.regions?.filter((region) => shardNames(region).some((name) => groups.includes(name))) ?? [];
-  const subjects = [
-    ...groups.map((name) => `group ${name} waits `),
-    ...regions.map(({ name }) => `region ${name} is adapting `),
-  ];
+  const related = pendingReasonsOf(before).filter(({ kind, subject = "" }) =>
+    kind === "region-adapting"
+      ? regions.some(({ name }) => name === subject)
+      : ["acceptors-changing", "learners-changing"].includes(kind) && groups.includes(subject)
+  );
   const unrelated = openIn(before).filter((sentence) =>
     !moves.some(({ description }) => description === sentence) &&
-    !subjects.some((subject) => sentence.startsWith(subject))
+    !related.some(({ text }) => text === sentence)
   );
   if (version === before.version && unrelated.length === openIn(before).length) return before;
   const endMs = call.clock.mono() + settleMs;
@@ -293,10 +295,7 @@ function isRefusal(error: unknown): error is CarillonError {
 
 function unfinished(error: unknown): unknown {
   if (!(error instanceof CarillonError)) return error;
-  return restated(
-    error,
-    `${error.message}; no data was written, so repeat the command, or add --layout keep`,
-  );
+  return extended(error, { remark: "; no data was written, so repeat the command, or add --layout keep" });
 }
 
 function refuseDifferences(plan: Pick<Plan, "relocations" | "differences">, hasChanged: boolean): void {

@@ -1,6 +1,6 @@
 /** What `--group` and `--prefix` select. The rest of the backup would bring back what has been deleted elsewhere since. */
-import { CarillonError } from "../../../core/errors.ts";
 import { normalized, overlapsAny, rangeAt } from "../../../core/key_ranges.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { Missing, MissingKeys } from "../../../services/backup/missing.ts";
 import { RangeSet } from "../../../services/machines/sorted_ranges.ts";
@@ -75,21 +75,19 @@ export function refuseNothing(call: Call): never {
   const [group, prefix] = [call.text("group"), call.text("prefix")];
   if (prefix !== undefined) {
     const hint = prefix.endsWith("*") ? ' (a prefix takes no "*")' : "";
-    throw new CarillonError(
-      "bad-request",
-      `Cannot restore the prefix ${
-        JSON.stringify(prefix)
-      }: the backup has no key or log with it${hint}; nothing was written`,
-    );
+    throw errorFrom("bad-request", {
+      action: `restore the prefix ${JSON.stringify(prefix)}`,
+      text: `the backup has no key or log with it${hint}`,
+      remark: "; nothing was written",
+    });
   }
   const what = group === undefined
     ? "this backup: it has no key or log"
     : `group ${group}: the backup has none of its keys or logs`;
-  throw new CarillonError(
-    "not-found",
-    `Cannot restore ${what}; nothing was written. If it was made after the loss, use an earlier file or --backup`,
-    { facts: { isEmpty: true } },
-  );
+  throw errorFrom("not-found", {
+    text: `Cannot restore ${what}`,
+    remark: "; nothing was written. If it was made after the loss, use an earlier file or --backup",
+  }, { facts: { isEmpty: true } });
 }
 
 async function ofGroup(
@@ -103,10 +101,11 @@ async function ofGroup(
   const owner = groups.find(({ name }) => name === group);
   if (owner === undefined) {
     const names = groups.map(({ name }) => name).join(", ");
-    throw new CarillonError(
-      "bad-request",
-      `Cannot restore group ${JSON.stringify(group)}: the groups are ${names}; nothing was written`,
-    );
+    throw errorFrom("bad-request", {
+      action: `restore group ${JSON.stringify(group)}`,
+      text: `the groups are ${names}`,
+      remark: "; nothing was written",
+    });
   }
   const keys = normalized(owner.keys);
   // A local list does not fail while another group is down.

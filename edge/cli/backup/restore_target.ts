@@ -1,6 +1,7 @@
 /** What the cluster tells a restore: which backup it needs, what it has lost, and whether it has been in use. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import { formatPosition, parsePosition, start } from "../../../core/position.ts";
+import { extended } from "../../../core/reasons.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
 import type { CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
@@ -148,8 +149,7 @@ export async function finishRestore(
         `! The cluster has not recorded the restore (${error.message}); try: ${command}`,
       );
     }
-    const why = error.message.replace(/; try: .*$/, "");
-    throw restated(error, `${why}; the backup is restored, but may still be closed; try: ${command}`, {
+    throw extended(error, { remark: "; the backup is restored, but may still be closed", next: command }, {
       outcome: "applied",
     });
   }

@@ -1,5 +1,6 @@
 /** carillon backup save and inspect. */
 import { CarillonError, restated } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { isS3, regionMark } from "../../backups/destinations/location.ts";
 import {
   type BackupSection,
@@ -66,10 +67,11 @@ async function saveAnywhere(call: Call): Promise<number> {
         return await summaryOf(call, readBackup(chunks, "the backup that the node sends"));
       });
       await file.finish().catch((error: unknown) => {
-        throw new CarillonError(
-          "disk-full",
-          `Cannot finish "${path}": ${describeSystemError(error)}; nothing was saved`,
-        );
+        throw errorFrom("disk-full", {
+          action: `finish "${path}"`,
+          text: describeSystemError(error),
+          remark: "; nothing was saved",
+        });
       });
       if (!isOutput) await show(call, summary);
       await noteMissing(call, summary.missing);
@@ -141,7 +143,11 @@ function unsaved(error: unknown): never {
   if (!(error instanceof CarillonError) || error.code !== "corrupt" && !("why" in error.facts)) throw error;
   if (error.facts["atDestination"] === true) throw error;
   const why = error.facts["why"] ?? "the node stopped before the end";
-  throw new CarillonError("unreachable", `Cannot save this backup: ${why}; nothing was saved`, {
+  throw errorFrom("unreachable", {
+    action: "save this backup",
+    text: String(why),
+    remark: "; nothing was saved",
+  }, {
     retryable: true,
     cause: error,
   });
@@ -226,10 +232,11 @@ async function* written(
   for await (const chunk of chunks) {
     await write(chunk).catch((error: unknown) => {
       const target = path === "-" ? "standard output" : `"${path}"`;
-      throw new CarillonError(
-        "disk-full",
-        `Cannot write ${target}: ${describeSystemError(error)}; nothing was saved`,
-      );
+      throw errorFrom("disk-full", {
+        action: `write ${target}`,
+        text: describeSystemError(error),
+        remark: "; nothing was saved",
+      });
     });
     yield chunk;
   }

@@ -1,6 +1,7 @@
 /** carillon nodes … and carillon groups …: show and change the cluster's members and roles. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, CarillonWithAdmin, ChangeOptions, ClusterConfig, GroupUpdate } from "../../admin/api.ts";
+import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import { pendingMoves } from "../../cluster/status/move_status.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
@@ -193,10 +194,11 @@ export function change(
       config.version < asked.version || awaited(config, asked).length > 0 && failure() === null;
     const wait = async ({ admin }: CarillonWithAdmin): Promise<void> => {
       for (let told = ""; isUnderWay() && call.clock.mono() < end;) {
-        const state = awaited(config, asked).join("; ") || told;
+        const open = awaited(config, asked);
+        const state = open.join("; ") || told;
         if (state !== told && output.format === "text") await output.note(`… ${state}`);
         // A job of many ranges may take longer, as long as it advances.
-        if (state !== told && config.moveJobs?.some(({ description }) => state.includes(description))) {
+        if (state !== told && config.moveJobs?.some(({ description }) => open.includes(description))) {
           end = call.clock.mono() + withinMs;
         }
         told = state;
@@ -209,7 +211,8 @@ export function change(
       call,
       "waiting",
       () => withFewRanges(call, wait),
-      ". The change is committed, and continues in the background; try: carillon nodes ls",
+      ". The change is committed, and continues in the background",
+      "carillon nodes ls",
     );
     if (output.format !== "text") await output.json(config);
     await warnOfPolicies(call, config, before);
@@ -252,15 +255,11 @@ export function warnOfHistory({ output }: Call): Promise<void> {
   return output.note(`${output.paint("yellow", "!", "stderr")} ${text}`);
 }
 
-/** Begins the sentence of `pending` for a shard whose emptying waits for an operator. */
-export const stuckEmptying = /^shard (\S+) is not being emptied/;
-
 /** A move may be stuck for as long as a region is down. */
-export function pendingButMoves(
-  { pending, moves = [], logMoves = [], moveJobs = [] }: ClusterConfig,
-): readonly string[] {
-  const moving = new Set([...moves, ...logMoves, ...moveJobs].map(({ description }) => description));
-  return pending.filter((sentence) => !moving.has(sentence) && !stuckEmptying.test(sentence));
+export function pendingButMoves(config: ClusterConfig): readonly string[] {
+  // The earliest releases have one move at a time, and list it only here.
+  const ignored = config.moves === undefined ? [] : ["move", "shard-stuck"];
+  return pendingReasonsOf(config).filter(({ kind }) => !ignored.includes(kind)).map(({ text }) => text);
 }
 
 /** What is pending, but of the moves only those from and to these groups. */

@@ -1,5 +1,6 @@
 /** carillon regions …: show and change where each region's data lives, and what it survives. */
 import type { CarillonWithAdmin, ClusterConfig, GlobalConfig, RegionConfig } from "../../admin/api.ts";
+import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import { prefixRange } from "../../cluster/document/prefixes.ts";
 import { contains } from "../../cluster/document/ranges.ts";
 import { shardNames, shardsText } from "../../cluster/regions/owner.ts";
@@ -17,7 +18,7 @@ import { type Call, exits } from "../command.ts";
 import { timeoutOf, withFewRanges, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { policyIn, shardingIn } from "../policy.ts";
-import { askMs, change, pendingWithMoves, stuckEmptying, warnOfPolicies } from "./cluster.ts";
+import { askMs, change, pendingWithMoves, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
 import { warnOfShardRemoval } from "./shard_removal.ts";
 import { balanceOf, reachability, showShards } from "./shards.ts";
@@ -157,9 +158,9 @@ function policyKept(call: Call, name: string, verb: string): AskingJudge {
     if (!region?.policy || settingsOf(region) !== settingsOf(regionIn(asked, name))) {
       return overwritten(`region ${name}`, "regions");
     }
-    const stuck = now.pending.find((sentence) =>
-      stuckEmptying.exec(sentence)?.[1] === (region.policy!.emptying ?? "")
-    );
+    const stuck = pendingReasonsOf(now).find(({ kind, subject }) =>
+      kind === "shard-stuck" && subject === region.policy!.emptying
+    )?.text;
     if (stuck !== undefined) return { failed: `The policy is changed, but ${stuck}` };
     const { storedIn, localIn } = region;
     const isReachable = await reachability(call, now);

@@ -1,6 +1,7 @@
 /** carillon status: shows the health of the cluster, the role of each node, and what is stalled. */
 import type { ClusterStatus, GroupStatus } from "../../../services/api.ts";
 import { describeHold } from "../../../services/call/upgraded.ts";
+import { notReadyReasonsOf } from "../../admin/older_reasons.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { count, span } from "../../util/units.ts";
 import { countOf } from "../../cluster/document/range_lists.ts";
@@ -74,7 +75,10 @@ async function show(
     await output.line(`  ${output.paint("red", "✗")} ${why}`);
   }
   for (const { name, coordinator } of seen.groups) {
-    const isReported = seen.notReady.some((reason) => reason.startsWith(`group ${name} `));
+    const isReported = notReadyReasonsOf(seen).some(({ kind, subject }) =>
+      subject === name &&
+      ["no-coordinator", "lagging", "unconfirmed", "regaining-vote", "lost-promises"].includes(kind)
+    );
     if (coordinator === null && !isReported) {
       await output.line(
         `  ${

@@ -1,5 +1,6 @@
 /** carillon upgrade hold and finish. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { currentLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
 import { holdMarker } from "../../node/markers.ts";
 import { isDirectory, joinPath, makeReadable } from "../../runtime/system.ts";
@@ -18,7 +19,11 @@ export async function hold(call: Call): Promise<number> {
     const why = level < oldestPeerLevel
       ? "does not have command level 3 yet; upgrade all nodes to 0.2.0 first"
       : `already has command level ${level}, the newest of this executable`;
-    throw new CarillonError("config", `Cannot hold the upgrade: ${path} ${why}. Nothing was changed`);
+    throw errorFrom("config", {
+      action: "hold the upgrade",
+      text: `${path} ${why}`,
+      remark: ". Nothing was changed",
+    });
   }
   await holdMarker.set(disk, level);
   // The node may run as another user.
@@ -36,10 +41,11 @@ export function finish(call: Call): Promise<number> {
     const result = await admin.finishUpgrade({ ...timeoutOf(call), ...lost && { lost } }).catch(
       (error: unknown): never => {
         if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-        throw new CarillonError(
-          "config",
-          "Cannot finish the upgrade: this node runs an earlier release; upgrade all nodes first. Nothing was changed",
-        );
+        throw errorFrom("config", {
+          action: "finish the upgrade",
+          text: "this node runs an earlier release; upgrade all nodes first",
+          remark: ". Nothing was changed",
+        });
       },
     );
     if (call.output.format !== "text") await call.output.json(result);

@@ -1,5 +1,6 @@
 /** carillon kv revert: shows and undoes the changes to a range of keys since a time or position. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { reworded } from "../../../core/reasons.ts";
 import type { Key, Kv, Reverted, RevertedKey } from "../../../services/api.ts";
 import { interrupted, joined, stepKeysMax } from "../../../services/revert/steps.ts";
 import { revertedData, revertedKeyData } from "../../formats/documents.ts";
@@ -213,5 +214,5 @@ function suggesting(error: unknown, command: string): unknown {
   ) {
     return error;
   }
-  return restated(error, `${error.message}; try: ${command}`);
+  return reworded(error, { next: command });
 }

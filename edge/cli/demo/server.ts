@@ -3,7 +3,7 @@
  * to a running node.
  */
 import { runtime } from "#runtime";
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, factsWithoutReason } from "../../../core/errors.ts";
 import type { ShownNode } from "../../console/api/demo.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest } from "../../formats/problems.ts";
@@ -118,7 +118,7 @@ function checkSender(request: Request): void {
       "forbidden",
       "Cannot serve this request: the demo accepts only localhost and IP addresses as host, and only its own page as origin; " +
         `open http://localhost:${new URL(request.url).port}/ directly`,
-      { facts: error.facts },
+      { facts: factsWithoutReason(error) },
     );
   }
 }

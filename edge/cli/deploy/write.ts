@@ -1,5 +1,5 @@
 /** Writes files that users may edit. A file that differs is replaced only with `--force`. */
-import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { joinPath, makeDirectory, readTextIfThere, writeText } from "../../runtime/system.ts";
 
 export interface Written {
@@ -40,13 +40,15 @@ export async function compareFiles(
   );
   const differing = found.filter(({ isEdited }) => isEdited).map(({ path }) => path);
   if (differing.length === 0 || force) return found;
-  throw new CarillonError(
-    "exists-differently",
-    `Cannot write ${differing.join(", ")}: ${
-      differing.length === 1 ? "the file differs" : "the files differ"
-    } from what would be written. Nothing was written; --print shows the new text, --force replaces yours, and --out writes into another directory. ` +
-      `Files of an earlier release differ even if you have not edited them; try: ${again} --force   (keeps all keys and tokens)`,
-  );
+  throw errorFrom("exists-differently", {
+    action: `write ${differing.join(", ")}`,
+    text: `${differing.length === 1 ? "the file differs" : "the files differ"} from what would be written`,
+    remark: ". Nothing was written; --print shows the new text, --force replaces yours, " +
+      "and --out writes into another directory. " +
+      "Files of an earlier release differ even if you have not edited them",
+    next: `${again} --force`,
+    note: "keeps all keys and tokens",
+  });
 }
 
 export async function writeFiles(directory: string, files: readonly Compared[]): Promise<readonly Written[]> {

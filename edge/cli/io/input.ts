@@ -1,5 +1,6 @@
 /** Reads the files and pipes that commands take as input, in the encodings and line endings that editors produce. */
 import { CarillonError } from "../../../core/errors.ts";
+import { reasonOf, reworded } from "../../../core/reasons.ts";
 import { fileChunks } from "../../runtime/large_files.ts";
 import { descriptorOf } from "../../runtime/pipes.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
@@ -65,10 +66,9 @@ export async function* linesOf(chunks: AsyncIterable<Uint8Array>, name: string):
       if (bytes > lineBytesMax) break;
     }
   } catch (error) {
-    if (!(error instanceof CarillonError)) throw error;
+    if (!(error instanceof CarillonError) || reasonOf(error)?.kind !== "bad-encoding") throw error;
     // Text is decoded in chunks, so the invalid bytes may be a few lines further on.
-    const message = error.message.replace(name, () => `${name} from line ${number} on`);
-    throw new CarillonError(error.code, message, { cause: error });
+    throw reworded(error, { action: `read ${name} from line ${number} on` });
   }
   if (bytes > lineBytesMax) {
     throw new CarillonError(

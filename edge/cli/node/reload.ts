@@ -5,6 +5,7 @@
  * Key and token files are polled even without a configuration file.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { checkSafety, type Config, type ConfigSources, loadConfig } from "../../config.ts";
 import { changesNeedingRestart, checkStillExpiring, checkStillProtected } from "../../config/changes.ts";
 import type { LocalCarillon } from "../../open.ts";
@@ -171,11 +172,11 @@ class Reloader {
     const { nodes } = await this.#node.admin.config();
     const node = nodes.find(({ name, keys }) => revoked.includes(name) && keys.length > 0);
     if (node === undefined) return;
-    throw new CarillonError(
-      "config",
-      `Cannot revoke node "${node.name}" with keys = []: the cluster's stored configuration overrides [[nodes]]. ` +
-        `Access tokens were reloaded; try: carillon nodes remove ${node.name}`,
-    );
+    throw errorFrom("config", {
+      action: `revoke node "${node.name}" with keys = []`,
+      text: "the cluster's stored configuration overrides [[nodes]]. Access tokens were reloaded",
+      next: `carillon nodes remove ${node.name}`,
+    });
   }
 
   #report(what: string, tell: () => void): void {

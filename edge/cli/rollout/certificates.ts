@@ -1,5 +1,6 @@
 /** Gives running nodes the certificates of the directory, without a restart, and checks that they serve them. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { reworded, statementOf } from "../../../core/reasons.ts";
 import { exits } from "../command.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { allOf } from "./lock.ts";
@@ -32,10 +33,12 @@ export async function renew(rollout: Rollout, issue: () => Promise<void>): Promi
   if (missed.length === 0) return;
   const first = failures.get(missed[0]!)!;
   const others = missed.length < running.length ? "The other running nodes have theirs. " : "";
-  throw restated(
-    first,
-    `Cannot give ${missed.map(({ name }) => name).join(", ")} a new certificate. ${others}${first.message}`,
-  );
+  throw reworded(first, {
+    action: undefined,
+    text: `Cannot give ${missed.map(({ name }) => name).join(", ")} a new certificate. ${others}${
+      statementOf(first)
+    }`,
+  });
 }
 
 export async function serveCertificates(rollout: Rollout, nodes: readonly DeployNode[]): Promise<void> {

@@ -1,5 +1,5 @@
 /** Writes `cluster.id` to a deployment, so that its nodes never begin an empty cluster. Nodes report an id only once level 5 is final. */
-import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import { clusterIdLevel } from "../../network/link/cluster_gate.ts";
 import { sleep } from "../../util/timer.ts";
@@ -19,15 +19,13 @@ export async function adoptClusterId(rollout: Rollout, found: Survey): Promise<v
   const own = await records.clusterId?.();
   const ids = [...new Set(statusesIn(found).flatMap(({ clusterId }) => clusterId ?? []))];
   if (own !== undefined && ids.length > 0 && !ids.includes(own)) {
-    throw new CarillonError(
-      "check-failed",
-      `Cannot continue: ${configFile} is for cluster ${own}, but the nodes run cluster ${
-        ids[0]
-      }, so they may have started ` +
-        `on empty disks. Check their volumes. Only to keep the running cluster, remove the id from [cluster]; try: ${
-          rolloutLine(records, "run")
-        } -- doctor`,
-    );
+    throw errorFrom("check-failed", {
+      action: "continue",
+      text: `${configFile} is for cluster ${own}, but the nodes run cluster ${ids[0]}, ` +
+        "so they may have started on empty disks. Check their volumes. Only to keep the running cluster, " +
+        "remove the id from [cluster]",
+      next: `${rolloutLine(records, "run")} -- doctor`,
+    });
   }
   if (own !== undefined || ids.length !== 1 || records.setClusterId === undefined) return;
   if (!rollout.begins(`writing cluster.id to ${configFile}`, `write cluster.id to ${configFile}`)) return;
@@ -73,11 +71,11 @@ export async function refuseAllEmpty({ records }: Rollout, found: Survey): Promi
     id === undefined || !found.config?.nodes.every(({ name }) => found.seen.get(name)?.kind === "responds")
   ) return;
   if (!areWaitingEmpty(found) || found.responding.length < records.nodes.length) return;
-  throw new CarillonError(
-    "check-failed",
-    `Cannot find the data of cluster ${id}: all nodes have started empty. Check their volumes. Only to begin an empty cluster, ` +
-      `remove the id from [cluster] in ${configFile}, and add --restart. If the disks are lost, they need a restore; try: ${
-        rolloutLine(records, "restore")
-      }`,
-  );
+  throw errorFrom("check-failed", {
+    action: `find the data of cluster ${id}`,
+    text: "all nodes have started empty. Check their volumes. Only to begin an empty cluster, " +
+      `remove the id from [cluster] in ${configFile}, and add --restart. If the disks are lost, ` +
+      "they need a restore",
+    next: rolloutLine(records, "restore"),
+  });
 }

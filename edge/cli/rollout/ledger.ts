@@ -1,5 +1,6 @@
 /** Compares a deployment directory with the nodes' files, so that an outdated copy does not undo a colleague's rollout. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { copyTree, replaceFile } from "../../runtime/copies.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
 import { hostName, joinPath, readBytes, removeTree, temporaryDirectory } from "../../runtime/system.ts";
@@ -82,17 +83,14 @@ export class DirectoryLedger implements Ledger {
       const origin = receipt
         ? `Their last recorded rollout was from ${receipt.by} at ${receipt.at}`
         : "They have no record of which version is newer";
-      throw new CarillonError(
-        "check-failed",
-        printable(
-          `Cannot continue: the nodes have a version of ${
-            unseen.join(", ")
-          } that this directory has not seen. ${origin}. `,
-        ) +
-          `No node was changed. Fetch their files, or add --overwrite to replace them with yours; try: carillon rollout fetch --dir ${
-            word(this.#workspace.directory)
-          }`,
-      );
+      throw errorFrom("check-failed", {
+        action: "continue",
+        text: printable(
+          `the nodes have a version of ${unseen.join(", ")} that this directory has not seen. ${origin}`,
+        ),
+        remark: ". No node was changed. Fetch their files, or add --overwrite to replace them with yours",
+        next: `carillon rollout fetch --dir ${word(this.#workspace.directory)}`,
+      });
     }
     if (rollout.isDryRun) return;
     const origin = { by: hostName(), at: new Date().toISOString(), commit: await seen.commit() };

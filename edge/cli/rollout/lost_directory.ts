@@ -1,5 +1,5 @@
 /** The parts of `rollout fetch` for a directory that has lost files: the first contact, generated files, and what no node has. */
-import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { identitiesIn, recipientsOf } from "../../backups/stored/encryption.ts";
 import { replaceFile } from "../../runtime/copies.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
@@ -45,10 +45,11 @@ export async function seed(call: Call, path: string, platform: string, name: str
     const files = await driver.stateOf(node) === "absent" ? new Map() : await driver.filesOf(node);
     const versions = neededBy(installedOn(node, files, await versionsIn(workspace)));
     if (!versions.has(configFile)) {
-      throw new CarillonError(
-        "not-found",
-        `Cannot find the files of ${name}. Name a running node, with its --host or its cluster's --name; try: carillon rollout fetch --help`,
-      );
+      throw errorFrom("not-found", {
+        text:
+          `Cannot find the files of ${name}. Name a running node, with its --host or its cluster's --name`,
+        next: "carillon rollout fetch --help",
+      });
     }
     await makeDirectory(path);
     for (const [file, { content }] of versions) if (content !== undefined) await addFile(path, file, content);

@@ -3,7 +3,7 @@
  * of the configuration file also keeps its key and roles, and fetches its data like any node that has lost its disk. An
  * added node created its key on the old machine, so the cluster removes it and invites it again.
  */
-import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { checkRelease } from "./levels.ts";
@@ -36,8 +36,7 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   const found = await rollout.untilNoTwin(first, () => [node]);
   await checkRelease(rollout, found);
   const { config, seen } = found;
-  const restore = (...regions: string[]): string =>
-    restoreLine(rollout.records, regions).replace("carillon ", "");
+  const restore = (...regions: string[]): string => restoreLine(rollout.records, regions);
   if ([...seen.values()].every((one) => one.kind === "absent")) {
     refuse(name, "no machine has a node", restore());
   }
@@ -57,7 +56,11 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   if (!moves && old.kind === "failed") throw old.error;
   await refuseEmptied(rollout, found, [node]);
   if (!node.isInvited && (state === undefined || state === "leaving")) {
-    refuse(name, `the cluster has removed it. List a machine under a new name in ${addedFile}`, "rollout up");
+    refuse(
+      name,
+      `the cluster has removed it. List a machine under a new name in ${addedFile}`,
+      "carillon rollout up",
+    );
   }
   if (!moves && old.kind === "responds" && state !== undefined) {
     return rollout.say(`${name} responds, so it keeps its data; to empty it, stop it first`);
@@ -71,7 +74,7 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   const needing = dependingOn(name, config);
   // A group that is down to two acceptors during a removal still completes it.
   if (needing.length > 0 && state !== "leaving") {
-    refuse(name, `${needing.join(", ")} cannot continue without its data`, "recover");
+    refuse(name, `${needing.join(", ")} cannot continue without its data`, "carillon recover");
   }
   if (!rollout.begins(`retiring the old ${name}`, `retire the old ${name}, and set its data aside`)) return;
   // An added node can be checked only with its next invitation, so a running one checks the shared files.
@@ -142,10 +145,10 @@ async function retire(rollout: Rollout, node: DeployNode, isLost: boolean): Prom
 }
 
 function refuse(name: string, reason: string, next?: string): never {
-  throw new CarillonError(
-    "check-failed",
-    `Cannot replace ${name}: ${reason}. Nothing was changed${
-      next === undefined ? "" : `; try: carillon ${next}`
-    }`,
-  );
+  throw errorFrom("check-failed", {
+    action: `replace ${name}`,
+    text: reason,
+    remark: ". Nothing was changed",
+    next,
+  });
 }

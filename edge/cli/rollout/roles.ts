@@ -2,7 +2,8 @@
  * Gives nodes that are invited again their roles in groups without a policy. The cluster does not remember the roles of removed
  * nodes, so the directory keeps them until they are set.
  */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { reworded, statementOf } from "../../../core/reasons.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/document/config_view.ts";
 import { isPlaced } from "../../cluster/regions/owner.ts";
 import type { Records, Rollout } from "./rollout.ts";
@@ -63,7 +64,9 @@ export async function setSavedRoles(rollout: Rollout): Promise<void> {
       rollout.say(`warning: ${rolesFile} keeps ${what} until ${absent} has joined`);
     } else if (rollout.begins(`restoring ${what}`, `restore ${what}`)) {
       await rollout.command(["groups", "set", ...words]).catch((error: unknown) => {
-        throw error instanceof CarillonError ? restated(error, `${rolesFile}: ${error.message}`) : error;
+        throw error instanceof CarillonError
+          ? reworded(error, { action: undefined, text: `${rolesFile}: ${statementOf(error)}` })
+          : error;
       });
       await records.saveRoles?.(left = left.filter((other) => other !== words));
     }

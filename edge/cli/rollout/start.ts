@@ -1,5 +1,6 @@
 /** Notices a node that cannot start, and puts it back on the files with which it has worked. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { extended, withoutNext } from "../../../core/reasons.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import type { Previous, Rollout } from "./rollout.ts";
 import { sight } from "./survey.ts";
@@ -45,14 +46,14 @@ export async function reverted(
   if (!(error instanceof CarillonError)) return error;
   const isLate = wasReady && error.code === "timeout";
   if (!isLate && !error.facts["crashed"] && !error.facts["certificate"]) return error;
-  const reason = error.message.replace(/; try: .*/s, "");
+
   const back: DeployNode[] = [];
   try {
     for (const [node, previous] of nodes) {
       if (previous === null) continue;
       // One that responds, but is late, may be catching up.
       if ((isLate || node !== failed) && (await sight(rollout.driver, node)).kind === "responds") continue;
-      if (back.length === 0) rollout.say(reason);
+      if (back.length === 0) rollout.say(withoutNext(error));
       back.push(node);
       rollout.say(`putting ${node.name} back on its previous files`);
       await previous(async (unguarded) => {
@@ -64,19 +65,19 @@ export async function reverted(
     }
     for (const node of back) await rollout.untilReady(node, wasReady);
   } catch (failure) {
-    return restated(
-      error,
-      `${reason}. The return to the previous files has failed too: ${(failure as Error).message}`,
-    );
+    return extended(error, {
+      next: undefined,
+      remark: `. The return to the previous files has failed too: ${(failure as Error).message}`,
+    });
   }
   if (back.length === 0) return error;
   const outcomes = back.map(({ name }) =>
     `${name} is back on its previous files, and ${wasReady ? "is ready" : "responds"}`
   );
-  return restated(
-    error,
-    `${reason}. ${outcomes.join(". ")}. Correct the files in the directory first${
+  return extended(error, {
+    next: undefined,
+    remark: `. ${outcomes.join(". ")}. Correct the files in the directory first${
       isLate ? ", or give it more time with --wait" : ""
     }`,
-  );
+  });
 }

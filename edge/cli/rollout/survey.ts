@@ -1,6 +1,8 @@
 /** Asks the nodes how they are, and the cluster who its members are. A check that fails is never taken for a node that is down. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
+import { notReadyReasonsOf } from "../../admin/older_reasons.ts";
 import type { ClusterConfig } from "../../cluster/document/config_view.ts";
 import type { Ran } from "../../runtime/subprocess.ts";
 import { exits } from "../command.ts";
@@ -84,10 +86,10 @@ function sightingIn(name: string, ran: Ran): Sighting {
     : `${said.node} responds in its place`;
   const code = ran.code === exits.forbidden ? "forbidden" : "internal";
   const facts = said?.error?.tls === undefined ? {} : { certificate: true };
-  const next = said?.error?.tls === "expired" ? "; try: carillon rollout renew" : "";
+  const next = said?.error?.tls === "expired" ? "carillon rollout renew" : undefined;
   return {
     kind: "failed",
-    error: new CarillonError(code, `Cannot check ${name}: ${reason}${next}`, { facts }),
+    error: errorFrom(code, { action: `check ${name}`, text: reason, next }, { facts }),
   };
 }
 
@@ -104,7 +106,7 @@ export function documentIn({ stdout }: Ran): unknown {
 export function troubleOf(sighting: Sighting | undefined): string | null {
   switch (sighting?.kind) {
     case "responds": {
-      const reason = sighting.status.notReady.find((one) => !one.startsWith("this node is drained: "));
+      const reason = notReadyReasonsOf(sighting.status).find(({ kind }) => kind !== "drained")?.text;
       return reason === undefined ? null : `is not ready (${reason})`;
     }
     case "silent":

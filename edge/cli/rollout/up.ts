@@ -2,7 +2,8 @@
  * Brings the nodes to what the directory describes. Each step follows from what the nodes and the cluster report, and
  * none from a record of earlier runs, so a repetition continues an interrupted run.
  */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom, extended, partsOf } from "../../../core/reasons.ts";
 import { policyFlags } from "../../cluster/regions/flags.ts";
 import { defaultPolicy } from "../../cluster/document/policy.ts";
 import { addedFile } from "../deploy/files.ts";
@@ -138,27 +139,22 @@ class Up {
       if (others.length === members.length) others = [];
       return members;
     }).catch((error: unknown) => {
-      if (!(error instanceof CarillonError) || error.message.includes("; try: ")) throw error;
+      if (!(error instanceof CarillonError) || partsOf(error).next !== undefined) throw error;
       if (areAllAway) {
         const restore = restoreLine(this.#rollout.records, []);
-        throw restated(
-          error,
-          `${error.message}. No machine can be reached. Only if all disks are permanently lost, run "${restore}"`,
-        );
+        throw extended(error, {
+          remark: `. No machine can be reached. Only if all disks are permanently lost, run "${restore}"`,
+        });
       }
       if (others.length === 0) throw error;
       const names = others.map(({ name }) => name).join(" ");
       const restore = dead.length === 0
         ? ""
-        : `. The machines of ${
-          dead.join(", ")
-        } need a restore only if their disks are permanently lost; try: ${
-          restoreLine(this.#rollout.records, dead)
-        }`;
-      throw restated(
-        error,
-        `${error.message}; to leave out a dead machine, give "rollout up" the other nodes: ${names}${restore}`,
-      );
+        : `. The machines of ${dead.join(", ")} need a restore only if their disks are permanently lost`;
+      throw extended(error, {
+        remark: `; to leave out a dead machine, give "rollout up" the other nodes: ${names}${restore}`,
+        next: dead.length === 0 ? undefined : restoreLine(this.#rollout.records, dead),
+      });
     });
   }
 
@@ -222,10 +218,11 @@ class Up {
     await this.#start(down, down.filter(({ name }) => before.seen.get(name)!.kind === "stopped"));
     if (rollout.isDryRun || down.length === 0 && before.config !== null) return before;
     if (down.length === 0 && [...before.seen.values()].every(isDown)) {
-      throw new CarillonError(
-        "unreachable",
-        "Cannot invite a node: the cluster is not running; try: carillon rollout up",
-      );
+      throw errorFrom("unreachable", {
+        action: "invite a node",
+        text: "the cluster is not running",
+        next: "carillon rollout up",
+      });
     }
     let found = before;
     await rollout.until("the nodes respond", async () => {

@@ -5,6 +5,7 @@
  */
 import { clientAddress } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { NodeSpec } from "../../../core/topology.ts";
 import type { Session } from "../../access/session.ts";
 import { allowsOrigin } from "../../config/origins.ts";
@@ -41,12 +42,11 @@ export function authenticate(
 
 /** A node without a token lets every caller do everything, which would widen the rights of a scoped credential. */
 function cannotRestrict(node: string): CarillonError {
-  return new CarillonError(
-    "config",
-    `Cannot serve this request at node ${node}: it has no token, so it cannot check the caller's rights; ` +
-      "nothing was done, so give that node the cluster's token (listen.token, or the option token)",
-    { facts: { node } },
-  );
+  return errorFrom("config", {
+    action: `serve this request at node ${node}`,
+    text: "it has no token, so it cannot check the caller's rights",
+    remark: "; nothing was done, so give that node the cluster's token (listen.token, or the option token)",
+  }, { facts: { node } });
 }
 
 export function bearerToken({ headers }: Request): string | null {

@@ -3,6 +3,7 @@
  * over the link, and never to another node. At the named node it is an ordinary request, whose token is checked again.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
 import { neverSent, reasonOf } from "../../requests/failure.ts";
 import { forNextHop } from "../../requests/next_hop.ts";
@@ -215,14 +216,14 @@ function noResponse(
   const advice = mayBeApplied
     ? "the write may have been applied, so read before you repeat it, or repeat it with the same Idempotency-Key"
     : "nothing was done, so retry later, or use another node";
-  return new CarillonError(
-    "unreachable",
-    `Cannot get a response from node ${name}: ${reasonOf(cause)}; ${advice}`,
-    {
-      outcome: mayBeApplied ? "unknown" : "none",
-      retryable: true,
-      facts: { node: name, url: http },
-      cause,
-    },
-  );
+  return errorFrom("unreachable", {
+    action: `get a response from node ${name}`,
+    text: reasonOf(cause),
+    remark: `; ${advice}`,
+  }, {
+    outcome: mayBeApplied ? "unknown" : "none",
+    retryable: true,
+    facts: { node: name, url: http },
+    cause,
+  });
 }

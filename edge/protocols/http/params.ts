@@ -3,8 +3,9 @@
  * are refused, because a misspelt `limt=` would otherwise give a wrong result.
  */
 import { tryDecodeURIComponent } from "hono/utils/url";
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import { formatPosition, parsePosition, start } from "../../../core/position.ts";
+import { reasonOf, reworded } from "../../../core/reasons.ts";
 import type {
   CallOptions,
   Consistency,
@@ -170,8 +171,8 @@ export function checkedMoment(text: string, name: string): string {
     warnOfMonths(text, name);
     return text;
   } catch (error) {
-    const { message } = error as CarillonError;
-    throw restated(error as CarillonError, message.replace("use ", `use ${name} `), {
+    const action = `use ${name} ${JSON.stringify(reasonOf(error)?.subject)} as a position or time`;
+    throw reworded(error as CarillonError, { action }, {
       facts: { parameter: name },
     });
   }

@@ -1,5 +1,6 @@
 /** Changes of the stored credentials, as functions from one list to the next. The same list means no change. */
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { clockToleranceMs } from "./issuer.ts";
 import { checkDistinct, credentialsMax } from "./parse.ts";
 import { type Credential, type IssuerCredential, revokedSubjectsMax } from "./record.ts";
@@ -47,10 +48,11 @@ export function revokeSubject(name: string, subject: string, nowMs: number): Cre
     const known = stored.find((one) => one.name === name);
     if (known === undefined) return stored;
     if (known.issuer === undefined) {
-      throw new CarillonError(
-        "bad-request",
-        `Cannot revoke a subject of "${name}": it is a token, and only issuers have subjects. Nothing was changed`,
-      );
+      throw errorFrom("bad-request", {
+        action: `revoke a subject of "${name}"`,
+        text: "it is a token, and only issuers have subjects",
+        remark: ". Nothing was changed",
+      });
     }
     const oldestMs = nowMs - known.issuer.maxLifetimeMs - clockMarginMs;
     const needed = known.revokedSubjects?.filter(({ atMs }) => atMs >= oldestMs) ?? [];
@@ -83,18 +85,16 @@ function withRevocations(
 }
 
 function taken(name: string): CarillonError {
-  return new CarillonError(
-    "exists-differently",
-    `Cannot add credential "${name}": it exists. Nothing was changed; use another name, or first run: ` +
-      `carillon token revoke ${name}`,
-    { facts: { credential: name } },
-  );
+  return errorFrom("exists-differently", {
+    action: `add credential "${name}"`,
+    text: "it exists",
+    remark: `. Nothing was changed; use another name, or first run: carillon token revoke ${name}`,
+  }, { facts: { credential: name } });
 }
 
 export function full(things: string, limit: number): CarillonError {
-  return new CarillonError(
-    "too-large",
-    `Cannot store more than ${limit} ${things}. Nothing was changed; revoke credentials that are no longer needed`,
-    { facts: { limit } },
-  );
+  return errorFrom("too-large", {
+    text: `Cannot store more than ${limit} ${things}`,
+    remark: ". Nothing was changed; revoke credentials that are no longer needed",
+  }, { facts: { limit } });
 }

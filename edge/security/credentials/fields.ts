@@ -1,12 +1,17 @@
 /** The parts of schemas for JSON that users write. Errors name the place, such as `credential "shop", rate`. */
-import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { closed, list, prepared, refined, reject, type Schema, text } from "../../util/schema.ts";
 import { didYouMean } from "../../util/suggest.ts";
 
 export type Fields = Readonly<Record<string, unknown>>;
 
 export function invalid(place: string, problem: string): never {
-  throw new CarillonError("bad-request", `Cannot use ${place}: ${problem}`);
+  throw errorFrom("bad-request", {
+    kind: "invalid-value",
+    subject: place,
+    action: `use ${place}`,
+    text: problem,
+  });
 }
 
 /** User text for an error message. */

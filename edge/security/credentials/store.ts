@@ -2,7 +2,8 @@
  * The credentials that a node knows: those of its configuration file, and those stored in the configuration group. The
  * stored ones are one JSON value, so that a change is atomic and one read is enough to catch up (docs/design/security.md).
  */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { reworded } from "../../../core/reasons.ts";
 import type { Entry, Kv } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { carrying, type Effects } from "../../../services/call/effects.ts";
@@ -283,5 +284,10 @@ export function explain(error: unknown, action: string): never {
   const { code, outcome } = error;
   const why = code === "timeout" ? "did not respond" : "has no quorum";
   const effect = outcome === "none" ? "Nothing was changed" : "The change may still be applied";
-  throw restated(error, `Cannot ${action}: the configuration group ${why}. ${effect}; try: carillon doctor`);
+  throw reworded(error, {
+    action,
+    text: `the configuration group ${why}`,
+    remark: `. ${effect}`,
+    next: "carillon doctor",
+  });
 }

@@ -1,5 +1,6 @@
 /** Reads and writes PEM, and explains why a text is not the certificate or key that was expected. */
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { toBase64 } from "../../../services/memory/text.ts";
 
 export interface PemBlock {
@@ -20,7 +21,7 @@ export function isPemText(value: string): boolean {
 
 /** `what` names the source, such as `tls.cert node.crt`. */
 export function unusable(what: string, why: string, cause?: unknown): CarillonError {
-  return new CarillonError("config", `Cannot use ${what}: ${why}`, { cause });
+  return errorFrom("config", { subject: what, action: `use ${what}`, text: why }, { cause });
 }
 
 /** All certificates of the text, in order; at least one. Throws `config`. */

@@ -13,6 +13,7 @@ import type { Entry } from "../../../core/entry.ts";
 import { CarillonError } from "../../../core/errors.ts";
 import { ballotNode, type GroupId, type NodeId, originNode } from "../../../core/ids.ts";
 import type { Order } from "../../../core/position.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { Topology } from "../../../core/topology.ts";
 import { checkedText, readCheckedText } from "../../formats/checked_text.ts";
 import type { Disk } from "../../runtime.ts";
@@ -83,7 +84,12 @@ export async function checkMembers(
   const found = await read({ disk, crc32, log });
   const conflict = found === null ? null : conflictOf(found, wanted, topology, self);
   if (conflict !== null) {
-    throw new CarillonError("config", `Cannot use "${disk.root}": ${conflict}`);
+    throw errorFrom("config", {
+      kind: "unusable-directory",
+      subject: disk.root,
+      action: `use "${disk.root}"`,
+      text: conflict,
+    });
   }
   const retained = found === null ? wanted : withOldNames(wanted, found, self);
   const write = async (members: Members): Promise<void> => {

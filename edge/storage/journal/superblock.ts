@@ -6,6 +6,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { Disk, DiskFile } from "../../runtime.ts";
 import { shellWord } from "../../util/escape.ts";
 import { type Crc32, sectorBytes } from "./frame.ts";
@@ -121,7 +122,12 @@ export async function openSuperblock(
   for (const key of ["cluster", "node"] as const) {
     if (state[key] === wanted[key]) continue;
     const reason = `it belongs to ${key} ${JSON.stringify(state[key])}, not ${JSON.stringify(wanted[key])}`;
-    throw new CarillonError("config", `Cannot use "${tools.disk.root}": ${reason}`);
+    throw errorFrom("config", {
+      kind: "unusable-directory",
+      subject: tools.disk.root,
+      action: `use "${tools.disk.root}"`,
+      text: reason,
+    });
   }
   const place = await tools.disk.place(superblockFile);
   if (state.place === "") await superblock.update(() => ({ place }));
@@ -336,12 +342,14 @@ async function write(tools: Tools, state: SuperblockState, fresh: boolean): Prom
 }
 
 function copied({ root }: Disk): CarillonError {
-  return new CarillonError(
-    "config",
-    `Cannot use "${root}": it was copied or restored to this place, and the node it belongs to may still run elsewhere; ` +
-      `if the original will never start again, run: carillon journal adopt ${shellWord(root)}\n` +
+  return errorFrom("config", {
+    kind: "unusable-directory",
+    subject: root,
+    action: `use "${root}"`,
+    text: "it was copied or restored to this place, and the node it belongs to may still run elsewhere",
+    remark: `; if the original will never start again, run: carillon journal adopt ${shellWord(root)}\n` +
       "If you copied the directories of a whole stopped cluster, add --moved, or no node will vote",
-  );
+  });
 }
 
 export function writeAll(file: DiskFile, offset: number, bytes: Uint8Array): Promise<void> {

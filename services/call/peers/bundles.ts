@@ -5,7 +5,7 @@
 import type { NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import type { Packed } from "./codec.ts";
-import { errorFrom, type Exchange, noReply, single, type Turn } from "./exchange.ts";
+import { errorOfPeer, type Exchange, noReply, single, type Turn } from "./exchange.ts";
 import type { Trail } from "./trail.ts";
 import {
   bundleBytesMax,
@@ -133,7 +133,7 @@ class Bundle {
       trail.servedBy = this.#node;
       trail.position = position;
     }
-    if ("error" in reply) reject(errorFrom(reply.error));
+    if ("error" in reply) reject(errorOfPeer(reply.error));
     else resolve(reply.value);
   }
 

@@ -35,7 +35,7 @@ export async function single(replies: AsyncIterable<unknown>): Promise<unknown> 
   return value;
 }
 
-export function errorFrom(error: PeerError): CarillonError {
+export function errorOfPeer(error: PeerError): CarillonError {
   return new CarillonError(error.code, error.message, error);
 }
 

@@ -4,6 +4,7 @@
  */
 import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { groupById, groupName, hasGroup, type Topology } from "../../../core/topology.ts";
 import type { CallOptions } from "../../api.ts";
 import { timerOf, withTimer } from "../../phases.ts";
@@ -13,7 +14,7 @@ import { effectsOf, withOutcome } from "../effects.ts";
 import { prolongedOutage } from "../outages.ts";
 import { Bundles } from "./bundles.ts";
 import { type Kind, Packed, PeerCodec } from "./codec.ts";
-import { Broken, errorFrom, type Exchange, noReply, single, type Turn } from "./exchange.ts";
+import { Broken, errorOfPeer, type Exchange, noReply, single, type Turn } from "./exchange.ts";
 import { Liveness, type Ping } from "./liveness.ts";
 import type { PeerCall, PeerStream } from "./operations.ts";
 import { PeerServer } from "./server.ts";
@@ -446,7 +447,7 @@ export class Peers {
       release();
     }
     if (reply === undefined) throw noReply();
-    if ("error" in reply) throw errorFrom(reply.error);
+    if ("error" in reply) throw errorOfPeer(reply.error);
   }
 }
 
@@ -460,12 +461,11 @@ function withoutOutcome(error: CarillonError): CarillonError {
 }
 
 function lostWrite(what: string, cause: CarillonError): CarillonError {
-  return new CarillonError(
-    "unreachable",
-    `Cannot ${what}: the connection to the node that has the data broke; the write may have been applied, so read ` +
-      "before you repeat it, or use an idempotency key",
-    { outcome: "unknown", retryable: true, cause },
-  );
+  return errorFrom("unreachable", {
+    action: what,
+    text: "the connection to the node that has the data broke",
+    remark: "; the write may have been applied, so read before you repeat it, or use an idempotency key",
+  }, { outcome: "unknown", retryable: true, cause });
 }
 
 function noReplicaResponds(what: string, groups: string[], nodes: string[], cause: unknown): CarillonError {

@@ -1,5 +1,6 @@
 /** Repeats a call whose data was not where the call looked for it, because it has moved or a topology is stale. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { CallOptions } from "../../api.ts";
 import type { Context } from "../context.ts";
 import { within } from "../ready.ts";
@@ -39,9 +40,9 @@ export async function followingRedirects<T>(
     // The first redirects are usual: from this node to the data, perhaps by way of the catalog.
     if (tries < 2) continue;
     if (pausedMs >= (options?.timeoutMs ?? context.limits.timeoutMs)) {
-      const why =
-        "the nodes do not agree yet on which of them have the data; nothing was written, so try again";
-      throw new CarillonError("timeout", `Cannot ${what()}: ${why}`, { retryable: true, cause: redirect });
+      const text = "the nodes do not agree yet on which of them have the data";
+      const remark = "; nothing was written, so try again";
+      throw errorFrom("timeout", { action: what(), text, remark }, { retryable: true, cause: redirect });
     }
     const pauseMs = Math.min(2 ** tries, pauseMsMax);
     pausedMs += pauseMs;

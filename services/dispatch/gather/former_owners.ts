@@ -5,6 +5,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position } from "../../../core/position.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { hasGroup } from "../../../core/topology.ts";
 import type { CallOptions } from "../../api.ts";
 import type { FormerPart } from "../../call/anywhere.ts";
@@ -151,11 +152,12 @@ function notTraced(position: Position, { at, source }: Arrival): CarillonError {
   const oldest = formatPosition(at);
   const why = `keys moved to another group at ${oldest}, and ` +
     (source === null ? "their earlier history cannot be traced" : "their former group has been removed");
-  return new CarillonError(
-    "compacted",
-    `Cannot read at position ${formatPosition(position)}: ${why}; retry at a newer position`,
-    { facts: { oldest } },
-  );
+  return errorFrom("compacted", {
+    kind: "history-ended",
+    action: `read at position ${formatPosition(position)}`,
+    text: why,
+    remark: "; retry at a newer position",
+  }, { facts: { oldest } });
 }
 
 function notFollowed(arrival: Position): CarillonError {

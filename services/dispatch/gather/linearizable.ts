@@ -3,7 +3,7 @@
  * nor those of a parked command and the writes that overtake it. So a snapshot may show a write without an earlier one,
  * and is returned only if all of it was current at one moment. If writes prevent that, a read lock creates such a moment.
  */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, factsWithoutReason } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { before, comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
 import type { CallOptions, KvReadOptions } from "../../api.ts";
@@ -283,6 +283,6 @@ function notInTime(what: string, cause?: CarillonError): CarillonError {
     cause?.code ?? "timeout",
     `Cannot ${what}: the keys are being written, and the call ended before all groups involved had ` +
       `responded; try again, or read a snapshot with consistency "session"`,
-    { retryable: cause?.retryable ?? true, facts: cause?.facts ?? {}, cause },
+    { retryable: cause?.retryable ?? true, facts: factsWithoutReason(cause), cause },
   );
 }

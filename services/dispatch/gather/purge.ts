@@ -1,7 +1,8 @@
 /** `kv.purge`: one command in each group that has or had keys of the range (docs/design/store.md#erasure). */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { formatPosition, latest, type Position, start } from "../../../core/position.ts";
+import { extended } from "../../../core/reasons.ts";
 import type { DeletedRange, Purged, PurgingKv } from "../../api.ts";
 import { executed } from "../../call/blocked.ts";
 import type { Context } from "../../call/context.ts";
@@ -65,13 +66,10 @@ export async function purge(
   const error: unknown = failure.reason;
   if (!(error instanceof CarillonError) || purged.length === 0) throw error;
   const failed = groups.filter((_, at) => results[at]!.status === "rejected").map(({ name }) => name);
-  throw restated(
-    error,
-    `${error.message}; they are purged in ${purged.join(", ")}, but may have old values in ${
-      failed.join(", ")
-    }; purge them again`,
-    { outcome: "unknown" },
-  );
+  throw extended(error, {
+    remark: `; they are purged in ${purged.join(", ")}, but may have old values in ${failed.join(", ")}; ` +
+      "purge them again",
+  }, { outcome: "unknown" });
 }
 
 interface Asked {

@@ -3,9 +3,11 @@
  * began. Each write checks that its key is still as it was at `from`, so a concurrent write is never lost. It makes a
  * revert of one transaction fail, and a larger one skip that key.
  */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { causeOfCompaction } from "../../../core/older_messages.ts";
 import { formatPosition, latest } from "../../../core/position.ts";
+import { errorFrom, reasonOf, reworded } from "../../../core/reasons.ts";
 import type { CallOptions, Kv, Reverted, RevertedKey, RevertOptions, Txn, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
@@ -92,9 +94,19 @@ async function begin(context: Context, target: Target, to: Version, options: Cal
     // This may be the repeat of an interrupted revert, which needs its holds for as long as it can be completed.
     if (isDry || oldestIn(error) !== "") release(context, keys, name);
     if (oldestIn(error) === "") throw error;
-    const [, cause] = /: ((?:keys moved|values of) .*); retry/.exec((error as CarillonError).message) ?? [];
-    const why = `${cause ?? `their history reaches back only to ${oldestIn(error)}`}; nothing was changed`;
-    throw withReach(context, restated(error as CarillonError, `Cannot ${what()} that far: ${why}`));
+    const reason = reasonOf(error);
+    const cause = reason?.kind === "history-ended"
+      ? reason.text
+      : causeOfCompaction((error as Error).message);
+    const text = cause ?? `their history reaches back only to ${oldestIn(error)}`;
+    throw withReach(
+      context,
+      reworded(error as CarillonError, {
+        action: `${what()} that far`,
+        text,
+        remark: "; nothing was changed",
+      }),
+    );
   }
 }
 
@@ -266,14 +278,12 @@ async function write(
 
 /** The holds stay, so that the revert can be repeated. */
 function conflict(key: string, { to }: Plan): CarillonError {
-  return new CarillonError(
-    "check-failed",
-    `Cannot ${what()}: ${
-      JSON.stringify(binaryText(key))
-    } was written during the revert; nothing was changed. ` +
-      "Stop its writers and repeat the revert, which then undoes their writes too",
-    { facts: { to } },
-  );
+  return errorFrom("check-failed", {
+    action: what(),
+    text: `${JSON.stringify(binaryText(key))} was written during the revert`,
+    remark:
+      "; nothing was changed. Stop its writers and repeat the revert, which then undoes their writes too",
+  }, { facts: { to } });
 }
 
 /** A hold that this does not reach expires. */

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { formatPosition } from "../../../core/position.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { hasGroup } from "../../../core/topology.ts";
 import type { Appended, IdempotentOptions, Value } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
@@ -90,10 +91,11 @@ async function appendTo(
   if (appended.size === logs.length) return logs.map((log) => appended.get(log)!);
   // With a stale catalog, a repeated request misses the group that has the other offsets.
   if (!isRetry) return null;
-  throw new CarillonError(
-    "key-reused",
-    `Cannot ${what()}: it was applied with this idempotency key, but not all groups remember the offsets; nothing was done now`,
-  );
+  throw errorFrom("key-reused", {
+    action: what(),
+    text: "it was applied with this idempotency key, but not all groups remember the offsets",
+    remark: "; nothing was done now",
+  });
 }
 
 /** Throws `bad-request` or `too-large`. */

@@ -1,6 +1,7 @@
 /** Adds to a step of the etcd adapter what the replicas cannot know by themselves. */
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { CallOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { originAfterLosses } from "../../losses/revisions.ts";
@@ -48,8 +49,9 @@ export function isSameType(key: string, stored: string, given: string): boolean 
 }
 
 export function splitEtcd(action: string): CarillonError {
-  return new CarillonError(
-    "config",
-    `Cannot ${action}: etcd's keys are split over groups; nothing was written. Move them into one group`,
-  );
+  return errorFrom("config", {
+    action,
+    text: "etcd's keys are split over groups",
+    remark: "; nothing was written. Move them into one group",
+  });
 }

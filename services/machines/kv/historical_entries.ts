@@ -1,7 +1,8 @@
 /** The entries of one group as of an earlier position: the current entries with all later changes undone. */
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
 import type { Micros } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, type Position } from "../../../core/position.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { isAfter } from "../../memory/bytes.ts";
 import { contains, type KeyRange } from "../keys.ts";
 import { rangeFrom } from "../sorted_ranges.ts";
@@ -215,23 +216,25 @@ export function compactedError(at: Position, oldest: Position, hasMoved = false)
   const why = hasMoved
     ? `keys moved to another group at ${first}`
     : `this node retains history from ${first} on`;
-  return new CarillonError(
-    "compacted",
-    `Cannot read at position ${asked}: ${why}; retry at a newer position`,
-    { facts: { oldest: first } },
-  );
+  return errorFrom("compacted", {
+    ...hasMoved && { kind: "history-ended" },
+    action: `read at position ${asked}`,
+    text: why,
+    remark: "; retry at a newer position",
+  }, { facts: { oldest: first } });
 }
 
 export function erasedError(at: Position, oldest: Position): CarillonError {
   const [asked, first] = [formatPosition(at), formatPosition(oldest)];
   const why = `values of these keys up to ${first} were purged, or erased after a move`;
-  return new CarillonError(
-    "compacted",
-    `Cannot read at position ${asked}: ${why}; retry at a newer position`,
-    {
-      facts: { oldest: first },
-    },
-  );
+  return errorFrom("compacted", {
+    kind: "history-ended",
+    action: `read at position ${asked}`,
+    text: why,
+    remark: "; retry at a newer position",
+  }, {
+    facts: { oldest: first },
+  });
 }
 
 /** A range that may still shrink. */

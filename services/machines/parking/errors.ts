@@ -1,6 +1,7 @@
 /** Why a replica refuses to park a command, or cannot apply one. */
 import { CarillonError } from "../../../core/errors.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 
 /** Fails an attempt whose idempotency key is held by a parked command. The caller retries after its release. */
 export class KeyInUse extends CarillonError {
@@ -10,11 +11,11 @@ export class KeyInUse extends CarillonError {
 }
 
 export function tooMany(count: number): CarillonError {
-  return new CarillonError(
-    "overloaded",
-    `Cannot accept this command: ${count} others are waiting for the votes of other groups; nothing was written`,
-    { retryable: true, retryAfterMs: 1_000 },
-  );
+  return errorFrom("overloaded", {
+    action: "accept this command",
+    text: `${count} others are waiting for the votes of other groups`,
+    remark: "; nothing was written",
+  }, { retryable: true, retryAfterMs: 1_000 });
 }
 
 export function lostVote(position: Position): Error {

@@ -4,6 +4,7 @@
  * must never change.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { How } from "./command.ts";
 
 /** From here on, a number is printed with an exponent, and is not mistaken for an exact integer. */
@@ -56,10 +57,11 @@ export function parseOperandText(text: string): number {
   }
   const value = parseExact(text);
   if (value !== null) return value;
-  throw new CarillonError(
-    "bad-request",
-    `Cannot use ${text.slice(0, 64)} as a number without rounding it: ${exactRange}; nothing was written`,
-  );
+  throw errorFrom("bad-request", {
+    action: `use ${text.slice(0, 64)} as a number without rounding it`,
+    text: exactRange,
+    remark: "; nothing was written",
+  });
 }
 
 /** Null if the result would be wrong. Sums are decimal, so 0.1 + 0.2 is 0.3. */

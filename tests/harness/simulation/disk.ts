@@ -19,6 +19,7 @@ import {
 import { join, resolve } from "node:path";
 import { CarillonError } from "../../../core/errors.ts";
 import type { Disk, DiskFile } from "../../../edge/runtime.ts";
+import { directoryInUse } from "../../../edge/runtime/lock.ts";
 import { captureFiles } from "../../../edge/runtime/snapshot.ts";
 import { describeSystemError } from "../../../edge/runtime/system_errors.ts";
 import type { Incarnation } from "../../world/machine.ts";
@@ -82,7 +83,7 @@ export class Directories {
       lock: () =>
         reading(process, () => {
           if (this.#locks.get(root)?.alive) {
-            throw new CarillonError("config", `Cannot use "${root}": another process is using it`);
+            throw directoryInUse(root);
           }
           this.#locks.set(root, process);
           return () => Promise.resolve(void this.#locks.delete(root));

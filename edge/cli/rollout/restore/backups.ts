@@ -2,12 +2,13 @@
  * Finds and verifies a backup on the operator's machine, which alone has the private key. The data is then streamed to a
  * command beside a node, because a platform's network may be closed to that machine. No disk stores it on the way.
  */
-import { CarillonError, restated } from "../../../../core/errors.ts";
+import { CarillonError } from "../../../../core/errors.ts";
+import { extended, partsOf, reasonOf } from "../../../../core/reasons.ts";
 import { type Joined, joinedFile, joinParts } from "../../../backups/restore/parts.ts";
 import type { Selection } from "../../../backups/restore/restore.ts";
 import { neededParts } from "../../../backups/stored/choice.ts";
 import { identitiesIn } from "../../../backups/stored/encryption.ts";
-import { findBackup, plain, type Search, whereToLook } from "../../../backups/stored/reading.ts";
+import { findBackup, plain, type Search } from "../../../backups/stored/reading.ts";
 import type { Ran } from "../../../runtime/subprocess.ts";
 import { isDirectory, isThere, joinPath, readTextIfThere } from "../../../runtime/system.ts";
 import { bytesText, count, span } from "../../../util/units.ts";
@@ -79,6 +80,7 @@ export class Backups {
         name: call.text("backup") ?? query.name,
         identities,
         where: destinations.map(({ name }) => name).join(", "),
+        whereToLook: elsewhere,
       });
       rollout.say(`verifying backup ${backup.name}`);
       const notes = [
@@ -93,16 +95,14 @@ export class Backups {
       const series = backup.parts[0]!.series ?? backup.series;
       return { ...this.#verified(backup.name, await rollout.during(verify()), notes), series };
     } catch (error) {
-      if (!(error instanceof CarillonError) || error.message.includes("; try: ")) throw error;
-      const key = error.message.includes("--identity")
+      if (!(error instanceof CarillonError) || partsOf(error).next !== undefined) throw error;
+      const key = reasonOf(error)?.kind === "needs-identity"
         ? `, or put it at ${joinPath(this.#directory.path, keyPath)}`
         : "";
-      throw restated(
-        error,
-        `${
-          error.message.replace(whereToLook, elsewhere)
-        }${key}. Nothing was changed; try: carillon rollout restore --help`,
-      );
+      throw extended(error, {
+        remark: `${key}. Nothing was changed`,
+        next: "carillon rollout restore --help",
+      });
     }
   }
 
@@ -152,6 +152,7 @@ export class Backups {
         `The data stays closed; "carillon rollout run --dir ${
           quote(this.#directory.path)
         } -- backup open" opens it as it is`,
+      { facts: { exit: ran.code } },
     );
   }
 

@@ -1,8 +1,10 @@
 /** Restores a lost cluster: a new one starts closed to applications, and gets the backup's layout, data and credentials. */
-import { CarillonError, restated } from "../../../../core/errors.ts";
+import { CarillonError } from "../../../../core/errors.ts";
+import { extended, reasonOf } from "../../../../core/reasons.ts";
 import type { ClusterStatus } from "../../../../services/api.ts";
 import { parseName } from "../../../backups/stored/layout.ts";
 import type { ClusterConfig } from "../../../cluster/document/config_view.ts";
+import { exits } from "../../command.ts";
 import { addedFile } from "../../deploy/files.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
 import { regionOf, restoreLine, unrestoredRegions } from "../loss.ts";
@@ -111,14 +113,14 @@ async function fill(rollout: Rollout, request: Request, backup: Verified, layout
   }
   await request.backups.write(rollout, backup, via!, ["--layout", layout, "--credentials", "add"]).catch(
     (error: unknown) => {
-      // A repetition would fail in the same way.
-      if (!(error instanceof CarillonError) || !error.message.includes("the layout exactly")) throw error;
-      throw restated(
-        error,
-        `${error.message}. To get the data, accept the differences; try: ${
-          request.again("--layout restore")
-        }`,
-      );
+      // In a new, closed cluster, the precondition that can fail is the layout. A repetition would fail in the same way.
+      if (
+        !(error instanceof CarillonError) || layout !== "exact" || error.facts["exit"] !== exits.precondition
+      ) throw error;
+      throw extended(error, {
+        remark: ". To get the data, accept the differences",
+        next: request.again("--layout restore"),
+      });
     },
   );
   await untilOpen(rollout);
@@ -177,9 +179,8 @@ async function overRunning(
     );
   const series = open.find(({ backup }) => backup?.series)?.backup?.series;
   const backup = await lastBackup(rollout, request, series).catch((error: unknown) => {
-    if (
-      error instanceof CarillonError && error.message.startsWith("Cannot find a backup") && !backups.isChosen
-    ) healthy();
+    const reason = reasonOf(error);
+    if (reason?.kind === "no-backup" && reason.subject === undefined && !backups.isChosen) healthy();
     throw error;
   });
   if (backup.name === config?.restoredFrom) return done();

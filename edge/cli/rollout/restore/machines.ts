@@ -1,5 +1,6 @@
 /** The old and the new machines of the nodes that a restore rebuilds. */
 import { CarillonError } from "../../../../core/errors.ts";
+import { errorFrom } from "../../../../core/reasons.ts";
 import { type DeployNode, hostOf } from "../../deploy/platform.ts";
 import type { Directory } from "../directory.ts";
 import { allOf } from "../lock.ts";
@@ -52,27 +53,23 @@ export class Machines {
       this.moved.has(name) && results[index]!.status === "fulfilled" && results[index]!.value === "running"
     );
     if (taken !== undefined) {
-      throw new CarillonError(
-        "check-failed",
-        `Cannot restore: ${taken.name} is already running on ${
-          hostOf(this.target(taken))
-        }. Nothing was changed. ` +
-          "If a colleague has restored it, use that copy of the directory. Otherwise stop it there",
-      );
+      throw errorFrom("check-failed", {
+        action: "restore",
+        text: `${taken.name} is already running on ${hostOf(this.target(taken))}`,
+        remark: ". Nothing was changed. If a colleague has restored it, use that copy of the directory. " +
+          "Otherwise stop it there",
+      });
     }
     const failure: unknown = results.find((one) => one.status === "rejected")?.reason;
     if (failure === undefined) return;
     if (!(failure instanceof CarillonError) || !["systemd", "docker"].includes(this.#platform)) throw failure;
     const missing = nodes.filter((_, index) => results[index]!.status === "rejected");
-    throw new CarillonError(
-      "unreachable",
-      `Cannot restore: there is no machine for ${
-        namesOf(missing)
-      } (${failure.message}). Nothing was changed. ` +
-        `Provide new ones under the same host names, or add ${
-          [...new Set(missing.map(({ name, host = name }) => `--host ${host}=HOST`))].join(" ")
-        }`,
-    );
+    throw errorFrom("unreachable", {
+      action: "restore",
+      text: `there is no machine for ${namesOf(missing)} (${failure.message})`,
+      remark: ". Nothing was changed. Provide new ones under the same host names, " +
+        `or add ${[...new Set(missing.map(({ name, host = name }) => `--host ${host}=HOST`))].join(" ")}`,
+    });
   }
 
   /** Those of the nodes that do not respond, but whose old or new machine may have their data. */

@@ -1,5 +1,5 @@
 /** What the restores of a region and of a cluster are given, and the checks that they share. */
-import { CarillonError } from "../../../../core/errors.ts";
+import { errorFrom } from "../../../../core/reasons.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
 import type { Directory } from "../directory.ts";
 import { releaseOf } from "../levels.ts";
@@ -25,7 +25,7 @@ export interface Request {
 export type Rest = (rollout: Rollout) => Promise<void>;
 
 export function refuse(reason: string, next: string): never {
-  throw new CarillonError("check-failed", `Cannot restore: ${reason}. Nothing was changed; try: ${next}`);
+  throw errorFrom("check-failed", { action: "restore", text: reason, remark: ". Nothing was changed", next });
 }
 
 /** Closing data needs this command level. */

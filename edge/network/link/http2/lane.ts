@@ -18,7 +18,8 @@ const empty: Uint8Array = new Uint8Array(0);
 export interface LaneEvents {
   onOpen(): void;
   /** `wasOpen`: the stream broke after it had been open. */
-  onBroken(reason: string, wasOpen: boolean): void;
+  /** `status`: that of the response, if there was one. */
+  onBroken(reason: string, wasOpen: boolean, status?: number): void;
 }
 
 export interface LaneCounts {
@@ -147,10 +148,12 @@ export class OutgoingLane {
     const current = (): boolean => attempt === this.#attempt;
     const headers = this.#caller.headers(nonce);
     if (headers === null) return this.#broken("no key is known for it");
+    let answered: number | undefined;
     let challenge: string | null = null;
     this.#stream = this.#runtime.openStream(this.#caller.url, headers, {
       onAnswer: (status, header) => {
         if (!current()) return;
+        answered = status;
         if (status === 401 && nonce === null) challenge = header(headerNames.nonce);
         if (status === 200) this.#sealer = this.#caller.accept(header);
         if (status === 403) this.#caller.refused();
@@ -168,7 +171,7 @@ export class OutgoingLane {
       onClose: (reason) => {
         if (!current()) return;
         if (challenge !== null && this.#state === "connecting") this.#connect(challenge);
-        else this.#broken(reason);
+        else this.#broken(reason, answered);
       },
     });
     this.#cancelAlarm = this.#runtime.clock.wakeAt(
@@ -188,7 +191,7 @@ export class OutgoingLane {
     this.#flush();
   }
 
-  #broken(reason: string): void {
+  #broken(reason: string, status?: number): void {
     const wasOpen = this.#state === "open";
     const lastedMs = this.#openSince === null ? 0 : this.#now() - this.#openSince;
     this.#end();
@@ -198,7 +201,7 @@ export class OutgoingLane {
       this.#now() + this.#backoff.waitMs(lastedMs),
       () => this.#connect(null),
     );
-    this.#events.onBroken(reason, wasOpen);
+    this.#events.onBroken(reason, wasOpen, status);
   }
 
   /** Ends the current attempt or connection, and drops the frames that waited for it. */

@@ -125,18 +125,18 @@ export class Peer {
         this.#options.onOpen();
         this.#reachability.works();
       },
-      onBroken: (reason, wasOpen) => {
+      onBroken: (reason, wasOpen, status) => {
         if (wasOpen && number === controlLane) this.#options.onUnreachable();
-        this.#fails(reason);
+        this.#fails(reason, status);
       },
     });
     this.#lanes.set(number, lane);
     return lane;
   }
 
-  #fails(reason: string): void {
-    const refused = /answered 4(01|03|10)$/.test(reason);
-    const isRemoved = reason.endsWith(" 410");
+  #fails(reason: string, status?: number): void {
+    const isRemoved = status === 410;
+    const refused = isRemoved || status === 401 || status === 403;
     if (isRemoved) this.#options.onRemoved();
     const hint = isRemoved
       ? " (the cluster has removed this node; to add this machine as a new node, see: carillon nodes invite --help)"

@@ -3,6 +3,7 @@
  * never repaired or overwritten. Errors state the remedy and never contain a private key.
  */
 import { CarillonError } from "../../../../core/errors.ts";
+import { errorFrom, extended } from "../../../../core/reasons.ts";
 import type { Cryptography } from "../../../runtime.ts";
 import { makeDirectoryDurably } from "../../../runtime/directories.ts";
 import {
@@ -30,13 +31,14 @@ export async function readKeyFile(
 ): Promise<readonly KeyPair[]> {
   const found = await lookAt(path);
   if (found === null && isListed) {
-    refuse(
+    throw missing(
       path,
-      "there is no such file, although a key is listed for this node; check that its volume is mounted, and node.data and node.key. " +
+      "there is no such file, although a key is listed for this node",
+      "; check that its volume is mounted, and node.data and node.key. " +
         'Only if the key is lost, run "carillon init" and list the new one',
     );
   }
-  if (found === null) refuse(path, `there is no such file; run "carillon init" to make it`);
+  if (found === null) throw missing(path, "there is no such file", `; run "carillon init" to make it`);
   return keysIn(found, path, cryptography);
 }
 
@@ -143,11 +145,11 @@ function keysIn(text: string, path: string, cryptography: Cryptography): readonl
     return parseKeyFile(text, path, cryptography);
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
-    throw new CarillonError(
-      "config",
-      `${error.message}; restore the file that "carillon init" created, or move it away, run "carillon init" and list the new key`,
-      { cause: error },
-    );
+    throw extended(error, {
+      kind: "no-node-key",
+      remark:
+        `; restore the file that "carillon init" created, or move it away, run "carillon init" and list the new key`,
+    });
   }
 }
 
@@ -155,6 +157,10 @@ async function writing<T>(path: string, write: () => Promise<T>): Promise<T> {
   return await write().catch((error: unknown) =>
     refuse(path, `it cannot be written (${describeSystemError(error)})`, error)
   );
+}
+
+function missing(path: string, text: string, remark: string): CarillonError {
+  return errorFrom("config", { kind: "no-node-key", action: `use the key file ${path}`, text, remark });
 }
 
 function refuse(path: string, state: string, cause?: unknown): never {

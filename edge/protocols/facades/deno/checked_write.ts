@@ -4,6 +4,7 @@
  * whose operands are invalid.
  */
 import { CarillonError } from "../../../../core/errors.ts";
+import { errorFrom } from "../../../../core/reasons.ts";
 import type { Entry, Txn, TxnResult } from "../../../../services/api.ts";
 import { badRequest } from "../../../formats/problems.ts";
 import { commitOnce, pause, type Write, type Writer } from "./commit.ts";
@@ -20,11 +21,11 @@ export async function applyChecked(service: Writer, write: Write): Promise<TxnRe
     if (result !== null) return result;
     await pause(write.platform, tries);
   }
-  throw new CarillonError(
-    "overloaded",
-    "Cannot apply this write: others keep changing its numbers; nothing was written",
-    { retryable: true },
-  );
+  throw errorFrom("overloaded", {
+    action: "apply this write",
+    text: "others keep changing its numbers",
+    remark: "; nothing was written",
+  }, { retryable: true });
 }
 
 /** Null if the entries are stale. */

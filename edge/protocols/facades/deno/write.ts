@@ -1,5 +1,6 @@
 /** `atomic_write`: one transaction. */
 import { CarillonError } from "../../../../core/errors.ts";
+import { errorFrom } from "../../../../core/reasons.ts";
 import type { Txn, TxnResult } from "../../../../services/api.ts";
 import { badRequest } from "../../../formats/problems.ts";
 import type { Platform } from "../../../util/timer.ts";
@@ -27,7 +28,11 @@ export async function atomicWrite(
 ): Promise<Uint8Array> {
   const { checks, mutations, enqueues } = pb.decode(AtomicWrite, body);
   if (enqueues.length > 0) {
-    throw badRequest("Cannot enqueue: KV Connect has no way to receive messages; nothing was written");
+    throw errorFrom("bad-request", {
+      action: "enqueue",
+      text: "KV Connect has no way to receive messages",
+      remark: "; nothing was written",
+    });
   }
   checkCount(checks.length, denoChecksMax, "checks in a write");
   checkCount(mutations.length, denoMutationsMax, "mutations in a write");

@@ -1,6 +1,7 @@
 /** What the methods work with: the state that all calls of a node share, and one call. */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../../core/ids.ts";
+import { errorFrom } from "../../../../core/reasons.ts";
 import { groupById, type Topology } from "../../../../core/topology.ts";
 import type { CallOptions, Entry, IdempotentOptions, Kv, Version } from "../../../../services/api.ts";
 import { type Partitions, partitionsOf } from "../../../../services/call/partitions.ts";
@@ -72,12 +73,12 @@ export class Facade {
     if (names.length === 1 && isCovered && parts.at(-1)!.to === etcdKeys.to) {
       return (this.#home = { groups: topology.groups, group: parts[0]!.group }).group;
     }
-    throw new CarillonError(
-      "config",
-      `Cannot serve etcd clients: one group must own all keys from "${etcdKeys.from}" to "${etcdKeys.to}", but ` +
-        `${names.length > 1 ? `they are split over ${names.join(", ")}` : "some have no group"}; ` +
-        `nothing was done. See "carillon keys ls", and move them into one group`,
-    );
+    throw errorFrom("config", {
+      action: "serve etcd clients",
+      text: `one group must own all keys from "${etcdKeys.from}" to "${etcdKeys.to}", ` +
+        `but ${names.length > 1 ? `they are split over ${names.join(", ")}` : "some have no group"}`,
+      remark: '; nothing was done. See "carillon keys ls", and move them into one group',
+    });
   }
 
   get hasReplica(): boolean {

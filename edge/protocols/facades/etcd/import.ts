@@ -3,6 +3,7 @@
  * writes through Carillon's own API, because etcd's cannot set the version and creation revision of a key.
  */
 import { CarillonError } from "../../../../core/errors.ts";
+import { errorFrom, extended } from "../../../../core/reasons.ts";
 import type { Carillon } from "../../../../services/api.ts";
 import { counterKey, encodeCounter } from "../../../../services/machines/kv/etcd_layout.ts";
 import { etcdKeys } from "../../../../services/machines/kv/etcd_layout.ts";
@@ -60,8 +61,8 @@ export async function importEtcd(
   const existing = entries.find(({ key }) => key !== counterKey);
   if (existing !== undefined && !options.replace) {
     const why = `the cluster has data below "${etcdKeys.from}", such as ${JSON.stringify(existing.key)}`;
-    const advice = "nothing was written. To delete that data first, add --replace";
-    throw new CarillonError("check-failed", `Cannot import: ${why}; ${advice}`);
+    const remark = "; nothing was written. To delete that data first, add --replace";
+    throw errorFrom("check-failed", { action: "import", text: why, remark });
   }
   try {
     if (existing !== undefined) await withRetries(() => carillon.kv.deleteRange({ prefix: etcdKeys.from }));
@@ -82,13 +83,10 @@ export async function importEtcd(
   } catch (cause) {
     if (!(cause instanceof CarillonError)) throw cause;
     const remedy = cause.code === "too-large" ? " (a value needs store.valueKb = 1536 on every node)" : "";
-    const message = `${
-      cause.message.replace(/; try: .*$/, "")
-    }${remedy}. The copy is incomplete; repeat it with --replace`;
-    throw new CarillonError(cause.code, `${message}; try: carillon etcd import --help`, {
-      outcome: "applied",
-      cause,
-    });
+    throw extended(cause, {
+      remark: `${remedy}. The copy is incomplete; repeat it with --replace`,
+      next: "carillon etcd import --help",
+    }, { outcome: "applied", retryable: false });
   }
 }
 

@@ -1,5 +1,6 @@
 /** A gRPC client for the etcd that an import reads. */
 import { CarillonError, type ErrorCode } from "../../../../core/errors.ts";
+import { errorFrom } from "../../../../core/reasons.ts";
 import { connectRpc, type RpcConnection } from "../../../runtime/call_rpc.ts";
 import { describeSystemError } from "../../../runtime/system_errors.ts";
 import { decode, type Encodable, type Type } from "../protobuf.ts";
@@ -86,8 +87,10 @@ export class EtcdSource {
   }
 
   #failure(code: ErrorCode, why: string, status?: number): CarillonError {
-    const message =
-      `Cannot read from etcd at ${this.#options.origin}: ${why}; try: carillon etcd import --help`;
-    return new CarillonError(code, message, { facts: { status } });
+    return errorFrom(code, {
+      action: `read from etcd at ${this.#options.origin}`,
+      text: why,
+      next: "carillon etcd import --help",
+    }, { facts: { status } });
   }
 }

@@ -1,5 +1,5 @@
 /** The results of a batch's calls, with the fields of the library's results, within a limit for all their values. */
-import { CarillonError } from "../../../../core/errors.ts";
+import { errorFrom } from "../../../../core/reasons.ts";
 import type * as api from "../../../../services/api.ts";
 import { OverwrittenEntry } from "../../../../services/kv/overwritten.ts";
 import type { BatchCall } from "../../../formats/batch_body.ts";
@@ -89,12 +89,11 @@ export class BatchData {
   /** The first value is returned however large it is. */
   #count(bytes: number, isOneValue: boolean): void {
     if (this.#valueBytes + bytes > batchValueBytesMax && !(isOneValue && this.#valueBytes === 0)) {
-      throw new CarillonError(
-        "too-large",
-        `Cannot return ${bytes} bytes: the results of a batch hold at most ${batchValueBytesMax}; ` +
-          "nothing was written, so send this call again as a request of its own",
-        { retryable: true, facts: { limit: batchValueBytesMax, valueBytes: bytes } },
-      );
+      throw errorFrom("too-large", {
+        action: `return ${bytes} bytes`,
+        text: `the results of a batch hold at most ${batchValueBytesMax}`,
+        remark: "; nothing was written, so send this call again as a request of its own",
+      }, { retryable: true, facts: { limit: batchValueBytesMax, valueBytes: bytes } });
     }
     this.#valueBytes += bytes;
   }

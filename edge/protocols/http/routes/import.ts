@@ -1,6 +1,7 @@
 /** POST /v1/kv imports entries in the format that a streaming scan returns. */
-import { CarillonError, restated } from "../../../../core/errors.ts";
+import { CarillonError } from "../../../../core/errors.ts";
 import { formatPosition, start } from "../../../../core/position.ts";
+import { extended } from "../../../../core/reasons.ts";
 import type { Kv, WriteResult } from "../../../../services/api.ts";
 import { counterKey, keysPrefix } from "../../../../services/machines/kv/etcd_layout.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
@@ -165,7 +166,7 @@ async function written(
   const remedy = isUntouched
     ? "nothing was written"
     : `${changed} of ${latest.size} entries were written; it is safe to send all of them again`;
-  throw restated(error, `${error.message}; ${remedy}`, {
+  throw extended(error, { remark: `; ${remedy}` }, {
     outcome: isUntouched ? "none" : "unknown",
     facts: { written: changed },
     cause: reason,
