@@ -63,11 +63,6 @@ export function extended(
   return reworded(error, { ...changes, remark: (partsOf(error).remark ?? "") + changes.remark }, details);
 }
 
-/** Like `reworded`, for a caller that has its own outcome to report. The advice of the old remark goes with it. */
-export function withRemark(error: CarillonError, remark: string, details: ErrorDetails = {}): CarillonError {
-  return reworded(error, { remark, ...partsOf(error).remark && { next: undefined } }, details);
-}
-
 /** Shows a value that the error quotes, such as a key or position in its facts, as `shown`. Null if it quotes none. */
 export function substituted(
   error: CarillonError,

@@ -1,6 +1,6 @@
 /** Detects two mistakes in a function of `transact`: a read that it has not waited for, and a nested call. */
 import { CarillonError } from "../../core/errors.ts";
-import { withRemark } from "../../core/reasons.ts";
+import { reworded } from "../../core/reasons.ts";
 import { warnOnce } from "../util/warnings.ts";
 
 /** A read that knows whether any code waits for its result. `await` calls the `then` of a subclass. */
@@ -83,12 +83,10 @@ export class Nesting {
   correct(error: unknown): unknown {
     const nestedCommits = this.#innerCommits;
     if (nestedCommits === 0 || !(error instanceof CarillonError) || error.outcome !== "none") return error;
-    return withRemark(
-      error,
-      `; its own writes were not applied, but those of ${nestedCommits} nested transact ` +
+    return reworded(error, {
+      remark: `; its own writes were not applied, but those of ${nestedCommits} nested transact ` +
         `${nestedCommits === 1 ? "call" : "calls"} may have been, so read before you repeat it`,
-      { outcome: "unknown", retryable: false, facts: { nestedCommits } },
-    );
+    }, { outcome: "unknown", retryable: false, facts: { nestedCommits } });
   }
 }
 

@@ -4,7 +4,7 @@
  * every command there, and the entry point of the call corrects the error before it is thrown.
  */
 import { CarillonError, type Outcome } from "../../core/errors.ts";
-import { withRemark } from "../../core/reasons.ts";
+import { reworded } from "../../core/reasons.ts";
 
 const key: unique symbol = Symbol("effects");
 
@@ -46,11 +46,11 @@ export function withOutcome(error: CarillonError, outcome: Exclude<Outcome, "non
 
   if (outcome === "applied") {
     const advice = "the write has been applied, so do not repeat it";
-    const { code, message, facts } = withRemark(error, `; ${advice}`);
+    const { code, message, facts } = reworded(error, { remark: `; ${advice}` });
     return new CarillonError(code, message, { outcome, facts, cause: error });
   }
   const advice = "the write may have been applied, wholly or in part, so read before you repeat it";
-  return withRemark(error, `; ${advice}`, { outcome });
+  return reworded(error, { remark: `; ${advice}` }, { outcome });
 }
 
 export function effectsOf(options: object | undefined): Effects | undefined {

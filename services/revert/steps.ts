@@ -1,6 +1,6 @@
 /** A revert consists of steps, each at most one transaction. A node and a client run them with this loop. */
 import { CarillonError } from "../../core/errors.ts";
-import { withRemark } from "../../core/reasons.ts";
+import { reworded } from "../../core/reasons.ts";
 import type { DeletedRange, Key, Reverted, RevertOptions } from "../api.ts";
 import type { ServiceLimits } from "../limits.ts";
 import { type KeyRange, parseErased } from "../machines/keys.ts";
@@ -49,7 +49,7 @@ export function joined(done: Reverted, next: Reverted): Reverted {
 export function interrupted(error: unknown, to: string, hasWritten: boolean): unknown {
   if (!(error instanceof CarillonError) || "to" in error.facts) return error;
   if (error.outcome === "none" && !hasWritten) return error;
-  return withRemark(error, `; the revert may be incomplete, and it is safe to repeat it to ${to}`, {
+  return reworded(error, { remark: `; the revert may be incomplete, and it is safe to repeat it to ${to}` }, {
     outcome: "unknown",
     facts: { to },
   });

@@ -10,6 +10,7 @@ const publicInterface = [
   "services/api",
   "services/call/retry.ts",
   "core/errors.ts",
+  "core/reasons.ts",
   "core/mark.ts",
   "edge/util/timer.ts",
   "edge/util/warnings.ts",
@@ -341,7 +342,7 @@ export function problems({ sources }: Tree): Violation[] {
   const errors = sources.find(({ path }) => path === "core/errors.ts");
   const table = sources.find(({ path }) => path === "edge/formats/problems.ts");
   if (errors === undefined) {
-    return [{ path: "core/errors.ts", "core/reasons.ts", line: 1, sentence: "Cannot check error codes: the file is gone" }];
+    return [{ path: "core/errors.ts", line: 1, sentence: "Cannot check error codes: the file is gone" }];
   }
   if (table === undefined) {
     return [{
