@@ -13,7 +13,7 @@ import { intentOf } from "./intents.ts";
 /** For each period, of reads and of writes. Up to this many, all calls are sampled. */
 const sampledCallsMax = 256;
 const samplePeriodMs = 60_000;
-const sampleWindowMs = 10 * 60_000;
+export const sampleWindowMs: Millis = 10 * 60_000;
 const sampledKeyBytesMax = 128;
 /** Of one call's keys of one kind. They stand for the others. */
 const keysPerCall = 4;

@@ -119,6 +119,7 @@ export interface AdminChanges {
   /**
    * Makes the node the only acceptor of each group that has no quorum and of which it has the longest log. Writes that only
    * the `lost` nodes had are lost. Call it at every node that `recoveryStatus` names in `by`. Returns the forced groups.
+   * Like `finishRecovery`, it throws `bad-request` while this node or one of its peers reaches a lost node.
    */
   forceRecovery(
     lost: readonly string[],

@@ -139,12 +139,14 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     async recoveryStatus() {
       const cluster = control();
       await cluster.surveyLosses();
+      const diagnosis = await cluster.diagnosis();
       const emptied = cluster.emptied();
       const silent = cluster.silent();
       const { forced, removed } = cluster.earlierSteps();
       return {
         losses: cluster.losses(),
         silent,
+        ...diagnosis.kind !== "none" && { diagnosis },
         ...forced.length > 0 && { forced },
         ...silent.length + emptied.nodes.length > 0 && removed && { removed },
         ...(emptied.nodes.length > 0 || emptied.changing !== undefined) && { emptied },

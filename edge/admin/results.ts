@@ -81,6 +81,16 @@ export const RecoveryStatus = object({
     Emptied,
     "Absent unless nodes that are up have lost data that a group needs. A recovery names them, but keeps them.",
   ),
+  diagnosis: maybe(
+    object({
+      kind: about(text, "A row of the manual's table of losses, such as `partition` or `lost-quorum`."),
+      text,
+      nodes: texts,
+      groups: texts,
+      next: maybe(text, "The command for that row. One with `--lose` is only for a permanent loss."),
+    }),
+    "What is lost, according to this node and the peers that it reaches. Absent if nothing is, and before 0.4.0.",
+  ),
   forced: maybe(texts, "The groups that an unfinished recovery has already continued, if any."),
   removed: maybe(
     texts,

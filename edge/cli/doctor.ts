@@ -1,7 +1,12 @@
 /** carillon doctor: queries every reachable node, and reports problems with their remedies. */
 import { CarillonError } from "../../core/errors.ts";
+import { nextOf, reworded } from "../../core/reasons.ts";
+import type { ClusterStatus } from "../../services/api.ts";
 import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig, WriteReport } from "../admin/api.ts";
+import { relayedReport, reportOf } from "../admin/node_reports.ts";
+import { notReadyReasonsOf } from "../admin/older_reasons.ts";
 import { quoted } from "../cluster/document/refusals.ts";
+import { type Evidence, nothingMissing } from "../cluster/recovery/evidence.ts";
 import { sleep } from "../util/timer.ts";
 import { balanceOf } from "./cluster/shards.ts";
 import { type Call, exits } from "./command.ts";
@@ -16,22 +21,16 @@ import { historyFindings } from "./doctor/history.ts";
 import { issuerFindings, issuersIn } from "./doctor/issuers.ts";
 import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
 import { memoryFindings } from "./doctor/memory.ts";
-import {
-  causesFirst,
-  outageFindings,
-  renewal,
-  unavailableAt,
-  withLinksFolded,
-  withOutageAdvice,
-} from "./doctor/outages.ts";
+import { causesFirst, outageFindings, renewal, withLinksFolded } from "./doctor/outages.ts";
 import { regionFindings } from "./doctor/regions.ts";
 import { restoringFindings } from "./doctor/restoring.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
 import { shardFindings } from "./doctor/shards.ts";
 import { statesIn } from "./doctor/states.ts";
 import { timeFindings } from "./doctor/time.ts";
-import { writerFindings } from "./doctor/writers.ts";
+import { sampledTimes, writerFindings } from "./doctor/writers.ts";
 import { nextForTls } from "./failure.ts";
+import { isSilence, withOutageAdvice } from "./no_response.ts";
 import { authoritiesOf } from "./trust.ts";
 import { clusterFindings } from "./doctor/clusters.ts";
 
@@ -48,11 +47,12 @@ export async function doctor(call: Call): Promise<number> {
         await carillon.status(timeoutOf(call)),
         await withNode(call, ({ admin }) => clusterOf(admin)),
       ] as const,
-  ).catch((error: unknown) => Promise.reject(withOutageAdvice(error)));
+  ).catch((error: unknown) => Promise.reject(withAdvice(error)));
   const { node: first, nodes } = status;
   const invited = invitedIn(cluster);
+  const members = nodes.filter(({ name }) => !invited.includes(name));
   const examined = Promise.all(
-    nodes.filter(({ name }) => !invited.includes(name)).map(async ({ name, http }) => {
+    members.map(async ({ name, http }) => {
       const urls = name === first ? urlsOf(call) : http === "" ? [] : [await peerUrl(call, http, nodeMs)];
       return urls.length === 0 ? unanswered(name, "", "") : examine(call, name, urls);
     }),
@@ -61,11 +61,12 @@ export async function doctor(call: Call): Promise<number> {
   const [reports, checked, storage, balance] = await Promise.all([
     examined,
     cluster === null ? [] : withNode(call, ({ admin }) => checkFindings(admin, urlFlag)),
-    storageFindings(call, status, urlFlag),
+    storageFindings(call, { ...status, nodes: members }, urlFlag),
     cluster === null ? [] : withNode(call, ({ admin }) => balanceOf(call, admin, cluster)),
   ]);
+  const evidence = cluster && await evidenceOf(call, cluster, status, reports);
   const findings = causesFirst([
-    ...cluster === null ? [] : await outagesOf(call, cluster, reports, urlFlag),
+    ...evidence === null ? [] : outageFindings(evidence, urlFlag),
     ...findingsOf(reports.map((report) => withoutExpected(report, cluster))),
     ...checked,
     ...timeFindings(reports),
@@ -84,7 +85,7 @@ export async function doctor(call: Call): Promise<number> {
       ...configurationFindings(cluster, status, reports),
       ...regionFindings(cluster, status),
       ...shardFindings(cluster, status, balance),
-      ...writerFindings(cluster, reports.flatMap(({ writes }) => writes ?? [])),
+      ...writerFindings(cluster, reports.flatMap(({ writes }) => writes ?? []), sampledTimes(reports)),
     ]),
   ]);
   const { output } = call;
@@ -103,18 +104,35 @@ async function clusterOf(admin: Admin): Promise<ClusterConfig | null> {
   }
 }
 
-async function outagesOf(
+function withAdvice(error: unknown): unknown {
+  if (isSilence(error)) return withOutageAdvice(error);
+  const isExpired = error instanceof CarillonError && error.facts["tls"] === "expired";
+  return isExpired ? reworded(error, renewal("NODE")) : error;
+}
+
+/** Null if nothing is amiss. `first`: of the node that was asked. It relays the request to those that only it can reach. */
+function evidenceOf(
   call: Call,
-  cluster: ClusterConfig,
-  reports: readonly Report[],
-  urlFlag: string,
-): Promise<Finding[]> {
-  const statuses = reports.flatMap(({ status }) => status ?? []);
-  if (statuses.every((status) => unavailableAt(status).length === 0)) return [];
-  const recovery = await withNode(call, ({ admin }) => admin.recoveryStatus({ timeoutMs: nodeMs })).catch(
-    () => null,
-  );
-  return outageFindings({ cluster, statuses, recovery, urlFlag });
+  config: ClusterConfig,
+  first: ClusterStatus,
+  examined: readonly Report[],
+): Promise<Evidence | null> {
+  return withNode(call, async (node) => {
+    const own = reportOf(examined.find(({ name }) => name === first.node)?.status ?? first);
+    const others = await Promise.all(
+      examined.filter(({ name }) => name !== own.node).map(async ({ name, status }) => {
+        if (status !== undefined) return reportOf(status);
+        return own.reaches.includes(name)
+          ? await relayedReport((request) => node.fetch(request), name, retryMs)
+          : null;
+      }),
+    );
+    const reports = [own, ...others.filter((one) => one !== null)];
+    const isServed = reports.every(({ groups }) => groups.every(({ coordinator }) => coordinator !== null));
+    if (isServed && !others.includes(null)) return null;
+    const missing = await node.admin.recoveryStatus({ timeoutMs: nodeMs }).catch(() => nothingMissing);
+    return { config, reports, missing };
+  });
 }
 
 async function examine(call: Call, name: string, urls: readonly string[]): Promise<Report> {
@@ -123,7 +141,9 @@ async function examine(call: Call, name: string, urls: readonly string[]): Promi
   } catch (error) {
     const report = unanswered(name, urls[0]!, error instanceof Error ? error.message : String(error));
     if (!(error instanceof CarillonError)) return report;
-    const remedy = error.facts["tls"] === "expired" ? renewal(name) : nextForTls(error, name);
+    const remedy = error.facts["tls"] === "expired"
+      ? nextOf({ text: "", ...renewal(name) })!
+      : nextForTls(error, name);
     return remedy === null ? report : { ...report, remedy };
   }
 }
@@ -143,7 +163,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
     name,
     url,
     trouble: null,
-    notReady: await failedChecks(admin, timeLeft()),
+    notReady: await failedChecks(admin, status, timeLeft()),
     status,
     durability,
     refusals: nodes.flatMap(({ name, refusal }) => refusal === undefined ? [] : [{ name, refusal }]),
@@ -189,9 +209,13 @@ async function haveRefusalsStopped(call: Call, admin: Admin, refused: number): P
 }
 
 /** Returns the failed checks of `/readyz`. Unlike `/v1/cluster`, they also cover replication lag and the journal. */
-async function failedChecks(admin: Admin, options: AdminOptions): Promise<string[]> {
+async function failedChecks(admin: Admin, status: ClusterStatus, options: AdminOptions): Promise<string[]> {
   const { checks } = await admin.readiness(options);
-  return checks.filter(({ ok }) => !ok).map(({ name, reason }) => `${name}: ${reason}`);
+  // A drain has a finding of its own.
+  const drained = notReadyReasonsOf(status).find(({ kind }) => kind === "drained");
+  return checks.filter(({ ok, reason }) => !ok && reason !== drained?.text).map(({ name, reason }) =>
+    `${name}: ${reason}`
+  );
 }
 
 function unanswered(name: string, url: string, trouble: string): Report {

@@ -12,7 +12,7 @@ import { urlsOf } from "./connect.ts";
 import { addedFile, configFile } from "./deploy/files.ts";
 import { type DeployNode, hostOf, machineOf } from "./deploy/platform.ts";
 import { refreshScripts } from "./deploy/scripts.ts";
-import { noNodeRuns } from "./doctor/outages.ts";
+import { noNodeRuns } from "./no_response.ts";
 import { word } from "./failure.ts";
 import { renew as renewCertificates } from "./rollout/certificates.ts";
 import { adoptClusterId } from "./rollout/cluster_id.ts";

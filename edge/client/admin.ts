@@ -82,6 +82,8 @@ export function remoteAdmin(transport: Transport): Admin {
       losses: documentsOf(document, "losses") as unknown as RecoveryStatus["losses"],
       // Earlier releases do not report it.
       silent: document.silent === undefined ? [] : textsOf(document, "silent"),
+      ...document.diagnosis !== undefined &&
+        { diagnosis: document.diagnosis as Required<RecoveryStatus>["diagnosis"] },
       ...document.forced !== undefined && { forced: textsOf(document, "forced") },
       ...document.removed !== undefined && { removed: textsOf(document, "removed") },
       ...document.emptied !== undefined &&

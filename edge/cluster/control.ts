@@ -60,6 +60,8 @@ import {
   uncopiedGroups,
   withoutEmptied,
 } from "./recovery/recovery.ts";
+import type { Diagnosis } from "./recovery/diagnosis.ts";
+import { confirmLost, diagnosisAt, type Inquiry, type ReportSource } from "./recovery/inquiry.ts";
 import type { Actor } from "./rules/rule.ts";
 import type { ConfigStore } from "./store/config_store.ts";
 
@@ -83,6 +85,7 @@ export interface ControlOptions {
   readonly force: (group: GroupId) => void | Promise<void>;
   /** Contacts these nodes (default: all), with which this node may exchange no heartbeats otherwise. */
   readonly survey?: (nodes?: readonly NodeId[]) => Promise<void>;
+  readonly reports: ReportSource;
   readonly after: (ms: number, callback: () => void) => unknown;
   /** The logs of a group, as far as this node can tell. */
   readonly logsIn: (group: string) => Promise<readonly string[]>;
@@ -315,6 +318,10 @@ export class ClusterControl {
     return silentMembers(this.#situation);
   }
 
+  diagnosis(): Promise<Diagnosis> {
+    return diagnosisAt(this.#inquiry(() => this.emptied()));
+  }
+
   earlierSteps(): ReturnType<typeof earlierSteps> {
     return earlierSteps(this.#situation, this.#options.configStore?.newest);
   }
@@ -337,7 +344,8 @@ export class ClusterControl {
     const { topology, view, self, force } = this.#options;
     const pause = this.#pause;
     await this.surveyLosses();
-    const groups = await confirmedGroupsToForce(self, lost, () => ({ ...this.#situation, giveUp }), pause);
+    const settle = (ms: number): Promise<void> => pause(ms).then(() => confirmLost(lost, this.#inquiry()));
+    const groups = await confirmedGroupsToForce(self, lost, () => ({ ...this.#situation, giveUp }), settle);
     if (this.#options.signal?.aborted) {
       throw new CarillonError(
         "cancelled",
@@ -414,8 +422,11 @@ export class ClusterControl {
     if (restoring !== undefined) checkCanClose(commandLevel?.() ?? currentLevel);
     if (giveUp !== undefined) await this.surveyLosses();
     await confirmSilent(lost, () => this.#situation, this.#pause);
+    await confirmLost(lost, this.#inquiry());
     await this.#untilForced(lost, giveUp);
     await check.beforeRecovery(lost);
+    // Those steps can take seconds.
+    await confirmLost(lost, this.#inquiry());
     const config =
       await (giveUp === undefined ? this.removeLost(lost) : this.giveUp(lost, giveUp, restoring));
     effects?.add();
@@ -484,6 +495,15 @@ export class ClusterControl {
   }
 
   readonly #pause = (ms: number): Promise<void> => new Promise((resolve) => this.#options.after(ms, resolve));
+
+  #inquiry(emptied: () => Emptied = () => this.#situation.emptied): Inquiry {
+    const { reports, view } = this.#options;
+    const known: Inquiry["known"] = () => ({
+      config: this.config(),
+      missing: { losses: this.losses(), silent: this.silent(), emptied: emptied(), ...this.earlierSteps() },
+    });
+    return { reports, view, known, pause: this.#pause };
+  }
 
   get #incarnations(): Incarnations {
     return incarnationsIn(this.#options.view(), this.#options.self);

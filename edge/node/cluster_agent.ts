@@ -38,6 +38,7 @@ import { DiskRegistry } from "./disk_registry.ts";
 import type { OwnIdentity } from "./identity.ts";
 import { LeftReplicas } from "./left_replicas.ts";
 import type { PublicKeys } from "./options.ts";
+import { PeerReports, type Reporter } from "./peer_reports.ts";
 import { removed, type ResolvedOptions } from "./resolve.ts";
 import type { RunningNode } from "./start_node.ts";
 
@@ -56,6 +57,7 @@ export interface ClusterAgentOptions {
   readonly keys: PublicKeys;
   readonly servesEtcd?: boolean;
   readonly balancing: Pick<BalancingOptions, "samples" | "memory" | "tuning">;
+  readonly reporter: Reporter;
   readonly log: (message: string) => void;
   readonly onRepair: (repair: Repair) => void;
   /** The cluster has removed this node, which must stop. */
@@ -179,6 +181,7 @@ export class ClusterAgent {
       view,
       self,
       commandLevel: () => services.commandLevel(),
+      reports: new PeerReports(services.context, node, options.reporter),
       restores: new RestoreSteps(services, view),
       finishUpgrade: async (lost, options) => {
         const level = await services.context.upgraded.finish(lost, options);

@@ -216,6 +216,7 @@ export class LocalNode implements LocalCarillon, Placement {
       balancing: { samples: this.#samples, memory: this.#memory, tuning: resolved.balance },
       servesEtcd: options.etcd !== undefined,
       log: (message) => options.onNotice?.(message),
+      reporter: { status: () => this.#status(), api: this, token: () => this.#security.ownToken },
       onRepair: (repair) => this.tell({ kind: "replacing", ...repair }),
       onRemoved: (reason) => this.crash(reason),
     });

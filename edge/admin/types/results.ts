@@ -136,6 +136,16 @@ export interface RecoveryStatus {
   readonly silent: readonly string[];
   /** Absent unless nodes that are up have lost data that a group needs. A recovery names them, but keeps them. */
   readonly emptied?: Emptied;
+  /** What is lost, according to this node and the peers that it reaches. Absent if nothing is, and before 0.4.0. */
+  readonly diagnosis?: {
+    /** A row of the manual's table of losses, such as `partition` or `lost-quorum`. */
+    readonly kind: string;
+    readonly text: string;
+    readonly nodes: readonly string[];
+    readonly groups: readonly string[];
+    /** The command for that row. One with `--lose` is only for a permanent loss. */
+    readonly next?: string;
+  };
   /** The groups that an unfinished recovery has already continued, if any. */
   readonly forced?: readonly string[];
   /** The nodes that have left the cluster. Absent if no node is missing, or if not all are known. */

@@ -152,7 +152,7 @@ export const clusterCommands: readonly Command[] = [
     }],
     client: true,
     examples: [
-      "recover  # shows what is missing, and changes nothing",
+      "recover  # says what is lost, and changes nothing",
       "recover --lose fra-1,fra-2",
       "recover --lose sin-1,sin-2,sin-3 --give-up sin",
       "recover --lose sin-1,sin-2,sin-3 --give-up sin --restoring monday.carillon",
@@ -161,6 +161,7 @@ export const clusterCommands: readonly Command[] = [
     notes: [
       "Without --repair or --force, recovery is refused while every group has a quorum.",
       "It is also refused while a node that --lose does not name is unreachable.",
+      "So it is while a named node is connected to a survivor, or still has a quorum.",
       "Named nodes are removed, unless they are up with an empty disk.",
     ],
     run: async (call) => (await import("../cluster/recover.ts")).recover(call),

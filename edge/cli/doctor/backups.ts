@@ -57,8 +57,7 @@ export async function storageFindings(
   urlFlag: string,
 ): Promise<Finding[]> {
   if (status.backup?.kept === undefined) return [];
-  // Other findings report the nodes that do not respond.
-  const { checks } = await checkDestinations(call, status);
+  const { checks, unchecked } = await checkDestinations(call, status);
   const { errors, warnings } = problemsOf(checks);
   const tried = checks.filter(({ to }) => to !== null).map(({ node }) => node);
   return [
@@ -67,6 +66,11 @@ export async function storageFindings(
       wrong("backups", text, `correct that, then run: carillon backup check${urlFlag}`)
     ),
     ...warnings.map((text) => warning("backups", text, null)),
+    ...unchecked.length === 0 ? [] : [warning(
+      "destination",
+      `was not tried from ${unchecked.map(({ node }) => node).join(", ")}: ${unchecked[0]!.reason}`,
+      `carillon backup check${urlFlag}`,
+    )],
     ...errors.length > 0 || tried.length === 0 ? [] : [fine("destination", `works from ${tried.join(", ")}`)],
   ];
 }

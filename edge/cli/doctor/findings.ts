@@ -9,6 +9,7 @@ import type { BackupStatus } from "../../health/health.ts";
 import { exactBytes } from "../../network/link/udp/mtu.ts";
 import { shellWord } from "../../util/escape.ts";
 import { span } from "../../util/units.ts";
+import { causeAndSteps } from "./older_releases.ts";
 import type { Quantiles } from "./samples.ts";
 import { ofStates, type States } from "./states.ts";
 
@@ -125,10 +126,7 @@ function ofReleases(reports: readonly Report[]): Finding[] {
   const byNode = new Map(
     reports.flatMap(({ refusals = [] }) => refusals.map((one) => [one.name, one.refusal])),
   );
-  return [...byNode.values()].map((refusal) => {
-    const [why, ...steps] = refusal.split(". ");
-    return wrong("release", why!, steps.join(". "));
-  });
+  return [...byNode.values()].map((refusal) => wrong("release", ...causeAndSteps(refusal)));
 }
 
 function ofHold(reports: readonly Report[]): Finding[] {

@@ -30,15 +30,14 @@ export function invitedIn(cluster: ClusterConfig | null): string[] {
   );
 }
 
-/** Returns the report without the symptoms of an invitation or a drain, which have findings of their own. */
+/** Returns the report without the symptoms of an invitation, which has a finding of its own. */
 export function withoutExpected(report: Report, cluster: ClusterConfig | null): Report {
-  const { name, links, notReady } = report;
+  const { name, links } = report;
   const invited = invitedIn(cluster);
   const isDrained = namesIn(cluster, "drained").includes(name);
   return {
     ...report,
     isDrained,
-    notReady: notReady.filter((reason) => !(isDrained && /^\w+: this node is drained: [^;]*$/.test(reason))),
     links: links && { ...links, links: links.links.filter(({ peer }) => !invited.includes(peer)) },
   };
 }

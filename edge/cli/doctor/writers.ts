@@ -1,13 +1,16 @@
 /** Findings about keys that are mostly written from another region than the one that orders them. */
 import { covers } from "../../../core/key_ranges.ts";
+import { sampleWindowMs } from "../../access/key_samples.ts";
 import type { ClusterConfig, GroupConfig, PrefixWrites, WriteReport } from "../../admin/api.ts";
 import { prefixRange } from "../../cluster/document/prefixes.ts";
 import { quote, quoted } from "../../cluster/document/refusals.ts";
 import { regionOfGroup } from "../../cluster/regions/owner.ts";
 import { layoutOf } from "../../cluster/regions/view.ts";
-import { type Finding, warning } from "./findings.ts";
+import { type Finding, type Report, warning } from "./findings.ts";
 
 const shareMin = 0.8;
+/** Samples are compared only if they cover nearly the same time. */
+const sampledShareMin = 0.8;
 /** Fewer samples could be chance. */
 const samplesMin = 20;
 /** Fewer writes are not worth a move. */
@@ -29,7 +32,30 @@ interface Dominated {
   readonly share: number;
 }
 
-export function writerFindings(cluster: ClusterConfig, reports: readonly WriteReport[]): Finding[] {
+/** For how long each node has sampled its writes. A restart empties the sample. */
+export function sampledTimes(
+  reports: readonly Pick<Report, "name" | "status" | "writes">[],
+): ReadonlyMap<string, number> {
+  return new Map(
+    reports.map((
+      { name, status, writes },
+    ) => [name, status && writes ? Math.min(status.upMs, sampleWindowMs) : 0]),
+  );
+}
+
+export function writerFindings(
+  cluster: ClusterConfig,
+  reports: readonly WriteReport[],
+  sampledMs: ReadonlyMap<string, number> = new Map(),
+): Finding[] {
+  const times = cluster.nodes.flatMap(({ name, region }) =>
+    sampledMs.has(name) ? { region, ms: sampledMs.get(name)! } : []
+  );
+  // A region only seems to write most if a node elsewhere has lost its sample, or could not be asked.
+  const isComparable = (region: string): boolean => {
+    const longestMs = Math.max(0, ...times.filter((one) => one.region === region).map(({ ms }) => ms));
+    return times.every((one) => one.region === region || one.ms >= sampledShareMin * longestMs);
+  };
   const all = reports.flatMap(({ node, prefixes }) => {
     const region = cluster.nodes.find(({ name }) => name === node)?.region;
     return region === undefined ? [] : prefixes.map((writes) => ({ ...writes, region }));
@@ -38,6 +64,7 @@ export function writerFindings(cluster: ClusterConfig, reports: readonly WriteRe
   return cluster.groups.filter(({ name }) => name !== cluster.global?.group).flatMap((group) =>
     ofGroup(cluster, group, all.filter((one) => one.group === group.name))
   )
+    .filter(({ region }) => isComparable(region))
     .sort((a, b) => b.writes - a.writes).slice(0, findingsMax).map(({ finding }) => finding);
 }
 
@@ -45,7 +72,7 @@ function ofGroup(
   cluster: ClusterConfig,
   group: GroupConfig,
   writes: readonly Writes[],
-): { readonly finding: Finding; readonly writes: number }[] {
+): { readonly finding: Finding; readonly writes: number; readonly region: string }[] {
   const { nodes } = cluster;
   const owner = regionOfGroup(cluster, group.name);
   const home = owner?.name ?? layoutOf(cluster, group).home;
@@ -61,7 +88,7 @@ function ofGroup(
       text,
       `carillon groups set ${group.name} --acceptors ${acceptors.join()}`,
     );
-    return [{ finding, writes: whole.writes }];
+    return [{ finding, writes: whole.writes, region: whole.region }];
   }
   if (cluster.merge !== "ts") return [];
   const found = search(group, home, "", writes).map((keys) => ({
@@ -73,12 +100,17 @@ function ofGroup(
       moveCommand(cluster, keys),
     ),
     writes: keys.writes,
+    region: keys.region,
   }));
   if (found.length > 0 || whole === null || whole.region === home) return found;
   const text = `is coordinated in ${home}, but ${percent(whole)} of its writes come from ${whole.region}`;
   const remedy =
     `give these keys a prefix of that region, or move their range there: carillon keys move --help`;
-  return [{ finding: warning(`group ${group.name}`, text, remedy), writes: whole.writes }];
+  return [{
+    finding: warning(`group ${group.name}`, text, remedy),
+    writes: whole.writes,
+    region: whole.region,
+  }];
 }
 
 /** The prefixes at or below `prefix` to move. They are as specific as the sample allows, so that few other keys move. */

@@ -1,6 +1,9 @@
 /** Recognises a loss that no wait can mend, so that a rollout names the restore instead of running into its limit. */
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
+import { errorFrom, type Reason } from "../../../core/reasons.ts";
+import { reportOf } from "../../admin/node_reports.ts";
 import type { ClusterConfig, Emptied, QuorumLoss } from "../../cluster/document/config_view.ts";
+import { downNodes, lacksQuorum } from "../../cluster/recovery/evidence.ts";
 import type { Uncopied } from "../../cluster/recovery/recovery.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
 import { isUnrestored } from "../backup/restore_selection.ts";
@@ -8,8 +11,9 @@ import { exits } from "../command.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import type { Driver } from "./driver.ts";
 import { allOf } from "./lock.ts";
+import { saysNothingIsLost } from "./older_losses.ts";
 import { type Records, type Rollout, rolloutLine } from "./rollout.ts";
-import { documentIn, isDown, isUnreachable, type Survey, troubleOf, witnessOf } from "./survey.ts";
+import { documentIn, isDown, isUnreachable, statusesIn, type Survey, troubleOf } from "./survey.ts";
 import { complaintOf, quote } from "./workspace.ts";
 
 /** What `carillon recover` reports. */
@@ -18,15 +22,28 @@ export interface Losses {
   readonly silent?: readonly string[];
   readonly emptied?: Emptied;
   readonly uncopied?: readonly Uncopied[];
+  /** Why a recovery is refused, if the missing nodes are serving. */
+  readonly objection?: string;
 }
 
 /** Returns the reason if the node cannot tell yet. */
 export async function lossesAt({ driver }: Rollout, via: DeployNode): Promise<Losses | string> {
   const ran = await driver.exec(via, "carillon recover --ndjson");
-  const said = documentIn(ran) as Losses & { error?: { message: string } } | null;
+  const said = documentIn(ran) as Losses & { error?: { message: string; because?: Reason } } | null;
   if (ran.code === exits.precondition && said?.losses !== undefined) return said;
-  const reason = said?.error?.message ?? complaintOf(ran);
-  return reason.includes("every group has a quorum") ? { losses: [] } : reason;
+  const { message = complaintOf(ran), because } = said?.error ?? {};
+  if (because?.kind === "has-quorum") return { losses: [], objection: because.text };
+  const hasQuorums = because === undefined
+    ? saysNothingIsLost(message)
+    : ["nothing-lost", "damaged"].includes(because.kind);
+  return hasQuorums ? { losses: [] } : message;
+}
+
+/** The members that no report shows to be running. Only the platform can tell whether their disks still exist. */
+function downIn(found: Survey): readonly string[] {
+  return found.config === null
+    ? []
+    : downNodes({ config: found.config, reports: statusesIn(found).map(reportOf) });
 }
 
 /** Throws if one of `nodes` is among so many lost machines that their group has no quorum. The cluster must have run before. */
@@ -36,12 +53,14 @@ export async function refuseLostQuorum(
   nodes: readonly DeployNode[],
 ): Promise<void> {
   const { config, seen } = found;
+  const down = downIn(found);
   const away = rollout.records.nodes.filter(({ name }) =>
-    (isDown(seen.get(name)) || isUnreachable(seen.get(name))) && witnessOf(name, found) === undefined
+    (isDown(seen.get(name)) || isUnreachable(seen.get(name))) && down.includes(name)
   );
-  for (const { name, acceptors, q1, q2 } of config?.groups ?? []) {
+  for (const group of config?.groups ?? []) {
+    const { name, acceptors } = group;
     const isFatal = (lost: readonly DeployNode[]): boolean =>
-      acceptors.length - lost.length < Math.max(q1, q2) && lost.some((node) => nodes.includes(node));
+      lacksQuorum(group, lost.map((node) => node.name)) && lost.some((node) => nodes.includes(node));
     const own = away.filter((node) => acceptors.includes(node.name));
     if (!isFatal(own)) continue;
     const kept = await allOf(
@@ -57,13 +76,10 @@ export async function refuseLostQuorum(
 /** The regions whose machines neither the operator nor a node can reach, and without which a group has no quorum. */
 export function deadRegions(found: Survey): string[] {
   const { nodes = [], groups = [] } = found.config ?? {};
-  const dead = nodes.filter(({ name }) =>
-    isUnreachable(found.seen.get(name)) && witnessOf(name, found) === undefined
-  );
-  const needed = groups.flatMap(({ acceptors, q1, q2 }) => {
-    const own = dead.filter(({ name }) => acceptors.includes(name));
-    return acceptors.length - own.length < Math.max(q1, q2) ? own : [];
-  });
+  const down = downIn(found);
+  const dead = nodes.filter(({ name }) => isUnreachable(found.seen.get(name)) && down.includes(name));
+  const needed = groups.filter((group) => lacksQuorum(group, dead.map(({ name }) => name)))
+    .flatMap(({ acceptors }) => dead.filter(({ name }) => acceptors.includes(name)));
   return [...new Set(needed.map(regionOf))];
 }
 
@@ -103,13 +119,12 @@ export async function refuseLastCopies(
   const held = await allOf(nodes.map((node) => driver.mayHaveData(node)));
   const names = nodes.filter((_, index) => held[index]).map(({ name }) => name);
   if (names.length === 0) return;
-  throw new CarillonError(
-    "check-failed",
-    `Cannot delete the volumes of ${
-      names.join(", ")
-    }: they may have the only copy of data that was given up. ` +
-      `No node was changed. Copy them first if you need it; try: ${next}`,
-  );
+  throw errorFrom("check-failed", {
+    action: `delete the volumes of ${names.join(", ")}`,
+    text: "they may have the only copy of data that was given up",
+    remark: ". No node was changed. Copy them first if you need it",
+    next,
+  });
 }
 
 /** Whether no machine has a node's data. The first that has ends the search. */
@@ -150,9 +165,10 @@ export function restoreLine(records: Pick<Records, "path">, regions: readonly st
 }
 
 function lostError({ records }: Rollout, reason: string, lost: readonly DeployNode[]): CarillonError {
-  return new CarillonError(
-    "check-failed",
-    `Cannot bring back ${lost.map(({ name }) => name).join(", ")}: ${reason}. ` +
-      `Unless their disks return, they need a restore; try: ${restoreLine(records, lost.map(regionOf))}`,
-  );
+  return errorFrom("check-failed", {
+    action: `bring back ${lost.map(({ name }) => name).join(", ")}`,
+    text: reason,
+    remark: ". Unless their disks return, they need a restore",
+    next: restoreLine(records, lost.map(regionOf)),
+  });
 }

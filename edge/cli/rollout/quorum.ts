@@ -1,5 +1,6 @@
 /** Decides whether the cluster can spare a node. Only nodes that have reported themselves ready count. */
-import type { ClusterConfig, GroupConfig } from "../../cluster/document/config_view.ts";
+import type { ClusterConfig } from "../../cluster/document/config_view.ts";
+import { groupsOf, quorumOf } from "../../cluster/recovery/evidence.ts";
 import { pendingButMoves } from "../cluster/cluster.ts";
 import { reaches, type Survey, troubleOf } from "./survey.ts";
 
@@ -64,13 +65,4 @@ export function dependingOn(node: string, config: ClusterConfig): string[] {
     group.acceptors.includes(node) && group.acceptors.length <= quorumOf(group) ||
     group.learners.length === 1 && group.learners[0] === node
   ).map(({ name }) => name);
-}
-
-function groupsOf({ groups, configurationGroup }: ClusterConfig): readonly GroupConfig[] {
-  return configurationGroup === undefined ? groups : [...groups, configurationGroup];
-}
-
-/** The node may be the coordinator, so the others must be able to elect one, as well as to write. */
-function quorumOf({ q1, q2 }: GroupConfig): number {
-  return Math.max(q1, q2);
 }

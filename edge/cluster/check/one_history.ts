@@ -1,6 +1,7 @@
 /** No group is split. Every node is asked, since each side of a split looks healthy to its own replicas. */
 import { CarillonError } from "../../../core/errors.ts";
-import { allGroups } from "../../../core/topology.ts";
+import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { allGroups, type GroupSpec } from "../../../core/topology.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
 import { silentIn } from "../document/placement.ts";
 import { namesOf } from "../document/refusals.ts";
@@ -9,15 +10,30 @@ import { type Invariant, nodeParts, type Pass, type Violation } from "./invarian
 const pollMs = 500;
 const rollbackMs = 4_000;
 
+interface History {
+  readonly group: GroupId;
+  readonly epoch: number;
+  readonly leads: boolean;
+  /** The node's coordinator. 0.3.0 omits it. */
+  readonly follows?: NodeId;
+  readonly divergent: readonly NodeId[];
+}
+
+type Copy = History & { readonly node: NodeId };
+
 const historiesCall = peerCall("check.histories", (context, _: null) => {
   const { groups = [], peers = [] } = nodeParts.get(context)?.view() ?? {};
   // What a node knows of another one's log is current only while they exchange heartbeats.
   const heard = peers.filter(({ suspected, isIndirect }) => !suspected && !isIndirect).map(({ node }) =>
     node
   );
-  return Promise.resolve(groups.map(({ group, epoch, coordinates, divergent }) => (
-    { group, epoch, leads: coordinates !== 0, divergent: divergent.filter((node) => heard.includes(node)) }
-  )));
+  return Promise.resolve(groups.map(({ group, epoch, coordinates, coordinator, divergent }): History => ({
+    group,
+    epoch,
+    leads: coordinates !== 0,
+    follows: coordinator,
+    divergent: divergent.filter((node) => heard.includes(node)),
+  })));
 });
 
 export const oneHistory: Invariant = {
@@ -51,15 +67,34 @@ async function splitGroups({ document, context, options, view }: Pass): Promise<
       }
     }),
   )).flat();
-  return allGroups(document).flatMap(({ id, name }) => {
+  return allGroups(document).flatMap((spec) => {
+    const { id, name } = spec;
     const copies = all.filter(({ group }) => group === id);
-    const leaders = copies.filter(({ leads }) => leads);
-    const rival = leaders.find(({ epoch }) => epoch !== leaders[0]!.epoch);
-    const witness = copies.find(({ divergent }) => divergent.length > 0);
-    const pair = rival ? [leaders[0]!.node, rival.node] : witness && [witness.node, witness.divergent[0]!];
+    const pair = rivalsIn(spec, copies) ?? divergentIn(copies);
     if (pair === undefined) return [];
     const message = `Group ${name} has different histories at ${namesOf(document, pair).join(" and ")}. ` +
       "To roll back, a node needs a link to the other, free disk space and 0.3.0 on both";
     return { kind: "split-group", group: id, message, subject: "" };
   });
+}
+
+/** A coordinator that has missed an ordinary change of acceptors can decide nothing more, so it is only behind. */
+function rivalsIn({ epoch, forcedEpoch = 0 }: GroupSpec, copies: readonly Copy[]): NodeId[] | undefined {
+  const leaders = copies.filter(({ leads }) => leads).sort((a, b) => b.epoch - a.epoch);
+  const [latest, earliest] = [leaders[0], leaders.at(-1)];
+  if (latest === undefined || latest.epoch === earliest!.epoch) return undefined;
+  const isForced = latest.epoch > (epoch?.number ?? 0) || earliest!.epoch < forcedEpoch;
+  return isForced ? [latest.node, earliest!.node] : undefined;
+}
+
+/** A node may have missed that the other has rolled back. If both follow a third node, that one would report a difference. */
+function divergentIn(copies: readonly Copy[]): NodeId[] | undefined {
+  const at = new Map(copies.map((copy) => [copy.node, copy]));
+  for (const { node, follows = 0, divergent } of copies) {
+    const hasRolledBack = (other: NodeId): boolean =>
+      at.get(follows)?.leads === true && follows !== node && follows !== other &&
+      at.get(other)?.follows === follows && at.get(other)!.divergent.length === 0;
+    const other = divergent.find((one) => !hasRolledBack(one));
+    if (other !== undefined) return [node, other];
+  }
 }

@@ -32,9 +32,6 @@ export interface Survivor {
   readonly incarnations: ReadonlyMap<NodeId, number>;
 }
 
-/** How the sentences of `pendingLosses` begin. */
-export const givingUp = "giving up group ";
-
 /** `removeNodes`: removes the lost nodes from the other groups. */
 export function giveUpGroups(ids: readonly GroupId[], survivor: Survivor, removeNodes: Change): Change {
   return (document) => {
@@ -183,7 +180,7 @@ export function pendingLosses(document: ClusterDocument): Reason[] {
     return {
       kind: "giving-up",
       subject: name,
-      text: `${givingUp}${name} waits ${
+      text: `giving up group ${name} waits ${
         left.length > 0 ? `for ${left.join(", ")}` : "until its logs are deleted"
       }`,
     };

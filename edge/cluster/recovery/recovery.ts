@@ -3,10 +3,10 @@
  * the longest log becomes the only acceptor. Writes that only the lost nodes had are lost, so an operator must name
  * them. Those that are unreachable are removed. Those that are up with an empty disk stay, and vote again in a new epoch.
  */
-import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { formatPosition } from "../../../core/position.ts";
+import { errorFrom, type Parts } from "../../../core/reasons.ts";
 import {
   allGroups,
   type GroupSpec,
@@ -24,6 +24,8 @@ import { giveUpGroups, type Survivor } from "./give_up.ts";
 import { namesOf, quote, quoted, refuse as refuseChange } from "../document/refusals.ts";
 import { isGlobal, type RegionalTopology, shardsOf } from "../document/policy.ts";
 import { hasBegun } from "../document/voters.ts";
+import { recordedLosses } from "./losses.ts";
+import { proposing } from "./proposal.ts";
 
 const settleMs = 1_000;
 
@@ -111,15 +113,15 @@ export function checkNamed(
   const unnamed = [...new Set(silent)].filter((name) => !lost.includes(name));
   if (unnamed.length === 0) return;
   const [them, they] = unnamed.length === 1 ? ["it", "it is"] : ["them", "they are"];
-  throw new CarillonError(
-    "bad-request",
-    `Cannot recover: ${
-      unnamed.join(", ")
-    } cannot be reached either, and may hold writes that the other nodes lack. ` +
-      `Nothing was changed. Start ${them} and repeat the command; only if ${they} permanently lost, run: ` +
-      `carillon ${recoverCommand([...lost, ...unnamed], giveUp)}`,
-    { facts: { nodes: unnamed } },
-  );
+  throw proposing("bad-request", {
+    kind: "unnamed-node",
+    subject: unnamed[0]!,
+    action: "recover",
+    text: `${unnamed.join(", ")} cannot be reached either, and may hold writes that the other nodes lack`,
+    condition:
+      `. Nothing was changed. Start ${them} and repeat the command; only if ${they} permanently lost`,
+    next: `carillon ${recoverCommand([...lost, ...unnamed], giveUp)}`,
+  }, { facts: { nodes: unnamed } });
 }
 
 /**
@@ -137,14 +139,14 @@ function groupsToForce(self: NodeId, lost: readonly string[], situation: Situati
   const unnamed = losses.flatMap(({ missing }) => missing.some((name) => lost.includes(name)) ? [] : missing);
   if (unnamed.length > 0) {
     const names = [...new Set(unnamed)];
-    throw new CarillonError(
-      "bad-request",
-      `Cannot recover: the data of ${
-        names.join(", ")
-      } is lost too. Nothing was changed; to continue without it, ` +
-        `run: carillon ${recoverCommand([...lost, ...names], giveUp)}`,
-      { facts: { nodes: names } },
-    );
+    throw proposing("bad-request", {
+      kind: "unnamed-node",
+      subject: names[0]!,
+      action: "recover",
+      text: `the data of ${names.join(", ")} is lost too`,
+      condition: ". Nothing was changed; to continue without it",
+      next: `carillon ${recoverCommand([...lost, ...names], giveUp)}`,
+    }, { facts: { nodes: names } });
   }
   checkSurvivors(topology, lost, giveUp, emptied);
   const name = topology.nodes.find(({ id }) => id === self)!.name;
@@ -177,7 +179,20 @@ export function checkSilent(
   const answering = topology.nodes.filter(({ id, name }) =>
     lost.includes(name) && !silent.has(id) && !emptied.nodes.includes(name)
   );
-  if (answering.length > 0) refuseReachable(answering.map(({ name }) => name));
+  if (answering.length === 0) return;
+  // A repeated request names wiped nodes that have their data again. After a restart, this node cannot tell them from others.
+  const recovered = allGroups(topology).find((group) =>
+    group.members.includes(answering[0]!.id) &&
+    (recordedLosses(topology, group).length > 0 || forcedGroups(topology, view).includes(group))
+  );
+  refuseReachable(
+    answering.map(({ name }) => name),
+    recovered && {
+      remark:
+        `. An earlier request has recovered group ${recovered.name}, and this one has changed nothing more`,
+      next: "carillon doctor",
+    },
+  );
 }
 
 /**
@@ -210,8 +225,9 @@ export async function confirmSilent(
   if (alive.length > 0) refuseReachable(alive.map(({ name }) => name));
 }
 
-function refuseReachable(names: readonly string[]): never {
-  refuse(`${names.join(", ")} is reachable, so it is not lost; stop it first if it must be removed`);
+export function refuseReachable(names: readonly string[], advice?: Pick<Parts, "remark" | "next">): never {
+  const text = `${names.join(", ")} is reachable, so it is not lost; stop it first if it must be removed`;
+  refuseRecovery({ kind: "reachable", subject: names[0], text, ...advice });
 }
 
 /** A group that only lost nodes had. No other node can continue its log. */
@@ -280,21 +296,25 @@ export function checkSurvivors(
   const command = `carillon ${recoverCommand(lost, uncopied.map(({ label }) => label))}`;
   const kept = uncopied.find(({ name, label }) => !giveUp.includes(name) && !giveUp.includes(label));
   if (kept !== undefined) {
-    throw new CarillonError(
-      "bad-request",
-      `Cannot recover: no other node has a copy of group ${kept.name}. Nothing was changed. ${
+    throw proposing("bad-request", {
+      kind: "no-copy",
+      subject: kept.name,
+      action: "recover",
+      text: `no other node has a copy of group ${kept.name}`,
+      condition: `. Nothing was changed. ${
         rescueOf(kept, emptied)
-      }; only to continue without all its keys and logs, run: ${command}`,
-    );
+      }; only to continue without all its keys and logs`,
+      next: command,
+    });
   }
   const spare = giveUp.find((one) => !uncopied.some(({ name, label }) => one === name || one === label));
   if (spare === undefined) return uncopied;
-  throw new CarillonError(
-    "bad-request",
-    `Cannot recover: ${
-      quote(spare)
-    } is not a region or group whose copies are all lost. Nothing was changed; try: ${command}`,
-  );
+  refuseRecovery({
+    kind: "has-copy",
+    subject: spare,
+    text: `${quote(spare)} is not a region or group whose copies are all lost`,
+    next: command,
+  });
 }
 
 /** How to get the group back without a loss. */
@@ -415,6 +435,6 @@ export function removeLost(lost: readonly string[], view: NodeView): Change {
   };
 }
 
-function refuse(reason: string): never {
-  throw new CarillonError("bad-request", `Cannot recover: ${reason}. Nothing was changed`);
+export function refuseRecovery(parts: Parts): never {
+  throw errorFrom("bad-request", { action: "recover", remark: ". Nothing was changed", ...parts });
 }

@@ -6,7 +6,7 @@ import { warnOfPolicies } from "../../../edge/cli/cluster/cluster.ts";
 import type { Call } from "../../../edge/cli/command.ts";
 import type { Finding } from "../../../edge/cli/doctor/findings.ts";
 import { regionFindings } from "../../../edge/cli/doctor/regions.ts";
-import { writerFindings } from "../../../edge/cli/doctor/writers.ts";
+import { sampledTimes, writerFindings } from "../../../edge/cli/doctor/writers.ts";
 import { announce, removeNode } from "../../../edge/cluster/changes/membership.ts";
 import { ClusterControl, type ControlOptions } from "../../../edge/cluster/control.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
@@ -106,6 +106,22 @@ test("keys that another region writes are named, with the command that moves the
   expect(written(regional, { "iad-1": users })).toEqual([move("iad", "user/")]);
   expect(written(founded(three, { regions: regions.slice(0, 1) }), { "sin-1": { "a/": 300 } })[0])
     .toEndWith("carillon regions add sin --prefix a/");
+});
+
+test("writes are not compared while a node of another region lacks its sample", () => {
+  const document = founded({ fra: 1, iad: 1, sin: 1 });
+  const sin = reportOf(document, "sin-1", { "": 300 });
+  const fra = reportOf(document, "fra-1", {});
+  const findings = (upMs: number, writes: WriteReport | null): number =>
+    writerFindings(
+      configOf(document),
+      [sin],
+      sampledTimes([
+        { name: "sin-1", status: { upMs: 86_400_000 } as ClusterStatus, writes: sin },
+        { name: "fra-1", status: { upMs } as ClusterStatus, writes },
+      ]),
+    ).length;
+  expect([findings(30_000, fra), findings(600_000, null), findings(600_000, fra)]).toEqual([0, 0, 1]);
 });
 
 test("a group whose writers are at another of its acceptors should be coordinated there", () => {

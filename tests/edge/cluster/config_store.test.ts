@@ -52,6 +52,7 @@ test("a node shows a change that was made through it, even before its watch has 
   const control = new ClusterControl({
     check: null!,
     restores: null!,
+    reports: null!,
     after: runtime.clock.after,
     ...parts,
     configStore,

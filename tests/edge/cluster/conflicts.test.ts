@@ -48,6 +48,7 @@ function controlOn(kv: Kv, groups: readonly object[] = []): ClusterControl {
   return new ClusterControl({
     check: null!,
     restores: null!,
+    reports: null!,
     after: runtime.clock.after,
     ...parts,
     configStore,

@@ -68,13 +68,17 @@ export async function lossOf(
         doctor,
       );
     }
-    if (!lost.includes(name) && report.silent?.includes(name)) {
+    if (
+      !lost.includes(name) &&
+      (report.objection === undefined ? report.silent?.includes(name) : !reaches(now, name))
+    ) {
       refuse(
         `${name} is running and may have its data, but ${via.name} cannot reach it. Connect them, or stop it`,
         doctor,
       );
     }
   }
+  if (report.objection !== undefined) refuse(report.objection, doctor);
   const others = away.filter((node) => !isInside(node) && (isEmptied(node.name) || !reaches(now, node.name)));
   if (lost.length > 0 && others.length > 0) {
     refuse(

@@ -1,0 +1,46 @@
+/** Turns the status of a node of any release into its report for the diagnosis of a loss. */
+import type { ClusterStatus } from "../../services/api.ts";
+import { fewRanges } from "../cluster/document/range_lists.ts";
+import type { NodeReport } from "../cluster/recovery/evidence.ts";
+import { notReadyReasonsOf } from "./older_reasons.ts";
+
+export function reportOf(status: ClusterStatus): NodeReport {
+  const { node, nodes, clusterId = "" } = status;
+  const groups = status.groups.concat(status.configurationGroup ?? []);
+  const namesWith = (field: "connected" | "otherCluster" | "refusal"): string[] =>
+    nodes.filter((one) => one[field]).map(({ name }) => name);
+  return {
+    node,
+    reaches: namesWith("connected"),
+    groups: groups.map(({ id, coordinator }) => ({ id, coordinator })),
+    hasLog: groups.some(({ decided }) => decided > 0),
+    isEmpty: notReadyReasonsOf(status).some(({ kind }) => kind === "unconfirmed"),
+    clusterId,
+    ofOtherCluster: namesWith("otherCluster"),
+    ofOtherRelease: namesWith("refusal"),
+  };
+}
+
+/** Has the node behind `fetch` ask a peer over their link. Null if that fails. */
+export async function relayedReport(
+  fetch: (request: Request) => Response | Promise<Response>,
+  node: string,
+  timeoutMs: number,
+  token?: string,
+): Promise<NodeReport | null> {
+  const headers = {
+    ...fewRanges,
+    "carillon-timeout": `${timeoutMs}ms`,
+    ...token !== undefined && { authorization: `Bearer ${token}` },
+  };
+  try {
+    const response = await fetch(
+      new Request(`http://localhost/v1/cluster?${new URLSearchParams({ node })}`, { headers }),
+    );
+    const status = await response.json() as ClusterStatus;
+    return response.ok && status.node === node ? reportOf(status) : null;
+  } catch {
+    // Also for a body that breaks off, or is a proxy's page.
+    return null;
+  }
+}
