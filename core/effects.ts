@@ -38,8 +38,8 @@ export type Input =
   | { readonly kind: "observe"; readonly stamp: Stamp }
   /** Another node has delivered this timestamp. Commands that are proposed here from now on are ordered after it. */
   | { readonly kind: "follow"; readonly stamp: Stamp }
-  /** All records handed over so far, up to this count, are durable. */
-  | { readonly kind: "persisted"; readonly upTo: Lsn }
+  /** All records handed over so far, up to this count, are durable. Groups that wait for a sync have a lower count. */
+  | { readonly kind: "persisted"; readonly upTo: Lsn; readonly except?: ReadonlyMap<GroupId, Lsn> }
   /**
    * Responds to a `ReadRequest` with consecutive entries starting at its `from`. There may be fewer
    * than requested; none means that they are lost.

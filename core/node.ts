@@ -19,7 +19,6 @@ import {
   ballotNode,
   type GroupId,
   type Instance,
-  type Lsn,
   type Millis,
   type NodeId,
   type Now,
@@ -33,6 +32,7 @@ import type { Heartbeat, Message } from "./message.ts";
 import { type Outage, outageOf } from "./outage.ts";
 import { Outbox } from "./outbox.ts";
 import { Peers } from "./peers.ts";
+import { Persistence } from "./persistence.ts";
 import { start } from "./position.ts";
 import { Prng } from "./prng.ts";
 import { Reads } from "./reads.ts";
@@ -70,6 +70,7 @@ const tooLate = {
 } as const;
 
 export class CoreNode {
+  readonly persistence: Persistence;
   readonly #context: Context;
   readonly #groups = new Map<GroupId, Group>();
   readonly #merges: Merges;
@@ -132,6 +133,7 @@ export class CoreNode {
     this.#merges = new Merges(this.#context, this.#groups);
     this.#multiGroup = new MultiGroupTracker(this.#context, this.#groups, this.#durable);
     const groups = this.#groups;
+    this.persistence = new Persistence(groups, this.#context.incarnations, [this.#ceiling, this.#multiGroup]);
     const contacts = this.#contacts = new Contacts(this.#context, groups);
     const directory = this.#directory = new Directory(this.#context, groups, contacts);
     const hosting = {
@@ -270,7 +272,7 @@ export class CoreNode {
         // The clock stays: the timestamp includes a group's lead, which would return to that group and add up.
         return void (this.#context.delivered = Math.max(this.#context.delivered, input.stamp));
       case "persisted":
-        return this.#persisted(input.upTo);
+        return this.persistence.step(input);
       case "read":
         return this.#context.reads.answer(input.request, input.entries);
       case "subscribe":
@@ -559,13 +561,6 @@ export class CoreNode {
       ? proposeParts(ids.map((id) => this.#groups.get(id)!), attempt)
       : { code: "joining", reason: `this node has left group ${left}` } as const;
     if (refusal !== null) this.#context.out.refuse({ ticket, ...refusal });
-  }
-
-  #persisted(upTo: Lsn): void {
-    this.#ceiling.persisted(upTo);
-    this.#context.incarnations.persisted(upTo);
-    this.#multiGroup.persisted(upTo);
-    for (const group of this.#groups.values()) group.persisted(upTo);
   }
 
   #hold({ holder, peer = 0, groups }: Input & { kind: "hold" }): void {

@@ -56,6 +56,7 @@ import { type Hold, Upgraded } from "./call/upgraded.ts";
 import { postponeQueues } from "./queue/postponement.ts";
 import type { Anywhere } from "./call/anywhere.ts";
 import { anywhereFor } from "./dispatch/anywhere.ts";
+import { readSynced } from "./call/synced.ts";
 
 export type { ReplicaStats };
 
@@ -223,6 +224,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     requests,
     replicas,
     commitsKept: limits.commitsKept,
+    readSynced: (replica, read) => readSynced(context, replica, read),
     hasLevel3: () => upgraded.reached(3),
     refusal: (replica, part) => refusalOfPart(orderer, replica, part),
   });

@@ -11,6 +11,7 @@ import { sleep } from "../../services/call/activities.ts";
 import type { ConfigStore } from "../cluster/store/config_store.ts";
 import { failureLog } from "../util/failure_log.ts";
 import type { RunningNode } from "./start_node.ts";
+import { recordDurability } from "../../services/call/synced.ts";
 
 const pollMsMin: Millis = 5;
 const pollMsMax: Millis = 250;
@@ -26,7 +27,7 @@ export interface DiskRegistryOptions {
   readonly self: NodeId;
   readonly node: Pick<
     RunningNode,
-    "recovery" | "standing" | "confirmDisk" | "noteWiped" | "wholeView" | "cluster"
+    "recovery" | "standing" | "confirmDisk" | "noteWiped" | "wholeView" | "cluster" | "orderer"
   >;
   readonly configStore: Pick<ConfigStore, "catchUp">;
   readonly after: (ms: number, callback: () => void) => () => void;
@@ -70,13 +71,13 @@ export class DiskRegistry {
   }
 
   async #run(): Promise<void> {
-    const { node: { recovery: { journal } }, after, log } = this.#options;
+    const { kv, self, node: { recovery: { journal }, orderer }, after, log } = this.#options;
     const { signal } = this.#closing;
     const onFailure = failureLog(log, "Cannot register this node's data directory");
     for (let ms = pollMsMin; !signal.aborted; ms = Math.min(1.1 * ms, pollMsMax)) {
       try {
-        this.#isDone = await (journal === undefined ? this.#learnRoles() : this.#register(String(journal)));
-        if (this.#isDone) return;
+        this.#isDone ||= await (journal === undefined ? this.#learnRoles() : this.#register(String(journal)));
+        if (this.#isDone) return await recordDurability(kv, self, orderer.journal?.isAsync === true, signal);
       } catch (error) {
         if (!signal.aborted) onFailure(error);
       }

@@ -9,6 +9,7 @@ import type {
   Effects,
   Envelope,
   Input,
+  JournalRecord,
   Lost,
   Miss,
   ReadRequest,
@@ -21,10 +22,12 @@ import type { Timing } from "../../core/group/parts.ts";
 import type { Undelivered } from "../../core/group/read_leases/holding.ts";
 import type { CoreNode } from "../../core/node.ts";
 import type { Outage } from "../../core/outage.ts";
+import type { LogProgress } from "../../core/persistence.ts";
 import type { Leap, Times } from "../../core/timekeeper.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { Journal } from "../storage/journal/journal.ts";
 import type { Clock } from "../runtime.ts";
+import { SyncHolds } from "./sync_holds.ts";
 
 /** The consumers of effects. They are called from a tick, never inside `submit`. */
 export interface Outlets {
@@ -58,11 +61,14 @@ const backlogPollMs: Millis = 10;
 interface Held {
   readonly lsn: Lsn;
   readonly envelopes: readonly Envelope[];
+  readonly onWritten?: () => void;
 }
 
 export class Host {
   /** Called when the steady time has leapt, before anything with a later timestamp is delivered. */
   onLeap: (leap: Leap) => void = () => {};
+  /** The journal reports records as done before they are synced. */
+  readonly isAsync: boolean;
   #leaps: readonly Leap[] = [];
   readonly #core: CoreNode;
   readonly #journal: Journal;
@@ -80,6 +86,7 @@ export class Host {
   #durable: Lsn = 0;
   /** Messages that wait for their records to become durable, oldest first. */
   readonly #held: Held[] = [];
+  readonly #syncHolds = new SyncHolds();
   #view: NodeView | null = null;
   #wakeAt: Millis = Infinity;
   #cancelWake: () => void = () => {};
@@ -96,8 +103,10 @@ export class Host {
       readonly journal: Journal;
       readonly clock: Clock;
       readonly outlets: Outlets;
+      readonly isAsync?: boolean;
     },
   ) {
+    this.isAsync = options.isAsync ?? false;
     this.#core = options.core;
     this.#journal = options.journal;
     this.#clock = options.clock;
@@ -133,6 +142,22 @@ export class Host {
     // The journal reports a failure itself.
     if (hints.length > 0) this.#journal.append(hints, () => {});
     return this.#journal.sync();
+  }
+
+  /** Like `syncDecided`, but waits for a full disk too. It never calls back if the node stops first. */
+  sync(done: () => void): void {
+    this.beforeTick(() => {
+      const hints = this.#core.decidedHints();
+      const written = (): void => this.#afterSync(done);
+      // After a failed write, the sync fails too.
+      if (hints.length > 0) this.#journal.append(hints, written);
+      else if (this.#durable === this.#handed) written();
+      else this.#held.push({ lsn: this.#handed, envelopes: [], onWritten: written });
+    });
+  }
+
+  progress(group: GroupId): LogProgress | null {
+    return this.#core.persistence.progress(group);
   }
 
   takeDepartures(): Departure[] {
@@ -286,6 +311,7 @@ export class Host {
   #persist({ records, sendAfterPersist }: Effects): void {
     if (sendAfterPersist.length > 0) this.#hold(records.length, sendAfterPersist);
     if (records.length > 0) {
+      const needsSync = this.isAsync && this.#holdForSync(records);
       const upTo = this.#handed += records.length;
       this.#journal.append(records, (error) => {
         // A failed sync is not retried, because the contents of the disk are unknown.
@@ -293,11 +319,39 @@ export class Host {
         this.#guard(() => {
           this.#durable = upTo;
           this.#release();
-          this.submit({ kind: "persisted", upTo });
+          this.#reportPersisted();
+          if (needsSync) this.#afterSync(() => this.#onSynced(upTo));
         });
       });
     }
     this.#release();
+  }
+
+  /** Returns whether some of these records, which are about to be appended, must be synced even under `async`. */
+  #holdForSync(records: readonly JournalRecord[]): boolean {
+    let needsSync = false;
+    for (const record of records) {
+      const group = this.#core.persistence.awaitingSync(record);
+      if (group === null) continue;
+      this.#syncHolds.add(group, this.#handed);
+      needsSync = true;
+    }
+    return needsSync;
+  }
+
+  #afterSync(done: () => void): void {
+    this.#journal.syncWritten().then(() => this.#guard(done), (error: Error) => this.crash(error));
+  }
+
+  #onSynced(upTo: Lsn): void {
+    this.#send(this.#syncHolds.release(upTo));
+    this.#reportPersisted();
+  }
+
+  #reportPersisted(): void {
+    const upTo = this.#durable;
+    if (this.#syncHolds.isEmpty) this.submit({ kind: "persisted", upTo });
+    else this.submit({ kind: "persisted", upTo, except: this.#syncHolds.limits(upTo) });
   }
 
   #hold(records: number, envelopes: readonly Envelope[]): void {
@@ -308,7 +362,10 @@ export class Host {
   #release(): void {
     let released = 0;
     while (released < this.#held.length && this.#held[released]!.lsn <= this.#durable) {
-      this.#send(this.#held[released++]!.envelopes);
+      const { lsn, envelopes, onWritten } = this.#held[released++]!;
+      const holds = this.#syncHolds;
+      this.#send(holds.isEmpty ? envelopes : envelopes.filter((envelope) => !holds.keeps(envelope, lsn)));
+      onWritten?.();
     }
     if (released > 0) this.#held.splice(0, released);
   }

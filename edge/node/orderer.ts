@@ -343,6 +343,10 @@ export class HostOrderer implements Orderer {
     return this.view().groups.filter(({ isCaughtUp }) => !isCaughtUp).map(({ group }) => group);
   }
 
+  get journal(): Orderer["journal"] {
+    return this.#host ?? undefined;
+  }
+
   isUnreliable(group: GroupId): boolean {
     return this.#host?.isUnreliable(group) ?? false;
   }

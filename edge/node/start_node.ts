@@ -136,7 +136,8 @@ export class RunningNode {
       roomBytes: (node) => this.#link?.roomBytes(node) ?? Infinity,
       log: options.log,
     });
-    this.#host = new Host({ core, journal, clock: runtime.clock, outlets: this.#outlets() });
+    const isAsync = options.durability === "async";
+    this.#host = new Host({ core, journal, clock: runtime.clock, outlets: this.#outlets(), isAsync });
     this.cluster = new ClusterIdentity(options, journal, this.#host);
     this.orderer.attach(this.#host);
     this.orderer.startedEmpty = (recovery.fresh || recovery.rejoining) && !recovery.lost;
@@ -540,6 +541,10 @@ async function durablyRejoined({ clock, core, host }: NodeParts): Promise<void> 
   const { handed } = host.records;
   MARK: mark?.("rejoin: the last records are not durable yet", host.records.durable < handed);
   await until(clock, host, rejoinPollMs, () => host.records.durable >= handed);
+  if (!host.isAsync) return;
+  let isSynced = false;
+  host.sync(() => isSynced = true);
+  await until(clock, host, rejoinPollMs, () => isSynced);
 }
 
 /** Allows the next replacement once the node that replaced another votes. */

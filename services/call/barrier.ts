@@ -9,6 +9,7 @@ import { until } from "./blocked.ts";
 import { peerCall } from "./peers/operations.ts";
 import { passed } from "./ready.ts";
 import { kvService } from "../machines/command.ts";
+import { beginSync, type Sync } from "./synced.ts";
 
 const what = (): string => "wait for the commands in flight";
 
@@ -30,11 +31,22 @@ export async function barrier(context: Context): Promise<void> {
  * earlier incarnation has proposed.
  */
 export async function hasLoggedCommits(context: Context, lost: GroupId): Promise<boolean> {
+  const sync = await beginSyncOfAll(context);
   await orderNoOps(context);
-  return context.replicas.ofUsers.flatMap(({ parking }) => [...parking.all])
+  const areLogged = context.replicas.ofUsers.flatMap(({ parking }) => [...parking.all])
     .every(({ participants, decision, outcome }) =>
       !participants.includes(lost) || decision !== true || outcome !== null
     );
+  if (areLogged) await sync();
+  return areLogged;
+}
+
+/** A group that lost the outcome of a multi-group command could not ask the removed group again. */
+async function beginSyncOfAll(context: Context): Promise<Sync> {
+  const syncs = await Promise.all(
+    Array.from(context.replicas.kvs.keys(), (group) => beginSync(context, group)),
+  );
+  return async () => void await Promise.all(syncs.map((sync) => sync()));
 }
 
 function orderNoOps(context: Context): Promise<readonly { readonly position: Position }[]> {
@@ -61,6 +73,7 @@ const barrierCall = peerCall(
 
 /** For this node's replicas. Returns the position that they have passed, which is not before `atLeast`. */
 async function localBarrier(context: Context, atLeast: Position): Promise<Position> {
+  const sync = await beginSyncOfAll(context);
   const replies = await orderNoOps(context);
   // Spanning groups accept no such command, but their clocks must reach the same position.
   const last = [atLeast, ...replies.map(({ position }) => position)].sort(comparePositions).at(-1)!;
@@ -78,5 +91,6 @@ async function localBarrier(context: Context, atLeast: Position): Promise<Positi
           outcome === null && !participants.every((group) => isOpen(topology, group))
         ),
   );
+  await sync();
   return last;
 }

@@ -23,10 +23,10 @@ import { Courier } from "./courier.ts";
 import { Delegate } from "./delegate.ts";
 import type { Codec } from "./notes.ts";
 import { Proposer } from "./proposer.ts";
-import { Resolver } from "./resolver.ts";
+import { Resolver, type ResolverOptions } from "./resolver.ts";
 import { Tally } from "./tally.ts";
 
-export interface CommitOptions {
+export interface CommitOptions extends Pick<ResolverOptions, "readSynced"> {
   readonly orderer: Orderer;
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly mono: () => Millis;

@@ -11,7 +11,7 @@ import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
 import { Detours, type Sender } from "./detours.ts";
 import type { LocalVotes } from "./local_votes.ts";
-import { GroupProgress } from "./progress.ts";
+import { GroupProgress, type ProgressOptions } from "./progress.ts";
 import type { Stalls } from "./stalls.ts";
 import { decodeNote, encodeNote, type Note, type Reported } from "./vote_notes.ts";
 import { hasVoted, isFinal, type VoteStatus } from "./votes.ts";
@@ -21,7 +21,7 @@ export const itemsMax = 1_000;
 /** A follower gets a group's votes for this long, and asks again after half of it. */
 const followMs: Millis = 2_000;
 
-export interface ExchangeOptions {
+export interface ExchangeOptions extends Pick<ProgressOptions, "readSynced"> {
   readonly orderer: Orderer;
   readonly replicas: Pick<Replicas, "ofUsers">;
   readonly local: LocalVotes;

@@ -16,6 +16,8 @@ export interface ProgressOptions {
   readonly commitsKept: number;
   readonly local: LocalVotes;
   readonly ask: (nodes: readonly NodeId[], note: Note) => void;
+  /** See call/synced.ts. */
+  readonly readSynced?: <T>(replica: Replica, read: () => T) => Promise<T> | null;
 }
 
 export class GroupProgress {
@@ -26,6 +28,8 @@ export class GroupProgress {
   readonly #reported = new Map<string, Progress>();
   /** The number of queries to each group. They go to its replicas in turn. */
   readonly #queries = new Map<GroupId, number>();
+  /** The same key as `#reported`, for local replicas under `async`. Null while the sync is pending. */
+  readonly #synced = new Map<string, Progress | null>();
 
   constructor(options: ProgressOptions) {
     this.#options = options;
@@ -47,8 +51,9 @@ export class GroupProgress {
     }
     return [...asked.values()].flatMap(([group, service]): Progress | readonly Progress[] => {
       if (local.isRemoved(group)) return { group, service, upTo: replica.applied, open: [] };
-      const progress = this.#local(replica.home, group, service) ??
-        this.#remote(replica.home, group, service);
+      const progress = local.healthy(group, service) !== undefined
+        ? this.#local(replica.home, group, service)
+        : this.#remote(replica.home, group, service);
       if (progress === undefined) return [];
       // After a recovery, a command can be open again. Its dropped commit must not pass for an abort: see losses/decisions.ts.
       const open = progress.open.filter((position) => !commits.hasDecided(group, service, position));
@@ -65,7 +70,24 @@ export class GroupProgress {
     if (progress !== undefined) reply({ kind: "progress", asker, group, progress });
   }
 
+  /** A group that loses a decision has to ask for it again. So under `async`, its progress is synced, and used next time. */
   #local(asker: GroupId, group: GroupId, service: number): Progress | undefined {
+    const { local, readSynced } = this.#options;
+    const name = `${asker} ${group} ${service}`;
+    const synced = this.#synced.get(name);
+    if (synced) this.#synced.delete(name);
+    const other = local.healthy(group, service);
+    if (synced !== undefined || other === undefined) return synced ?? undefined;
+    const reading = readSynced?.(other, () => this.#applied(asker, group, service));
+    if (!reading) return this.#applied(asker, group, service);
+    this.#synced.set(name, null);
+    // After a failure, the next question starts over.
+    void reading.catch(() => undefined).then((progress) =>
+      progress === undefined ? this.#synced.delete(name) : this.#synced.set(name, progress)
+    );
+  }
+
+  #applied(asker: GroupId, group: GroupId, service: number): Progress | undefined {
     const other = this.#options.local.healthy(group, service);
     if (other === undefined) return undefined;
     const open = [...other.parking.all].filter(({ participants, outcome }) =>

@@ -16,7 +16,7 @@ import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
-import { Exchange, itemsMax } from "./exchange.ts";
+import { Exchange, type ExchangeOptions, itemsMax } from "./exchange.ts";
 import { type Entry, Ledger } from "./ledger.ts";
 import { LocalVotes } from "./local_votes.ts";
 import { blockedMs, type Causes, Stalls, type Wait } from "./stalls.ts";
@@ -30,7 +30,7 @@ const stepInMs = 500;
 /** After this time a group gives up an undecided read lock, and executes the writes behind it. */
 const readLockMs = 2 * stepInMs;
 
-export interface ResolverOptions {
+export interface ResolverOptions extends Pick<ExchangeOptions, "readSynced"> {
   readonly orderer: Orderer;
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly replicas: Pick<Replicas, "ofUsers" | "replicaOf">;

@@ -16,6 +16,7 @@ import { checkStrict, passedByAll } from "../call/strict.ts";
 import { type Catalog, encodeRemove, type Moved, type RemoveResult } from "../machines/log/catalog.ts";
 import { copyCatalog } from "./catalog_move.ts";
 import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
+import { syncGroup } from "../call/synced.ts";
 
 /**
  * Whether this node knows that the first group's catalog is sealed. From then on, each log's group stores its
@@ -66,7 +67,13 @@ export async function orderInCatalog<R extends { readonly kind: string }>(
   if (!hasLeftFirstGroup(context)) {
     check?.();
     const reply = await order<R>(context, { ...command, group: context.replicas.firstGroup!, options });
-    if (reply.result.kind !== "moved") return reply as Done;
+    if (reply.result.kind !== "moved") {
+      // Records in other groups would outlive an entry that the catalog loses.
+      if (context.orderer.topology.groups.length > 1) {
+        await syncGroup(context, context.replicas.firstGroup!, options);
+      }
+      return reply as Done;
+    }
   }
   checkStrict(context, options);
   if (!context.replicas.ownCatalog().machine.hasMoved) await finishMove(context, what, options);

@@ -19,6 +19,7 @@ import {
   encodeSeal,
   isOutcomeOfWhich,
 } from "../machines/log/catalog.ts";
+import { durably, mayLoseCommands } from "../call/synced.ts";
 
 /** An entry takes at most 162 bytes. */
 const entriesPerCommand = 500;
@@ -108,6 +109,7 @@ function isWorthwhile({ nodes, groups, meta }: Topology, first: GroupSpec): bool
 /** Completes the move. This node's replica of the first group must have applied the seal. */
 export async function copyCatalog(context: Context, options: CallOptions): Promise<void> {
   const [first, own] = [context.replicas.firstCatalog().machine, context.replicas.ownCatalog().machine];
+  if (!own.hasMoved) await syncSeal(context, options);
   if (!own.hasMoved) await copyDeletions(context, options);
   while (!own.hasMoved) {
     // The configuration group holds a prefix of the entries in name order, whichever nodes sent them.
@@ -116,6 +118,15 @@ export async function copyCatalog(context: Context, options: CallOptions): Promi
     const bytes = encodeCopy(after, entries, entries.length < entriesPerCommand);
     await order<CopyResult>(context, { service: catalogService, group: metaId, bytes, what, options });
   }
+}
+
+/** A first group that lost its seal would list logs that the copy lacks. Sealing again changes nothing otherwise. */
+async function syncSeal(context: Context, options: CallOptions): Promise<void> {
+  const group = context.replicas.firstCatalog().replica.home;
+  if (!mayLoseCommands(context, group)) return;
+  const seal = (): Promise<unknown> =>
+    order(context, { service: catalogService, group, bytes: encodeSeal(), what, options });
+  await durably(context, group, seal, options);
 }
 
 /** Copies the idempotency records of deletions, so that a node without the first group recognises a retry. */

@@ -1,5 +1,6 @@
 /** Orders the settlement of jobs, and moves failed ones to the dead-letter log. */
 import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
 import { errorFrom, extended } from "../../core/reasons.ts";
 import { groupName } from "../../core/topology.ts";
@@ -21,6 +22,7 @@ import { failureOf, type JobId } from "./job.ts";
 import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 import { removeFromCatalog } from "../log/catalog_calls.ts";
+import { durably, mayLoseCommands, syncGroup } from "../call/synced.ts";
 
 /** A consumer and its log, as users name them. */
 export interface ConsumerRef {
@@ -171,6 +173,7 @@ async function exists(context: Context, log: Homed, options: CallOptions | undef
     return name === log.name && home === log.home;
   } catch (error) {
     if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
+    await syncGroup(context, log.home, options);
     await removeFromCatalog(context, log, () => `create log "${plainName(log.name)}"`, options);
     return false;
   }
@@ -191,14 +194,22 @@ async function failApart(
   const { offset, lease } = job;
   if ((await inspect(ref, from, job, options)).isHeld) {
     const hash = new Hash().text(from.name).text(ref.consumer).number(offset).number(lease).digest();
-    await orderAnywhere(ref.logs.context, failures, {
-      encode: (log) => encodeAppend([log], deadLettersOf(disposition), null),
-      what: () => `dead-letter a record of log "${ref.log}"`,
-      options: { ...options, idempotencyKey: `dead-letter ${toBase64Url(binaryBytes(hash))}` },
-    }).catch((error: unknown) => {
-      // An earlier attempt has appended it with another reason.
-      if (!(error instanceof CarillonError) || error.code !== "key-reused") throw error;
-    });
+    const { context } = ref.logs;
+    const append = (): Promise<unknown> =>
+      orderAnywhere(context, failures, {
+        encode: (log) => encodeAppend([log], deadLettersOf(disposition), null),
+        what: () => `dead-letter a record of log "${ref.log}"`,
+        options: { ...options, idempotencyKey: `dead-letter ${toBase64Url(binaryBytes(hash))}` },
+      }).catch((error: unknown) => {
+        // An earlier attempt has appended it with another reason.
+        if (!(error instanceof CarillonError) || error.code !== "key-reused") throw error;
+      });
+    // The dead letter must be synced before the job ends, and the append may follow the log to another group.
+    let home: GroupId;
+    do {
+      ({ home } = await find(context, failures, options));
+      await durably(context, home, append, options);
+    } while (mayLoseCommands(context, home) && knownLog(context, failures)?.home !== home);
   }
   const record = { type: "", bytes: new Uint8Array(0) };
   return await orderSettlement(ref, [{ kind: "fail", offset, lease, record }], options);

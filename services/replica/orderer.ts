@@ -10,6 +10,7 @@ import type { Attempt } from "../../core/multi_group.ts";
 import type { Timing } from "../../core/group/parts.ts";
 import type { Undelivered } from "../../core/group/read_leases/holding.ts";
 import type { Outage } from "../../core/outage.ts";
+import type { LogProgress } from "../../core/persistence.ts";
 import type { Position } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { Leap, Times } from "../../core/timekeeper.ts";
@@ -112,6 +113,15 @@ export interface Timekeeping {
   onLeap(listener: (leap: Leap) => void): void;
 }
 
+/** What call/synced.ts needs of the node's journal. */
+export interface SyncedJournal {
+  /** It acknowledges records before they are synced. */
+  readonly isAsync: boolean;
+  progress(group: GroupId): LogProgress | null;
+  /** Calls back when the decided entries of all groups are on the disk. */
+  sync(done: () => void): void;
+}
+
 export interface Orderer {
   readonly self: NodeId;
   readonly topology: Topology;
@@ -132,6 +142,7 @@ export interface Orderer {
   ): void;
   readonly multiGroup: MultiGroupOrderer;
   readonly session: SessionOrder;
+  readonly journal?: SyncedJournal | undefined;
   readonly timekeeping: Timekeeping;
   /** During a tick, the monotonic time at which it began. The many calls that end in it then need no clock read each. */
   readonly tickMs?: Millis | null;

@@ -184,18 +184,6 @@ export const excuses = {
     sentence:
       "The command refuses while a node is neither reachable nor named in `--lose`, and while a missing node is still connected to a survivor.",
   },
-  "repair-after-unsynced-move": {
-    covers:
-      "If the power has failed before a move was synced, an operator repairs the cluster before the final reads.",
-    finding: "async-move-loses-old-keys",
-  },
-  "repair-after-power-loss": {
-    covers:
-      "After a power failure that may have lost writes, an operator repairs the cluster before its final check.",
-    page: "reference/lost-history.md",
-    sentence:
-      'The cluster has no record of a `recover --lose` or a restore under 0.2.0, or of a power loss with `durability = "async"`.',
-  },
   "struck-data": {
     covers:
       "From a loss on, responses about a key, log or move of a struck group are not compared with others. Synced writes still are.",

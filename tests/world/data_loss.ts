@@ -4,16 +4,16 @@
  */
 import type { Ballot, GroupId, Instance, Millis, NodeId } from "../../core/ids.ts";
 import type { GroupView } from "../../core/view.ts";
-import { KvMachine } from "../../services/machines/kv/machine.ts";
 import { excused } from "../search/excusing.ts";
 import { Violation } from "../sim/oracle/violation.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Fault } from "./fault.ts";
 import type { FaultEnvironment } from "./faults.ts";
-import { interrupts, Losses, type LossEvent, type ObservedMove } from "./losses.ts";
+import { interrupts, Losses, type LossEvent } from "./losses.ts";
 import type { Machine } from "./machine.ts";
 import { remembers } from "./superblock.ts";
 import { has } from "./features/feature.ts";
+import { metaId } from "../../core/topology.ts";
 
 /** How often an operator checks on a node that refuses to start. */
 const operatorMs: Millis = 100;
@@ -146,26 +146,12 @@ export class DataLoss {
         unsyncedSince.set(group, Math.min(unsyncedSince.get(group) ?? Infinity, disk.unsyncedSince));
       }
     }
+    // It acknowledges only what it has synced.
+    unsyncedSince.delete(metaId);
     const groups = [...unsyncedSince.keys()];
-    const handedOver = losses.moves.filter((move) => this.#hasHandedOver(move));
-    const event: LossEvent = { kind: "power failure", at: loop.queue.now, groups, unsyncedSince, handedOver };
+    const event: LossEvent = { kind: "power failure", at: loop.queue.now, groups, unsyncedSince };
     losses.record(event);
     if (losses.moves.some((move) => interrupts(event, move))) coverage.add("losses: unsynced moves");
-    if (losses.configuredAt >= Math.min(...unsyncedSince.values())) {
-      coverage.add("losses: unsynced configurations");
-    }
-  }
-
-  #hasHandedOver(move: ObservedMove): boolean {
-    if (!("from" in move)) return false;
-    return move.wasCommitted ||
-      [...this.#world.machines.values()].some(({ incarnation }) =>
-        incarnation?.services?.replicas.some(({ sections }) =>
-          sections.some(({ state }) =>
-            state instanceof KvMachine && state.moves.hasHandedOver({ ...move, attempt: 0 })
-          )
-        )
-      );
   }
 
   /** Whether the group may have lost acknowledged writes by now, its own or its part of a move or a multi-group command. */

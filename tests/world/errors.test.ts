@@ -35,7 +35,7 @@ const wait = (ms: Millis): Story => ({ loop }) => loop.sleep(ms);
 const stall: Story = ({ machines }) => machines.get(1)!.disk.slowMs = 20;
 const heal: Story = ({ machines }) => machines.get(1)!.disk.slowMs = 0;
 const loseWrites: Story = ({ losses }) =>
-  losses.record({ kind: "power failure", at: 0, groups: [1], unsyncedSince: new Map(), handedOver: [] });
+  losses.record({ kind: "power failure", at: 0, groups: [1], unsyncedSince: new Map() });
 
 /** A call that fails after this time. Its client waits for 4 s. */
 function call(code: ErrorCode, afterMs: Millis = 0, expects: Expected = []): Story {

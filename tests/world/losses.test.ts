@@ -25,14 +25,13 @@ function newWorld(...workloads: readonly string[]): World {
   return new World({ ...drawPlan(1, { only: workloads }), topology });
 }
 
-function losePower(world: World, group: GroupId, handedOver = world.losses.moves): World {
+function losePower(world: World, group: GroupId): World {
   world.loop.queue.now = lossAt;
   world.losses.record({
     kind: "power failure",
     at: lossAt,
     groups: [group],
     unsyncedSince: new Map([[group, 50]]),
-    handedOver,
   });
   return world;
 }
@@ -153,33 +152,13 @@ test("a recovery may take only what no survivor has synced", () => {
   expect(missing(world, [10, Infinity, 20])?.oracle).toBe("synced");
 });
 
-test("no finding stands for a lost write whose key has not moved, or whose move was synced", () => {
+test("no finding stands for a lost write, even if the power failed during its move", () => {
   const counts = Object.fromEntries(findings.flatMap(({ counted }) => counted.map((name) => [name, 1])));
-  for (const world of [newWorld(), move(newWorld(), 40)]) {
+  for (const world of [newWorld(), move(newWorld(), 60)]) {
     const { oracle: check, message } = missing(losePower(world, 1), [10, 20, 20])!;
     const task = { target: { simulator: "world" }, seed: 1 } as const;
     expect(findingOf({ task, failure: { check, message, stack: "" }, counts }, findings)).toBeUndefined();
   }
-  expect(missing(losePower(move(newWorld(), 60), 1), [10, 20, 20])?.message).toContain("was not synced");
-});
-
-test("a move explains a lost key only after its hand-over, and only if one of its own groups was unsynced", () => {
-  const message = (world: World): string => missing(world, [10, 20, 20])!.message;
-  for (const group of [1, 3, metaId]) {
-    expect(message(losePower(move(newWorld(), 60), group))).toContain("its move");
-  }
-  expect(message(losePower(move(newWorld(), 60), 2))).not.toContain("its move");
-  expect(message(losePower(move(newWorld(), 60), 1, []))).not.toContain("its move");
-});
-
-test("an interrupted move explains only the hang of a move with its keys or its number", () => {
-  const first = { number: 1, source: 1, target: 3, from: "a", to: "b" };
-  const elsewhere = { ...first, from: "c", to: "d" };
-  const hung = [first, { ...first, number: 2 }, elsewhere, { ...elsewhere, number: 2 }];
-  const explained = ({ losses }: World) => hung.map((one) => losses.followsInterruption(one));
-  expect(explained(losePower(move(newWorld(), 60), 1))).toEqual([true, true, true, false]);
-  expect(explained(losePower(move(newWorld(), 60), 2))).not.toContain(true);
-  expect(explained(losePower(move(newWorld(), 40), 1))).not.toContain(true);
 });
 
 test("a recovery of the configuration may take a moved key only if no survivor knew that the move had ended", () => {

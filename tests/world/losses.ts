@@ -12,7 +12,7 @@ import {
   movesOf,
 } from "../../edge/cluster/document/document.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
-import { selectionsOverlap, selects } from "../../services/log/selection.ts";
+import { selects } from "../../services/log/selection.ts";
 import { overlap } from "../../services/machines/keys.ts";
 
 export type LossEvent =
@@ -22,8 +22,6 @@ export type LossEvent =
       readonly kind: "power failure";
       /** By group: the oldest write that the journal of one of its failed members had not synced. */
       readonly unsyncedSince: ReadonlyMap<GroupId, Millis>;
-      /** The key moves that had reached their hand-over. */
-      readonly handedOver: readonly ObservedMove[];
     }
     /** `topology`: the roles at that time. `gone`: the nodes whose copies the recovery does without. */
     | { readonly kind: "recovery"; readonly topology: Topology; readonly gone: readonly NodeId[] }
@@ -35,16 +33,12 @@ export type ObservedMove = (KeyMove | LogMove) & {
   /** When the first node adopted a configuration in which it had no steps left, and when each node did. */
   endedAt: Millis;
   readonly endedAtNode: Map<NodeId, Millis>;
-  /** Some configuration has let the target own the data. */
-  wasCommitted: boolean;
 };
 
 export class Losses {
   readonly events: LossEvent[] = [];
   /** Called before the first loss is recorded. */
   beforeFirst: () => void = () => {};
-  /** When the newest configuration was first adopted. */
-  configuredAt: Millis = -Infinity;
   readonly #initial: Topology;
   readonly #now: () => Millis;
   readonly #struckAt = new Map<GroupId, Millis>();
@@ -72,14 +66,6 @@ export class Losses {
   /** Unlike a recovery, such a loss is neither announced nor repaired. */
   get hasLostPower(): boolean {
     return this.events.some(({ kind }) => kind === "power failure");
-  }
-
-  get hasInterruptedMove(): boolean {
-    return this.#interruptedMoves.length > 0;
-  }
-
-  get #interruptedMoves(): ObservedMove[] {
-    return this.moves.filter((move) => this.events.some((event) => interrupts(event, move)));
   }
 
   get moves(): ObservedMove[] {
@@ -162,7 +148,9 @@ export class Losses {
   /** The same for a log that was created in `group`. The configuration group has the catalog. */
   strikesLog(log: string, group: GroupId): boolean {
     const moves = this.moves.filter((move) => "selection" in move && selects(move.selection, log));
-    return [metaId, group, ...moves.map(({ target }) => target)].some((one) => this.isStruck(one));
+    // The first group may still have the catalog, whose newest entries can be read before they are synced.
+    const catalogs = this.hasLostPower ? [metaId, this.#initial.groups[0]!.id] : [metaId];
+    return [...catalogs, group, ...moves.map(({ target }) => target)].some((one) => this.isStruck(one));
   }
 
   /** The groups that have ever had some of these keys, or were to receive them. */
@@ -184,18 +172,6 @@ export class Losses {
     return this.moves.filter((move) => "from" in move && overlap(move, range));
   }
 
-  /**
-   * Whether a power failure has interrupted this move, or one that it follows: one of the same data, or one whose number the
-   * configuration has lost.
-   */
-  followsInterruption(move: KeyMove | LogMove): boolean {
-    const { beganAt = Infinity } = this.#moves.get(nameOf(move)) ?? {};
-    return this.#interruptedMoves.some((other) =>
-      "from" in other === "from" in move &&
-      (other.beganAt < beganAt && other.number >= move.number || shareData(other, move))
-    );
-  }
-
   #observeMoves(document: ClusterDocument, by: NodeId | undefined): void {
     const now = this.#now();
     const open = openMovesOf(document).map((move) => {
@@ -207,10 +183,8 @@ export class Losses {
         firstVersion: document.version,
         endedAt: Infinity,
         endedAtNode: new Map(),
-        wasCommitted: false,
       };
       this.#moves.set(name, observed);
-      observed.wasCommitted ||= move.stage === "committed" || move.isOver === true;
       if ("from" in move) this.#groups.get(target)?.keys.set(`${move.from} ${move.to}`, move);
       this.link([source, target]);
       return name;
@@ -220,7 +194,7 @@ export class Losses {
       if (hasEnded && by !== undefined && !endedAtNode.has(by)) endedAtNode.set(by, now);
     }
     if (document.version <= this.#version) return;
-    [this.#version, this.configuredAt] = [document.version, now];
+    this.#version = document.version;
     for (const [name, move] of this.#moves) {
       if (!open.includes(name)) move.endedAt = Math.min(move.endedAt, now);
     }
@@ -253,12 +227,12 @@ export function withoutQuorum(topology: Topology, gone: readonly NodeId[]): Grou
 /** Whether the power failure may have taken steps of the move. */
 export function interrupts(event: LossEvent, { source, target, beganAt, endedAt }: ObservedMove): boolean {
   return event.kind === "power failure" && beganAt <= event.at &&
-    [source, target, metaId].some((group) =>
+    [source, target].some((group) =>
       (event.unsyncedSince.get(group) ?? Infinity) <= Math.min(endedAt, event.at)
     );
 }
 
-export function openMovesOf(document: ClusterDocument): (KeyMove | LogMove)[] {
+function openMovesOf(document: ClusterDocument): (KeyMove | LogMove)[] {
   return [...movesOf(document), ...document.logMoves ?? []];
 }
 
@@ -266,12 +240,6 @@ export function openMovesOf(document: ClusterDocument): (KeyMove | LogMove)[] {
 function nameOf(move: KeyMove | LogMove): string {
   const what = "from" in move ? `${move.from} ${move.to}` : JSON.stringify(move.selection);
   return `${move.number} ${move.source} ${move.target} ${what}`;
-}
-
-function shareData(a: KeyMove | LogMove, b: KeyMove | LogMove): boolean {
-  return "from" in a
-    ? "from" in b && overlap(a, b)
-    : "selection" in b && selectionsOverlap(a.selection, b.selection);
 }
 
 function rangeOf(keys: string | KeyRange): KeyRange {

@@ -228,10 +228,6 @@ export class World {
       await this.#complete("the settling of the shards", () => checkSettling(this, begin), 5 * convergeMsMax);
     }
     await this.#completeChanges();
-    if (this.losses.hasInterruptedMove && excused("repair-after-unsynced-move")) {
-      const repair = () => this.operator.at(begin.pick(this.reachable())).admin.repair();
-      await this.#complete("the repair of the moves", () => this.operator.until("a repair", repair));
-    }
     if (has(this.plan, "independence")) {
       await this.#complete("the outage", () => checkIndependence(this, begin));
     }

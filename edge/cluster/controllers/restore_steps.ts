@@ -17,6 +17,7 @@ import type { ClusterConfig } from "../document/config_view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { silentIn } from "../document/placement.ts";
 import { awaitsFirstRestore } from "../changes/restoring.ts";
+import { durably } from "../../../services/call/synced.ts";
 
 const adoptionMs = 2_000;
 const what = (): string => "open the restored data";
@@ -45,10 +46,9 @@ export class RestoreSteps {
         ) {
           await announceLoss(context, group, { cause: "restore", epoch: 0 });
         }
-        return [
-          group.id,
-          await context.peers.call(endCall, [group.id], group.id, { what, avoidsLag: true }),
-        ] as const;
+        const end = (): Promise<string> =>
+          context.peers.call(endCall, [group.id], group.id, { what, avoidsLag: true });
+        return [group.id, await durably(context, group.id, end)] as const;
       }),
     );
     // The restore has replaced those that the backup has.

@@ -231,6 +231,10 @@ export class DiskJournal implements Journal {
     return this.#space.unlessWaiting(this.#pipeline.sync());
   }
 
+  syncWritten(): Promise<void> {
+    return this.#pipeline.syncWritten();
+  }
+
   whenRebaseFits(rebase: () => void): void {
     this.#rebaseScheduler ??= new RebaseScheduler(this.#options.clock, this.#segments, this.#pipeline);
     this.#rebaseScheduler.ask(rebase);

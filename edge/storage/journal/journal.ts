@@ -64,6 +64,8 @@ export interface Journal {
    * free space.
    */
   sync(): Promise<void>;
+  /** Resolves when the records whose `done` has been called are durable, also on a full disk. */
+  syncWritten(): Promise<void>;
   /**
    * Compacts the journal by restarting it with these records: one `base` per group, and a ceiling. They must
    * summarize all records appended before the call. Appends may continue immediately. `done` is called once the

@@ -127,6 +127,10 @@ export class MemoryJournal implements Journal {
     return Promise.resolve(entries);
   }
 
+  syncWritten(): Promise<void> {
+    return Promise.resolve();
+  }
+
   sync(): Promise<void> {
     return Promise.resolve();
   }

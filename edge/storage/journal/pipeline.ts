@@ -142,7 +142,13 @@ export class Pipeline {
         last.dones.push((error) => error === null ? resolve() : reject(error))
       );
     }
-    await this.#syncLazily();
+    await this.syncWritten();
+  }
+
+  /** The same for what has been written. Concurrent callers share a sync. */
+  async syncWritten(): Promise<void> {
+    const upTo = this.#written;
+    while (this.#durable < upTo && this.#failure === null) await (this.#lazySync ?? this.#beginSync());
     if (this.#failure !== null) throw this.#failure;
   }
 
@@ -373,8 +379,12 @@ export class Pipeline {
     let awaited: Promise<void> | null;
     do await (awaited = this.#lazySync); while (this.#lazySync !== awaited);
     if (this.#failure !== null || this.#file === null || this.#durable === this.#written) return;
+    await this.#beginSync();
+  }
+
+  #beginSync(): Promise<void> {
     const upTo = this.#written;
-    const { file } = this.#file;
+    const { file } = this.#file!;
     const startedAt = this.#options.clock.now().mono;
     this.#lazySync = new Promise((resolve) =>
       file.sync((error) => {
@@ -390,7 +400,7 @@ export class Pipeline {
         resolve();
       })
     );
-    await this.#lazySync;
+    return this.#lazySync;
   }
 
   #observe(startedAt: Millis): void {

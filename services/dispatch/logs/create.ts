@@ -24,6 +24,7 @@ import { retainCreated, retentionOf } from "../../log/retain.ts";
 import { relocated } from "./relocation.ts";
 import { Logs } from "../../log/logs.ts";
 import { infoAfterChange } from "./describe.ts";
+import { syncGroup } from "../../call/synced.ts";
 
 /** Throws `exists-differently`, with the log's group, if the caller requires a different one. */
 export async function createLog(
@@ -76,6 +77,7 @@ export async function createLog(
       // Another client is deleting the log, or was interrupted while doing so.
       // The removal changes nothing that callers see, so it must not keep the call from continuing on another node.
       const uncounted = carrying({ ...rest }, new Effects());
+      await syncGroup(context, listed.home, rest);
       await removeFromCatalog(context, listed, what, uncounted);
       return await createLog(context, name, options);
     }

@@ -12,6 +12,7 @@ import { catalogService } from "../../machines/command.ts";
 import type { BadRequest, Reply } from "../../machines/machine.ts";
 import { encodeWhich, type Moved, type WhichResult } from "../../machines/log/catalog.ts";
 import {
+  catalogGroup,
   catalogPosition,
   hasLeftFirstGroup,
   orderInCatalog,
@@ -22,6 +23,7 @@ import { encodeDeleteLog, type Homed, storedName } from "../../machines/log/comm
 import { isLost, knownLog, orderIn, withoutConsistency } from "../../log/find.ts";
 import type { LogResult } from "../../machines/log/outcome.ts";
 import { relocated } from "./relocation.ts";
+import { durably } from "../../call/synced.ts";
 
 export async function deleteLog(
   context: Context,
@@ -38,7 +40,7 @@ export async function deleteLog(
   let listed = knownLog(context, name);
   let reply: Reply<LogResult> | undefined;
   while (listed?.name === log.name) {
-    reply = await orderIn(context, listed, { encode: encodeDeleteLog, what, options: rest });
+    reply = await deleteInGroup(context, listed, what, rest);
     if (reply.result.kind !== "moved") break;
     listed = await relocated(context, listed, rest);
   }
@@ -50,6 +52,22 @@ export async function deleteLog(
     position: formatPosition(comparePositions(removed, position) > 0 ? removed : position),
     ...wasReplayed,
   };
+}
+
+/** If the group lost the deletion and the catalog did not, the records would stay where no call can reach them. */
+function deleteInGroup(
+  context: Context,
+  log: Homed,
+  what: () => string,
+  options: IdempotentOptions | undefined,
+): Promise<Reply<LogResult>> {
+  let deletion: Reply<LogResult> | undefined;
+  const step = async (): Promise<Reply<LogResult>> => {
+    const reply: Reply<LogResult> = await orderIn(context, log, { encode: encodeDeleteLog, what, options });
+    // A repetition finds the log deleted.
+    return reply.result.kind === "deleted" ? deletion ??= reply : reply;
+  };
+  return catalogGroup(context) === log.home ? step() : durably(context, log.home, step, options);
 }
 
 /** Resolves the log to delete. With an idempotency key, every retry resolves to the same generation. */

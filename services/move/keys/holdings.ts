@@ -28,6 +28,7 @@ import {
 } from "../../machines/kv/moves.ts";
 import { Copies, encodeCopies } from "./copies.ts";
 import { orderAfter } from "./step_order.ts";
+import { beginSync } from "../../call/synced.ts";
 
 const what = "repair the owner of keys";
 const page = { reverse: false, keysOnly: false, limit: 500, bytes: 1 << 20 };
@@ -149,6 +150,7 @@ export async function mergeKeys(
   move: Move,
   sources: readonly KeySource[],
 ): Promise<void> {
+  const sync = await beginSync(context, target);
   await step(context, target, encodeConcurrentStep(opOpen, move, 0));
   const calling = { what: () => what, effect: "write", isBulk: true } as const;
   for (const { group, after } of sources) {
@@ -162,11 +164,14 @@ export async function mergeKeys(
       );
     }
   }
+  await sync();
 }
 
 /** Follows `mergeKeys`. Reads and watches from before it get `compacted`. */
 export async function ownKeys(context: Context, group: GroupId, move: Move): Promise<void> {
+  const sync = await beginSync(context, group);
   await step(context, group, encodeStep(opOwn, move));
+  await sync();
 }
 
 /** The group deletes its entries, and refuses writes from now on. */
@@ -177,8 +182,10 @@ export async function disownKeys(
   owner: GroupId,
 ): Promise<void> {
   await orderAfter(context, owner, group);
+  const sync = await beginSync(context, group);
   await step(context, group, encodeConcurrentStep(opHandOver, move, 0));
   while (await step(context, group, encodeStep(opClear, move)));
+  await sync();
 }
 
 /** Ends an incoming move that nothing drives any more, and keeps its entries. */

@@ -13,6 +13,7 @@ import { encodeAppend } from "../../machines/log/command.ts";
 import { encodeStep, type MovingLog, opAssign } from "../../machines/log/move_command.ts";
 import type { Holding } from "../../machines/log/moves.ts";
 import { readCatalog } from "../../log/catalog_calls.ts";
+import { beginSync } from "../../call/synced.ts";
 
 export const logsPerPage = 5_000;
 const recordsPerCopy = 1_000;
@@ -99,7 +100,9 @@ export async function assignLog(
     after: start,
     logs: [log],
   };
+  const sync = await beginSync(context, group);
   await orderStep(context, { service: logMoveService, group, bytes: encodeStep(opAssign, step), what }, true);
+  await sync();
 }
 
 interface Duplicate {

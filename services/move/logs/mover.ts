@@ -7,6 +7,7 @@ import { assert } from "../../../core/assert.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
+import { metaId } from "../../../core/topology.ts";
 import type { Context } from "../../call/context.ts";
 import { IdempotencyCopier } from "../../call/idempotency_copier.ts";
 import { checkNotCancelled, executedHere, orderStep, overtaken } from "../../call/move_steps.ts";
@@ -24,10 +25,11 @@ import type { LogMoveResult } from "../../machines/log/moves.ts";
 import type { Extent } from "../../machines/log/outcome.ts";
 import { tombstoneOffset } from "../../machines/log/tombstone.ts";
 import { logClaim } from "../../machines/parking/claims.ts";
-import { orderInCatalog, removeFromCatalog } from "../../log/catalog_calls.ts";
+import { catalogGroup, orderInCatalog, removeFromCatalog } from "../../log/catalog_calls.ts";
 import { selectedLogs } from "./selected_logs.ts";
 import type { LogSelection } from "../../log/selection.ts";
 import { LogVerifier, notArrived } from "./verify_move.ts";
+import { beginSync, durably, type Sync } from "../../call/synced.ts";
 
 /** Bounds the size of a step, and the work while clients wait. */
 export const logsPerBatch = 100;
@@ -63,15 +65,24 @@ export class LogMover {
   async move(task: LogMoveTask, signal: AbortSignal): Promise<"moved" | "over" | "cancelled"> {
     const context = this.#context;
     assert(task.source !== task.target, "Cannot move logs: their source is their target");
+    const begin = (group: GroupId): Promise<Sync> => beginSync(context, group, { signal });
+    const [source, target, catalog] = await Promise.all([
+      begin(task.source),
+      begin(task.target),
+      begin(catalogGroup(context) ?? metaId),
+    ]);
+    const sync: Syncs = { source, target, catalog };
     const listed = await selectedLogs(context, task.selection, { group: task.source, limit: logsPerBatch });
+    await sync.catalog();
     const wanted = listed.map(({ name, moved }) => ({ name, moves: moved?.count ?? 0 }));
     const { result } = await step(context, task, "source", command.opSelect, { logs: wanted });
+    await sync.source();
     if (result.kind !== "batch") return "over";
     MARK: mark?.("log move: the source has selected a batch");
     MARK: mark?.("log move: resumed after its commit", task.isCommitted === true);
     const { logs } = result;
     const hasLevel4 = await context.upgraded.supports(4, { signal });
-    const copier = new Copier(context, task, logs, signal, hasLevel4);
+    const copier = new Copier(context, task, logs, signal, hasLevel4, sync);
     let after = start;
     if (await copier.open() && await copier.copyWhileInUse()) {
       MARK: mark?.("log move: about to hand over");
@@ -90,12 +101,15 @@ export class LogMover {
       after = context.replicas.kv(task.source).replica.applied;
       await copier.copyRest();
     }
+    // The commit relies on the hand-over and on the copies.
+    await Promise.all([sync.source(), sync.target()]);
     MARK: mark?.("log move: about to commit");
     // After `own` the target accepts writes, so a cancel must be ruled out before it is even proposed.
     if (!await task.commit()) return "cancelled";
     MARK: mark?.("log move: committed");
     const { position, result: owned } = await step(context, task, "target", command.opOwn, { logs, after });
     MARK: mark?.("log move: the target owns the logs");
+    await sync.target();
     // A source that was recovered from before `select` may have chosen other logs than those that have moved.
     const missing = owned.kind === "over" ? await notArrived(context, task.target, logs) : [];
     await orderInCatalog(context, {
@@ -104,6 +118,7 @@ export class LogMover {
       options: undefined,
     });
     MARK: mark?.("log move: the catalog names the new owner");
+    await sync.catalog();
     if (missing.length > 0) {
       MARK: mark?.("log move: a recovered source has selected other logs");
       await this.reclaim(task);
@@ -115,7 +130,11 @@ export class LogMover {
   }
 
   /** Deletes the source's copies of logs that have moved. */
-  async clear(task: LogMoveTask): Promise<void> {
+  clear(task: LogMoveTask): Promise<void> {
+    return durably(this.#context, task.source, () => this.#clear(task));
+  }
+
+  async #clear(task: LogMoveTask): Promise<void> {
     const { result } = await step(this.#context, task, "source", command.opSelect);
     if (result.kind !== "batch") return;
     for (const { name } of await notArrived(this.#context, task.target, result.logs)) {
@@ -128,7 +147,11 @@ export class LogMover {
   }
 
   /** Ends a cancelled move in its source, which serves the logs again if it had handed them over. */
-  async reclaim(task: LogMoveTask): Promise<void> {
+  reclaim(task: LogMoveTask): Promise<void> {
+    return durably(this.#context, task.source, () => this.#reclaim(task));
+  }
+
+  async #reclaim(task: LogMoveTask): Promise<void> {
     const { result } = await step(this.#context, task, "source", command.opCancel);
     if (result.kind !== "batch" || result.logs.length === 0) return;
     MARK: mark?.("log move: the source takes back its logs");
@@ -138,11 +161,15 @@ export class LogMover {
   /** Deletes the target's copies of a cancelled move. */
   async discard(task: LogMoveTask): Promise<void> {
     MARK: mark?.("log move: the target discards its copies");
-    await step(this.#context, task, "target", command.opDiscard);
+    await durably(this.#context, task.target, () => step(this.#context, task, "target", command.opDiscard));
   }
 
   /** Removes the logs of a lost group from the catalog. */
-  async forget(group: GroupId): Promise<void> {
+  forget(group: GroupId): Promise<void> {
+    return durably(this.#context, catalogGroup(this.#context) ?? metaId, () => this.#forget(group));
+  }
+
+  async #forget(group: GroupId): Promise<void> {
     for (;;) {
       const logs = await this.list({ prefix: "" }, { group, limit: logsPerBatch });
       if (logs.length === 0) return;
@@ -159,6 +186,8 @@ export class LogMover {
   }
 }
 
+type Syncs = Readonly<Record<"source" | "target" | "catalog", Sync>>;
+
 type Tail<T> = T extends [unknown, ...infer Rest] ? Rest : never;
 
 /** Copies the state of a batch from this node's replica of the source. */
@@ -167,6 +196,7 @@ class Copier {
   readonly #task: LogMoveTask;
   readonly #logs: readonly command.MovingLog[];
   readonly #signal: AbortSignal;
+  readonly #sync: Syncs;
   readonly #idempotency: IdempotencyCopier;
   /** Null while some node runs an earlier release, which cannot hash its logs. */
   readonly #verifier: LogVerifier | null;
@@ -191,11 +221,13 @@ class Copier {
     logs: readonly command.MovingLog[],
     signal: AbortSignal,
     hasLevel4: boolean,
+    sync: Syncs,
   ) {
     this.#context = context;
     this.#task = task;
     this.#logs = logs;
     this.#signal = signal;
+    this.#sync = sync;
     this.#verifier = hasLevel4 ? new LogVerifier(context, task, logs.map(({ name }) => name), signal) : null;
     this.#pipeline = new StepPipeline(context, 1);
     this.#room = !hasLevel4 ? null : new RoomCheck(context, {
@@ -242,6 +274,8 @@ class Copier {
       isBehind = calls > 1 || this.#commands > Math.max(lastCommands, window.bytes / commandBytes);
     } while (isBehind && this.#copied !== null);
     if (this.#copied !== null) await this.#idempotency.copy();
+    // Clients should not wait while the bulk of the copies is synced.
+    await this.#sync.target();
     return this.#copied !== null;
   }
 
@@ -265,6 +299,8 @@ class Copier {
   async #verify(copied: readonly Extent[] | "all"): Promise<number> {
     if (this.#verifier === null || this.#copied === null) return 0;
     const calls = await this.#verifier.compare(copied);
+    // Copies that a power failure has taken are made again, and are no reason to cancel.
+    if (this.#verifier.mismatch !== null) await this.#sync.target();
     this.#verifier.mismatch?.raise(this.#task.isCommitted === true);
     return calls;
   }
@@ -358,6 +394,8 @@ class Copier {
       await this.#context.movePacer.admit(0, bytes, this.#room.isTargetBusy);
     }
     const after = this.#context.replicas.kv(this.#task.source).replica.applied;
+    // A source that has lost records gives their offsets to others.
+    await this.#sync.source();
     await this.#pipeline.add(bytes, async () => {
       const extents = await this.#send(command.opCopy, { after, items });
       if (extents?.some(({ next }, index) => next < (ends.get(index) ?? 0))) this.#hasGap = true;

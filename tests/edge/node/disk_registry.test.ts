@@ -8,6 +8,7 @@ async function start(entries: Record<string, string>, coordinator: number) {
   const node = {
     recovery: { journal: 7 },
     standing: "unconfirmed",
+    orderer: {},
     confirmDisk: () => void (node.standing = "trusted"),
     noteWiped: () => void (node.standing = "wiped"),
     wholeView: () => ({ groups: [{ group: metaId, toReplay: 0, coordinator }] }),

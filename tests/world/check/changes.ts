@@ -1,8 +1,6 @@
 /** Every change that the cluster has accepted must complete after healing. */
 import { allGroups } from "../../../core/topology.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { excused } from "../../search/excusing.ts";
-import { openMovesOf } from "../losses.ts";
 import type { World } from "../world.ts";
 
 /** The incomplete changes, as the operator and the remaining nodes see them. */
@@ -31,14 +29,7 @@ export function owedChanges(world: World): string[] {
 
 /** The message for changes that do not complete. */
 export function describeHang(world: World): string {
-  const move = world.reachable()
-    .flatMap((node) => world.machines.get(node)!.incarnation?.local?.components.topology ?? [])
-    .flatMap((topology) => openMovesOf(topology as ClusterDocument))
-    .find((move) => world.losses.followsInterruption(move));
-  const cause = move
-    ? [`move ${move.number}, or one that it follows, was not synced when the power failed`]
-    : [];
-  return `still waiting for ${[...owedChanges(world), ...cause].join("; ")}`;
+  return `still waiting for ${owedChanges(world).join("; ")}`;
 }
 
 /** Whether the run must continue without this pending change. */

@@ -13,14 +13,10 @@ const checksMax = 3;
 
 /** The product's own check must find nothing, and reach every group, since each has a quorum. */
 export async function checkCluster(
-  { losses, operator, coverage, loop }: World,
+  { operator, coverage, loop }: World,
   node: NodeId,
 ): Promise<void> {
   const { admin } = operator.at(node);
-  // No recovery follows this kind of loss.
-  if (losses.hasLostPower && excused("repair-after-power-loss")) {
-    await operator.until("a repair", () => admin.repair());
-  }
   for (let checks = 1;; checks++) {
     const { findings, unchecked } = await admin.check();
     demand(findings.length === 0, "cluster-check", () => `n${node} finds ${JSON.stringify(findings)}`);
@@ -47,6 +43,7 @@ export async function checkOneId(world: World): Promise<void> {
 
 /** A move verifies its copy, and would otherwise hide a wrong one from the clients. */
 export function checkNoFailedMoves({ machines, losses }: World): void {
+  const wasRecovered = losses.events.some(({ kind }) => kind === "recovery");
   const isStruck = (number: number): boolean =>
     losses.isStruck(metaId) ||
     losses.moves.some((move) =>
@@ -54,7 +51,7 @@ export function checkNoFailedMoves({ machines, losses }: World): void {
     );
   for (const { incarnation } of machines.values()) {
     const failed = (incarnation?.member?.control.config().failedMoves ?? []).filter(({ number }) =>
-      !(isStruck(number) && excused("struck-data"))
+      !(wasRecovered && isStruck(number) && excused("struck-data"))
     );
     demand(failed.length === 0, "moves", () => `moves have failed: ${JSON.stringify(failed)}`);
   }

@@ -6,7 +6,7 @@ import type { Millis, NodeId } from "../../../core/ids.ts";
 import { groupById, type GroupSpec, metaId } from "../../../core/topology.ts";
 import { excused } from "../../search/excusing.ts";
 import { Violation } from "../../sim/oracle/violation.ts";
-import { interrupts, type Losses, type LossEvent, type ObservedMove } from "../losses.ts";
+import type { Losses, LossEvent, ObservedMove } from "../losses.ts";
 import type { World } from "../world.ts";
 import { ownerOf } from "./residency.ts";
 
@@ -44,20 +44,11 @@ export function judgeMissing(losses: Losses, write: Write, who: string): void {
   if (cause !== undefined && excused(cause.kind === "recovery" ? "only-lost-copies" : "unsynced-write")) {
     return;
   }
-  const move = losses.movesOf(write.key).findLast((move) =>
-    losses.events.some((event) =>
-      event.kind === "power failure" && event.handedOver.includes(move) && interrupts(event, move)
-    )
-  );
   const events = losses.events.map(({ kind, at }) => `a ${kind} at ${Math.round(at)} ms`);
   throw new Violation(
     "synced",
     `${who} misses "${write.key}", which a quorum had synced at ${Math.round(quorumAt(write))} ms, after ${
       events.join(", ")
-    }${
-      move
-        ? `; its move from group ${move.source} to ${move.target} was not synced when the power failed`
-        : ""
     }`,
   );
 }
