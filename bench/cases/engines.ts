@@ -98,7 +98,7 @@ async function own(directory: string): Promise<Engine> {
     cacheBytes: 64 << 20,
     pause: () => new Promise((resolve) => clock.soon(resolve)),
     retry: () => Promise.reject(new Error("Cannot write")),
-    repair: () => Promise.resolve(false),
+    repair: () => Promise.resolve({ isBetter: false }),
     onProgress: () => {},
     log: console.error,
   });

@@ -39,6 +39,7 @@ import { staggeredFiles, turnOf } from "./staggered_files.ts";
 import { FullDiskRecovery } from "./full_disk_recovery.ts";
 import { CheckpointStore, type Stored } from "./store.ts";
 import { Maintenance } from "./maintenance.ts";
+import { repairFile } from "./file_repair.ts";
 
 const pollGraceMs: Millis = 250;
 
@@ -324,16 +325,9 @@ export class Checkpoints {
     return this.#store.files.filter((id) => this.#data.sizeOf(id) === 0);
   }
 
-  /** Fetches a damaged file from a peer. If no peer still has it, the replica needs a peer's whole state, unless only history is lost. */
-  async #repairFile(id: string): Promise<boolean> {
-    const members = this.#options.topology.nodes.map(({ id }) => id);
-    if (await this.#exchange.obtain(id, members)) return true;
-    for (const tracked of this.#tracked) {
-      if (tracked.replica.files.full.some((file) => file.stored?.id === id && file.hasState)) {
-        void this.#restorer.renew(tracked);
-      }
-    }
-    return false;
+  #repairFile(id: string): ReturnType<typeof repairFile> {
+    const parts = { tracked: this.#tracked, exchange: this.#exchange, restorer: this.#restorer };
+    return repairFile({ ...parts, topology: this.#options.topology }, id);
   }
 
   /** Polls immediately, unless a poll is in progress, in which case the next one follows soon. */

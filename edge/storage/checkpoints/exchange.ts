@@ -31,12 +31,22 @@ export interface ExchangeOptions extends FileProviderOptions, PullerOptions {
   readonly files: Files;
 }
 
+/** The result of an attempt to fetch a data file. */
+export interface Fetched {
+  /** Some or all of the file was recovered. */
+  readonly isBetter: boolean;
+  /** If no intact copy was found: the peers that may have what is still missing, but have not sent it. */
+  readonly silent: ReadonlySet<NodeId>;
+  /** Some peer has the file, even if damaged. */
+  readonly isShared: boolean;
+}
+
 export class Exchange {
   readonly #options: ExchangeOptions;
   readonly #provider: FileProvider;
   readonly #puller: Puller;
   /** Data files that are being fetched. */
-  readonly #fetching = new Map<string, Promise<boolean>>();
+  readonly #fetching = new Map<string, Promise<Fetched>>();
   readonly #distrusted = new Set<string>();
   /** Checkpoints that were damaged when assembled from several nodes. */
   readonly #mixed = new Set<string>();
@@ -130,7 +140,12 @@ export class Exchange {
    * Fetches a data file from the members that have it. Returns false if nothing was recovered. A newer checkpoint
    * may help then, because nodes delete files that their checkpoints no longer reference.
    */
-  obtain(id: string, members: readonly NodeId[]): Promise<boolean> {
+  async obtain(id: string, members: readonly NodeId[]): Promise<boolean> {
+    return (await this.recover(id, members)).isBetter;
+  }
+
+  /** Like `obtain`, with the facts that tell whether another attempt may recover more. */
+  recover(id: string, members: readonly NodeId[]): Promise<Fetched> {
     let fetching = this.#fetching.get(id);
     if (fetching === undefined) {
       fetching = this.#obtain(id, members).finally(() => this.#fetching.delete(id));
@@ -139,11 +154,12 @@ export class Exchange {
     return fetching;
   }
 
-  async #obtain(id: string, members: readonly NodeId[]): Promise<boolean> {
+  async #obtain(id: string, members: readonly NodeId[]): Promise<Fetched> {
     const name = `data-${id}`;
     const offers = (await this.#offers(members, (node) => this.#puller.seek(node, name))).filter((
       { bytes },
     ) => bytes > 0);
+    const facts = { silent: new Set<NodeId>(), isShared: offers.length > 0 };
     // If the file assembled from all peers is damaged, one of them may still have an intact copy. Differing sizes
     // mean that some copy is damaged.
     const together = [...new Set(offers.map(({ bytes }) => bytes))].map((bytes) => ({
@@ -157,32 +173,32 @@ export class Exchange {
       const part = await PartialFile.create(this.#options.files, `${name}.part`);
       try {
         if (!await this.#puller.fill(part, { name, position: anyPosition, bytes, sources: from })) {
-          if (this.#closed) return false;
+          if (this.#closed) return { ...facts, isBetter: false };
           // One of the peers may have deleted the file since its offer.
           await part.discard();
           continue;
         }
         await part.finish();
         await this.#options.data.adopt(part.name, id, bytes);
-        return true;
+        return { ...facts, isBetter: true };
       } catch (error) {
         await part.discard();
         if (!(error instanceof CarillonError) || error.code !== "corrupt") throw error;
       }
     }
-    return await this.#salvage(id, members);
+    return { ...facts, isBetter: await this.#salvage(id, members, facts.silent) };
   }
 
   /** No node has an intact copy, so this takes each item from a node on which it is intact. */
-  async #salvage(id: string, members: readonly NodeId[]): Promise<boolean> {
+  async #salvage(id: string, members: readonly NodeId[], silent: Set<NodeId>): Promise<boolean> {
     const { self, data, files } = this.#options;
     if (this.#closed || members.every((node) => node === self)) return false;
     const bytes = data.sizeOf(id);
     const read = (offset: number, length: number) => data.bytesOf(id, offset, length).catch(() => null);
     const own = bytes === 0 ? null : { bytes, read };
-    const others = await this.#copies(`data-${id}`, members);
+    const others = await this.#copies(`data-${id}`, members, silent);
     if (own === null && others.length === 0) return false;
-    const items = (sum: number, size: number) => this.#copies(`item:${sum}:${size}`, members);
+    const items = (sum: number, size: number) => this.#copies(`item:${sum}:${size}`, members, silent);
     const part = await PartialFile.create(files, `data-${id}.part`);
     try {
       const lost = await salvage(data.tools, id, { own, others, items }, part);
@@ -197,12 +213,19 @@ export class Exchange {
   }
 
   /** Returns each reachable member's copy. Waits for all of them, because any may have the only intact part. */
-  async #copies(name: string, members: readonly NodeId[]): Promise<Copy[]> {
+  async #copies(name: string, members: readonly NodeId[], silent: Set<NodeId>): Promise<Copy[]> {
     const { self, node } = this.#options;
-    const copies = members.filter((peer) => peer !== self && node.isReachable(peer)).map(async (peer) => {
-      const bytes = (await this.#puller.seek(peer, name))?.bytes ?? 0;
+    const copies = members.filter((peer) => peer !== self).map(async (peer) => {
+      const noted = <T>(response: T | null): T | null => {
+        if (response === null) silent.add(peer);
+        return response;
+      };
+      const bytes = noted(node.isReachable(peer) ? await this.#puller.seek(peer, name) : null)?.bytes ?? 0;
       const found = { name, position: anyPosition, bytes, sources: [peer] };
-      return { bytes, read: (offset: number, length: number) => this.#puller.piece(found, offset, length) };
+      return {
+        bytes,
+        read: (offset: number, length: number) => this.#puller.piece(found, offset, length).then(noted),
+      };
     });
     return (await Promise.all(copies)).filter(({ bytes }) => bytes > 0);
   }

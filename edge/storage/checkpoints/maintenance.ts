@@ -5,7 +5,7 @@ import type { Replica } from "../../../services/replica/replica.ts";
 import type { DataFiles } from "../../../services/machines/store/data_files.ts";
 import { compact } from "../data/compactor.ts";
 import { startOf } from "../data/directory.ts";
-import type { DataStore } from "../data/store.ts";
+import type { DataStore, Repair } from "../data/store.ts";
 import type { Clock } from "../../runtime.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import type { CheckpointLimits } from "./limits.ts";
@@ -128,12 +128,12 @@ export class Maintenance {
    * Verifies every data file and fetches damaged ones from peers. This runs in the background, because it can take
    * minutes, during which checkpoints are due.
    */
-  scrub(repair: (id: string) => Promise<boolean>): void {
+  scrub(repair: (id: string) => Promise<Repair>): void {
     if (this.#closed) return;
     this.#scrubbing ??= this.#scrub(repair).finally(() => this.#scrubbing = null);
   }
 
-  async #scrub(repair: (id: string) => Promise<boolean>): Promise<void> {
+  async #scrub(repair: (id: string) => Promise<Repair>): Promise<void> {
     const { data, log } = this.#options;
     const { pace } = this.#pacer();
     for (const id of data.ids) {
@@ -145,7 +145,9 @@ export class Maintenance {
         if (error instanceof CarillonError && error.code !== "corrupt") continue;
         data.noteDamage(id, describeSystemError(error));
         try {
-          if (!await repair(id)) {
+          const { isBetter, pending } = await repair(id);
+          if (!isBetter && pending !== undefined) log(pending.message);
+          else if (!isBetter) {
             log(`No other node has the data file "data-${id}", so its contents may be lost`);
           }
         } catch (error) {

@@ -117,7 +117,8 @@ async function unlessDispensable(
 ): Promise<Uint8Array | null> {
   if (!file.isLive(item)) return null;
   try {
-    return (await store.items(file, item, item + 1))[0]!;
+    // Erasures and a full disk wait for this, so history is not kept for a peer that may never return.
+    return (await store.items(file, item, item + 1, undefined, true))[0]!;
   } catch (error) {
     if (files.giveUp(file, item, error)) return null;
     throw error;

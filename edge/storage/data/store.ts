@@ -18,11 +18,18 @@ export interface DataStoreOptions extends DirectoryOptions {
   readonly cacheBytes: number;
   /** Resolves when a failed write should be retried. */
   readonly retry: () => Promise<void>;
-  /** Fetches a damaged file from peers. Resolves to false if none has it. */
-  readonly repair: (id: string) => Promise<boolean>;
+  /** Fetches a damaged file from peers. */
+  readonly repair: (id: string) => Promise<Repair>;
   /** Called when a file becomes full, and when all full files are on disk. */
   readonly onProgress: () => void;
   readonly collectGarbage?: (() => void) | undefined;
+}
+
+export interface Repair {
+  /** Some or all of the file was recovered. */
+  readonly isBetter: boolean;
+  /** The error for reads of what is still damaged, if a later repair may recover that. */
+  readonly pending?: CarillonError;
 }
 
 const itemsMax = 2 ** 24;
@@ -55,7 +62,7 @@ export class DataStore extends DataDirectory implements Storage {
   #last: { readonly file: DataFile | null; readonly block: number } = { file: null, block: 0 };
   #nearReads = 0;
   /** Damaged files that are being fetched from other nodes. */
-  readonly #repairing = new Map<string, Promise<boolean>>();
+  readonly #repairing = new Map<string, Promise<Repair>>();
   /** Reference counts of pinned files, which may not have a name yet. */
   readonly #pins = new Map<DataFile, number>();
   readonly #pinnedStates = new Map<DataFiles, number>();
@@ -176,20 +183,32 @@ export class DataStore extends DataDirectory implements Storage {
     one.catch(() => {});
   }
 
-  /** As `itemsOf`. If the file is damaged here, it is fetched from other nodes first. */
-  async items(file: DataFile, from: number, to: number, dead?: Uint8Array): Promise<Uint8Array[]> {
+  /**
+   * As `itemsOf`. If the file is damaged here, it is fetched from other nodes first. Throws `corrupt` only if they
+   * cannot help later either, or if the caller `cannotWait` for them.
+   */
+  async items(
+    file: DataFile,
+    from: number,
+    to: number,
+    dead?: Uint8Array,
+    cannotWait = false,
+  ): Promise<Uint8Array[]> {
     const table = file.stored!;
     try {
       return await this.itemsOf(table, from, to, dead);
     } catch (error) {
       if (this.#closed || error instanceof CarillonError && error.code !== "corrupt") throw error;
       this.noteDamage(table.id, describeSystemError(error));
-      if (!await this.#repairFile(table.id)) throw error;
-      return await this.itemsOf(table, from, to, dead);
+      const { isBetter, pending } = await this.#repairFile(table.id);
+      const fail = (damage: unknown): never => {
+        throw pending === undefined || cannotWait ? damage : pending;
+      };
+      return isBetter ? await this.itemsOf(table, from, to, dead).catch(fail) : fail(error);
     }
   }
 
-  #repairFile(id: string): Promise<boolean> {
+  #repairFile(id: string): Promise<Repair> {
     let repairing = this.#repairing.get(id);
     if (repairing === undefined) {
       repairing = this.#options.repair(id).catch(failRepair).finally(() => this.#repairing.delete(id));

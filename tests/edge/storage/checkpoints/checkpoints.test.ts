@@ -472,7 +472,7 @@ test(
       // It may have detected the damage and started the repair before the read.
       const seen = await until("the values are readable", () =>
         texts(three!).catch((error) => {
-          expect(error.code).toBe("corrupt");
+          expect(error.code).toBe("behind");
           return null;
         }));
       expect(seen).toEqual(expected);

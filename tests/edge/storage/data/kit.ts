@@ -34,7 +34,7 @@ export function storeOn(files: Files = memoryFiles(), more: Partial<DataStoreOpt
     cacheBytes: 0,
     pause,
     retry: pause,
-    repair: () => Promise.resolve(false),
+    repair: () => Promise.resolve({ isBetter: false }),
     onProgress: () => {},
     log: () => {},
     ...more,

@@ -37,7 +37,10 @@ const codeOf = (work: Promise<unknown>): Promise<string> =>
 
 /** One full file of a replica, of which nothing is in memory. */
 async function oneFile(files: Files, repair?: (id: string) => Promise<boolean>) {
-  const store = storeOn(files, repair === undefined ? {} : { repair });
+  const store = storeOn(
+    files,
+    repair === undefined ? {} : { repair: async (id) => ({ isBetter: await repair(id) }) },
+  );
   const written = new Written(store, 1_000);
   put(written, 0, 10);
   const [file] = written.replica.files.full;
