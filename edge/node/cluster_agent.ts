@@ -214,6 +214,7 @@ export class ClusterAgent {
       node.releases.raise(level);
       node.cluster.onLevel(level, services.cluster);
       this.#followLevel(level);
+      this.#mendFile(level);
     });
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
@@ -231,6 +232,7 @@ export class ClusterAgent {
     this.#placer?.close();
     this.#diskRegistry?.close();
     await this.#configStore?.close();
+    await this.#file?.idle();
   }
 
   /** See `DiskRegistry`. */
@@ -296,6 +298,15 @@ export class ClusterAgent {
       } s; check that ${others} can be ` +
         `reached over TCP from here, and this node from there, then repeat the command`,
       { retryable: true },
+    );
+  }
+
+  #mendFile(level: number): void {
+    const { log, node: { checkpointing: { disk } } } = this.#options;
+    this.#file?.mend(level).then(
+      (files) =>
+        files.forEach((file) => log(`The file "${disk!.root}/${file}" was damaged, and is repaired`)),
+      (error: Error) => log(`Cannot keep two copies of the cluster configuration: ${error.message}`),
     );
   }
 

@@ -209,7 +209,9 @@ test("ranges leave the document only after a held upgrade, and survive restarts,
   await until("fra has fetched the ranges", () => owned("fra")[1]!.length === 3_505);
   await store().put("cluster", { json: inline });
   await store().deleteRange({ prefix: "ranges/" });
-  await cluster.restart(["fra"], (directory) => rmSync(join(directory, "cluster")));
+  await cluster.restart(["fra"], (directory) => {
+    for (const file of ["cluster", "cluster.mirror"]) rmSync(join(directory, file));
+  });
   await cluster.ready();
   expect((await cluster.node("fra").admin.repair()).repaired).toContainEqual(
     expect.stringContaining("had gone back"),

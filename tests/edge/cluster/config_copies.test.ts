@@ -1,0 +1,62 @@
+/** A node keeps two copies of the stored configuration. */
+import { expect, test } from "bun:test";
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { runtime } from "#runtime";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { ConfigFile, readSaved } from "../../../edge/cluster/store/config_file.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
+
+const { crc32 } = runtime;
+const fixture = join(import.meta.dir, "../../data/cluster_2");
+
+function copyOfFixture(): Disposable & { readonly path: string } {
+  const path = mkdtempSync(join(tmpdir(), "carillon-copies-"));
+  cpSync(fixture, path, { recursive: true });
+  return { path, [Symbol.dispose]: () => rmSync(path, { recursive: true }) };
+}
+
+test("any one file may be damaged or missing, and is rewritten", async () => {
+  using data = copyOfFixture();
+  const disk = await runtime.openDisk(data.path);
+  const saved = await readSaved(disk, crc32);
+  await new ConfigFile(disk, crc32).mend(5);
+  for (const file of readdirSync(data.path)) {
+    const path = join(data.path, file);
+    const bytes = readFileSync(path);
+    for (const spoiled of [null, Buffer.alloc(0), Buffer.alloc(bytes.length), bytes.subarray(1)]) {
+      if (spoiled === null) rmSync(path);
+      else writeFileSync(path, spoiled);
+      expect((await readSaved(disk, crc32))!.document).toEqual(saved!.document);
+      expect(await new ConfigFile(disk, crc32).mend(5)).toEqual(spoiled === null ? [] : [file]);
+      expect(readFileSync(path)).toEqual(bytes);
+    }
+  }
+});
+
+test("there is no second copy while an earlier release may return, and never an outdated one", async () => {
+  using data = copyOfFixture();
+  const disk = await runtime.openDisk(data.path);
+  const saved = (await readSaved(disk, crc32))!;
+  const file = new ConfigFile(disk, crc32);
+  await Promise.all([file.mend(4), file.save(saved)]);
+  expect(readdirSync(data.path).sort()).toEqual(readdirSync(fixture).sort());
+  await file.mend(5);
+  await new ConfigFile(disk, crc32).save({ ...saved, self: 9 });
+  rmSync(join(data.path, "cluster"));
+  expect((await readSaved(disk, crc32))!.self).toBe(9);
+});
+
+test("a node with a damaged file starts, and repairs it", async () => {
+  const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }] }));
+  await using cluster = await Cluster.start(topology, { durability: "sync" });
+  await cluster.settled();
+  await cluster.node(1).admin.addGroup("added", { acceptors: ["n1"] });
+  await cluster.sleep(500);
+  await cluster.restart([1], (directory) => writeFileSync(join(directory, "cluster"), "damaged"));
+  expect(cluster.node(1).components.topology.groups).toHaveLength(2);
+  await until("it is repaired", () => cluster.notices.some((one) => one.includes('/cluster" was damaged')));
+});
