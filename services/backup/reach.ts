@@ -5,7 +5,7 @@ import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { Replica } from "../replica/replica.ts";
 
-/** Long enough for an election. */
+/** Long enough for a quick restart. */
 const defaultGraceMs = 1_500;
 const pollMs = 100;
 
@@ -32,6 +32,11 @@ export async function reach(
   const spanned = groups.length === 1 ? [] : groups.flatMap(({ spans }) => spans);
   const needed = [...names, ...spanned.map((id) => groupById(orderer.topology, id).name)];
   const leaderless = (): readonly string[] => orderer.leaderless().filter((name) => needed.includes(name));
+  // A group may have its quorum, and merely be electing a coordinator.
+  const withoutQuorum = (): readonly string[] =>
+    leaderless().filter((name) =>
+      orderer.topology.groups.some((group) => group.name === name && orderer.outage(group.id) !== null)
+    );
   const stop = new AbortController();
   let down: readonly string[] = [];
   const graceMs = options?.scheduled?.graceMs ?? defaultGraceMs;
@@ -40,7 +45,8 @@ export async function reach(
   const poll = (): void => {
     const now = leaderless();
     leaderlessMs = now.length === 0 ? 0 : leaderlessMs + pollMs;
-    if (leaderlessMs >= graceMs) down = now;
+    // The grace of a schedule is long, and its other groups must be stored before the next backup.
+    if (leaderlessMs >= graceMs) down = options?.scheduled ? now : withoutQuorum();
     if (down.length > 0) stop.abort();
     else cancel = context.after(pollMs, poll);
   };
@@ -56,10 +62,7 @@ export async function reach(
     if (!(error instanceof CarillonError) || error.code !== "timeout" && error.code !== "no-quorum") {
       throw error;
     }
-    // A group may have its quorum, and merely be electing a coordinator.
-    down = leaderless().filter((name) =>
-      orderer.topology.groups.some((group) => group.name === name && orderer.outage(group.id) !== null)
-    );
+    down = withoutQuorum();
     if (down.length > 0) return { groups: down, isDown: true };
     return { groups: names, isDown: error.code !== "timeout", cause: error };
   } finally {

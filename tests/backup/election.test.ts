@@ -18,3 +18,18 @@ test.each([[1, "timeout"], [2, "no-quorum"]])(
     expect(await cluster.at(survivor).backup({ timeoutMs }).catch((error) => error)).toMatchObject({ code });
   },
 );
+
+test("it outlasts a long election if its timeout allows", async () => {
+  await using cluster = await startRegional({ regions: { eu: 3 }, durability: "sync" });
+  const coordinator = (await cluster.node("eu1").status()).groups[0]!.coordinator!;
+  const survivors = cluster.names.filter((name) => name !== coordinator);
+  for (const name of survivors) cluster.machine(name).disk.slowMs = 2_500;
+  // The survivors cannot confirm a read before this write is decided.
+  void cluster.node(coordinator).kv.put("a", "1");
+  await cluster.sleep(100);
+  cluster.kill(coordinator);
+  const taking = cluster.at(survivors[0]!).backup({ timeoutMs: 20_000 }).catch((error) => error);
+  await cluster.sleep(4_000);
+  for (const name of survivors) cluster.machine(name).disk.slowMs = 0;
+  expect(await taking).not.toBeInstanceOf(Error);
+});
