@@ -66,6 +66,8 @@ interface Job {
 /** A snapshot is requested this long before its time, so that no replica has passed that. */
 const leadMsMax = 3_000;
 const pollMsMax = 30_000;
+/** Fewer consecutive failures may be due to an election. */
+const pollFailuresMax = 3;
 const beatMsMax = 5_000;
 /** A group may be without a coordinator for this long before a part is stored without it. */
 const graceMsMax = 30_000;
@@ -91,6 +93,8 @@ export class Schedule {
   #probing: Promise<string[]> | null = null;
   #searching: Promise<void> | null = null;
   #series: string | null = null;
+  /** No backup is deleted meanwhile. */
+  #isLedgerFailing = false;
   #lastAtMs = 0;
   #expiredBeforeMs = 0;
 
@@ -105,7 +109,7 @@ export class Schedule {
     return {
       everyMs: this.#options.plan.everyMs,
       lastAtMs: this.#lastAtMs === 0 ? 0 : this.#lastAtMs - this.#options.shiftMs(),
-      isFailing: this.#failing.size > 0,
+      isFailing: this.#failing.size > 0 || this.#isLedgerFailing,
     };
   }
 
@@ -375,9 +379,21 @@ export class Schedule {
 
   /** Learns which backups are complete, and deletes those that they make obsolete. */
   async #follow(): Promise<void> {
-    while (!this.#closing.signal.aborted) {
-      // The configuration group may have no quorum yet. If that lasts, the next backup reports it.
-      await this.#poll().catch(() => {});
+    for (let failures = 0; !this.#closing.signal.aborted;) {
+      try {
+        await this.#poll();
+        failures = 0;
+        this.#isLedgerFailing = false;
+      } catch (error) {
+        // Without a series, the cluster may not have had a quorum yet. If that lasts, the next backup reports it.
+        if (this.#series !== null && ++failures === pollFailuresMax && !this.#closing.signal.aborted) {
+          this.#isLedgerFailing = true;
+          const reason = `the cluster's list of backups is unavailable (${
+            reasonOf(error)
+          }); run: carillon doctor`;
+          this.#options.tell({ kind: "backup-failed", reason });
+        }
+      }
       await this.#sleep(
         Math.min(this.#series === null ? firstPauseMs : pollMsMax, this.#options.plan.everyMs / 4),
       );

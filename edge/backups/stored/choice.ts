@@ -80,10 +80,22 @@ export function choose(backups: History, wanted: Wanted, where: string): Choice 
       : !isStored(one, wanted) || !hasData(one)
       ? "incomplete or empty"
       : "of another cluster";
+  const choice = chosen(backups, backup, wanted);
   return {
-    ...chosen(backups, backup, wanted),
+    ...choice,
+    warnings: [...choice.warnings, ...emptiness(stored, backup, wanted)],
     skipped: newer.map((one) => ({ name: one.name, why: why(one) })),
   };
+}
+
+/** The data may have been deleted on purpose, so this is no reason to choose another. */
+function emptiness(history: History, backup: StoredBackup, wanted: Wanted): string[] {
+  if (hasData(backup, wanted)) return [];
+  const earlier = history.slice(0, history.indexOf(backup)).findLast((one) => hasData(one, wanted));
+  const advice = earlier === undefined
+    ? ""
+    : `; for the last one that has some, pass --backup ${earlier.name}`;
+  return [`The chosen backup ${backup.name} has no keys or logs to restore${advice}`];
 }
 
 /** `cluster.restoredFrom` may stay in the settings, so a second loss closes the new cluster for the first one's backup. */

@@ -114,3 +114,11 @@ test("if old machines have returned and made backups, the question tells their c
   expect(() => choose([backup("2-b", { restoredFrom: "1-a" }), backup("3-a")], {}, "here"))
     .toThrow("2-b (keys: 1; its cluster was restored from 1-a) and 3-a (keys: 1)");
 });
+
+test("the choice of an empty backup warns, and names the last one with data", () => {
+  const empty = ["2-a", "3-a"].map((name) => backup(name, { keys: 0 }));
+  expect(choose([first, ...empty], {}, "here").warnings).toEqual([
+    expect.stringMatching(/3-a has no .* --backup 1-a$/),
+  ]);
+  expect(choose(empty, {}, "here").warnings).toEqual([expect.stringMatching(/no keys or logs to restore$/)]);
+});

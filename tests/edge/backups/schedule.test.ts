@@ -1,8 +1,9 @@
 /** Whole nodes that make backups on a schedule, on virtual time. */
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { Ledger } from "../../../edge/backups/schedule/ledger.ts";
 import { identitiesIn, newIdentityFile, recipientsOf } from "../../../edge/backups/stored/encryption.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
@@ -416,3 +417,18 @@ test.each([[{ eu: 1 }], [{ eu: 1, us: 1 }]])(
     expect(await keysOf(target)).toEqual({ a: "new" });
   },
 );
+
+test("retention that cannot read the ledger is reported until it can", async () => {
+  await using cluster = await start({ to: join(root, "ledger"), keep: 1 }, { eu: 1 });
+  {
+    using _ = spyOn(Ledger.prototype, "hold").mockImplementation(() =>
+      Promise.reject(new Error("unreadable"))
+    );
+    await cluster.sleep(3 * everyMs);
+    expect(cluster.events.filter(({ kind }) => kind === "backup-failed"))
+      .toMatchObject([{ reason: expect.stringContaining("unreadable") }]);
+    expect(await metric(cluster, "eu1", "failing")).toBe(1);
+  }
+  await cluster.sleep(everyMs);
+  expect(await metric(cluster, "eu1", "failing")).toBe(0);
+});
