@@ -33,7 +33,7 @@ const options = parseFlags(
     binary: flag.binary,
   },
   `Exits with 1 if a request that does not need the lost region fails or takes more than a second, if one that does is
-not rejected within two seconds, if a journal exceeds its bound, or if the data is wrong afterwards.`,
+not rejected within 2.25 s, if a journal exceeds its bound, or if the data is wrong afterwards.`,
 );
 const chosen = options.modes;
 const names = options.regions.toSorted();

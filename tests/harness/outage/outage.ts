@@ -43,7 +43,8 @@ export interface OutageReport {
 }
 
 const servedMsMax = 1_000;
-const refusedMsMax = 2_000;
+/** A node refuses after two seconds of silence. The rest is for late timers and the response. */
+const refusedMsMax = 2_250;
 const probeEveryMs = 250;
 const attemptsMax = 5;
 /** The pause of cross-region senders in the middle of the outage, which keeps the load light. */
