@@ -57,6 +57,7 @@ export const MoveOptions = object({
     withKeywords(flag, { enum: [true, false] }),
     "Default true: the balancer leaves what moves to a named shard there. With false, a region's name means its first shard.",
   ),
+  restores: optional(flag, "The move is a step of a restore, so its target may be closed for that."),
   dryRun,
 });
 

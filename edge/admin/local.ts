@@ -40,6 +40,8 @@ import type {
 import { createToken, type CredentialSources, importCredentials, revokeCredential } from "./credentials.ts";
 import { skipLostRevisions } from "./lost_revisions.ts";
 import { byPrefix, type KeySample, usageOf } from "./usage.ts";
+import type { Actor } from "../cluster/rules/rule.ts";
+import type { MoveOptions } from "./arguments.ts";
 
 /** Admission control does not limit followers, because events must stay readable on an overloaded node. */
 const followersMax = 256;
@@ -123,14 +125,33 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     async moveKeys(group, range, options) {
       const { from, to } = boundsOf(range);
       if (range.prefix === undefined) {
-        return await control(options).moveKeys({ from, to }, group, isDry(options), options?.pin);
+        return await control(options).moveKeys(
+          { from, to },
+          group,
+          isDry(options),
+          options?.pin,
+          moverOf(options),
+        );
       }
-      return await control(options).movePrefix(range.prefix, group, isDry(options), options?.pin);
+      return await control(options).movePrefix(
+        range.prefix,
+        group,
+        isDry(options),
+        options?.pin,
+        moverOf(options),
+      );
     },
     cancelMoves: async (group, range, options) =>
       await change(cancelByOperator(boundsOf(range), group), options),
     moveLogs: async (group, logs, options) =>
-      await control(options).moveLogs(selectionOf(logs), logs.source, group, isDry(options), options?.pin),
+      await control(options).moveLogs(
+        selectionOf(logs),
+        logs.source,
+        group,
+        isDry(options),
+        options?.pin,
+        moverOf(options),
+      ),
     cancelLogMoves: async (group, logs, options) =>
       await change(cancelLogsByOperator(selectionOf(logs), group, logs.source), options),
     splitKeys: (key, group, options) => change(splitByOperator(key, group), options),
@@ -207,6 +228,10 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       return follow(sources.events, after ?? null, signal ?? new AbortController().signal);
     },
   };
+}
+
+function moverOf(options: MoveOptions | undefined): Actor {
+  return options?.restores ? "restore" : "operator";
 }
 
 function isDry(options: ChangeOptions | undefined): boolean {

@@ -156,14 +156,30 @@ export class ClusterControl {
     return this.#configOf(document);
   }
 
-  moveKeys({ from, to }: KeyRange, target: string, dryRun: boolean, pins = true): Promise<ClusterConfig> {
-    return this.change(byOperator(this.#start, pins)({ from, to, target }), dryRun);
+  moveKeys(
+    { from, to }: KeyRange,
+    target: string,
+    dryRun: boolean,
+    pins = true,
+    actor?: Actor,
+  ): Promise<ClusterConfig> {
+    return this.change(byOperator(this.#start, pins)({ from, to, target }), dryRun, actor);
   }
 
   /** Moves the keys and the logs that begin with a prefix. */
-  async movePrefix(prefix: string, target: string, dryRun: boolean, pins = true): Promise<ClusterConfig> {
+  async movePrefix(
+    prefix: string,
+    target: string,
+    dryRun: boolean,
+    pins = true,
+    actor?: Actor,
+  ): Promise<ClusterConfig> {
     const logs = { prefix, homes: await this.#options.homesOf?.({ prefix }) ?? [] };
-    return await this.change(byOperator(this.#start, pins)({ ...prefixRange(prefix), target, logs }), dryRun);
+    return await this.change(
+      byOperator(this.#start, pins)({ ...prefixRange(prefix), target, logs }),
+      dryRun,
+      actor,
+    );
   }
 
   /** `source`: only the logs in this group. */
@@ -173,36 +189,46 @@ export class ClusterControl {
     target: string,
     dryRun: boolean,
     pins = true,
+    actor?: Actor,
   ): Promise<ClusterConfig> {
     const homes = await this.#options.homesOf?.(selection);
     if ("name" in selection && homes?.length === 0) {
       refuse(`there is no log ${quote(selection.name)}`, "log ls");
     }
-    return await this.change((document) => {
-      const only = source === undefined ? undefined : groupNamed(document, source).id;
-      const sources = homes?.filter((home) => home === (only ?? home)) ?? [];
-      return logsByOperator(selection, sources, target, pins)(document);
-    }, dryRun);
+    return await this.change(
+      (document) => {
+        const only = source === undefined ? undefined : groupNamed(document, source).id;
+        const sources = homes?.filter((home) => home === (only ?? home)) ?? [];
+        return logsByOperator(selection, sources, target, pins)(document);
+      },
+      dryRun,
+      actor,
+    );
   }
 
-  get #start(): StartMoves {
-    return (this.#options.commandLevel?.() ?? currentLevel) >= 4 ? startJob : startAtOnce;
+  /** Read it within a change: a node that has just started learns it, and its peers' incarnations, only before that. */
+  get #level(): number {
+    return this.#options.commandLevel?.() ?? currentLevel;
   }
+
+  readonly #start: StartMoves = (request) => (this.#level >= 4 ? startJob : startAtOnce)(request);
 
   /** Adds a group. It has no keys yet. */
   addGroup(name: string, roles: NewGroup, dryRun: boolean): Promise<ClusterConfig> {
-    return this.change(addGroup(name, roles, this.#incarnations), dryRun);
+    return this.change((...now) => addGroup(name, roles, this.#incarnations)(...now), dryRun);
   }
 
   addGroups(groups: readonly NamedGroup[], dryRun: boolean): Promise<ClusterConfig> {
-    const level = this.#options.commandLevel?.() ?? currentLevel;
-    return this.change(addGroups(groups, this.#incarnations, level), dryRun);
+    return this.change((...now) => addGroups(groups, this.#incarnations, this.#level)(...now), dryRun);
   }
 
   /** Gives a region a policy, a group and a key prefix. */
   async addRegion(name: string, region: NewRegion, dryRun: boolean): Promise<ClusterConfig> {
     const homes = await this.#options.homesOf?.({ prefix: region.prefix ?? defaultPrefix(name) }) ?? [];
-    return await this.change(addRegion(name, region, this.#incarnations, homes, this.#start), dryRun);
+    return await this.change(
+      (...now) => addRegion(name, region, this.#incarnations, homes, this.#start)(...now),
+      dryRun,
+    );
   }
 
   async removeRegion(name: string, removal: RegionRemoval, dryRun: boolean): Promise<ClusterConfig> {
@@ -214,7 +240,10 @@ export class ClusterControl {
   /** Makes the keys and logs with a prefix global. */
   async addGlobal(prefix: string, global: NewGlobal, dryRun: boolean): Promise<ClusterConfig> {
     const homes = await this.#options.homesOf?.({ prefix }) ?? [];
-    return await this.change(addGlobal(prefix, global, homes, this.#incarnations, this.#start), dryRun);
+    return await this.change(
+      (...now) => addGlobal(prefix, global, homes, this.#incarnations, this.#start)(...now),
+      dryRun,
+    );
   }
 
   async removeGlobal(prefix: string, removal: GlobalRemoval, dryRun: boolean): Promise<ClusterConfig> {
@@ -381,7 +410,6 @@ export class ClusterControl {
     if (emptied.groups.length > 0) checkSurvivors(topology, lost, [], emptied);
     const document = await this.#configStore.change(removeLost(withoutEmptied(lost, emptied), view), {
       actor: "recovery",
-      lost,
     });
     return this.#configOf(document);
   }
@@ -408,7 +436,7 @@ export class ClusterControl {
       situation.emptied,
     );
     return this.#configOf(
-      await this.#configStore.change(closing(change, restoring), { actor: "recovery", lost }),
+      await this.#configStore.change(closing(change, restoring), { actor: "recovery" }),
     );
   }
 
@@ -424,7 +452,7 @@ export class ClusterControl {
     await confirmSilent(lost, () => this.#situation, this.#pause);
     await confirmLost(lost, this.#inquiry());
     await this.#untilForced(lost, giveUp);
-    await check.beforeRecovery(lost);
+    await check.beforeRecovery();
     // Those steps can take seconds.
     await confirmLost(lost, this.#inquiry());
     const config =
@@ -467,7 +495,6 @@ export class ClusterControl {
   }
 
   async beginRestore(backup: string, names?: readonly string[]): Promise<ClusterConfig> {
-    checkCanClose(this.#options.commandLevel?.() ?? currentLevel);
     const config = await this.change(close(backup, names), false, "restore");
     await this.#options.restores.untilAdopted(config);
     return config;

@@ -1,11 +1,16 @@
 /** Validates the arguments of `place` and `locate`, with the same errors for an embedded node and over HTTP. */
 import type { Placement } from "../../services/api.ts";
 import { AdminOptions } from "../admin/arguments.ts";
-import { flag, nonEmpty, object, optional } from "../util/schema.ts";
+import { count, flag, nonEmpty, object, optional } from "../util/schema.ts";
 import { checkArgument } from "./validated_admin.ts";
 
 const placeOptions = optional(
-  object({ ...AdminOptions.entries, dryRun: optional(flag), keepHistory: optional(flag) }),
+  object({
+    ...AdminOptions.entries,
+    dryRun: optional(flag),
+    keepHistory: optional(flag),
+    job: optional(count),
+  }),
 );
 const locateOptions = optional(object({ ...AdminOptions.entries, local: optional(flag) }));
 

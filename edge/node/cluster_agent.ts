@@ -3,6 +3,8 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { replaceTopology } from "../../core/topology.ts";
 import type { ReadOptions } from "../../services/api.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
+import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
 import { closedSuccessor } from "../../services/call/restoring.ts";
 import { untilStored } from "../../services/call/stored_level.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
@@ -20,6 +22,7 @@ import { announcementOf } from "../cluster/recovery/losses.ts";
 import { advanceJobs } from "../cluster/changes/move_jobs.ts";
 import { withNewGroups } from "../cluster/changes/new_groups.ts";
 import { silentIn } from "../cluster/document/placement.ts";
+import { LossChecker } from "../cluster/controllers/loss_checker.ts";
 import { PrefixPlacer } from "../cluster/controllers/prefix_placer.ts";
 import type { Stored } from "../cluster/document/range_layers.ts";
 import { Reconciler } from "../cluster/controllers/reconciler.ts";
@@ -70,6 +73,7 @@ export class ClusterAgent {
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
   readonly #reconciler: Reconciler | null;
+  readonly #lossChecker: LossChecker | null;
   readonly #placer: PrefixPlacer | undefined;
   readonly #diskRegistry: DiskRegistry | null;
   readonly #leftReplicas: LeftReplicas;
@@ -115,7 +119,10 @@ export class ClusterAgent {
       keys: () => this.#keys,
       view,
       commandLevel: () => services.commandLevel(),
-      servesEtcd: options.servesEtcd,
+      learnLevel: (call) => services.context.upgraded.supports(currentLevel, call),
+      // The etcd ports may be on other nodes.
+      usesEtcd: async (call) => options.servesEtcd || await services.kv.get(counterKey, call) !== null,
+      startedEmpty: services.context.orderer.startedEmpty,
       isUnmixed: () => node.releases.clusterLevel > 0,
       complete: (next, before = next) => {
         const level = services.commandLevel();
@@ -170,11 +177,13 @@ export class ClusterAgent {
       configStore: this.#configStore,
       topology,
       homesOf,
-      hasJobs: (options) => services.context.upgraded.supports(4, options),
       after,
     });
+    const check = new ClusterCheck({ services, configStore: this.#configStore, topology, view, log });
+    this.#lossChecker = this.#configStore &&
+      new LossChecker({ configStore: this.#configStore, check, view, host: runtime, log });
     this.control = new ClusterControl({
-      check: new ClusterCheck({ services, configStore: this.#configStore, topology, view, log }),
+      check,
       configStore: this.#configStore,
       topology,
       keys: () => this.#keys,
@@ -221,6 +230,7 @@ export class ClusterAgent {
     services.context.onLogPlaced.add((name, home) => void this.#placer?.checkNewLog(name, home));
     services.context.adopters.add(() => this.#catchUp());
     this.#configStore?.start();
+    this.#lossChecker?.wake();
     this.#diskRegistry?.start();
     this.#reconciler?.wake();
   }
@@ -229,6 +239,7 @@ export class ClusterAgent {
     this.#leftReplicas.close();
     this.#reconciler?.close();
     this.balancing?.close();
+    this.#lossChecker?.close();
     this.#placer?.close();
     this.#diskRegistry?.close();
     await this.#configStore?.close();
@@ -347,15 +358,18 @@ export class ClusterAgent {
     services.remap();
     await identity?.change({ ...this.#keys, ...publicKeysOf(document) });
     node.connect();
-    // Before the save, which fails on a full disk: that is when a new shard is needed most.
-    this.balancing?.wake();
-    await keep().catch((error: unknown) => {
+    try {
+      await keep();
+    } catch (error) {
       this.#saveError = error;
       throw error;
-    });
-    this.#placer?.onAdopted(document);
+    } finally {
+      // The document is in effect even if the disk is full, and that is when a new shard is needed most.
+      this.#placer?.onAdopted(document);
+      this.#reconciler?.wake();
+      this.#lossChecker?.wake();
+    }
     this.#leftReplicas.linger();
     this.#diskRegistry?.start();
-    this.#reconciler?.wake();
   }
 }

@@ -20,6 +20,11 @@ export interface PlaceOptions {
   readonly dryRun?: boolean | undefined;
   /** Throws `bad-request` instead of starting a move that would end the history of keys. */
   readonly keepHistory?: boolean | undefined;
+  /**
+   * The `facts.job` of an earlier call's `timeout`. The call then only waits for that move, so it cannot undo a later one.
+   * With 0, it waits for any unfinished move of the prefix to this region, and starts one only if there is none.
+   */
+  readonly job?: number | undefined;
 }
 
 export interface LocateOptions {

@@ -37,6 +37,8 @@ export const policies = {
   adapter: { firstMs: 50, lastMs: 1_000, also: ["joining"], except: ["closed", "draining"] },
   /** Writers that have collided. */
   conflict: { firstMs: 2, lastMs: 200 },
+  /** A comparison of all groups in the background. */
+  check: { firstMs: 500, lastMs: 30_000 },
   link: { firstMs: 20, lastMs: 1_000 },
 } as const satisfies Record<string, RetryPolicy>;
 

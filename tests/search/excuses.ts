@@ -110,10 +110,6 @@ export const excuses = {
     page: "reference/protocol.md",
     sentence: "0.1.0 and 0.1.1 proposed multi-group commands on which the groups do not vote.",
   },
-  "bootstrap": {
-    covers: "The refusal of a change in a cluster's first 4 s, if a node has yet to see another.",
-    finding: "dead-node-cannot-be-removed",
-  },
   "skipped-result": {
     covers: "A timeout in a plan whose logs are so short that a healthy replica may need a checkpoint.",
     page: "design/store.md",
@@ -351,11 +347,6 @@ export const excuses = {
       "A group's change of roles stays pending if it needs a broken node that the operator does not remove.",
     page: "operating/cluster-changes.md",
     sentence: "The change takes effect when all of them have caught up.",
-  },
-  "unstored-policy": {
-    covers:
-      "While a node is broken, a file's policy of shards takes effect only with the operator's first change.",
-    finding: "dead-node-cannot-be-removed",
   },
   "ordered-placement": {
     covers:

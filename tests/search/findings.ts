@@ -42,28 +42,6 @@ export const findings: readonly Finding[] = [
     },
   },
   {
-    name: "dead-node-cannot-be-removed",
-    summary:
-      "A cluster runs from its file, one node dies, and the others restart. Every change is then refused, because the first one requires that the process has heard from all nodes (config_store.ts).",
-    harm: "lasting",
-    oracle: "orders",
-    message:
-      /^no node accepts .* without the broken minority: Cannot change the cluster yet: .* cannot be reached, or must be upgraded first/,
-    counted: ["permanent faults: of any kind"],
-    seen: {
-      commit: "0b254654",
-      target: { simulator: "world", only: ["rolling-restart"] },
-      seed: 2,
-      message:
-        "no node accepts n1 is removed without the broken minority: Cannot change the cluster yet: n1 cannot be reached, or must be upgraded first; nothing was changed",
-      plan: [
-        "features: one-region,registers,dead-node,rolling-restart",
-        '1600.0 crash how="kill" target=2 downMs=20',
-        '2000.0 crash how="kill" target=3 downMs=20',
-      ],
-    },
-  },
-  {
     name: "repair-gives-one-host-a-quorum",
     summary:
       "While one of three hosts is away, a repair moves its votes to a host that has one already. They move back only some time after its return, so the failure of the next host stops the group.",

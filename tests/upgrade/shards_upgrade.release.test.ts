@@ -24,7 +24,6 @@ needsRelease("a419f3e2")(
     for (const node of cluster.nodes) await reachesLevel(node, 3);
     await put(n1, "fra/key", "kept");
     await upgrade(n1);
-    // A node is ready with a quorum, but the first change needs all nodes.
     await until(
       "n1 has reached both others",
       async () => (await carillon(n1, "status --quiet")).code === 0,

@@ -258,7 +258,6 @@ export class World {
     if (has(this.plan, "placements")) {
       await this.#complete("the search of the disks", () => this.work.checkDisks(), 3 * convergeMsMax);
     }
-    this.operator.orders.check();
     this.shardChanges.checkDeferred();
   }
 

@@ -24,6 +24,8 @@ export interface MoveOptions {
    * first shard.
    */
   readonly pin?: boolean | undefined;
+  /** The move is a step of a restore, so its target may be closed for that. */
+  readonly restores?: boolean | undefined;
   /** Validates the change and returns its result, without applying it. */
   readonly dryRun?: boolean | undefined;
 }

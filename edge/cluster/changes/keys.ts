@@ -80,6 +80,7 @@ export function addGroup(
         refuse(
           `${node.name} cannot be reached, and a new group needs all its acceptors to be up`,
           "nodes ls",
+          { kind: "absent-acceptor", subject: node.name },
         );
       }
     }
@@ -101,23 +102,6 @@ export function addGroup(
       keys: [],
     };
     return { ...document, groups: [...document.groups, group] };
-  };
-}
-
-/** Refuses a change that starts to move only some of these keys, unless they are in several groups already. */
-export function keepingTogether(keys: KeyRange, why: string, change: Change): Change {
-  return (document, down) => {
-    const changed = change(document, down);
-    const owners = document.groups.filter((group) => overlapsAny(group.keys, keys));
-    const split = [
-      ...movesOf(changed).filter(({ number }) => number > (document.moves ?? 0)),
-      ...(changed.moveJobs ?? []).filter(({ id }) => id > (document.moveJobsStarted ?? 0)),
-    ].find((move) => overlap(move, keys) && !contains(move, keys));
-    if (split === undefined || owners.length > 1) return changed;
-    refuse(
-      `${rangeText(keys)} must stay in one group, ${why}`,
-      keysCommand("move", nameOf(changed, split.target), keys),
-    );
   };
 }
 

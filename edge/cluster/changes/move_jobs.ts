@@ -35,8 +35,9 @@ import {
   startLogMoves,
 } from "./log_moves.ts";
 import { allWithin, contains, countWithin, firstWithin, isBefore, overlap } from "../document/ranges.ts";
-import { quote, refuse } from "../document/refusals.ts";
+import { refuse } from "../document/refusals.ts";
 import { isGlobal, policyOf, shardsOf } from "../document/policy.ts";
+import { uncheckedAmong } from "../document/unchecked.ts";
 
 /** Includes those that are being cleaned up. */
 export const movesPerJob = 16;
@@ -200,10 +201,6 @@ function jobOf(document: ClusterDocument, request: MoveRequest): MoveJob {
   const { from, to, source, keepsGlobal, keepsShards } = request;
   const target = checkMovable(document, request, request.target).id;
   const sources = sourcesOf(document, request);
-  const closed = sources.find(({ restoring }) => restoring !== undefined);
-  if (closed !== undefined) {
-    refuse(`group ${quote(closed.name)} is closed for a restore, so restore or open it first`, "doctor");
-  }
   if (source === undefined && document.groups.every(({ keys }) => !overlapsAny(keys, request))) {
     refuse(`no group owns ${rangeText(request)}`, "keys ls");
   }
@@ -288,6 +285,7 @@ function advanced(
     );
     MARK: mark?.("job: waits for a cleanup", isCleaning);
     if (isCleaning || source.restoring !== undefined) break;
+    if (uncheckedAmong(document, [source.id, job.target]) !== undefined) break;
     document = withNewMove(document, { from, to, source: source.id, target: job.target, job: job.id });
     job = { ...job, started: job.started + 1, lastSource: source.id };
     job = to === job.to ? without(job, "next") : { ...job, next: to! };
@@ -310,7 +308,7 @@ function precedes(job: MoveJob, range: KeyRange): boolean {
   return job.source === undefined && overlap(job, range);
 }
 
-function isSourceOf(
+export function isSourceOf(
   document: ClusterDocument,
   job: Pick<MoveJob, "source" | "target" | "keepsGlobal" | "keepsShards">,
 ): (group: GroupId) => boolean {

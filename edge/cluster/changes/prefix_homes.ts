@@ -1,21 +1,20 @@
 /**
- * The rules of `place` and `locate`. Their caller may have rights on one prefix only, so no result or refusal names
+ * The plans of `place` and `locate`. Their caller may have rights on one prefix only, so no result or refusal names
  * other keys.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { covers, overlapsAny, ownerOf } from "../../../core/key_ranges.ts";
 import { mark } from "../../../core/mark.ts";
-import type { GroupSpec } from "../../../core/topology.ts";
+import { groupName, type GroupSpec } from "../../../core/topology.ts";
 import type { Home, Located, Placed } from "../../../services/api.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
 import { areShards } from "../../../services/call/residency.ts";
 import { selectionsOverlap } from "../../../services/log/selection.ts";
-import { etcdKeys } from "../../../services/machines/kv/etcd_layout.ts";
-import { type ClusterDocument, isActive, movesOf } from "../document/document.ts";
+import { type ClusterDocument, isActive, type MoveJob, movesOf } from "../document/document.ts";
 import { canMoveLogs, logsMustWait, startLogMoves } from "./log_moves.ts";
 import { type MoveRequest, queueJob, sourcesOf } from "./move_jobs.ts";
 import { prefixRange } from "../document/prefixes.ts";
-import { contains, overlap } from "../document/ranges.ts";
+import { overlap } from "../document/ranges.ts";
 import { quote, quoted, refuse } from "../document/refusals.ts";
 import { intoRegion, withPinsReleased } from "./regions/targets.ts";
 import { isGlobal, policyOf } from "../document/policy.ts";
@@ -40,19 +39,11 @@ export function planPlacement(
   const request = policy === undefined ? asked : intoRegion(document, policy, asked);
   const target = document.groups.find(({ name }) => name === request.target)!;
   const locate = `locate ${prefix.startsWith("-") ? "-- " : ""}${quoted(prefix)}`;
-  // Any node may serve etcd's clients, and this one cannot tell.
-  if (overlap(range, etcdKeys) && !contains(range, etcdKeys)) {
-    refuse(`the keys with prefix ${quote(etcdKeys.from)} are etcd's, and must stay in one group`, locate);
-  }
   const global = document.groups.find(({ id }) => id === globalGroupOf(document));
   if (global !== undefined && covers(global.keys, range)) {
     refuse(`the keys with prefix ${quote(prefix)} are global, which only an operator can undo`, "global ls");
   }
   const sources = sourcesOf(document, request);
-  // The prefix would be closed there too, and the restore would overwrite it.
-  if (target.restoring !== undefined && sources.length > 0) {
-    refuse(`group ${quote(target.name)} is closed for a restore, so restore or open it first`, "doctor");
-  }
   const fixed = sources.find(({ id, restoring }) =>
     homes.includes(id) && restoring === undefined && !canMoveLogs(document, id, target.id)
   );
@@ -83,6 +74,18 @@ export function withPlacement(document: ClusterDocument, request: MoveRequest): 
   const next = queueJob(request)(document);
   const target = document.groups.find(({ name }) => name === request.target)!;
   return next === document ? next : withPinsReleased(next, request, target.id);
+}
+
+/** The unfinished job of an earlier request. `id` is 0 if its response was lost. The job of another prefix is never returned. */
+export function earlierJob(
+  document: ClusterDocument,
+  { from, to, target }: MoveRequest,
+  id: number,
+): MoveJob | undefined {
+  return document.moveJobs?.findLast((job) =>
+    job.from === from && job.to === to && job.source === undefined &&
+    (id === 0 ? groupName(document, job.target) === target : job.id === id)
+  );
 }
 
 /** `logHomes`: the groups that have logs with the prefix. */
@@ -149,11 +152,15 @@ function targetOf(document: ClusterDocument, name: string): GroupSpec {
     const policy = policyOf(document, id);
     return spans.length === 0 && closed === undefined && (!policy || !isGlobal(policy) && !policy.successor);
   });
-  const id = regions.find((policy) => policy.name === name)?.group;
+  const { group: id, successor } = regions.find((policy) => policy.name === name) ?? {};
   const target = open.find((group) => id === undefined ? group.name === name : group.id === id);
   if (target !== undefined) return target;
   const names = [...new Set(open.map((group) => policyOf(document, group.id)?.name ?? group.name))];
-  refuse(`${quote(name)} cannot be the home of a prefix; the choices are ${names.join(", ")}`, "regions ls");
+  refuse(
+    `${quote(name)} cannot be the home of a prefix; the choices are ${names.join(", ")}`,
+    "regions ls",
+    successor === undefined ? undefined : { kind: "leaving-target", subject: name },
+  );
 }
 
 function homeOf(document: ClusterDocument, { id, name, acceptors }: GroupSpec): Home {

@@ -3,9 +3,18 @@ import type { GroupId } from "../../../core/ids.ts";
 import { allGroups, type GroupSpec } from "../../../core/topology.ts";
 import { awaitedBackup } from "../../../services/call/restoring.ts";
 import type { Change } from "../document/change.ts";
-import { type ClusterDocument, movesOf, withGroupReplaced } from "../document/document.ts";
+import {
+  type ClusterDocument,
+  type MoveJob,
+  type MoveProgress,
+  movesOf,
+  withGroupReplaced,
+} from "../document/document.ts";
 import { groupNamed, quote, refuse } from "../document/refusals.ts";
 import { shardsOf } from "../document/policy.ts";
+import { withCancelled } from "./keys.ts";
+import { cancelled } from "./log_moves.ts";
+import { sourcesLeft } from "./move_jobs.ts";
 
 /** Nodes of earlier releases would serve the data all the same. */
 export function checkCanClose(commandLevel: number): void {
@@ -13,6 +22,7 @@ export function checkCanClose(commandLevel: number): void {
   refuse(
     "data can be closed for a restore only once the upgrade to 0.3.0 is finished (carillon rollout finish, or carillon upgrade finish), so finish it or stop the applications instead",
     "doctor",
+    { kind: "command-level" },
   );
 }
 
@@ -25,8 +35,22 @@ export function close(backup: string, names?: readonly string[]): Change {
       return { ...document, restoring: backup, ...awaitsFirstRestore(document) && { restoredFrom: backup } };
     }
     return groupsNamed(document, names).filter(({ restoring }) => restoring !== backup)
-      .reduce((next, group) => withGroupReplaced(next, { ...group, restoring: backup }), document);
+      .reduce(
+        (next, group) => withGroupReplaced(withoutMoves(next, group), { ...group, restoring: backup }),
+        document,
+      );
   };
+}
+
+/** Cancels what would be refused once the group is closed. Moves that have finished copying complete. */
+function withoutMoves(document: ClusterDocument, group: GroupSpec): ClusterDocument {
+  const involves = ({ source, target }: MoveJob | MoveProgress): boolean =>
+    source === group.id || target === group.id;
+  const moves = movesOf(document).filter((move) => move.stage === "copying" && involves(move));
+  const jobs = (document.moveJobs ?? []).filter((job) =>
+    involves(job) || sourcesLeft(document, job).includes(group)
+  );
+  return cancelled(withCancelled(document, moves, jobs.map(({ id }) => id)), involves);
 }
 
 /** Closes the groups that a give-up adds. A group that was closed when it was lost stays so. */
@@ -77,25 +101,6 @@ export function open(names: readonly string[] | undefined, ends: ReadonlyMap<Gro
       ...lostGroups &&
         { lostGroups: lostGroups.map((one) => lost.includes(one) ? { ...one, isRestored: true } : one) },
     };
-  };
-}
-
-/** Refuses to take keys or logs out of a closed group, since another group would serve them as absent. */
-export function keepingClosed(change: Change): Change {
-  const exits = (document: ClusterDocument, id: GroupId): number =>
-    [...movesOf(document), ...document.logMoves ?? []].filter(({ source }) => source === id).length +
-    (document.regions ?? []).filter((policy) =>
-      shardsOf(policy).includes(id) && policy.successor !== undefined
-    )
-      .length +
-    (document.groups.some((group) => group.id === id && group.closed === undefined) ? 0 : 1);
-  return (document, down) => {
-    const next = change(document, down);
-    const left = document.groups.find(({ id, restoring }) =>
-      restoring !== undefined && exits(next, id) > exits(document, id)
-    );
-    if (left === undefined) return next;
-    refuse(`group ${quote(left.name)} is closed for a restore, so restore or open it first`, "doctor");
   };
 }
 

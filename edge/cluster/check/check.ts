@@ -10,11 +10,15 @@ import type { CallOptions } from "../../../services/api.ts";
 import type { Effects } from "../../../services/call/effects.ts";
 import type { Services } from "../../../services/services.ts";
 import type { ConfigStore } from "../store/config_store.ts";
-import { type ClusterDocument, initialDocument, movesOf } from "../document/document.ts";
+import { type ClusterDocument, initialDocument, type MoveProgress, movesOf } from "../document/document.ts";
+import { markChecked, uncheckedAmong, uncheckedGroups } from "../document/unchecked.ts";
+import { failureLog } from "../../util/failure_log.ts";
 import { configuration } from "./configuration.ts";
 import { finished } from "./finished.ts";
 import { type Invariant, nodeParts, type Pass, type Violation } from "./invariant.ts";
 import { invariants } from "./invariants.ts";
+import { keyOwnership } from "./key_ownership.ts";
+import { logOwnership } from "./log_ownership.ts";
 import { oneHistory } from "./one_history.ts";
 import { type CheckReport, repairCommand, type RepairReport } from "./report.ts";
 
@@ -27,6 +31,7 @@ const passesMax = 5;
 const repairRoundsMax = 4;
 /** After a recovery, groups change their acceptors, the successors of lost ones start, and interrupted moves end. */
 const settleMs = 6_000;
+const ofOwnership: readonly Invariant[] = [oneHistory, configuration, keyOwnership, logOwnership];
 
 export interface CheckOptions {
   readonly services: Services;
@@ -85,11 +90,11 @@ export class ClusterCheck {
   }
 
   /** Call before a recovery changes the configuration, so that it builds on the newest version that any node has. */
-  async beforeRecovery(lost: readonly string[]): Promise<void> {
+  async beforeRecovery(): Promise<void> {
     const options = { timeoutMs: askMs };
     const document = await this.#document(options).catch(async () => {
       // This waits longer, and explains a missing quorum.
-      await this.#options.configStore?.change((same) => same, { actor: "recovery", dryRun: true, lost });
+      await this.#options.configStore?.change((same) => same, { actor: "recovery", dryRun: true });
       return await this.#document(options);
     });
     await this.#record(configuration.repair(this.#pass(document, options, new Unchecked()), []));
@@ -123,6 +128,21 @@ export class ClusterCheck {
     }
   }
 
+  /** Records that moves may start again after a loss of history, if all groups agree about who has which keys and logs. */
+  async releaseMoves(signal?: AbortSignal): Promise<void> {
+    const options = { timeoutMs: askMs, ...signal && { signal } };
+    const seen = await this.#document(options);
+    const isEnding = endingIn(seen).some(({ source, target }) => uncheckedAmong(seen, [source, target]));
+    if (uncheckedGroups(seen).length === 0 || isEnding) return;
+    const { found, unchecked } = await this.#inspect(options, ofOwnership);
+    // Keys outside all ranges cannot move, and no repair would end their finding.
+    const isSafe = found.every(({ invariant, command }) =>
+      invariant === keyOwnership && command !== undefined
+    );
+    if (!isSafe || unchecked.reasons.size > 0) return;
+    await this.#options.configStore!.change(markChecked(seen), { actor: "automatic", signal });
+  }
+
   async #repair(): Promise<RepairReport> {
     let inspection = await this.#inspect({ timeoutMs: askMs });
     let failure: CarillonError | undefined;
@@ -136,6 +156,10 @@ export class ClusterCheck {
       const { code, message, retryable } = failure;
       const text = `Cannot finish the repair: ${message}. It is safe to repeat: ${repairCommand}`;
       throw new CarillonError(code, text, { outcome: "unknown", retryable, cause: failure });
+    }
+    if (inspection.unchecked.silent.size === 0) {
+      // After a failure, the `LossChecker` tries again.
+      await this.releaseMoves().catch(failureLog(this.#options.log, "Cannot record the check"));
     }
     const repaired = [...this.#unreported];
     this.#unreported.clear();
@@ -177,7 +201,7 @@ export class ClusterCheck {
     return new Promise((resolve) => this.#options.services.context.after(ms, resolve));
   }
 
-  async #inspect(options: CallOptions): Promise<Inspection> {
+  async #inspect(options: CallOptions, chosen: readonly Invariant[] = invariants): Promise<Inspection> {
     const { topology } = this.#options;
     const unchecked = new Unchecked();
     let earlier: readonly Found[] = [];
@@ -185,7 +209,7 @@ export class ClusterCheck {
       for (let passes = 1; passes <= passesMax; passes++) {
         const pass = this.#pass(await this.#document(options), options, unchecked);
         const found = (await Promise.all(
-          invariants.map(async (invariant) =>
+          chosen.map(async (invariant) =>
             (await invariant.inspect(pass)).map((one) => ({ ...one, invariant }))
           ),
         )).flat();
@@ -252,10 +276,8 @@ export class ClusterCheck {
 /** The check leaves out what these steps will change, and they may leave something to repair. */
 function unsettledIn(document: ClusterDocument | null): CheckReport["unchecked"] {
   if (document === null) return [];
-  const { groups, logMoves = [], lostGroups = [] } = document;
-  const ending = [...movesOf(document), ...logMoves].filter(({ stage, isOver }) =>
-    stage !== "copying" && !isOver
-  );
+  const { groups, lostGroups = [] } = document;
+  const ending = endingIn(document);
   return groups.flatMap(({ id, name: group }) => {
     if (lostGroups.some(({ name, fenced }) => name === group && fenced !== undefined)) {
       return { group, reason: "it is still being given up" };
@@ -264,6 +286,12 @@ function unsettledIn(document: ClusterDocument | null): CheckReport["unchecked"]
       ? { group, reason: "one of its moves has yet to end" }
       : [];
   });
+}
+
+function endingIn(document: ClusterDocument): readonly MoveProgress[] {
+  return [...movesOf(document), ...document.logMoves ?? []].filter(({ stage, isOver }) =>
+    stage !== "copying" && !isOver
+  );
 }
 
 function identityOf({ kind, group, message, subject = message }: Violation): string {

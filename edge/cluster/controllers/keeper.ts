@@ -8,7 +8,6 @@ import type { GroupSpec } from "../../../core/topology.ts";
 import { type ClusterDocument, withGroupReplaced } from "../document/document.ts";
 import { learnersOf } from "../changes/learners.ts";
 import { silentIn } from "../document/placement.ts";
-import { forcedGroups } from "../recovery/recovery.ts";
 import { canVote } from "../document/refusals.ts";
 import { hasBegun } from "../document/voters.ts";
 import { endRegion, withPolicy } from "../changes/regions/changes.ts";
@@ -75,7 +74,7 @@ export class RegionKeeper {
     const { configStore, view } = this.#options;
     for (const { policy: { name, successor, shards, group: first }, group: { id } } of this.#own(document)) {
       if (
-        id === first && successor !== undefined && this.#coordinates(document, id) &&
+        id === first && successor !== undefined && this.#coordinates(id) &&
         endRegion(name)(document) !== document
       ) {
         await configStore.change(endRegion(name), { actor: "reconciler" });
@@ -107,7 +106,7 @@ export class RegionKeeper {
     const { configStore, self, balancer } = this.#options;
     const step = (current: ClusterDocument, contents?: Contents): ClusterDocument => {
       const [policy, view] = [policyOf(current, first), this.#options.view()];
-      if (!policy || !this.#coordinates(current, first) || isAdvancing(current, policy, view)) return current;
+      if (!policy || !this.#coordinates(first) || isAdvancing(current, policy, view)) return current;
       const down = [...silentIn(view), ...this.#repairer.onProbation(current)];
       const next = stepShards(current, policy, down, incarnationsIn(view, self), contents);
       return next === current ? withNodesExchanged(current, policy, down) : next;
@@ -149,7 +148,7 @@ export class RegionKeeper {
   async #measure(document: ClusterDocument): Promise<void> {
     const { configStore, view, survey } = this.#options;
     const policy = this.#atHome(document);
-    if (policy?.survive !== "region" || !this.#coordinates(document, policy.group)) return;
+    if (policy?.survive !== "region" || !this.#coordinates(policy.group)) return;
     const down = silentIn(view());
     const others = document.nodes.filter((node) =>
       node.region !== policy.name && canVote(node) && !down.includes(node.id)
@@ -187,7 +186,7 @@ export class RegionKeeper {
     id: GroupId,
   ): { readonly document: ClusterDocument; readonly roles: string } {
     const policy = policyOf(document, id);
-    if (policy === undefined || !this.#coordinates(document, id)) return { document, roles: "" };
+    if (policy === undefined || !this.#coordinates(id)) return { document, roles: "" };
     const view = this.#options.view();
     const before = document.groups.find((group) => group.id === id)!;
     if (awaitsTurn(document, policy, before, view)) return { document, roles: "" };
@@ -199,11 +198,8 @@ export class RegionKeeper {
     };
   }
 
-  /** A recovery in progress chooses the acceptors itself. */
-  #coordinates(document: ClusterDocument, id: number): boolean {
-    const view = this.#options.view();
-    return view.groups.some(({ group, coordinates }) => group === id && coordinates !== 0) &&
-      forcedGroups(document, view).length === 0;
+  #coordinates(id: GroupId): boolean {
+    return this.#options.view().groups.some(({ group, coordinates }) => group === id && coordinates !== 0);
   }
 
   /** The shards in which this node votes, or does until their new acceptors take over. */

@@ -1,6 +1,7 @@
 /** `place` and `locate` on one node. `place` adds a job to the configuration, and waits until this node sees it end. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { errorFrom, partsOf, reworded } from "../../../core/reasons.ts";
 import type { Topology } from "../../../core/topology.ts";
 import type { Located, LocateOptions, Placed, PlaceOptions, ReadOptions } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
@@ -13,6 +14,7 @@ import type { ConfigStore } from "../store/config_store.ts";
 import { type ClusterDocument, initialDocument } from "../document/document.ts";
 import { jobFor } from "../changes/move_jobs.ts";
 import {
+  earlierJob,
   hasArrived,
   locationOf,
   planPlacement,
@@ -31,8 +33,6 @@ export interface PlacerOptions {
   readonly topology: Topology;
   /** The groups that have some of these logs. */
   readonly homesOf: (selection: LogSelection, options: ReadOptions) => Promise<readonly GroupId[]>;
-  /** Whether all nodes have command level 4. */
-  readonly hasJobs: (options: { readonly signal: AbortSignal }) => boolean | Promise<boolean>;
   readonly after: (ms: number, callback: () => void) => () => void;
 }
 
@@ -42,8 +42,8 @@ type Audit = (start: () => Promise<ClusterDocument>) => Promise<ClusterDocument>
 interface Call {
   readonly signal: AbortSignal;
   readonly effects: Effects;
-  /** The move is in the configuration. */
-  hasBegun: boolean;
+  /** Once the move is in the configuration: what a caller needs to go on waiting for it. */
+  begun: { readonly job: number } & Partial<Placed> | null;
 }
 
 interface Waiter {
@@ -82,29 +82,30 @@ export class PrefixPlacer {
   }
 
   place(prefix: string, region: string, options: PlaceOptions, audit: Audit): Promise<Placed> {
-    const { dryRun = false, keepHistory = false, timeoutMs = placeTimeoutMs } = options;
-    const { configStore, hasJobs } = this.#options;
+    const { dryRun = false, keepHistory = false, timeoutMs = placeTimeoutMs, job: resumed } = options;
+    const { configStore } = this.#options;
     const what = `place ${quote(prefix)} in ${quote(region)}`;
     return this.#bounded(what, { ...options, timeoutMs }, async (call) => {
       const { signal, effects } = call;
+      const isKnown = resumed !== undefined && resumed > 0;
+      if (isKnown && !dryRun) call.begun = { job: resumed };
       const [seen, homes] = await this.#read(prefix, { signal });
-      const wish = { prefix, region, keepHistory, homes };
+      const wish = { prefix, region, keepHistory: keepHistory && !isKnown, homes };
       let { request, placed } = planPlacement(seen, wish);
-      let document = withPlacement(seen, request);
-      if (document !== seen && !await hasJobs({ signal })) throw notUpgraded(what);
+      const earlier = resumed === undefined ? undefined : earlierJob(seen, request, resumed);
+      const onlyWaits = isKnown || earlier !== undefined;
+      const start = (): Promise<ClusterDocument> =>
+        configStore.change((current) => {
+          ({ request, placed } = planPlacement(current, wish));
+          return withPlacement(current, request);
+        }, { actor: "place", dryRun, logHomes: homes, effects, signal });
+      const isNeeded = !onlyWaits && withPlacement(seen, request) !== seen;
+      const document = isNeeded ? await (dryRun ? start() : audit(start)) : seen;
       if (dryRun) return placed;
-      if (document !== seen) {
-        document = await audit(() =>
-          configStore.change((current) => {
-            ({ request, placed } = planPlacement(current, wish));
-            return withPlacement(current, request);
-          }, { actor: "place", effects, signal })
-        );
-      }
-      const job = jobFor(document, request)?.id;
-      call.hasBegun = job !== undefined;
+      const job = (onlyWaits ? earlier : jobFor(document, request))?.id;
+      if (job !== undefined) call.begun = { job, from: placed.from, endsHistory: placed.endsHistory };
       await this.#untilEnded(document.version, job, signal);
-      if (document === seen && job === undefined) return placed;
+      if (!isNeeded && call.begun === null) return placed;
       const now = await this.#options.homesOf({ prefix }, { signal });
       const latest = configStore.document ?? document;
       const located = locationOf(latest, prefix, now);
@@ -150,7 +151,7 @@ export class PrefixPlacer {
         let next = withLogAtKey(seen, name, home);
         if (next !== null && next !== seen) {
           await configStore.change((current) => (next = withLogAtKey(current, name, home)) ?? current, {
-            actor: "place",
+            actor: "reconciler",
             signal,
           });
         }
@@ -197,19 +198,19 @@ export class PrefixPlacer {
   #bounded<T>(what: string, options: LocateOptions, run: (call: Call) => Promise<T>): Promise<T> {
     const { signal, timeoutMs = defaultServiceLimits.timeoutMs } = options;
     const stop = new AbortController();
-    const call = { signal: stop.signal, effects: effectsOf(options) ?? new Effects(), hasBegun: false };
+    const call: Call = { signal: stop.signal, effects: effectsOf(options) ?? new Effects(), begun: null };
     return new Promise<T>((resolve, reject) => {
       checkDuration(timeoutMs, "timeoutMs", { minMs: 1 });
       const fail = (code: "timeout" | "cancelled" | "closed", why: string): void => {
-        const isUntouched = !call.hasBegun && call.effects.none;
+        const isUntouched = !call.begun && call.effects.none;
         const state = isUntouched
           ? "Nothing was changed"
-          : `The move ${call.hasBegun ? "continues" : "may have begun"}; repeat the call to wait for it`;
+          : `The move ${call.begun ? "continues" : "may have begun"}; repeat the call to wait for it`;
         reject(
-          new CarillonError(code, `Cannot ${what}${why}. ${state}`, {
+          errorFrom(code, { kind: "not-placed-yet", text: `Cannot ${what}${why}`, remark: `. ${state}` }, {
             outcome: isUntouched ? "none" : "unknown",
             retryable: code === "timeout",
-            facts: call.hasBegun ? { isMoving: true } : {},
+            facts: call.begun ? { isMoving: true, ...call.begun } : {},
           }),
         );
         cleanUp();
@@ -233,23 +234,10 @@ export class PrefixPlacer {
 }
 
 /** Errors of the configuration store would speak of another action. */
-function explained(error: unknown, what: string, { effects, hasBegun }: Call): unknown {
+function explained(error: unknown, what: string, { effects, begun }: Call): unknown {
   if (!(error instanceof CarillonError)) return error;
-  const message = error.message.replace(
-    /^Cannot (change the cluster( yet)?|list logs):/,
-    () => `Cannot ${what}:`,
-  );
-  if (error.outcome !== "none" || effects.none && !hasBegun) return restated(error, message);
-  const reason = message.replace(/[.;] nothing was .*$/is, "");
-  return restated(error, `${reason}. The move may be complete; repeat the call to find out`, {
-    outcome: "unknown",
-  });
-}
-
-function notUpgraded(what: string): CarillonError {
-  return new CarillonError(
-    "joining",
-    `Cannot ${what}: some nodes have yet to be upgraded. Nothing was changed; try: carillon status`,
-    { retryable: true, retryAfterMs: 1_000 },
-  );
+  const action = partsOf(error).action && what;
+  if (error.outcome !== "none" || effects.none && !begun) return reworded(error, { action });
+  const remark = ". The move may be complete; repeat the call to find out";
+  return reworded(error, { action, remark, next: undefined }, { outcome: "unknown" });
 }

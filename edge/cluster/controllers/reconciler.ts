@@ -18,7 +18,6 @@ import { markReady } from "../changes/learners.ts";
 import { givenUp, successorOf } from "../recovery/losses.ts";
 import { chosenAmong, MoveDriver, type MoveDriverOptions } from "./move_driver.ts";
 import { betterVoters, silentIn } from "../document/placement.ts";
-import { forcedGroups } from "../recovery/recovery.ts";
 import { type KeeperOptions, pollMs, RegionKeeper, sampleMs } from "./keeper.ts";
 import { newGroupSets } from "../changes/new_groups.ts";
 import { GroupRemover, type GroupRemoverOptions } from "./group_remover.ts";
@@ -152,8 +151,7 @@ export class Reconciler {
     const plan = (current: ClusterDocument): readonly NodeId[] | null => {
       const seen = view();
       const meta = seen.groups.find(({ group }) => group === metaId);
-      // A recovery in progress chooses the acceptors itself.
-      if (!meta?.coordinates || forcedGroups(current, seen).length > 0) return null;
+      if (!meta?.coordinates) return null;
       return betterVoters(current, silentIn(seen), meta.acceptors);
     };
     const voters = plan(document);

@@ -13,7 +13,6 @@ import { setMetaVoters } from "../changes/membership.ts";
 import type { ConfigStore } from "../store/config_store.ts";
 import { type ClusterDocument, withGroupReplaced } from "../document/document.ts";
 import { repairedVoters, silentIn } from "../document/placement.ts";
-import { forcedGroups } from "../recovery/recovery.ts";
 import { canVote, namesOf } from "../document/refusals.ts";
 import { isGlobal, policyOf, replaceAfterMsOf } from "../document/policy.ts";
 import { awaitsTurn, demoted, repaired } from "../changes/regions/repair.ts";
@@ -207,8 +206,7 @@ export class Repairer {
     const overdueMs = (node: NodeId): number =>
       (this.#silences.get(id)?.get(node)?.ms ?? 0) - (waitMsOf(document, id, node) ?? Infinity);
     const failed = members.filter((node) => down.includes(node) && overdueMs(node) >= 0);
-    // A recovery in progress chooses the acceptors itself.
-    if (failed.length === 0 || forcedGroups(document, view).length > 0) return document;
+    if (failed.length === 0) return document;
     if (id === metaId) {
       const voters = repairedVoters(document, down, seen.acceptors);
       return voters === null ? document : setMetaVoters(document, voters);

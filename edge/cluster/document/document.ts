@@ -124,6 +124,8 @@ export interface ClusterDocument extends RegionalTopology {
   readonly moveJobsStarted?: number;
   /** The latest moves that failed their verification, oldest first. */
   readonly failedMoves?: readonly FailedMove[];
+  /** By group: its last loss of history after which a check has passed; see unchecked.ts. Earlier releases copy it unchanged. */
+  readonly checkedLosses?: Readonly<Record<GroupId, number>>;
   /** The latest departures, oldest first. They distinguish a repeated `nodes replace` from a conflicting one. */
   readonly departures?: readonly Departure[];
   /** The id of the next node. Ids are never reused, because peers remember a node's promises by its id. */

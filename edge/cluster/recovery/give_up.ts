@@ -6,7 +6,7 @@
 import type { GroupId, NodeId, Stamp } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { type GroupSpec, type LostGroup, nextGroupOf } from "../../../core/topology.ts";
-import { withoutRange } from "../../../core/key_ranges.ts";
+import { withoutRange, withRange } from "../../../core/key_ranges.ts";
 import type { Reason } from "../../../core/reasons.ts";
 import { isFirst } from "../../../services/replica/replicas.ts";
 import type { Change } from "../document/change.ts";
@@ -125,9 +125,17 @@ function succeeded(document: ClusterDocument, lost: GroupSpec, ids: readonly Gro
   const involves = ({ source, target }: KeyMove | LogMove): boolean => [source, target].includes(lost.id);
   // A surviving target may own these keys already, so the move completes, and no other group may accept writes to them.
   const leaving = (openMoves ?? []).filter((move) =>
-    isActive(move) && move.stage === "committed" && move.source === lost.id && !ids.includes(move.target)
+    isActive(move) && move.stage === "committed" && move.source === lost.id &&
+    (move.isSourceLost || !ids.includes(move.target))
   );
-  const keys = leaving.reduce(withoutRange, lost.keys);
+  // If that target is lost later, no group has these keys, so they go to its successor.
+  const orphaned = (openMoves ?? []).filter((move) =>
+    isActive(move) && move.isSourceLost && move.target === lost.id
+  );
+  const keys = orphaned.reduce(
+    (all, { from, to }) => withRange(all, { from, to }),
+    leaving.reduce(withoutRange, lost.keys),
+  );
   return {
     ...document,
     lostGroups: document.lostGroups!.map((one) =>
@@ -136,7 +144,7 @@ function succeeded(document: ClusterDocument, lost: GroupSpec, ids: readonly Gro
     groups: groups.with(-1, { ...successor, keys }),
     ...regions && { regions: regions.map((policy) => withGroupsMapped(policy, mapped)) },
     ...openMoves && {
-      openMoves: openMoves.flatMap((move) =>
+      openMoves: openMoves.filter((move) => !orphaned.includes(move)).flatMap((move) =>
         leaving.includes(move)
           ? redirected<KeyMove>({ ...move, isSourceLost: true }, false)
           : involves(move)

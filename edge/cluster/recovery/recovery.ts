@@ -7,21 +7,14 @@ import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { formatPosition } from "../../../core/position.ts";
 import { errorFrom, type Parts } from "../../../core/reasons.ts";
-import {
-  allGroups,
-  type GroupSpec,
-  metaId,
-  newcomersOf,
-  replicates,
-  type Topology,
-} from "../../../core/topology.ts";
+import { allGroups, type GroupSpec, metaId, newcomersOf, type Topology } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { Change } from "../document/change.ts";
 import { dismiss } from "../changes/membership.ts";
 import type { ClusterConfig, Emptied, QuorumLoss } from "../document/config_view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { giveUpGroups, type Survivor } from "./give_up.ts";
-import { namesOf, quote, quoted, refuse as refuseChange } from "../document/refusals.ts";
+import { quote, quoted } from "../document/refusals.ts";
 import { isGlobal, type RegionalTopology, shardsOf } from "../document/policy.ts";
 import { hasBegun } from "../document/voters.ts";
 import { recordedLosses } from "./losses.ts";
@@ -368,24 +361,6 @@ export function withAcceptorsRestored(document: ClusterDocument, view: NodeView)
     return { ...group, founders, forcedEpoch: epoch, epoch: { number: epoch + 1, acceptors, q1, q2 } };
   };
   return { ...document, groups: document.groups.map(again), meta: again(document.meta) };
-}
-
-/** A new replica can be withdrawn immediately. This refuses that if it is the last copy of a group without a quorum. */
-export function keepingCopies(view: () => NodeView, change: Change): Change {
-  return (document, down) => {
-    const changed = change(document, down);
-    for (const { id, name, learners, next } of document.groups) {
-      const after = changed.groups.find((group) => group.id === id);
-      const seen = next && everyGroup(view()).find(({ group }) => group === id);
-      if (after === undefined || !seen?.missing.length) continue;
-      const { fullest, emptied } = seen;
-      if (!next!.learners.includes(fullest) || replicates(after, fullest)) continue;
-      if (learners.some((node) => !down?.includes(node) && !emptied?.includes(node))) continue;
-      const [survivor] = namesOf(document, [fullest]);
-      refuseChange(`group ${quote(name)} has no quorum, and may need its copy on ${survivor}`, "recover");
-    }
-    return changed;
-  };
 }
 
 /** Like `removeLost`, but empty groups replace those that `giveUp` names. */

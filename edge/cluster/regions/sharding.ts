@@ -1,7 +1,5 @@
 /** The fields of a policy that concern shards and repair, as users write them: in a file, or in a call. */
-import { CarillonError } from "../../../core/errors.ts";
 import { durationMsMax, formatDuration, parseDuration } from "../../../services/call/duration.ts";
-import type { Change } from "../document/change.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { quoted } from "../document/refusals.ts";
 import { type RegionalTopology, type RegionPolicy, titleOf } from "../document/policy.ts";
@@ -80,28 +78,9 @@ export function awaitingStore({ nodes, regions = [] }: RegionalTopology): readon
   );
 }
 
-/** Refuses to set these fields while a node of an earlier release, which would ignore them, may be in the cluster. */
-export function checkingSharding(level: () => number, change: Change): Change {
-  return (document, down) => {
-    const changed = change(document, down);
-    if (level() >= 4) return changed;
-    const isSet = (policy: RegionPolicy): boolean =>
-      shardingFlags(policy).length > 0 &&
-      shardingFlags(policy, document.regions?.find(({ name }) => name === policy.name)).length > 0;
-    if (!changed.regions?.some(isSet)) return changed;
-    throw tooEarly("Cannot set shards, spares, together, replaceAfter or balance yet: they");
-  };
-}
-
-/** What a first change below command level 4 starts from. Only a recovery, which cannot wait, drops the file's fields. */
-export function withoutSharding(document: ClusterDocument, isRecovery: boolean): ClusterDocument {
-  const policy = document.regions?.find((one) => shardingFlags(one).length > 0);
-  if (policy === undefined) return document;
-  if (!isRecovery) {
-    throw tooEarly(
-      `Cannot change the cluster yet: the file's settings for shards and repair of ${titleOf(policy)}`,
-    );
-  }
+/** What a recovery starts from if it is the first change, below command level 4. Unlike other changes, it cannot wait. */
+export function withoutSharding(document: ClusterDocument): ClusterDocument {
+  if (!document.regions?.some((one) => shardingFlags(one).length > 0)) return document;
   const unset = { shards: "off", together: [], replaceAfter: "default", balance: true } as const;
   return { ...document, regions: document.regions!.map((one) => withSharding(one, unset)) };
 }
@@ -118,14 +97,6 @@ export function droppedSharding(file: RegionalTopology, stored: RegionalTopology
       quoted(policy.name)
     } ${flags.join(" ")}`;
   });
-}
-
-function tooEarly(subject: string): CarillonError {
-  return new CarillonError(
-    "joining",
-    `${subject} need all nodes to run 0.3.0, and the upgrade to be finished. Nothing was changed; try: carillon doctor`,
-    { retryable: true, retryAfterMs: 1_000 },
-  );
 }
 
 function flagsOf({ shards, spares = 0, together = [], replaceAfterMs, balance }: Sharding): string[] {

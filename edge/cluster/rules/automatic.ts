@@ -5,8 +5,7 @@
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { overlapsAny, rangeAt } from "../../../core/key_ranges.ts";
 import { allGroups, type GroupSpec, type KeyRange } from "../../../core/topology.ts";
-import type { Change } from "../document/change.ts";
-import { type ClusterDocument, movesOf } from "../document/document.ts";
+import type { ClusterDocument } from "../document/document.ts";
 import { holds } from "./invariants.ts";
 import { learnersOf } from "../changes/learners.ts";
 import { sourcesLeft } from "../changes/move_jobs.ts";
@@ -14,17 +13,29 @@ import { allWithin } from "../document/ranges.ts";
 import { mayStoreIn, policyOf, type RegionPolicy, titleOf } from "../document/policy.ts";
 import { shardingFlags } from "../regions/sharding.ts";
 import { mayCut } from "../regions/together.ts";
+import { newBatches, newJobs, newMoves } from "./moves.ts";
+import type { Facts } from "./rule.ts";
 
-export function automatically(change: Change): Change {
-  return (before, down = []) => {
-    const after = change(before, down);
-    if (after === before) return after;
-    assertMembers(before, after);
-    assertPolicies(before, after);
-    for (const group of allGroups(after)) assertGroup(before, after, group, down);
-    assertMoves(before, after);
-    return after;
-  };
+export function assertWithinPolicy(before: ClusterDocument, after: ClusterDocument): void {
+  assertMembers(before, after);
+  assertPolicies(before, after);
+  for (const group of allGroups(after)) assertGroup(before, after, group);
+  assertMoves(before, after);
+}
+
+export function assertSurvival(before: ClusterDocument, after: ClusterDocument, { down }: Facts): void {
+  for (const old of allGroups(before)) {
+    const group = allGroups(after).find(({ id }) => id === old.id) ?? old;
+    // A group that leaves its policy is empty.
+    if (group === old || policyOf(after, old.id) === undefined && policyOf(before, old.id) !== undefined) {
+      continue;
+    }
+    const [was, is] = [survivalOf(before, old, down), survivalOf(after, group, down)];
+    holds(
+      is.nodes >= was.nodes && (is.region || !was.region),
+      `an automatic change of group ${group.name} would lower what it survives`,
+    );
+  }
 }
 
 function assertMembers(before: ClusterDocument, after: ClusterDocument): void {
@@ -44,12 +55,7 @@ function assertPolicies(before: ClusterDocument, after: ClusterDocument): void {
   holds(terms(before) === terms(after), "an automatic change would alter a policy");
 }
 
-function assertGroup(
-  before: ClusterDocument,
-  after: ClusterDocument,
-  group: GroupSpec,
-  down: readonly NodeId[],
-): void {
+function assertGroup(before: ClusterDocument, after: ClusterDocument, group: GroupSpec): void {
   const what = `an automatic change of group ${group.name} would`;
   const old = allGroups(before).find(({ id }) => id === group.id);
   const policy = policyOf(after, group.id);
@@ -75,25 +81,14 @@ function assertGroup(
       `${what} store data in a region that its policy excludes`,
     );
   }
-  // A group that leaves its policy is empty.
-  if (old === undefined || policy === undefined && oldPolicy !== undefined) return;
-  const [was, is] = [survivalOf(before, old, down), survivalOf(after, group, down)];
-  holds(
-    is.nodes >= was.nodes && (is.region || !was.region),
-    `${what} lower what it survives`,
-  );
 }
 
 function assertMoves(before: ClusterDocument, after: ClusterDocument): void {
-  for (const move of movesOf(after).filter(({ number }) => number > (before.moves ?? 0))) {
-    assertKeysMove(after, move, move.source, move.target);
-  }
-  for (const job of (after.moveJobs ?? []).filter(({ id }) => id > (before.moveJobsStarted ?? 0))) {
+  for (const move of newMoves(before, after)) assertKeysMove(after, move, move.source, move.target);
+  for (const job of newJobs(before, after)) {
     for (const { id } of sourcesLeft(after, job)) assertKeysMove(after, job, id, job.target);
   }
-  for (const { id, source, target } of after.logMoves ?? []) {
-    if (id > (before.logBatches ?? 0)) commonPolicy(after, source, target);
-  }
+  for (const { source, target } of newBatches(before, after)) commonPolicy(after, source, target);
 }
 
 function assertKeysMove(document: ClusterDocument, range: KeyRange, source: GroupId, target: GroupId): void {

@@ -16,6 +16,7 @@ const boundsSizeMax = 16_000_000;
 const startBytesMax = clusterValueBytesMax - (128 << 10);
 /** Covers the numbers and flags that a move adds on its way. */
 const progressBytes = 100;
+const about = { kind: "configuration-size" };
 const advice = "To make room, let moves finish, or merge key ranges with their neighbours";
 
 type Sizes = Readonly<Record<"whole" | "bounds", number>>;
@@ -53,6 +54,7 @@ export function checkRoom(before: ClusterDocument, after: ClusterDocument, room:
     `its configuration would take ${Math.ceil(peak / 1_024)} KiB, and the limit is ${limit >> 10} KiB` +
       `${grows ? " (store.valueKb)" : ""}. ${advice}`,
     "keys ls",
+    about,
   );
 }
 
@@ -60,13 +62,14 @@ export function checkRoom(before: ClusterDocument, after: ClusterDocument, room:
 function checkRanges(document: ClusterDocument, moving: readonly KeyRange[], boundsSize: number): void {
   const count = rangeCountOf(document) + 2 * moving.length;
   if (count > rangesMax) {
-    refuse(`it could have ${count} key ranges, and the limit is ${rangesMax}. ${advice}`, "keys ls");
+    refuse(`it could have ${count} key ranges, and the limit is ${rangesMax}. ${advice}`, "keys ls", about);
   }
   const size = moving.reduce((sum, { from, to }) => sum + 2 * (from.length + (to?.length ?? 0)), boundsSize);
   if (size > boundsSizeMax) {
     refuse(
       `the bounds of its key ranges could have ${size} characters, and the limit is ${boundsSizeMax}. ${advice}`,
       "keys ls",
+      about,
     );
   }
 }

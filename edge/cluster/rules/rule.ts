@@ -1,5 +1,7 @@
 /** What a rule for changes of the configuration consists of. table.ts lists the rules. */
-import type { NodeId } from "../../../core/ids.ts";
+import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { errorFrom, type Parts } from "../../../core/reasons.ts";
+import type { GroupSpec } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import type { Room } from "./document_size.ts";
@@ -35,8 +37,12 @@ export interface Facts {
   readonly down: readonly NodeId[];
   /** A node that has just started may underestimate it. */
   readonly commandLevel: number;
-  /** Whether this node has an etcd port. */
-  readonly servesEtcd: boolean;
+  /** The groups that an unfinished recovery has forced. In both documents, they have their acceptors back. */
+  readonly forced: readonly GroupSpec[];
+  /** False if etcd's keys are known to be ordinary ones. */
+  readonly usesEtcd: boolean;
+  /** The groups that have logs for a new job to find. */
+  readonly logHomes: readonly GroupId[];
   readonly room: Room;
 }
 
@@ -44,4 +50,13 @@ export interface Rule {
   readonly exempt: readonly Actor[];
   /** Throws to refuse. It judges only what has changed, so that a flaw in a stored document does not prevent its repair. */
   readonly check: (before: ClusterDocument, after: ClusterDocument, facts: Facts) => void;
+}
+
+/** Refuses a change that the same request can make later. */
+export function postpone(parts: Parts): never {
+  throw errorFrom(
+    "joining",
+    { action: "change the cluster yet", remark: ". Nothing was changed", ...parts },
+    { retryable: true, retryAfterMs: 1_000 },
+  );
 }

@@ -1,49 +1,42 @@
-/** The rules that every change of the configuration passes, whoever makes it. */
-import { etcdKeys } from "../../../services/machines/kv/etcd_layout.ts";
-import { keepingTogether } from "../changes/keys.ts";
-import { checkingLeases } from "../changes/regions/leases.ts";
-import { keepingEmptied } from "../changes/regions/shards.ts";
-import { keepingClosed } from "../changes/restoring.ts";
+/**
+ * The rules that every change of the configuration passes, whoever makes it (docs/design/placement.md#one-table-of-rules).
+ * A rule's name is the kind of its refusal's reason.
+ */
 import type { ClusterDocument } from "../document/document.ts";
-import { keepingCopies } from "../recovery/recovery.ts";
-import { checkingSharding } from "../regions/sharding.ts";
-import { automatically } from "./automatic.ts";
+import { assertSurvival, assertWithinPolicy } from "./automatic.ts";
 import { checkRoom } from "./document_size.ts";
-import { type Actor, actors, type Facts, type Rule } from "./rule.ts";
+import { checkCommandLevel } from "./levels.ts";
+import {
+  checkClosedSource,
+  checkClosedTarget,
+  checkEtcdKeys,
+  checkLeavingTarget,
+  checkUncheckedLoss,
+} from "./moves.ts";
+import { checkLastCopy, checkLocalReads, checkNoRecovery } from "./roles.ts";
+import type { Actor, Facts, Rule } from "./rule.ts";
 
-const allBut = (...bound: readonly Actor[]): readonly Actor[] => actors.filter((one) => !bound.includes(one));
+/** Somebody has asked for the changes of these. */
+const asked: readonly Actor[] = ["operator", "place", "reconciler", "recovery", "repair", "restore"];
 
+/** Where the reconciler is exempt, the move that it continues has passed the rule, and must be able to end. */
 export const rules: Readonly<Record<string, Rule>> = {
-  "last-copy": {
-    exempt: allBut("operator"),
-    check: (before, after, { view, down }) => keepingCopies(() => view, () => after)(before, down),
+  "unfinished-recovery": { check: checkNoRecovery, exempt: asked },
+  "last-copy": { check: checkLastCopy, exempt: ["recovery"] },
+  "local-reads": { check: checkLocalReads, exempt: [] },
+  "closed-source": { check: checkClosedSource, exempt: ["reconciler"] },
+  "closed-target": { check: checkClosedTarget, exempt: ["reconciler", "restore"] },
+  "leaving-target": { check: checkLeavingTarget, exempt: ["reconciler"] },
+  "etcd-keys": { check: checkEtcdKeys, exempt: [] },
+  "unchecked-loss": { check: checkUncheckedLoss, exempt: [] },
+  "command-level": { check: checkCommandLevel, exempt: [] },
+  "configuration-size": {
+    check: (before, after, { room }) => checkRoom(before, after, room),
+    exempt: ["recovery"],
   },
-  "local-reads": {
-    exempt: allBut("operator"),
-    check: (before, after, facts) => checkingLeases(() => facts.commandLevel, () => after)(before),
-  },
-  "closed-source": {
-    exempt: allBut("operator"),
-    check: (before, after) => keepingClosed(() => after)(before),
-  },
-  "leaving-target": {
-    exempt: allBut("operator"),
-    check: (before, after) => keepingEmptied(() => after)(before),
-  },
-  "command-level": {
-    exempt: allBut("operator"),
-    check: (before, after, facts) => checkingSharding(() => facts.commandLevel, () => after)(before),
-  },
-  "etcd-keys": {
-    exempt: allBut("operator"),
-    check: (before, after, { servesEtcd }) =>
-      servesEtcd && keepingTogether(etcdKeys, "because listen.etcd serves them", () => after)(before),
-  },
-  "within-policy": {
-    exempt: allBut("automatic"),
-    check: (before, after, { down }) => automatically(() => after)(before, down),
-  },
-  "room": { exempt: ["recovery"], check: (before, after, { room }) => checkRoom(before, after, room) },
+  "within-policy": { check: assertWithinPolicy, exempt: asked },
+  // A policy may ask for less than its group has.
+  "survival": { check: assertSurvival, exempt: [...asked, "keeper"] },
 };
 
 /** Throws the refusal of the first rule that the change breaks. */

@@ -10,6 +10,7 @@ import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "../d
 import { groupsNeeded, keysCommand, rangeText } from "../changes/keys.ts";
 import { cancelCommand, logsText, waitsForKeys } from "../changes/log_moves.ts";
 import { sourcesLeft } from "../changes/move_jobs.ts";
+import { uncheckedAmong } from "../document/unchecked.ts";
 
 /** More cleanups than this share one sentence. */
 const cleanupsNamedMax = 3;
@@ -94,10 +95,13 @@ export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
     ]
       .some((group) => leavesRegion(document, group, job.target));
     const keys = `${rangeText(job)}${source === undefined ? "" : ` in group ${source}`}`;
+    const awaited = uncheckedAmong(document, [...left, job.target]) === undefined
+      ? "other moves"
+      : "a check after the recovery (carillon recover --repair)";
     const description = moved === ranges
       ? `${logsText({ prefix: logs ?? from })} are following their keys to group ${target}`
       : `${keys} ${
-        working.has(id) ? "are moving" : "wait for other moves, and will then move"
+        working.has(id) ? "are moving" : `wait for ${awaited}, and will then move`
       } to group ${target}: ` +
         `${moved} of ${ranges} ${ranges === 1 ? "range has" : "ranges have"} moved`;
     return {

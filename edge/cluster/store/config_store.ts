@@ -5,6 +5,7 @@
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
+import { errorFrom, partsOf, reasonOf } from "../../../core/reasons.ts";
 import { metaId, type Topology } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions, Entry, Kv } from "../../../services/api.ts";
@@ -17,16 +18,31 @@ import { ChangeQueue } from "./change_queue.ts";
 import type { Change } from "../document/change.ts";
 import { type Base, ConfigEntries, type Written } from "./config_entries.ts";
 import { type ClusterDocument, documentKey, initialDocument, type PublicKeys } from "../document/document.ts";
-import type { Actor } from "../rules/rule.ts";
+import type { Actor, Facts } from "../rules/rule.ts";
 import { judge } from "../rules/table.ts";
 import { assertAllButKeys, assertChange, assertKeys } from "../rules/invariants.ts";
 import { silentIn } from "../document/placement.ts";
 import { outlineOf, type Stored } from "../document/range_layers.ts";
-import { withAcceptorsRestored } from "../recovery/recovery.ts";
+import { forcedGroups, withAcceptorsRestored } from "../recovery/recovery.ts";
 import { awaitingStore, droppedSharding, withoutSharding } from "../regions/sharding.ts";
 import { Turns } from "./turns.ts";
 
 const retryMs = 500;
+/** How long the first change waits to hear from all nodes, since it would plan without those that are just starting. */
+const greetingMs = 2_000;
+const greetingPollMs = 50;
+/** How long a new cluster waits for its remaining machines before it stores its configuration by itself. */
+const installationMs = 600_000;
+
+/** The others try again by themselves. */
+const callers: readonly Actor[] = ["operator", "place", "recovery", "restore"];
+
+export interface ChangeRequest extends Partial<Pick<Facts, "logHomes">> {
+  readonly actor: Actor;
+  readonly dryRun?: boolean;
+  readonly effects?: Effects | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
 
 export interface ConfigStoreOptions {
   readonly kv: Kv;
@@ -51,7 +67,11 @@ export interface ConfigStoreOptions {
   readonly isUnmixed?: () => boolean;
   /** Default: that of this release. */
   readonly commandLevel?: () => number;
-  readonly servesEtcd?: boolean | undefined;
+  /** Gives a node that has just started a moment to learn the level. */
+  readonly learnLevel?: (options: CallOptions) => unknown;
+  /** Whether the cluster has etcd clients. Asked only if an operator would split their keys. Default false. */
+  readonly usesEtcd?: (options: CallOptions) => Promise<boolean>;
+  readonly startedEmpty?: boolean;
   /** Adds what follows from the rest of a document. Returns the same one if nothing is missing. */
   readonly complete?: (document: ClusterDocument, before?: ClusterDocument) => ClusterDocument;
   /** The node's limit for values. See `checkRoom`. */
@@ -74,6 +94,7 @@ export class ConfigStore {
   #adopting: Promise<void> | null = null;
   /** This node's last write. The watch may deliver it late, for example during a back-off. */
   #written: Stored | null = null;
+  #hasGreeted = false;
 
   constructor(options: ConfigStoreOptions) {
     this.#options = options;
@@ -165,52 +186,69 @@ export class ConfigStore {
 
   /**
    * Applies `make` to the newest document with compare-and-set, and calls it again after a conflict. An error from
-   * `make` refuses the change. Resolves to the new document, which this node may not have adopted yet. Concurrent
+   * `make` or from a rule refuses the change. Resolves to the new document, which this node may not have adopted yet. Concurrent
    * changes are committed together, so the stored document of that version may also have later ones.
-   * `lost`: permanently lost nodes. Only a recovery passes it, and may then use the space that is reserved in the document.
    */
-  async change(
-    make: Change,
-    { actor, dryRun = false, lost, effects, signal }: {
-      readonly actor: Actor;
-      readonly dryRun?: boolean;
-      readonly lost?: readonly string[];
-      readonly effects?: Effects | undefined;
-      readonly signal?: AbortSignal | undefined;
-    },
-  ): Promise<ClusterDocument> {
+  async change(make: Change, request: ChangeRequest): Promise<ClusterDocument> {
+    const { actor, signal } = request;
+    try {
+      return await this.#change(make, request, true);
+    } catch (error) {
+      const kind = reasonOf(error)?.kind;
+      if (kind === "absent-acceptor" && this.#isForming) {
+        throw errorFrom("joining", partsOf(error as CarillonError), { retryable: true, retryAfterMs: 1_000 });
+      }
+      // Clients of etcd may come later, so nobody else splits these keys.
+      const mayInsist = kind === "etcd-keys" && (actor === "operator" || actor === "restore");
+      if (!mayInsist || await this.#options.usesEtcd?.(signal ? { signal } : {})) throw error;
+      return await this.#change(make, request, false);
+    }
+  }
+
+  async #change(make: Change, request: ChangeRequest, usesEtcd: boolean): Promise<ClusterDocument> {
+    const { actor, dryRun = false, logHomes = [], effects, signal } = request;
     const { layers, valueBytesMax: bytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
-    // Before the first change, nodes of an earlier release may not be members of the configuration group.
-    if (this.document === null) this.#checkAllSeen(lost);
     const apply = (document: ClusterDocument): ClusterDocument => {
-      if (document.version === 0) this.#checkAllSeen(lost);
-      const view = this.#options.view();
-      const isEarly = document.version === 0 && !layers?.isSupported();
-      const base = isEarly ? withoutSharding(document, lost !== undefined) : document;
-      const [before, down] = [withAcceptorsRestored(base, view), silentIn(view)];
+      const [view, commandLevel] = [this.#options.view(), this.#options.commandLevel?.() ?? currentLevel];
+      const isEarly = actor === "recovery" && document.version === 0 && commandLevel < 4;
+      const before = withAcceptorsRestored(isEarly ? withoutSharding(document) : document, view);
+      const [down, forced] = [silentIn(view), forcedGroups(document, view)];
       const made = make(before, down);
-      const boundsSize = this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null);
-      const { commandLevel = () => currentLevel, servesEtcd = false } = this.#options;
-      judge(before, made, {
-        actor,
-        view,
-        down,
-        commandLevel: commandLevel(),
-        servesEtcd,
-        room: { bytesMax, boundsSize },
-      });
+      const room = { bytesMax, boundsSize: this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null) };
+      judge(before, made, { actor, view, down, forced, commandLevel, usesEtcd, logHomes, room });
       const next = this.#options.complete?.(made, document) ?? made;
       (dryRun ? assertChange : assertAllButKeys)(document, next);
       return next;
     };
     // Each change reads for itself, so that without a quorum it fails within its own timeout.
     const entry = await this.#read(signal);
+    if (callers.includes(actor)) await this.#untilInformed(signal ?? this.#closing.signal);
     if (dryRun) return apply((await this.#load(entry, signal ? { signal } : {})).document);
     const stored = await this.#queue.submit({ apply, entry, effects, signal });
-    if (entry === null && lost !== undefined) {
+    if (entry === null && actor === "recovery") {
       for (const sentence of droppedSharding(this.#options.topology, stored)) this.#options.log(sentence);
     }
     return stored;
+  }
+
+  /** A node serves calls before it knows the command level and all its peers. It waits for them only once. */
+  async #untilInformed(signal: AbortSignal): Promise<void> {
+    const { learnLevel, after } = this.#options;
+    for (let ms = 0; this.#isForming && !this.#hasGreeted && !signal.aborted; ms += greetingPollMs) {
+      await sleep(after, greetingPollMs, signal);
+      this.#hasGreeted ||= ms >= greetingMs;
+    }
+    try {
+      await learnLevel?.({ signal });
+    } catch (error) {
+      // Most changes need no level, and the rules refuse the others.
+      if (!(error instanceof CarillonError)) throw error;
+    }
+  }
+
+  /** Whether some node of the file may have yet to start. */
+  get #isForming(): boolean {
+    return this.newest === null && Boolean(this.#meta?.unseen?.length);
   }
 
   /** Reads the stored document with a quorum. Before the first change, it is that of the configuration files. */
@@ -315,16 +353,16 @@ export class ConfigStore {
     }
   }
 
-  /** The first change needs all nodes up, so a region that repairs itself must not wait for a failure to make it. */
+  /** Shards and repair work only with a stored configuration. */
   async #storeEarly(): Promise<void> {
-    const { topology, layers, after, log } = this.#options;
+    const { topology, layers, startedEmpty, after, log } = this.#options;
     const { signal } = this.#closing;
     if (awaitingStore(topology).length === 0) return;
     const onFailure = failureLog(log, "Cannot store the cluster's configuration");
-    while (true) {
+    for (let ms = 0;; ms += retryMs) {
       await sleep(after, retryMs, signal);
       if (signal.aborted || this.newest !== null) return;
-      if (!layers?.isSupported() || this.#meta?.unseen?.length) continue;
+      if (!layers?.isSupported() || startedEmpty && this.#isForming && ms < installationMs) continue;
       await this.change((document) => document.version === 0 ? { ...document } : document, {
         actor: "reconciler",
         signal,
@@ -353,21 +391,5 @@ export class ConfigStore {
     } finally {
       this.#adopting = null;
     }
-  }
-
-  /** Throws CarillonError `joining` while another node does not take part in the configuration group. */
-  #checkAllSeen(lost: readonly string[] = []): void {
-    const { topology } = this.#options;
-    const gone = topology.nodes.filter(({ name }) => lost.includes(name)).map(({ id }) => id);
-    const unseen = (this.#meta?.unseen ?? []).filter((node) => !gone.includes(node));
-    if (unseen.length === 0) return;
-    const names = topology.nodes.filter(({ id }) => unseen.includes(id)).map(({ name }) => name);
-    throw new CarillonError(
-      "joining",
-      `Cannot change the cluster yet: ${
-        names.join(", ")
-      } cannot be reached, or must be upgraded first; nothing was changed`,
-      { retryable: true, retryAfterMs: 1_000 },
-    );
   }
 }

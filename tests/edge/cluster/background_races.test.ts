@@ -42,7 +42,12 @@ class Scene {
 
   constructor(document: ClusterDocument) {
     this.configStore = new Store(document);
+    this.configStore.view = this.view;
   }
+}
+
+function postponed(error: unknown): void {
+  expect(error).toMatchObject({ facts: { because: { kind: "unfinished-recovery" } } });
 }
 
 describe("the repairer", () => {
@@ -70,7 +75,7 @@ describe("the repairer", () => {
     scene.groups[metaId] = { coordinates: 0 };
     prepare(scene);
     const repairer = new Repairer(fake(scene));
-    for (let samples = 0; samples < 2; samples++) await repairer.sample(document);
+    for (let samples = 0; samples < 2; samples++) await repairer.sample(document).catch(postponed);
     expect(scene.repairs).toHaveLength(repairs);
     expect(scene.configStore.newest.groups[1] === document.groups[1]).toBe(repairs === 0);
   });
@@ -93,7 +98,7 @@ describe("the keeper", () => {
   const changesWithin = async (polls: number, scene: Scene) => {
     const { document, newest } = scene.configStore;
     const keeper = new RegionKeeper(fake(scene));
-    while (polls-- > 0) await keeper.poll(document);
+    while (polls-- > 0) await keeper.poll(document).catch(postponed);
     return scene.configStore.newest !== newest;
   };
 

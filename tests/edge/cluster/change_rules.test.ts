@@ -48,7 +48,6 @@ import {
 import { planPlacement, withLogAtKey, withPlacement } from "../../../edge/cluster/changes/prefix_homes.ts";
 import {
   confirmedGroupsToForce,
-  keepingCopies,
   removeLost,
   uncopiedGroups,
   withAcceptorsRestored,
@@ -61,7 +60,6 @@ import {
   setRegion,
 } from "../../../edge/cluster/changes/regions/changes.ts";
 import { addGlobal, removeGlobal } from "../../../edge/cluster/changes/regions/global.ts";
-import { checkingLeases } from "../../../edge/cluster/changes/regions/leases.ts";
 import { planRoles } from "../../../edge/cluster/regions/plan.ts";
 import { globalPolicy } from "../../../edge/cluster/document/policy.ts";
 import { stepShards } from "../../../edge/cluster/changes/regions/shards.ts";
@@ -72,6 +70,7 @@ import { fake } from "../../harness/fakes.ts";
 import {
   after,
   allUp,
+  judged,
   keyMove,
   logMove,
   moving,
@@ -358,7 +357,7 @@ test("a new replica of a group without a quorum can be withdrawn only while an o
     next: { learners: [1, 2, 3], ready: [] },
   });
   const view = viewOf(document, [], { 2: { missing: [2], fullest: 3 } });
-  const withdraw = keepingCopies(() => view, setGroup("b", { learners: ["n1", "n2"] }));
+  const withdraw = judged(setGroup("b", { learners: ["n1", "n2"] }), { view });
   expect(withdraw(document, [2]).groups[1]!.next).toBeUndefined();
   expect(() => withdraw(document, [1, 2])).toThrow("may need its copy on n3");
 });
@@ -370,7 +369,7 @@ test("a shard is not emptied while the queue of jobs is full", () => {
 });
 
 test("only a region with local reads needs what leases need", () => {
-  const check = checkingLeases(() => 2, (same) => same);
+  const check = (next: ClusterDocument) => judged(() => next, { commandLevel: 2 })(document);
   const document = roundRobin(founded({ fra: 1 }, { regions: [{ name: "fra" }] }));
   expect(check(document)).toBe(document);
   expect(() => check(withFields(document, { localReads: "home" }))).toThrow("local reads need cluster.merge");

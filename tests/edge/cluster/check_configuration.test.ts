@@ -106,7 +106,7 @@ test("the copies of an unfinished move are kept if its source is given up", asyn
   expect((await cluster.node("iad").kv.get("a/key"))?.text()).toBe("old");
 });
 
-test("a job that reuses the numbers of lost moves is cancelled, and every key keeps its latest value", async () => {
+test("a job reuses no numbers of lost moves, and every key keeps its latest value", async () => {
   await using cluster = await start(["fra", "iad"]);
   const [fra, iad] = [cluster.node("fra"), cluster.node("iad")];
   const prefixes = Array.from({ length: 24 }, (_, at) => `j/${10 + at}/`);
@@ -132,9 +132,10 @@ test("a job that reuses the numbers of lost moves is cancelled, and every key ke
   }
   expect(await cluster.carillon("iad", ["recover", "--lose", "fra,sin"])).toMatchObject({
     code: 0,
-    stderr: expect.stringContaining("to group sin is cancelled"),
+    stderr: expect.not.stringContaining("is cancelled"),
   });
   await until("the moves have ended", () => cluster.control("iad").config().pending.length === 0, 30_000);
+  expect((await iad.locate("j/")).region).toBe("sin");
   await expectFine(cluster);
   const values = await Promise.all(keys.map(async (key) => (await iad.kv.get(key))?.text()));
   expect(values).toEqual(keys.map(() => "new"));

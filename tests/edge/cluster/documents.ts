@@ -13,6 +13,10 @@ import { startLogMoves } from "../../../edge/cluster/changes/log_moves.ts";
 import { addGroups } from "../../../edge/cluster/changes/spanning.ts";
 import { fake } from "../../harness/fakes.ts";
 import { copied, founded, withShard } from "./regional.ts";
+import { forcedGroups } from "../../../edge/cluster/recovery/recovery.ts";
+import type { Facts } from "../../../edge/cluster/rules/rule.ts";
+import { judge } from "../../../edge/cluster/rules/table.ts";
+import { currentLevel } from "../../../services/call/command_levels.ts";
 
 export const allUp = new Map(Array.from({ length: 9 }, (_, at) => [at + 1, 1]));
 
@@ -82,11 +86,33 @@ export function viewOf(
   });
 }
 
+/** The change, followed by the table of rules. By default, an operator makes it in a healthy cluster. */
+export function judged(change: Change, facts: Partial<Facts> = {}): Change {
+  return (before, down = []) => {
+    const { view = viewOf(before, down) } = facts;
+    const next = change(before, down);
+    judge(before, next, {
+      actor: "operator",
+      view,
+      down,
+      forced: forcedGroups(before, view),
+      commandLevel: currentLevel,
+      usesEtcd: true,
+      logHomes: [],
+      room: { bytesMax: 1 << 20, boundsSize: 0 },
+      ...facts,
+    });
+    return next;
+  };
+}
+
 /** Stands for the configuration store. `document` is what the node has adopted, and `newest` what changes apply to. */
 export class Store {
   document: ClusterDocument;
   newest: ClusterDocument;
+  /** Those that were not refused. */
   changes = 0;
+  view: (() => NodeView) | undefined;
   down: readonly number[] = [];
 
   constructor(document: ClusterDocument) {
@@ -97,8 +123,12 @@ export class Store {
     return Promise.resolve(this.newest);
   }
 
-  async change(change: Change): Promise<ClusterDocument> {
+  async change(change: Change, { actor }: Pick<Facts, "actor">): Promise<ClusterDocument> {
+    this.newest = judged(change, { actor, ...this.view && { view: this.view() } })(
+      await this.current(),
+      this.down,
+    );
     this.changes++;
-    return this.newest = change(await this.current(), this.down);
+    return this.newest;
   }
 }

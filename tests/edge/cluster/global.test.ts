@@ -34,11 +34,12 @@ import {
 } from "../../../edge/cluster/changes/regions/changes.ts";
 import { addGlobal, removeGlobal } from "../../../edge/cluster/changes/regions/global.ts";
 import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/input.ts";
-import { checkingLeases, withLeaseHolders } from "../../../edge/cluster/changes/regions/leases.ts";
+import { withLeaseHolders } from "../../../edge/cluster/changes/regions/leases.ts";
 import { loadAsNode } from "../../../edge/cli/deploy/cluster.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 import { founded, nodesIn } from "./regional.ts";
+import { judged } from "./documents.ts";
 
 const three = { fra: 3, iad: 3, sin: 3 };
 const regions = Object.keys(three).map((name) => ({ name }));
@@ -47,7 +48,7 @@ const withGlobal = founded(three, { regions, global: {} });
 /** As the configuration store does. */
 function apply(document: ClusterDocument, ...changes: Change[]): ClusterDocument {
   return changes.reduce((before, change) => {
-    const after = withLeaseHolders(checkingLeases(() => 3, change)(before), 3);
+    const after = withLeaseHolders(judged(change, { commandLevel: 3 })(before), 3);
     assertChange(before, after);
     return after;
   }, withLeaseHolders(document, 3));
@@ -111,7 +112,7 @@ describe("a region's local reads", () => {
 
   test("wait until every node has leases", () => {
     for (const change of [setRegion("fra", { localReads: "home" }), adds("global/")]) {
-      expect(() => checkingLeases(() => 2, change)(spread)).toThrow("must be upgraded first");
+      expect(() => judged(change, { commandLevel: 2 })(spread)).toThrow("must be upgraded first");
     }
     expect(withLeaseHolders(withGlobal, 2)).toBe(withGlobal);
     // A node that has just started does not know the level, and must not take the leases away.

@@ -29,13 +29,11 @@ import {
   startJob,
 } from "../../../edge/cluster/changes/move_jobs.ts";
 import { jobStatuses, pendingMoves } from "../../../edge/cluster/status/move_status.ts";
-import { planPlacement } from "../../../edge/cluster/changes/prefix_homes.ts";
 import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
 import { removeRegion } from "../../../edge/cluster/changes/regions/changes.ts";
 import { removeGlobal } from "../../../edge/cluster/changes/regions/global.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { isGlobal } from "../../../edge/cluster/document/policy.ts";
-import { close } from "../../../edge/cluster/changes/restoring.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -204,14 +202,6 @@ test("global keys without logs return to a group that cannot take logs", () => {
   const { group } = global.regions!.find(isGlobal)!;
   expect(owns(drained(after(document, removeGlobal("a/", {}, [], startJob))), "fra", "a/")).toBe(true);
   expect(() => removeGlobal("a/", {}, [group], startJob)(document)).toThrow("logs cannot move");
-});
-
-test("a prefix is not placed in a group that is closed for a restore", () => {
-  const closed = after(withTenants(1), close("backup", ["iad"]));
-  const plan = (prefix: string) => () =>
-    planPlacement(closed, { prefix, region: "iad", keepHistory: false, homes: [] });
-  expect(plan("x/")).toThrow('group "iad" is closed for a restore');
-  expect(plan("t/1000/")).not.toThrow();
 });
 
 test("jobs beyond the limit of moves wait, and those beyond their own limit get a retryable error", () => {

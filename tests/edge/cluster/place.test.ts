@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
-import type { CarillonWithAdmin, Placement } from "../../../mod.ts";
+import { type CarillonWithAdmin, open, type Placement } from "../../../mod.ts";
 import { MoveMismatch } from "../../../services/call/move_steps.ts";
 import { Upgraded } from "../../../services/call/upgraded.ts";
 import { Cluster } from "../../harness/cluster.ts";
@@ -202,4 +202,40 @@ test("beside an earlier release, place and its right are refused, and keys move 
   expect(await failure(admin.createToken("signup", { grants }))).toMatchObject(refused);
   const { moves, logMoves, moveJobs } = await admin.moveKeys("b", { prefix: "t/" });
   expect([moves!.length, logMoves!.length, moveJobs]).toEqual([1, 1, undefined]);
+});
+
+test.each(["times out", "loses its node"])("a poll that %s does not undo a later placement", async (how) => {
+  await using cluster = await start();
+  await using client = await open([cluster.url(2), cluster.url(1)], { nearest: false });
+  const heal = cluster.partition([3]);
+  const first = client.place("t/", "sin", { timeoutMs: 200_000 }).catch(({ code }) => code);
+  await until("the move has begun", () => cluster.control(1).config().moveJobs !== undefined);
+  const later = cluster.node(1).place("t/", "fra", { timeoutMs: 200_000 });
+  await cluster.sleep(500);
+  // A closed placer fails its calls as a stopping node does, and the configuration group keeps its quorum.
+  if (how === "loses its node") cluster.control(2).placer!.close();
+  await cluster.sleep(how === "times out" ? 62_000 : 2_000);
+  expect(cluster.control(1).config().moveJobs).toHaveLength(2);
+  heal();
+  await later;
+  expect([{ prefix: "t/", ...sin, from: [fra], endsHistory: true }, "exists-differently"]).toContainEqual(
+    await first,
+  );
+  expect(await client.locate("t/")).toMatchObject({ region: "fra", movingTo: null });
+});
+
+test("a call that names a job starts none, and does not wait for that of another prefix", async () => {
+  await using cluster = await start();
+  const client = await cluster.client(1);
+  cluster.partition([3]);
+  const job = (await failure(client.place("other/", "sin", { timeoutMs: 3_000 }))).facts["job"] as number;
+  expect(await failure(client.place("t/", "iad", { job }))).toMatchObject({ code: "exists-differently" });
+});
+
+test.each([false, true])("a client leaves a frozen node; dry run: %p", async (dryRun) => {
+  await using cluster = await start();
+  await using client = await open([cluster.url(3), cluster.url(1)], { nearest: false });
+  await client.kv.put("t/name", "Ada");
+  cluster.pause(3);
+  expect(await cluster.time(() => client.place("t/", "iad", { dryRun }))).toBeLessThan(15_000);
 });

@@ -35,7 +35,6 @@ import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
 import { checkSurvivors, giveUpLost } from "../../../edge/cluster/recovery/recovery.ts";
 import { checkNotPlaced, namesOf } from "../../../edge/cluster/document/refusals.ts";
 import type { NewRegion, RegionUpdate } from "../../../edge/cluster/regions/arguments.ts";
-import { automatically } from "../../../edge/cluster/rules/automatic.ts";
 import {
   addRegion,
   endRegion,
@@ -45,24 +44,24 @@ import {
 import { addGlobal, removeGlobal } from "../../../edge/cluster/changes/regions/global.ts";
 import { withPolicyReplaced } from "../../../edge/cluster/document/policy.ts";
 import { placedAll, withRoles } from "../../../edge/cluster/changes/regions/roles.ts";
-import {
-  checkingSharding,
-  droppedSharding,
-  withoutSharding,
-} from "../../../edge/cluster/regions/sharding.ts";
+import { droppedSharding, withoutSharding } from "../../../edge/cluster/regions/sharding.ts";
 import {
   emptyingProblem,
   hasShardStep,
-  keepingEmptied,
   shardStepDelayMs,
   stepShards,
 } from "../../../edge/cluster/changes/regions/shards.ts";
 import { endRemoval } from "../../../edge/cluster/changes/removal.ts";
-import { close, keepingClosed, open } from "../../../edge/cluster/changes/restoring.ts";
+import { close, open } from "../../../edge/cluster/changes/restoring.ts";
 import { loadConfig } from "../../../edge/config.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
 import { reaching } from "../../harness/marks.ts";
 import { founded } from "./regional.ts";
+import { judged } from "./documents.ts";
+import { markChecked } from "../../../edge/cluster/document/unchecked.ts";
+
+const automatically = (change: Change) => judged(change, { actor: "automatic", usesEtcd: false });
+const atLevel3 = (change: Change) => judged(change, { commandLevel: 3 });
 
 /** As the configuration store does. */
 const apply = (document: ClusterDocument, ...changes: Change[]): ClusterDocument =>
@@ -210,18 +209,18 @@ describe("the fields", () => {
   test("need command level 4, but other changes do not", () => {
     const plain = founded({ fra: 3 }, { regions: [{ name: "fra" }] });
     for (const [field, value] of Object.entries(all).filter(([field]) => field !== "spares")) {
-      expect(() => checkingSharding(() => 3, set({ [field]: value }))(plain)).toThrow(
+      expect(() => atLevel3(set({ [field]: value }))(plain)).toThrow(
         "need all nodes to run 0.3.0",
       );
     }
-    expect(policyIn(checkingSharding(() => 3, set({ localReads: "home" }))(sharded(3))).localReads).toBe(
+    expect(policyIn(atLevel3(set({ localReads: "home" }))({ ...sharded(3), version: 1 })).localReads).toBe(
       "home",
     );
     const file = founded({ fra: 3 }, { regions: [{ name: "fra", ...all }] });
-    expect(() => withoutSharding(file, false)).toThrow(
+    expect(() => atLevel3((same) => same)(file)).toThrow(
       "settings for shards and repair of region fra need all nodes",
     );
-    expect([withoutSharding(file, true), withoutSharding(plain, false)]).toEqual([plain, plain]);
+    expect([withoutSharding(file), withoutSharding(plain)]).toEqual([plain, plain]);
     expect([droppedSharding(file, plain), droppedSharding(file, file)]).toEqual([[
       expect.stringContaining(
         "carillon regions set fra --shards auto --spares 1 --together 'fra/tenant/*/' --replace-after 90s --balance off",
@@ -428,7 +427,7 @@ describe("a region shrinks", () => {
   test("after the moves into the shard, and refuses new ones", () => {
     const marked = apply(filled(), moves("x/", "fra.3"), set({ shards: 2 }), step());
     expect(apply(marked, step())).toBe(marked);
-    expect(() => keepingEmptied(moves("y/", "fra.3"))(marked)).toThrow('shard "fra.3" is being emptied');
+    expect(() => judged(moves("y/", "fra.3"))(marked)).toThrow('shard "fra.3" is being emptied');
     expect(ownerOf(settled(marked), "x/")).toBe("fra.2");
     expect(shown(settled(apply(emptying(), cancelMoves("", null, "fra.2")))).groups).toEqual([
       "fra",
@@ -448,7 +447,7 @@ describe("a region shrinks", () => {
     const closed = settled(apply(filled(), close("monday", ["fra.2"]), set({ shards: 1 })));
     expect(shown(closed).groups).toHaveLength(3);
     expect(() =>
-      keepingClosed(removeRegion("fra", { to: "iad" }, [], startJob))(
+      judged(removeRegion("fra", { to: "iad" }, [], startJob))(
         apply(filled({}, { iad: 1 }), close("monday", ["fra.2"])),
       )
     )
@@ -526,7 +525,8 @@ describe("every shard", () => {
     expect(shown(after)).toMatchObject({ groups: ["fra", "fra.2", "fra.3"], storedIn: ["fra"] });
     // It has six nodes now, but the restore needs the shard.
     expect(shown(settled(after)).groups).toHaveLength(3);
-    expect(shown(settled(apply(after, open(undefined, new Map())))).groups).toHaveLength(2);
+    expect(shown(settled(apply(after, (one) => markChecked(one)(one), open(undefined, new Map())))).groups)
+      .toHaveLength(2);
   });
 });
 

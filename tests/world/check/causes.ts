@@ -4,7 +4,6 @@
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { defaultLimits } from "../../../core/limits.ts";
-import { metaId } from "../../../core/topology.ts";
 import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { outside } from "../network.ts";
@@ -31,8 +30,6 @@ export type Cause =
   | "an erasure"
   | "the older protocol"
   | "a short lease"
-  /** A new cluster serves calls, but some node has yet to get another's first heartbeat for the configuration group. */
-  | "the founding"
   /** A replica that is slightly behind needs a checkpoint, which lacks the results of its node's pending writes. */
   | "a short log"
   | "frequent checkpoints"
@@ -76,10 +73,6 @@ export class Causes {
     }
     this.availability.disturbances.clear();
     this.observe(false);
-    const views = [...this.#world.machines.values()].flatMap(({ incarnation }) =>
-      incarnation?.node?.orderer.view().groups ?? []
-    );
-    this.#note("the founding", views.some(({ group, unseen }) => group === metaId && unseen.length > 0));
   }
 
   abandoned(): void {

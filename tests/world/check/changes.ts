@@ -36,7 +36,6 @@ export function describeHang(world: World): string {
 function needsBroken(world: World, sentence: string): boolean {
   const { broken } = world.faults;
   if (broken.size === 0) return false;
-  if (sentence.endsWith("as soon as all nodes are online and upgraded")) return excused("unstored-policy");
   const group = allGroups(world.topology).find(({ name }) => sentence.includes(`group ${name} waits until`));
   if (group === undefined) return false;
   const { acceptors, learners, next } = group;

@@ -69,7 +69,6 @@ const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
   "an erasure": "error-after-erasure",
   "the older protocol": "unvoted-retry",
   "a short lease": "short-lease",
-  "the founding": "bootstrap",
   "a short log": "skipped-result",
   "frequent checkpoints": "checkpoint-backlog",
   "few parked commands": "parking-full",
@@ -144,7 +143,6 @@ const explanations = {
 const byMessage: readonly (readonly [RegExp, readonly Explanation[]])[] = [
   [/others are waiting for the votes of other groups/, ["few parked commands"]],
   [/yet: the upgrade is held at command level|need all nodes to run 0\.3\.0/, ["an upgrade"]],
-  [/^Cannot change the cluster yet: .* cannot be reached/, ["the founding"]],
   [/yet: this node is still catching up with the cluster's configuration/, ["a restart"]],
   [/^Cannot repair a damaged data file yet/, ["a damaged file"]],
   [/a checkpoint has to be written first/, ["frequent checkpoints"]],

@@ -41,8 +41,6 @@ export class Orders {
   /** Those that are neither accepted nor validly refused yet. */
   readonly open = new Set<Command>();
   readonly #world: World;
-  /** The first order that a broken node has prevented. The run continues without it, and fails at its end. */
-  #prevented: Violation | null = null;
   #turns = 0;
 
   constructor(world: World) {
@@ -71,11 +69,6 @@ export class Orders {
     this.#world.coverage.add(`refusals: ${reason}`);
   }
 
-  /** Call this after the other checks. */
-  check(): void {
-    if (this.#prevented !== null) throw this.#prevented;
-  }
-
   async #repeat(command: Command): Promise<boolean> {
     const world = this.#world;
     const { loop, plan } = world;
@@ -86,16 +79,7 @@ export class Orders {
       if (response.kind === "refused" && command.subject !== undefined) return false;
       if (world.isHealed) deadline = Math.min(deadline, loop.queue.now + waitMs);
       if (loop.queue.now < deadline) continue;
-      const isPrevented = this.#blamesBroken(response.message);
-      const violation = new Violation(
-        "orders",
-        `no node accepts ${command.what} ${
-          isPrevented ? "without the broken minority" : "after healing"
-        }: ${response.message}`,
-      );
-      if (!isPrevented) throw violation;
-      this.#prevented ??= violation;
-      return false;
+      throw new Violation("orders", `no node accepts ${command.what} after healing: ${response.message}`);
     }
   }
 
@@ -131,7 +115,7 @@ export class Orders {
       const { code, message } = error;
       world.say(() => `an operator cannot order ${what}: ${message}`);
       if (/need all nodes to run/.test(message)) world.coverage.add("upgrades: shards refused");
-      if (this.#blamesBroken(message) || unheard.test(message) && excused("unheard-acceptor")) {
+      if (unheard.test(message) && excused("unheard-acceptor")) {
         return { kind: "failed", message };
       }
       if (code === "bad-request") this.judge(what, message, document, subject);
@@ -140,10 +124,5 @@ export class Orders {
     } finally {
       world.operator.unanswered.delete(given);
     }
-  }
-
-  #blamesBroken(message: string): boolean {
-    const names = /^Cannot change the cluster yet: (.*) cannot be reached/.exec(message)?.[1]?.split(", ");
-    return names?.every((name) => this.#world.faults.broken.has(Number(name.slice(1)))) ?? false;
   }
 }

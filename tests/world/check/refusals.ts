@@ -3,6 +3,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import type { GroupSpec, KeyRange } from "../../../core/topology.ts";
 import type { ClusterDocument, ClusterNode, KeyMove } from "../../../edge/cluster/document/document.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
+import { policyOf } from "../../../edge/cluster/document/policy.ts";
 
 /** What an order names. One without keys or logs may affect any. */
 export interface Subject extends Partial<KeyRange> {
@@ -56,7 +57,8 @@ export const reasons: Readonly<Record<string, Reason>> = {
   "closed group": {
     manual: closing,
     message: /group "(?<group>.+?)" is being removed/,
-    holds: ({ group }) => group?.closed !== undefined,
+    holds: ({ document, group }) =>
+      group && (group.closed ?? policyOf(document, group.id)?.successor) !== undefined,
   },
   "closed global data": {
     manual: closing,

@@ -26,7 +26,7 @@ export const youngGroups: Feature = {
     return {
       orders: [
         ...orders,
-        // The first change needs all nodes.
+        // The first change waits a moment for absent nodes.
         { at: 0, kind: "move-keys", from: "o", to: "p", group: "g1" },
         { at: addedAt, kind: "add-global", prefix: "north/young/" },
       ],

@@ -190,7 +190,9 @@ export function withGroup(
   const roles = firstRoles(document, policy, down);
   if (roles.acceptors.length === 0) {
     const whose = isGlobal(policy) ? "the cluster" : `region ${quote(policy.name)}`;
-    refuse(`the nodes of ${whose} cannot be reached, or are drained`, "nodes ls");
+    refuse(`the nodes of ${whose} cannot be reached, or are drained`, "nodes ls", {
+      kind: "absent-acceptor",
+    });
   }
   const [acceptors, learners] = [namesOf(document, roles.acceptors), namesOf(document, roles.learners)];
   const founders = new Map(roles.acceptors.map((node) => [node, lastKnown(incarnations, node)]));

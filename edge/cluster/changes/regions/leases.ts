@@ -1,15 +1,13 @@
 /** Derives the nodes that should hold read leases from the policies, so that no change of roles has to maintain them. */
-import { CarillonError } from "../../../../core/errors.ts";
 import type { NodeId } from "../../../../core/ids.ts";
 import type { GroupSpec } from "../../../../core/topology.ts";
-import type { Change } from "../../document/change.ts";
 import type { ClusterNode } from "../../document/document.ts";
 import { isSame, learnersOf } from "../learners.ts";
-import { isInvited, quote, refuse } from "../../document/refusals.ts";
-import { policyOf, type RegionalTopology, shardsOf } from "../../document/policy.ts";
+import { isInvited } from "../../document/refusals.ts";
+import { policyOf, type RegionalTopology } from "../../document/policy.ts";
 
 /** Nodes below this command level cannot apply the entries that name holders. */
-const leaseLevel = 3;
+export const leaseLevel = 3;
 
 /**
  * Returns the same object if its groups have the right holders. `level`: the cluster's command level, which a node that
@@ -42,29 +40,4 @@ function holdersOf(topology: RegionalTopology, group: GroupSpec): readonly NodeI
     return isWanted && group.learners.includes(id) && learnersOf(group).includes(id) && !isDrained &&
       !isLeaving && !isInvited({ keys });
   }).map(({ id }) => id);
-}
-
-/** Refuses a change that asks for local reads where there can be no leases. */
-export function checkingLeases(level: () => number, change: Change): Change {
-  return (document, down) => {
-    const changed = change(document, down);
-    for (const policy of changed.regions ?? []) {
-      if (policy.localReads === undefined) continue;
-      const ring = changed.groups.find(({ id, shape }) => shape === "ring" && shardsOf(policy).includes(id));
-      if (changed.order.merge !== "ts") refuse('local reads need cluster.merge = "ts"', "regions ls");
-      if (ring !== undefined) {
-        refuse(
-          `group ${quote(ring.name)} cannot both be a ring and have local reads`,
-          `groups set ${ring.name} --shape star`,
-        );
-      }
-      if (level() >= leaseLevel || policyOf(document, policy.group)?.localReads !== undefined) continue;
-      throw new CarillonError(
-        "joining",
-        "Cannot make reads local yet: a node cannot be reached, or must be upgraded first. Nothing was changed; try: carillon status",
-        { retryable: true, retryAfterMs: 1_000 },
-      );
-    }
-    return changed;
-  };
 }

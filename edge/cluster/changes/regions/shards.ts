@@ -3,7 +3,7 @@
  * (docs/operating/cluster-changes.md). Each step is a function of the configuration, so any coordinator can take the next.
  */
 import { CarillonError } from "../../../../core/errors.ts";
-import type { GroupId, NodeId } from "../../../../core/ids.ts";
+import type { NodeId } from "../../../../core/ids.ts";
 import { mark } from "../../../../core/mark.ts";
 import { groupName, type GroupSpec } from "../../../../core/topology.ts";
 import type { NodeView } from "../../../../core/view.ts";
@@ -17,9 +17,8 @@ import {
 import { addGroup, withCancelled } from "../keys.ts";
 import { learnersOf, mergedBy } from "../learners.ts";
 import { sourcesLeft, startJob } from "../move_jobs.ts";
-import { canVote, namesOf, quote, quoted, refuse } from "../../document/refusals.ts";
+import { canVote, namesOf, quoted } from "../../document/refusals.ts";
 import { removeGroup } from "../removal.ts";
-import type { Change } from "../../document/change.ts";
 import {
   isListed,
   mayStoreIn,
@@ -139,26 +138,6 @@ export function adoptableGroups(
   const room = shardsWanted(policy, homeOf(document, policy).filter(canVote).length) - has;
   const rank = ({ keys }: GroupSpec): number => keys.length > 0 ? 0 : 1;
   return able.sort((a, b) => rank(a) - rank(b)).slice(0, Math.max(0, room));
-}
-
-/** Refuses to move keys or logs into a shard that is being emptied. */
-export function keepingEmptied(change: Change): Change {
-  const entries = (document: ClusterDocument, id: GroupId): number =>
-    [...document.openMoves ?? [], ...document.logMoves ?? [], ...document.moveJobs ?? []]
-      .filter(({ target }) => target === id).length;
-  return (document, down) => {
-    const next = change(document, down);
-    const policy = next.regions?.find(({ emptying }) =>
-      emptying !== undefined && entries(next, emptying) > entries(document, emptying)
-    );
-    if (policy === undefined) return next;
-    refuse(
-      `shard ${quote(groupName(next, policy.emptying!))} is being emptied, so choose another of region ${
-        quote(policy.name)
-      }`,
-      "regions ls",
-    );
-  };
 }
 
 /**

@@ -8,6 +8,7 @@ import { isRepairing } from "../../changes/regions/repair.ts";
 import { groupsOfShards } from "../../changes/regions/roles.ts";
 import { awaitsRestore } from "../../changes/regions/shards.ts";
 import type { BalanceReport } from "../../regions/balance/report.ts";
+import { uncheckedAmong } from "../../document/unchecked.ts";
 
 export type Verdict = Pick<BalanceReport, "state" | "description">;
 
@@ -38,7 +39,11 @@ export function obstacleTo(
   if (awaitsRestore(document, policy)) {
     return until("the region is restored, or opened without that; try: carillon doctor");
   }
+  // The table of rules would refuse the move. This tells the operator why none starts.
   if (forcedGroups(document, view).length > 0) return until("the recovery is complete");
+  if (uncheckedAmong(document, groups.map(({ id }) => id)) !== undefined) {
+    return until("a check has passed after the recovery; try: carillon recover --repair");
+  }
   if (isRepairing(document, policy, view)) return until("the replicas of all shards are in place");
   const drained = document.nodes.find((node) => node.region === name && (node.isDrained || node.isLeaving));
   if (drained !== undefined) {

@@ -49,6 +49,11 @@ export const placementRoutes: Routes = {
         "keepHistory",
         parameter.flag("Refuses a move that would end the history of keys."),
       ),
+      job: parameter.number(
+        "The `job` of an earlier `timeout`: only waits for that move. 0: any unfinished move to this region, or else a new one.",
+        0,
+        0,
+      ),
     },
     answers: { 200: { description: "Its home, and where it was.", body: { json: "Placed" } } },
     errors: [

@@ -1,0 +1,114 @@
+/** A cluster that runs from its file can be changed while a node is dead, and in its first moments. */
+import { expect, spyOn, test } from "bun:test";
+import { reasonOf } from "../../../core/reasons.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { ConfigFile } from "../../../edge/cluster/store/config_file.ts";
+import { parseInvitation } from "../../../edge/cluster/document/invitation.ts";
+import { join } from "../../../edge/node/join.ts";
+import { runtime } from "#runtime";
+import { currentLevel } from "../../../services/call/command_levels.ts";
+import { Upgraded } from "../../../services/call/upgraded.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { failure } from "../../harness/failure.ts";
+import { freePorts } from "../../harness/ports.ts";
+import { until } from "../../harness/until.ts";
+import { nodesIn } from "./regional.ts";
+
+function start(policy?: object, nodes = 3): Promise<Cluster> {
+  const topology = withMeta(
+    parseCluster({ nodes: nodesIn({ fra: nodes }), ...policy && { regions: [{ name: "fra", ...policy }] } }),
+  );
+  return Cluster.start(topology, { delayMs: () => 1, durability: "sync" });
+}
+
+/** Node 3 dies at this command level, and no process that has heard from it is left. */
+async function withDeadNode(level: number, policy?: object): Promise<Cluster> {
+  const stalls = [
+    spyOn(Upgraded.prototype, "start").mockReturnValue(),
+    spyOn(Upgraded.prototype, "supports").mockReturnValue(false),
+  ];
+  const cluster = await start(policy);
+  await cluster.ready();
+  await cluster.node(1).kv.put("k", "kept");
+  for (const key of level > 2 ? ["commands", "commands/2", `commands/${level}`] : []) {
+    await cluster.at(1).cluster!.put(key, "");
+  }
+  await cluster.sleep(1_000);
+  cluster.kill(1, 2, 3);
+  for (const stall of stalls) stall.mockRestore();
+  await cluster.open(1, 2);
+  await cluster.ready(1, 2);
+  await cluster.sleep(1_000);
+  expect(cluster.at(1).commandLevel()).toBe(level as never);
+  return cluster;
+}
+
+test.each([2, 3, 4, currentLevel])(
+  "a machine that has died at command level %d is replaced",
+  async (level) => {
+    await using cluster = await withDeadNode(level);
+    const [port] = await freePorts(1);
+    const { invitation } = await cluster.node(1).admin.inviteNode("new", {
+      region: "fra",
+      link: `127.0.0.1:${port}`,
+    });
+    await using successor = await join(
+      { data: `${cluster.directory(3)}-new`, onNotice() {} },
+      parseInvitation(invitation!),
+      runtime,
+    );
+    expect(await cluster.carillon(1, ["nodes", "replace", "fra-3", "--by", "new"])).toMatchObject({
+      code: 0,
+    });
+    expect(cluster.control(1).config().nodes.map(({ name }) => name)).toEqual(["fra-1", "fra-2", "new"]);
+    await until("the level rises", () => cluster.at(2).commandLevel() === currentLevel);
+    cluster.kill(1);
+    await cluster.sleep(5_000);
+    expect((await successor.kv.get("k"))?.text()).toBe("kept");
+    await successor.admin.drainNode("fra-1");
+  },
+);
+
+test("if the file's shards wait for a dead node's upgrade, the refusal names the way out", async () => {
+  await using cluster = await withDeadNode(3, { shards: "auto" });
+  const { next } = reasonOf(await failure(cluster.node(1).admin.removeNode("fra-3")))!;
+  expect(await cluster.carillon(1, next!.split(" ").slice(1))).toMatchObject({ code: 0 });
+  await until("the policy is stored without an operator", () => cluster.control(1).config().version > 0);
+  expect(await cluster.carillon(1, ["nodes", "remove", "fra-3"])).toMatchObject({ code: 0 });
+});
+
+test("a new group on a node that has yet to start can be asked for again", async () => {
+  await using cluster = await withDeadNode(currentLevel);
+  expect(await failure(cluster.node(1).admin.addGroup("side", { acceptors: ["fra-3"] }))).toMatchObject({
+    code: "joining",
+    retryable: true,
+  });
+});
+
+test("a change in the first moments waits for the command level", async () => {
+  using late = spyOn(Upgraded.prototype, "start").mockReturnValue();
+  await using cluster = await start();
+  await cluster.ready();
+  const { admin } = cluster.node(1);
+  const changes = Promise.all([
+    admin.addGroups([{ name: "side", acceptors: cluster.names }]),
+    admin.beginRestore("monday"),
+  ]);
+  await cluster.sleep(300);
+  expect(cluster.at(1).commandLevel()).toBe(2);
+  late.mockRestore();
+  cluster.at(1).context.upgraded.start();
+  expect((await changes)[0].groups).toHaveLength(2);
+});
+
+test("a coordinator that cannot save the configuration creates a shard", async () => {
+  await using cluster = await start({ shards: 1 }, 6);
+  await cluster.settled();
+  await cluster.sleep(6_000);
+  using _full = spyOn(ConfigFile.prototype, "save").mockImplementation(() =>
+    Promise.reject(new Error("EIO"))
+  );
+  await cluster.node(1).admin.setRegion("fra", { shards: 2 });
+  await until("the shard exists", () => cluster.control(1).config().groups.length === 2);
+});
