@@ -76,7 +76,7 @@ test.each([
   ["move: about to hand over", source],
   ["move: committed", target],
   ["move: the source clears its copies", source],
-])('keys survive unsynced steps from "%s" on at n%d', async (mark, node) => {
+])("keys survive unsynced steps after %s, at n%d", async (mark, node) => {
   await using cluster = await start();
   await Promise.all([losePowerFrom(cluster, mark, node), cluster.node(other).admin.moveKeys("g2", range)]);
   await expectWhole(cluster, target, source);
@@ -87,7 +87,7 @@ test.each([
   ["log move: about to hand over", source],
   ["log move: committed", target],
   ["log move: the source clears its copies", source],
-])('a log survives unsynced steps from "%s" on at n%d', async (mark, node) => {
+])("a log survives unsynced steps after %s, at n%d", async (mark, node) => {
   await using cluster = await start();
   const { admin } = cluster.node(other);
   await Promise.all([losePowerFrom(cluster, mark, node), admin.moveLogs("g2", { name: "jobs" })]);
