@@ -54,12 +54,19 @@ async function run(call: RouteCall<Fields>, method: AdminMethod): Promise<object
     else if (value !== undefined) (given[field.at] as Fields)[field.name] = value;
   }
   const options = given[optionsAt(method)] as Fields;
+  if (isStepOfRestore(method, call.given)) options["restores"] ??= true;
   if (!route!.startsWith("GET")) given[optionsAt(method)] = carrying(options, admittedOf(request)?.effects);
   if (hasBody) Object.assign(given, await argumentsInBody(server, request, query, method));
   if (method === "addGroups") given[0] = parse(parameters["groups"]!, given[0], "groups");
   const result = await (admin as unknown as Methods)[method](...given);
   // Every body is an object, so that it can gain fields.
   return method === "balance" ? { regions: result } : result;
+}
+
+/** `backup restore` does not send `restores`, which 0.3.0 lacks. It is the only command that asks for no ranges. */
+function isStepOfRestore(method: AdminMethod, given: Fields): boolean {
+  return (method === "moveKeys" || method === "moveLogs") && given[rangesMaxHeader] === 0 &&
+    given["prefix"] === undefined;
 }
 
 /** The name in /v1/nodes/{name}…, /v1/groups/{name} and the like. */
