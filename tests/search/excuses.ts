@@ -310,7 +310,8 @@ export const excuses = {
     ...quorum,
   },
   "second-absence": {
-    covers: "No node stays broken in a plan that also takes a region away, or removes a healthy node.",
+    covers:
+      "No node stays broken in a plan that also takes a region away. One that removes a healthy node removes the dead one too.",
     ...quorum,
   },
   "not-voting-yet": {

@@ -189,7 +189,7 @@ export class Members {
     }
     for (const { at, node } of removals) {
       await loop.sleep(Math.max(0, at - this.#world.elapsedMs));
-      while (this.isAbsent(node)) await loop.sleep(lookMs);
+      while (this.isAbsent(node) && !this.#departed.has(node)) await loop.sleep(lookMs);
       await this.#retry(`n${node} is removed`, removeNode(`n${node}`));
       coverage.add("members: removed from a shard");
     }

@@ -3,11 +3,6 @@ import type { Fault } from "../fault.ts";
 import { losses } from "./changes.ts";
 import type { Feature } from "./feature.ts";
 
-/** For every feature that leaves a node broken. */
-export const secondAbsence: NonNullable<Feature["excludes"]> = {
-  "second-absence": ["region-loss", "independence", "departure", "shard-shrinking"],
-};
-
 export const deadNode: readonly Feature[] = [
   {
     name: "dead-node",
@@ -15,7 +10,8 @@ export const deadNode: readonly Feature[] = [
     traits: ["redundancy"],
     favours: ["rolling-restart", "join"],
     excludes: {
-      ...secondAbsence,
+      // It may be removed together with healthy nodes, and it replaces the plan's departure with its own.
+      "second-absence": ["region-loss", "independence"],
       "fewer-than-all-acceptors": losses,
       "both choose the nodes that stay broken": ["permanent-fault"],
     },
@@ -31,7 +27,14 @@ export const deadNode: readonly Feature[] = [
       const { id, region } = prng.pick(sharding && founding ? founding.nodes : nodes);
       const isRemovable = regions === undefined ||
         nodes.some((other) => other.id !== id && other.region === region);
-      return { death: { at, node: id, ...isRemovable && prng.chance(0.8) && { removedAt: orderedAt } } };
+      return {
+        death: {
+          at,
+          node: id,
+          ...isRemovable && (prng.chance(0.8) || sharding?.removals !== undefined) &&
+            { removedAt: orderedAt },
+        },
+      };
     },
   },
   {

@@ -3,7 +3,6 @@ import type { NodeId } from "../../../core/ids.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { drawFaults, type Fault, type TimedKind } from "../fault.ts";
 import type { Plan } from "../plan.ts";
-import { secondAbsence } from "./dead_node.ts";
 import { type Feature, has, moments } from "./feature.ts";
 import { someOf } from "./settings.ts";
 import { writeLoss } from "./write_loss.ts";
@@ -70,7 +69,7 @@ export const conditions: readonly Feature[] = [
     chance: 0.07,
     ...redundancy,
     excludes: {
-      ...secondAbsence,
+      "second-absence": ["region-loss", "independence", "departure", "shard-shrinking"],
       "fewer-than-all-acceptors": ["diskless", "write-loss"],
     },
     apply: (_, prng) => ({ permanentFault: prng.pick(["dead", "cut"]) }),
