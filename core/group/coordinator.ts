@@ -4,7 +4,7 @@
  */
 import { assert } from "../assert.ts";
 import { type Batch, batchOverheadBytes, type Entry, entryBytes, type EntryKind } from "../entry.ts";
-import { packEpoch } from "../epoch.ts";
+import { packEpoch, type Quorums } from "../epoch.ts";
 import type { Ballot, Instance, Micros, Millis, NodeId, Origin, Stamp } from "../ids.ts";
 import { tickMicros } from "../multi_group.ts";
 import { packRoster } from "../roster.ts";
@@ -243,18 +243,32 @@ export class Coordinator {
   }
 
   /**
-   * Ends the epoch if the topology specifies a new one and all its acceptors are reachable and
+   * Ends the epoch if the topology specifies a new one and its acceptors are reachable and
    * caught up, so that its first ballot need not wait.
    */
   #changeEpoch(): void {
     const { epochs: { wanted }, log, context: { self, peers, incarnation, limits } } = this.#group;
     if (wanted === null || log.isClosed || log.decided < this.#start) return;
     if (this.#flightEntries >= limits.windowEntries) return;
-    if (!wanted.acceptors.every((node) => node === self || this.#isCaughtUp(node))) return;
+    if (!this.#canTakeOver(wanted)) return;
     const lives = wanted.acceptors.map((node) => node === self ? incarnation : peers.incarnationOf(node));
     const bytes = packEpoch({ ...wanted, lives });
     // It fills a slot, so that a read which passes all slots of the old epoch notices that there is a new one.
     this.#propose("epoch", [{ origin: 0, sequence: wanted.number, count: 1, bytes }], 1, 1);
+  }
+
+  /** A silent acceptor that keeps its vote is not awaited if the group then survives a further failure, and no fewer than now. */
+  #canTakeOver(wanted: Quorums): boolean {
+    const { spec, context: { self, peers, now } } = this.#group;
+    const isAbsent = (node: NodeId): boolean => node !== self && !this.#isCaughtUp(node);
+    const absent = wanted.acceptors.filter(isAbsent);
+    if (absent.length === 0) return true;
+    if (!absent.every((node) => spec.acceptors.includes(node) && peers.suspected(node, now))) return false;
+    const spareVotes = ({ acceptors, q1, q2 }: Quorums): number =>
+      acceptors.length - acceptors.filter(isAbsent).length - Math.max(q1, q2);
+    // The epoch cannot name their incarnations, so they will have to rejoin.
+    const unknown = absent.filter((node) => peers.incarnationOf(node) === 0);
+    return spareVotes(wanted) >= Math.max(1, spareVotes(spec) + unknown.length);
   }
 
   /** A removal ignores the window, which may be full of entries that wait for the holder. */

@@ -39,7 +39,7 @@ export function votersAfterChange(document: ClusterDocument, down: readonly Node
 
 /**
  * Returns a better set of acceptors among the live nodes, or null. `present`: the acceptors of the current epoch. New
- * acceptors take over only when all are up, so a change that waits for a failed node is planned again.
+ * acceptors may have to wait until all are up, so a change that waits for a failed node is planned again.
  */
 export function betterVoters(
   document: ClusterDocument,

@@ -42,7 +42,7 @@ export interface Situation {
   /** For a later shard: the regions in which the first one votes. All shards then store their data in the same ones. */
   readonly firstVotesIn?: readonly string[];
   readonly current: Roles;
-  /** The current acceptors have not taken over yet, which they do only when all are up. */
+  /** The current acceptors have not taken over yet, and may be waiting until all are up. */
   readonly isChanging?: boolean;
 }
 
@@ -147,7 +147,7 @@ function remoteCopies(
 function planAcceptors(policy: Policy, situation: Situation, keepsAbsent: boolean): readonly NodeId[] {
   const { nodes, current } = situation;
   const votes = ({ id }: Candidate): boolean => current.acceptors.includes(id);
-  // New acceptors take over only when all are up, so no vote moves for a better place while one is down.
+  // New acceptors may have to wait until all are up, so no vote moves for a better place while one is down.
   const holds = nodes.some((node) => votes(node) && node.isAbsent);
   const byRegion = new Map<string, readonly Candidate[]>();
   for (const [region, near] of groupedBy(nodes, ({ region }) => region)) {

@@ -49,7 +49,7 @@ export function repaired(
   const without = (nodes: readonly NodeId[]): GroupSpec =>
     placed(document, policy, down, false, group.id, nodes);
   const whole = without(failed);
-  // New acceptors take over only when all are up.
+  // New acceptors may have to wait until all are up.
   const next = whole.acceptors.some((id) => down.includes(id))
     ? without(failed.filter((id) => !group.acceptors.includes(id)))
     : whole;
