@@ -119,7 +119,7 @@ test(
   "the shards of a lost host are repaired one at a time, and move back when it returns",
   reaching(["repair: a shard waits for its turn"], async () => {
     // On a slow network, the first repair lasts until the other coordinator's next sample.
-    await using cluster = await startShards("a1 a2 b1 b2 c1 c2", 2, "node", 50);
+    await using cluster = await startShards("a1 a2 b1 b2 c1 c2", 2, "node", 100);
     const apart = /^a\d b\d c\d, a\d b\d c\d$/;
     await cluster.reaches(apart);
     cluster.kill("c1", "c2");
