@@ -135,7 +135,7 @@ test("a job reuses no numbers of lost moves, and every key keeps its latest valu
     stderr: expect.not.stringContaining("is cancelled"),
   });
   await until("the moves have ended", () => cluster.control("iad").config().pending.length === 0, 30_000);
-  expect((await iad.locate("j/")).region).toBe("sin");
+  expect((await iad.locate("j/")).homes).toMatchObject([{ group: "sin" }]);
   await expectFine(cluster);
   const values = await Promise.all(keys.map(async (key) => (await iad.kv.get(key))?.text()));
   expect(values).toEqual(keys.map(() => "new"));
