@@ -390,8 +390,17 @@ export interface Effects {
    * checkpoints of such a group are invalid.
    */
   readonly diverged: readonly GroupId[];
+  /** If present, the node must stop. */
+  readonly contest?: Contest | undefined;
   /** When to step { kind: "wake" } if nothing else happens first; Infinity for never. */
   readonly wakeAt: Millis;
+}
+
+/** This node has forced the group, but its old acceptors serve again, and have taken commands since (R13). */
+export interface Contest {
+  readonly group: GroupId;
+  /** A member that has their history. */
+  readonly by: NodeId;
 }
 
 /** A cluster that exists already, according to this node's directory, its settings or a peer. It is never begun again. */

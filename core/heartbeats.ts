@@ -4,6 +4,7 @@
  */
 import type { Contacts } from "./contacts.ts";
 import type { Context } from "./context.ts";
+import { weighRecovery } from "./group/forced.ts";
 import type { Group } from "./group/group.ts";
 import type { GroupId, Millis, NodeId } from "./ids.ts";
 import type { Beat, ConsistencyProbe, Heartbeat, RejoinCount } from "./message.ts";
@@ -208,6 +209,7 @@ export class Heartbeats {
       for (const { rejoins } of this.#groups.values()) {
         rejoins.onHeartbeat(from, message);
       }
+      weighRecovery([...this.#groups.values()], from, message);
     }
     for (const beat of message.beats) this.#groups.get(beat.group)?.onBeat(from, beat);
     this.#context.timekeeper.onHeartbeat(from, message);
@@ -217,7 +219,7 @@ export class Heartbeats {
     }
     for (const probe of message.probes) {
       if (probe.isDuplicate) peers.reportDuplicate(now);
-      this.#groups.get(probe.group)?.forced.onHeartbeat(from, message);
+      this.#groups.get(probe.group)?.forced.onProbe(from, message);
       this.#groups.get(probe.group)?.onProbe(from, probe);
     }
     // A node that has just started learns its peers' state immediately.
@@ -305,8 +307,12 @@ export class Heartbeats {
       beats.push(group.beat());
       const probe = group.history.probeFor(to);
       if (probe) probes.push(probe);
-      rejoins.push(...group.rejoins.countsFor(to, probe !== null));
-      if (probe) rejoins.push(...group.forced.announcement);
+      const { announcement } = group.forced;
+      rejoins.push(
+        ...group.rejoins.countsFor(to, probe !== null || announcement.length > 0),
+        ...announcement,
+      );
+      if (probe) rejoins.push(...group.forced.objectionFor(to));
     }
     const echo = peers.echo(to, now);
     const nextInMs = this.#intervalTo(to);

@@ -2,6 +2,7 @@
 import type {
   BlockedSubscription,
   Confirmation,
+  Contest,
   Delivery,
   Effects,
   Envelope,
@@ -34,6 +35,7 @@ export class Outbox {
   #blocked: readonly BlockedSubscription[] = noneBlocked;
   #behind: GroupId[] = [];
   #diverged: GroupId[] = [];
+  #contest: Contest | undefined;
   #lsn: Lsn = 0;
 
   /** Records handed over since process start, including those of this tick. */
@@ -112,6 +114,10 @@ export class Outbox {
     this.#diverged.push(group);
   }
 
+  contest(contest: Contest): void {
+    this.#contest = contest;
+  }
+
   take(wakeAt: Millis): Effects {
     const effects: Effects = {
       send: this.#send,
@@ -127,6 +133,7 @@ export class Outbox {
       blocked: this.#blocked,
       behind: this.#behind,
       diverged: this.#diverged,
+      contest: this.#contest,
       wakeAt,
     };
     this.#send = [];
@@ -142,6 +149,7 @@ export class Outbox {
     this.#blocked = noneBlocked;
     this.#behind = [];
     this.#diverged = [];
+    this.#contest = undefined;
     return effects;
   }
 }

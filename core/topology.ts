@@ -69,6 +69,8 @@ export interface GroupSpec extends Quorums {
   readonly epoch?: Epoch;
   /** The last epoch that a recovery has forced, possibly with a loss of history. 0.2.0 did not record it. */
   readonly forcedEpoch?: number;
+  /** The operator has abandoned every recovery that has forced an epoch up to this one. Needs command level 5. */
+  readonly abandonedEpoch?: number;
   /** The acceptors of the first epoch. Absent if they are those above. */
   readonly founders?: Founders;
   readonly shape: Shape;

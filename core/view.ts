@@ -87,6 +87,8 @@ export interface GroupView {
   readonly isDiverged: boolean;
   /** Other members have lost the whole log, and begun a new one. */
   readonly isBegunAgain?: true;
+  /** The survivors of a recovery that this node does not follow, with their forced epochs. They may have stopped since. */
+  readonly contested?: readonly { readonly node: NodeId; readonly epoch: number }[];
   /** The decided entries that this node rolled back last. */
   readonly abandoned: Abandoned | null;
   readonly promised: Ballot;

@@ -97,6 +97,11 @@ export class Epochs {
     return number > oldest && this.#begun.every((epoch) => epoch.number !== number);
   }
 
+  /** Whether the entry of one of the recent epochs has this ballot. */
+  hasBegunIn(ballot: Ballot): boolean {
+    return this.#begun.some((epoch) => epoch.ballot === ballot);
+  }
+
   /** Resumes in the epoch of a checkpoint or a base record. */
   restore(epoch: BegunEpoch | undefined): void {
     const { frontier, rejoining, election, coordinator, node, id, hasStarted } = this.#group;
@@ -161,7 +166,7 @@ export class Epochs {
     MARK: mark?.("recovery: an epoch is forced");
     const { log, acceptor, clock, context, proposer } = this.#group;
     const { self, incarnation } = context;
-    const number = Math.max(this.number, this.#given.epoch?.number ?? 0) + 1;
+    const number = Math.max(this.number, this.#given.epoch?.number ?? 0, this.#given.abandonedEpoch ?? 0) + 1;
     const round = ballotRound(acceptor.promised) + 1;
     const own = ballot(round + 1, self);
     const bytes = packEpoch({ number, acceptors: [self], q1: 1, q2: 1, lives: [incarnation] });

@@ -69,8 +69,9 @@ export class History {
    * node.
    */
   isForeign(node: NodeId): boolean {
-    const { peers, now } = this.#group.context;
-    return this.isDiverged || this.#divergent.has(node) || peers.isDuplicate(node, now);
+    const { forced, context: { peers, now } } = this.#group;
+    return this.isDiverged || this.#divergent.has(node) || forced.contested.has(node) ||
+      peers.isDuplicate(node, now);
   }
 
   onBeat(
@@ -88,6 +89,7 @@ export class History {
     this.#decided.delete(of);
     this.#probed.delete(of);
     this.#divergent.delete(of);
+    this.#group.forced.forget(of);
   }
 
   /** The probe for the next heartbeat to a member; null for none. */
@@ -153,14 +155,23 @@ export class History {
   }
 
   #differs(from: NodeId): void {
-    const { context, id, rejoins } = this.#group;
+    const { rejoins, forced } = this.#group;
     const spec = this.#deciders();
     this.#divergent.add(from);
     this.#group.discardStateOf(from);
     const others =
-      spec.acceptors.filter((node) => this.#divergent.has(node) && !rejoins.isOutdated(node)).length;
+      spec.acceptors.filter((node) =>
+        this.#divergent.has(node) && !rejoins.isOutdated(node) && !forced.contested.has(node)
+      ).length;
     // The divergent acceptors must form a quorum, and the remaining ones must not.
-    if (this.isDiverged || others < Math.max(spec.q2, spec.acceptors.length - spec.q2 + 1)) return;
+    if (others >= Math.max(spec.q2, spec.acceptors.length - spec.q2 + 1)) this.yieldTo(from);
+  }
+
+  /** This member's history takes precedence, so this node rolls back. */
+  yieldTo(node: NodeId): void {
+    if (this.isDiverged) return;
+    const { context, id } = this.#group;
+    this.#divergent.add(node);
     MARK: mark?.("recovery: a log has diverged from the quorum");
     this.isDiverged = true;
     this.#group.markDiverged();
@@ -172,7 +183,7 @@ export class History {
    * The acceptors whose log takes precedence. If the cluster has removed a quorum of those that
    * this node knows, it has continued with others, in an epoch that a diverged log will never
    * reach. The same holds after a forced epoch, and if the first acceptors lost their disks and began
-   * the group again, as they did in earlier releases.
+   * the group again, as they did in earlier releases. tests/model shows the run that each case prevents.
    */
   #deciders(): Pick<GroupSpec, "acceptors" | "q2"> {
     const { spec, epochs: { wanted, number }, context: { topology } } = this.#group;

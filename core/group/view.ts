@@ -50,6 +50,8 @@ export function viewOf(group: Group): GroupView {
     divergent: history.divergent,
     isDiverged: history.isDiverged,
     ...history.isBegunAgain && { isBegunAgain: true as const },
+    ...group.forced.contested.size > 0 &&
+      { contested: [...group.forced.contested].map(([node, epoch]) => ({ node, epoch })) },
     abandoned: history.abandoned,
     promised: acceptor.promised,
     logBallot: log.ballot,

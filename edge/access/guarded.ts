@@ -247,6 +247,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     mergeKeys: guard("mergeKeys", toAdminister),
     forceRecovery: guard("forceRecovery", toAdminister),
     finishRecovery: guard("finishRecovery", toAdminister),
+    abandonRecovery: guard("abandonRecovery", toAdminister),
     finishUpgrade: guard("finishUpgrade", toAdminister),
     repair: guard("repair", toAdminister),
     announceRestore: guard("announceRestore", toAdminister),

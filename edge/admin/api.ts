@@ -127,6 +127,8 @@ export interface AdminChanges {
   ): Promise<{ readonly groups: readonly string[] }>;
   /** Removes the lost nodes from the configuration, once every group has a quorum again. Ends with `repair`, and throws if a finding remains. */
   finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<RecoveryResult>;
+  /** Keeps the history of the nodes that an unfinished recovery took for lost. Call it at one of them. The survivor then rolls back. */
+  abandonRecovery(options?: AdminOptions): Promise<ClusterConfig>;
   /** Repairs what `check` finds, and checks again. It continues if the caller times out. */
   repair(options?: AdminOptions): Promise<RepairReport>;
   /** Ends a held upgrade, which cannot be undone. Throws `joining` while a node runs an earlier release, or is down and not `lost`. */

@@ -29,6 +29,7 @@ const descriptionsAt = (nowMs: () => number): {
     return [name, { region: options?.region, link: options?.link, http }];
   },
   finishUpgrade: (options) => ["cluster", { lost: options?.lost }],
+  abandonRecovery: () => ["cluster", {}],
   repair: () => ["cluster", {}],
   announceRestore: (options) => ["cluster", { replaces: options?.replaces }],
   finishRestore: (options) => ["cluster", { groups: options?.groups }],

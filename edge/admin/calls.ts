@@ -108,6 +108,7 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   recoveryStatus: call("GET /v1/recovery"),
   forceRecovery: call("POST /v1/recovery", { lost }, args.RecoveryOptions),
   finishRecovery: call("DELETE /v1/recovery", { lost }, args.RecoveryOptions),
+  abandonRecovery: call("POST /v1/recovery/abandon"),
   check: call("GET /v1/check"),
   repair: call("POST /v1/repair"),
   announceRestore: call("POST /v1/restores", {}, args.RestoreOptions),

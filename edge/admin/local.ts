@@ -184,6 +184,7 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       if (kv !== undefined) await skipLostRevisions(kv);
       return config;
     },
+    abandonRecovery: async (options) => await control(options).abandonRecovery(),
     check: async (options) => await control(options).check(),
     announceRestore: async (options) => ({
       announced: await control(options).announceRestore(options?.replaces),

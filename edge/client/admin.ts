@@ -90,6 +90,7 @@ export function remoteAdmin(transport: Transport): Admin {
         { emptied: document.emptied as Required<RecoveryStatus>["emptied"] },
     })),
     forceRecovery: call("forceRecovery", (document) => ({ groups: textsOf(document, "groups") })),
+    abandonRecovery: call("abandonRecovery", configOf),
     finishRecovery: call("finishRecovery", configOf),
     check: call("check", withLists<CheckReport>("findings", "unchecked")),
     repair: call("repair", withLists<RepairReport>("findings", "unchecked")),

@@ -63,6 +63,7 @@ import {
 import type { Diagnosis } from "./recovery/diagnosis.ts";
 import { confirmLost, diagnosisAt, type Inquiry, type ReportSource } from "./recovery/inquiry.ts";
 import type { Actor } from "./rules/rule.ts";
+import { abandonRecovery } from "./recovery/abandon.ts";
 import type { ConfigStore } from "./store/config_store.ts";
 
 const announcePollMs = 50;
@@ -482,6 +483,11 @@ export class ClusterControl {
       }
       await this.#pause(announcePollMs);
     }
+  }
+
+  async abandonRecovery(): Promise<ClusterConfig> {
+    const { topology, view, commandLevel = () => currentLevel } = this.#options;
+    return await this.change(abandonRecovery(topology, view(), commandLevel()), false, "recovery");
   }
 
   async finishUpgrade(lost: readonly string[]): Promise<number> {

@@ -5,6 +5,7 @@
 import type {
   BlockedSubscription,
   Confirmation,
+  Contest,
   Delivery,
   Effects,
   Envelope,
@@ -45,6 +46,7 @@ export interface Outlets {
    * its own checkpoints are unusable, because they have diverged from what the quorum decided.
    */
   behind(group: GroupId, isInvalid: boolean): void;
+  contest?(contest: Contest): void;
   /** Proposals up to this ticket have been stepped. Those not yet rejected will not be. */
   proposed(ticket: number): void;
   /** Whether deliveries would add to data that already waits for the disk. Entries are not read back meanwhile. */
@@ -276,6 +278,7 @@ export class Host {
     if (ticket > 0) this.#outlets.proposed(ticket);
     this.#tickMs = null;
     this.#wake(effects.wakeAt);
+    if (effects.contest) this.#outlets.contest?.(effects.contest);
   }
 
   #reportLeaps(): void {

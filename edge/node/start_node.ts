@@ -23,6 +23,7 @@ import type { OnDemandEvents, OnDemandLink } from "../network/link/on_demand.ts"
 import { ReleaseGate } from "../network/link/release_gate.ts";
 import type { Clock } from "../runtime.ts";
 import { Aside } from "./aside.ts";
+import { contestedRecovery } from "../cluster/recovery/abandon.ts";
 import { ClusterIdentity } from "./cluster_identity.ts";
 import { FullDisks } from "./full_disks.ts";
 import { Host, type Outlets } from "./host.ts";
@@ -391,6 +392,7 @@ export class RunningNode {
       behind: (group, isInvalid) => {
         this.cluster.behind(group, isInvalid, (isFirst) => this.#checkpoints?.onBehind(group, isFirst));
       },
+      contest: (contest) => this.#host.crash(contestedRecovery(this.#options.topology, contest)),
       proposed: (ticket) => {
         orderer.onProposed(ticket);
         this.#checkpoints?.onProposed();

@@ -1,5 +1,6 @@
 /** Most acceptors of a group are lost, and a survivor is forced to continue alone. */
 import { expect, spyOn, test } from "bun:test";
+import { GroupClock } from "../../core/clock.ts";
 import { CatchUp } from "../../core/group/catchup.ts";
 import { Forced } from "../../core/group/forced.ts";
 import { History } from "../../core/group/history.ts";
@@ -128,7 +129,48 @@ test("the survivor takes no entries of a lost acceptor that returns, even before
   expect([suffix.filter(({ kind }) => kind === "batch").length, behind?.entries]).toEqual([1, 0]);
   probes.mockRestore();
   env.tick(3_000);
-  expect([1, 2].map((id) => env.view(id, 1)!.isDiverged)).toEqual([true, false]);
+  expect([1, 2].map((id) => env.view(id, 1)!.isDiverged)).toEqual([false, false]);
+  expect(env.take()).toContain("n2 must stop: n1 contests its recovery of g1");
+});
+
+test("commands after an election contest a recovery, although the survivor's clock is ahead", () => {
+  const env = started();
+  env.crash(1);
+  isolate(env, 2);
+  const { stamp } = GroupClock.prototype;
+  using ahead = spyOn(GroupClock.prototype, "stamp").mockImplementation(function (this: GroupClock, count) {
+    this.see(stamp.call(this, count) + 60e6);
+    return stamp.call(this, count);
+  });
+  env.input(2, { kind: "force", group: 1 });
+  ahead.mockRestore();
+  env.start(1);
+  order(env, 1, 1, ["since"]);
+  expect(env.view(1, 1)!.suffix.at(-1)!.stamp).toBeLessThan(
+    env.view(2, 1)!.suffix.find(({ kind }) => kind === "epoch")!.stamp,
+  );
+  env.mend();
+  env.tick(3_000);
+  expect(env.view(1, 1)).toMatchObject({ isDiverged: false, contested: [{ node: 2, epoch: 1 }] });
+});
+
+test("a node with later commands gives way once the recovery has removed an acceptor", () => {
+  const env = started();
+  isolate(env, 2);
+  env.input(2, { kind: "force", group: 1 });
+  env.tick(100);
+  order(env, 1, 1, ["since"]);
+  env.crash(1);
+  env.tick(3_000);
+  env.mend();
+  env.tick(3_000);
+  expect(env.view(4, 1)).toMatchObject({ isDiverged: false, contested: [{ node: 2 }] });
+  const after = without1(env.topology, 4);
+  env.input(2, {
+    kind: "configure",
+    topology: { ...after, groups: [{ ...after.groups[0]!, forcedEpoch: 1 }] },
+  });
+  tickUntil(env, () => env.view(4, 1)!.isDiverged);
 });
 
 test(
@@ -308,6 +350,7 @@ test.each([1, 2, 3])(
     isolate(env, 2);
     order(env, 1, 1, Array(count).fill("lost"));
     env.crash(1);
+    env.tick(100);
     env.input(2, { kind: "force", group: 1, command: Uint8Array.of(0) });
     order(env, 2, 1, ["kept"]);
     using probes = spyOn(History.prototype, "onProbe").mockImplementation(() => {});

@@ -465,6 +465,11 @@ export class CoreEnv {
     for (const group of effects.diverged) {
       this.#tell(`n${id} is astray in g${group}: a quorum has decided something else`);
     }
+    if (effects.contest) {
+      this.#tell(
+        `n${id} must stop: n${effects.contest.by} contests its recovery of g${effects.contest.group}`,
+      );
+    }
     for (const group of effects.behind) {
       if (!node.behind.has(group)) this.#tell(`n${id} needs a checkpoint: nobody has the rest of g${group}`);
       node.behind.add(group);

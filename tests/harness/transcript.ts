@@ -5,6 +5,7 @@
  *   cluster nodes=3 shape=ring merge=ts durability=sync groups=2 [acceptors=n1,n2] [turn=2 rate=10 interval=50] [limits]
  *                                [learners=n1,n2]; [reports=shown]: they travel like other messages, not like heartbeats
  *                                [leases=n1,n2]: these nodes should hold read leases; renewals travel like heartbeats
+ *                                [changes=yes]: the acceptors may change
  *   propose n3 g1[,g2] ship 42   proposes; nothing travels yet
  *   part n1 g1 2.5 a b           as a delegate, proposes a batch of commands whose timestamp is 2.5 ms ahead
  *   defer n1 g1 text             proposes a command that can wait for the next entry
@@ -21,6 +22,8 @@
  *   diskspace n1 none|some       n1's disk is full, or has room again
  *   checkpoint n1                n1 writes a checkpoint of its replica
  *   take n3 n1                   n3 restores n1's checkpoint
+ *   force n3 g1                  a recovery makes n3 the only acceptor
+ *   abandon n1 1                 n1 learns that the forced epochs up to 1 are abandoned
  *   cut n1>n2 …   partition n1 | n2 n3   deaf n1   mute n1   heal
  *   confirm n3 g1 g2             a linearizable read
  *   read n3                      whether n3 can read under a lease, and which entries it has marked
@@ -140,6 +143,17 @@ class Story {
       case "restart":
         this.env.start(nodeOf(words[0]));
         return false;
+      case "force":
+        this.env.input(nodeOf(words[0]), { kind: "force", group: groupOf(words[1]) });
+        return true;
+      case "abandon": {
+        const groups = this.env.topology.groups.map((group) => ({
+          ...group,
+          abandonedEpoch: Number(words[1]),
+        }));
+        this.env.input(nodeOf(words[0]), { kind: "configure", topology: { ...this.env.topology, groups } });
+        return true;
+      }
       case "checkpoint":
         this.env.checkpoint(nodeOf(words[0]));
         return false;
@@ -232,7 +246,11 @@ class Story {
     );
     const leaseHolders = options.get("leases")?.split(",").map(nodeOf);
     const specs = topology.groups.map((group) => ({ ...group, ...leaseHolders && { leaseHolders } }));
-    this.#env = new CoreEnv({ ...topology, groups: specs }, durability, limits);
+    this.#env = new CoreEnv(
+      { ...topology, groups: specs, ...options.has("changes") && { changes: true } },
+      durability,
+      limits,
+    );
     this.env.showsReports = options.has("reports");
     for (const id of this.env.nodes.keys()) this.env.start(id);
     this.env.tick(Number(options.get("settle") ?? 1_000));

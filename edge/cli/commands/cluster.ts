@@ -149,6 +149,9 @@ export const clusterCommands: readonly Command[] = [
     }, {
       name: "repair",
       help: "only repair what doctor finds among the groups, as every recovery does",
+    }, {
+      name: "abandon",
+      help: "give up an unfinished recovery whose lost nodes have returned; run it at one of them",
     }],
     client: true,
     examples: [
@@ -157,6 +160,7 @@ export const clusterCommands: readonly Command[] = [
       "recover --lose sin-1,sin-2,sin-3 --give-up sin",
       "recover --lose sin-1,sin-2,sin-3 --give-up sin --restoring monday.carillon",
       "recover --repair",
+      "recover --abandon",
     ],
     notes: [
       "Without --repair or --force, recovery is refused while every group has a quorum.",
@@ -164,7 +168,10 @@ export const clusterCommands: readonly Command[] = [
       "So it is while a named node is connected to a survivor, or still has a quorum.",
       "Named nodes are removed, unless they are up with an empty disk.",
     ],
-    run: async (call) => (await import("../cluster/recover.ts")).recover(call),
+    run: async (call) =>
+      call.on("abandon")
+        ? (await import("../cluster/abandon.ts")).abandon(call)
+        : (await import("../cluster/recover.ts")).recover(call),
   },
   {
     words: ["config", "export"],

@@ -302,6 +302,7 @@ describe("a client whose node misbehaves", () => {
     forceRecovery: [["n"]],
     finishRecovery: [["n"]],
     repair: [],
+    abandonRecovery: [],
     finishUpgrade: [],
     announceRestore: [],
     beginRestore: ["monday"],

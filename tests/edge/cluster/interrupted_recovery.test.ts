@@ -76,7 +76,7 @@ test.each([
   const heal = cluster.cut(lost, all.filter((node) => !lost.includes(node)));
   for (const node of lost) await cluster.open(node);
   await cluster.sleep(3_000);
-  await cluster.node("sin").kv.put("k", "stray");
+  expect((await cluster.node("sin").kv.get("k"))?.text()).toBe(missed > 0 ? "lost" : "copied");
   heal();
   await cluster.sleep(10_000);
   await expectOneHistory(cluster);

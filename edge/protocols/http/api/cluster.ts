@@ -87,6 +87,14 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     errors: [...errors, "corrupt"],
     curl: 'curl -X DELETE "localhost:4100/v1/recovery?lost=gone-1,gone-2"',
   },
+  "POST /v1/recovery/abandon": {
+    id: "abandonRecovery",
+    summary: "Abandon an unfinished recovery",
+    details:
+      "Call it at a node that the recovery took for lost. The survivor then sets its own writes aside, and rolls back.",
+    ...changes,
+    curl: "curl -X POST localhost:4100/v1/recovery/abandon",
+  },
   "GET /v1/check": {
     id: "checkCluster",
     summary: "Compare the groups with each other, the configuration and the catalog",

@@ -265,6 +265,7 @@ test("changes of the cluster that cannot be made now", async () => {
       change: wait,
       finishRecovery: wait,
       repair: wait,
+      abandonRecovery: wait,
       finishUpgrade: wait,
       announceRestore: wait,
       beginRestore: wait,
