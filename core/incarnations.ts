@@ -4,14 +4,14 @@
  * the epoch.
  */
 import type { JournalRecord } from "./effects.ts";
-import type { GroupId, Lsn } from "./ids.ts";
+import type { Group } from "./group/group.ts";
+import type { GroupId, Lsn, Millis } from "./ids.ts";
 import type { Outbox } from "./outbox.ts";
 
-/**
- * Number of recent incarnations kept, besides those that current epochs name. An epoch of which this node has yet to
- * learn may name any of them, and a crash loop adds many.
- */
+/** Number of recent incarnations that are always kept, besides those that current epochs name. */
 const recentMax = 1_024;
+/** By then, a node that has caught up has also adopted the configuration, whose new groups name incarnations too. */
+const settleMs: Millis = 60_000;
 
 /**
  * An alias of an incarnation that is valid in one group only, remembered after rejoining that
@@ -27,6 +27,8 @@ export class Incarnations {
   /** The journal record that names this incarnation; null if there is none. */
   #noted: Lsn | null = null;
   #isDurable = false;
+  /** Since when each rebase has found this node caught up, and no change open. */
+  #settledAt: Millis = Infinity;
   /** The newest comes last. */
   readonly #remembered = new Set<number>();
 
@@ -72,12 +74,24 @@ export class Incarnations {
     this.#remembered.clear();
   }
 
-  /** Records for the next incarnation. `named`: the incarnations that current epochs name. */
-  records(named: readonly number[]): JournalRecord[] {
+  /**
+   * Records for the next incarnation. An epoch of which this node has yet to learn may name any earlier one, however long a
+   * crash loop has lasted. So old ones are dropped only by a node that knows all epochs.
+   */
+  records(groups: readonly Group[], now: Millis): JournalRecord[] {
     if (this.#noted === null) return [];
-    const [all, needed] = [[...this.#remembered], new Set(named)];
-    const recent = new Set(all.filter((incarnation) => !needed.has(incarnation)).slice(-recentMax));
-    const kept = all.filter((incarnation) => needed.has(incarnation) || recent.has(incarnation));
-    return [...kept, this.#own].map((incarnation) => ({ kind: "life", incarnation }));
+    this.#settledAt = groups.every(knowsEpochs) ? Math.min(this.#settledAt, now) : Infinity;
+    if (now >= this.#settledAt + settleMs) {
+      const named = new Set(groups.flatMap(({ rejoining }) => rejoining.keptIncarnations));
+      const unnamed = [...this.#remembered].filter((incarnation) => !named.has(incarnation));
+      for (const incarnation of unnamed.slice(0, -recentMax)) this.#remembered.delete(incarnation);
+    }
+    return [...this.#remembered, this.#own].map((incarnation) => ({ kind: "life", incarnation }));
   }
+}
+
+/** A follower of the configuration group sees no coordinator, and goes by its contacts. */
+function knowsEpochs({ id, epochs, lag, shape, node }: Group): boolean {
+  if (epochs.wanted !== null) return false;
+  return shape.isFollower ? node.reportedCoordinator(id) !== 0 && lag.entries === 0 : lag.isCaughtUp;
 }

@@ -407,11 +407,10 @@ export class CoreNode {
     const bases = [...this.#groups.values()].flatMap(({ restart }) => restart.bases());
     if (!this.#durable) return bases;
     bases.push(...this.#hosting.orphans.all);
-    const named = [...this.#groups.values()].flatMap(({ rejoining }) => rejoining.keptIncarnations);
     return [
       ...bases,
       { kind: "ceiling", stamp: this.#ceiling.stamp },
-      ...this.#context.incarnations.records(named),
+      ...this.#context.incarnations.records([...this.#groups.values()], this.#context.now),
     ];
   }
 

@@ -201,12 +201,26 @@ test("a quorum whose disks have lost a ballot does not begin the same one again"
   expect(begun).toEqual([8, 31]);
 });
 
-test("a rebase keeps the last 1 024 incarnations, however many others the epochs of its groups name", () => {
+test("a rebase drops no incarnation that an unknown epoch may name, and later all but the last 1 024", () => {
   const range = (from: number, length: number) => Array.from({ length }, (_, index) => from + index);
   const [restarts, named] = [range(1, 1_500), range(10_000, 2_000)];
   const incarnations = new Incarnations(5_000);
   incarnations.note({ record: () => 1 } as never);
   for (const incarnation of [...restarts, ...named]) incarnations.remember(incarnation);
-  expect(incarnations.records([1, ...named]).map((record) => record.kind === "life" && record.incarnation))
-    .toEqual([1, ...restarts.slice(-1_024), ...named, 5_000]);
+  const kept = (minute: number, isCaughtUp: boolean, wanted: object | null = null) => {
+    const group = {
+      epochs: { wanted },
+      lag: { isCaughtUp },
+      shape: {},
+      rejoining: { keptIncarnations: [1, ...named] },
+    };
+    return incarnations.records([group as never], minute * 60_000).map((record) =>
+      record.kind === "life" && record.incarnation
+    );
+  };
+  const all = [...restarts, ...named, 5_000];
+  for (const minute of [0, 1]) expect(kept(minute, false)).toEqual(all);
+  for (const minute of [2, 3]) expect(kept(minute, true, { number: 1 })).toEqual(all);
+  expect(kept(4, true)).toEqual(all);
+  expect(kept(5, true)).toEqual([1, ...restarts.slice(-1_024), ...named, 5_000]);
 });
