@@ -372,6 +372,13 @@ export const excuses = {
     page: "operating/cluster-changes.md",
     sentence: "Without its quorum, keys and existing logs can still be read and written.",
   },
+  "unvoted-command-in-loss": {
+    covers:
+      "No multi-group command of 0.1.1 is proposed from 2 s before the loss of a region until its recovery.",
+    page: "reference/protocol.md",
+    sentence:
+      "If every such node is lost first, the replica stays blocked, even after the lost group is given up.",
+  },
   "unvoted-command-in-outage": {
     covers: "The check of independence does not run while nodes propose the multi-group commands of 0.1.1.",
     page: "reference/protocol.md",

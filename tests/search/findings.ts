@@ -64,31 +64,6 @@ export const findings: readonly Finding[] = [
     },
   },
   {
-    name: "unvoted-command-blocks-recovery",
-    summary:
-      "A give-up never ends while a replica waits for a multi-group command of 0.1.1 whose outcome only the lost nodes could tell (docs/reference/protocol.md#commands-in-old-journals).",
-    harm: "lasting",
-    oracle: "recovery",
-    message: /^still waiting for the recovery; a replica waits for the outcome of an unvoted command$/,
-    counted: ["features: legacy-commit", "marks: give-up: an empty group replaces the lost one"],
-    seen: {
-      commit: "2b3f82a4",
-      target: {
-        simulator: "world",
-        only: [
-          "legacy-commit",
-          "region-loss",
-        ],
-        seconds: 0,
-      },
-      seed: 3,
-      message: "still waiting for the recovery; a replica waits for the outcome of an unvoted command",
-      plan: [
-        "features: regions,transfers,legacy-commit,region-loss",
-      ],
-    },
-  },
-  {
     name: "votes-move-before-hosts-are-known",
     summary:
       "Nodes announce their hosts one by one, and each announcement places votes as if the remaining nodes were alone on theirs. One host can so get a quorum, until its nodes have announced it.",

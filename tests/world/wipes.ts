@@ -78,6 +78,8 @@ export interface Lag {
 
 /** Long enough for every client to make a few calls. */
 const trafficMs: Millis = 700;
+/** By then, a healthy cluster has finished its unvoted commands. */
+const unvotedMs: Millis = 2_000;
 const callMs: Millis = 500;
 /** How long the operator leaves the nodes to themselves once they are connected. */
 const unattendedMs: Millis = 1_500;
@@ -111,6 +113,8 @@ export class Wipes {
   #keepsCopy = true;
   #isGivingUp = false;
   #isOver = false;
+  /** No node proposes the multi-group commands of 0.1.1 from shortly before the loss until its repair. */
+  pausesUnvoted = false;
 
   constructor(world: World, plan: Wipe) {
     this.#world = world;
@@ -176,6 +180,7 @@ export class Wipes {
     await this.#readEverywhere();
     // As after healing: with small pages, the final reads take hundreds of round trips.
     this.#world.addDistance(-prelude.delayMs);
+    this.pausesUnvoted = false;
     this.#isOver = true;
   }
 
@@ -218,6 +223,8 @@ export class Wipes {
     this.#world.addDistance(delayMs);
     this.#prepared.resolve();
     await loop.sleep(trafficMs);
+    this.pausesUnvoted = this.#world.plan.unvoted > 0 && excused("unvoted-command-in-loss");
+    if (this.pausesUnvoted) await loop.sleep(unvotedMs);
     if (takesBackup) {
       this.#backup = await operator.until("a backup", () => save(node.components.services, {}));
     }

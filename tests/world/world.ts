@@ -474,7 +474,10 @@ export class World {
     if (unvoted > 0) {
       const { multiGroup, multiGroup: { propose } } = node.orderer;
       multiGroup.propose = (attempt, refused) =>
-        propose(incarnation.prng.chance(unvoted) ? asUnvoted(attempt) : attempt, refused);
+        propose(
+          incarnation.prng.chance(unvoted) && !this.wipes?.pausesUnvoted ? asUnvoted(attempt) : attempt,
+          refused,
+        );
     }
   }
 
