@@ -8,14 +8,15 @@ PATH=$PATH:/usr/sbin
 from_debian() (
   missing=""
   # Each entry is a package, or program:package.
-  for entry in age busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client faketime fish git ip:iproute2 \
+  for entry in age busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client faketime fish gcc git ip:iproute2 \
     kubectl:kubernetes-client mount nginx:nginx-light nghttp:nghttp2-client openssl patroni promtool:prometheus \
-    ps:procps shellcheck ssh:openssh-client sshd:openssh-server strace systemd-analyze:systemd unshare:util-linux unzip \
+    ps:procps shellcheck spin ssh:openssh-client sshd:openssh-server strace systemd-analyze:systemd unshare:util-linux unzip \
     wget zsh; do
     command -v "${entry%:*}" >/dev/null 2>&1 || missing="$missing ${entry#*:}"
   done
   ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || missing="$missing postgresql"
   [ -d /usr/lib/python3/dist-packages/etcd ] || missing="$missing python3-etcd"
+  [ -e /usr/include/stdio.h ] || missing="$missing libc6-dev"
   [ -z "$missing" ] && exit 0
   if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null 2>&1; then
     echo "Cannot install$missing: that needs root and apt-get" >&2
