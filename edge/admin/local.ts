@@ -163,12 +163,13 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       const diagnosis = await cluster.diagnosis();
       const emptied = cluster.emptied();
       const silent = cluster.silent();
-      const { forced, removed } = cluster.earlierSteps();
+      const { forced, removed, contested } = cluster.earlierSteps();
       return {
         losses: cluster.losses(),
         silent,
         ...diagnosis.kind !== "none" && { diagnosis },
         ...forced.length > 0 && { forced },
+        ...contested.length > 0 && { contested },
         ...silent.length + emptied.nodes.length > 0 && removed && { removed },
         ...(emptied.nodes.length > 0 || emptied.changing !== undefined) && { emptied },
       };

@@ -92,6 +92,10 @@ export const RecoveryStatus = object({
     "What is lost, according to this node and the peers that it reaches. Absent if nothing is, and before 0.4.0.",
   ),
   forced: maybe(texts, "The groups that an unfinished recovery has already continued, if any."),
+  contested: maybe(
+    texts,
+    "The survivors of an unfinished recovery without which this node has continued, if any.",
+  ),
   removed: maybe(
     texts,
     "The nodes that have left the cluster. Absent if no node is missing, or if not all are known.",

@@ -63,7 +63,7 @@ import {
 import type { Diagnosis } from "./recovery/diagnosis.ts";
 import { confirmLost, diagnosisAt, type Inquiry, type ReportSource } from "./recovery/inquiry.ts";
 import type { Actor } from "./rules/rule.ts";
-import { abandonRecovery } from "./recovery/abandon.ts";
+import { abandonRecovery, contestedSurvivors } from "./recovery/abandon.ts";
 import type { ConfigStore } from "./store/config_store.ts";
 
 const announcePollMs = 50;
@@ -352,8 +352,12 @@ export class ClusterControl {
     return diagnosisAt(this.#inquiry(() => this.emptied()));
   }
 
-  earlierSteps(): ReturnType<typeof earlierSteps> {
-    return earlierSteps(this.#situation, this.#options.configStore?.newest);
+  earlierSteps(): ReturnType<typeof earlierSteps> & { readonly contested: readonly string[] } {
+    const { topology, view, configStore } = this.#options;
+    return {
+      ...earlierSteps(this.#situation, configStore?.newest),
+      contested: contestedSurvivors(topology, view()),
+    };
   }
 
   emptied(): Emptied {

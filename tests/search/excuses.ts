@@ -172,7 +172,7 @@ export const excuses = {
     covers: "If lost nodes are to return, the keys that are written once go only through survivors.",
     page: "operating/manual-recovery.md",
     sentence:
-      "A lost node that returns can serve its old data, and **acknowledge writes that will be lost**.",
+      "Lost nodes that return with a quorum can serve their old data, and acknowledge writes that finishing the recovery loses.",
   },
   "early-recovery": {
     covers: "A recovery may be refused for 7 s after a node has started or a partition has ended.",

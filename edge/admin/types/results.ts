@@ -148,6 +148,8 @@ export interface RecoveryStatus {
   };
   /** The groups that an unfinished recovery has already continued, if any. */
   readonly forced?: readonly string[];
+  /** The survivors of an unfinished recovery without which this node has continued, if any. */
+  readonly contested?: readonly string[];
   /** The nodes that have left the cluster. Absent if no node is missing, or if not all are known. */
   readonly removed?: readonly string[];
 }

@@ -38,9 +38,12 @@ export function withLinksFolded(findings: readonly Finding[]): readonly Finding[
 
 /** One finding for each cause. `urlFlag` is appended to commands, so that they reach the same cluster. */
 export function outageFindings(evidence: Evidence, urlFlag: string): Finding[] {
-  const { kind, text } = diagnose(evidence);
+  const { kind, text, next } = diagnose(evidence);
   // A node that is refused for its release seems lost, and has a finding of its own.
   if (kind === "other-release") return [];
+  if (kind === "contested-recovery") {
+    return [wrong("outage", text, `to keep their writes, and set the survivor's aside: ${next}${urlFlag}`)];
+  }
   if (kind === "no-data") {
     return [
       wrong(

@@ -1,5 +1,5 @@
 /** No recovery was interrupted after it had forced a group, which would stay with a single acceptor. */
-import { allGroups, type GroupSpec, metaId } from "../../../core/topology.ts";
+import { allGroups, type GroupSpec } from "../../../core/topology.ts";
 import { factsCall } from "../../../services/call/facts.ts";
 import { silentIn } from "../document/placement.ts";
 import {
@@ -9,9 +9,8 @@ import {
   type Uncopied,
   uncopiedGroups,
 } from "../recovery/recovery.ts";
-import { abandonCommand, contestedSurvivors } from "../recovery/abandon.ts";
 import { namesOf } from "../document/refusals.ts";
-import { type Invariant, nodeParts, type Pass, type Violation } from "./invariant.ts";
+import { type Invariant, nodeParts, type Pass } from "./invariant.ts";
 
 /** A node without a replica learns of a new epoch only later. */
 const epochCall = factsCall(
@@ -32,12 +31,12 @@ export const finished: Invariant = {
     const warning = giveUp.length === 0
       ? ""
       : `. Giving up ${giveUp.join(", ")} loses all keys and logs there`;
-    return contests(pass).concat(forced.map(({ id, name }) => ({
+    return forced.map(({ id, name }) => ({
       kind: "unfinished-recovery",
       group: id,
       message: `The recovery of group ${name} is not finished${warning}`,
       ...lost.length > 0 && { command: `carillon ${recoverCommand([...named], giveUp)}` },
-    })));
+    }));
   },
 
   async *repair(pass) {
@@ -49,17 +48,6 @@ export const finished: Invariant = {
     for (const { name } of forced) yield `Group ${name} returns to its configured acceptors`;
   },
 };
-
-function contests({ document, view }: Pass): Violation[] {
-  return contestedSurvivors(document, view()).map((name) => ({
-    kind: "contested-recovery",
-    group: metaId,
-    message:
-      `${name} has the history of an unfinished recovery, but the other nodes have continued without it. ` +
-      `Abandoning the recovery keeps their writes, and sets those of ${name} aside`,
-    command: abandonCommand,
-  }));
-}
 
 function uncopiedIn({ document, view }: Pass): readonly Uncopied[] {
   const emptied = emptiedOf(document, view());

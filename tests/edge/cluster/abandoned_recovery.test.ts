@@ -67,7 +67,9 @@ test.each([0, 3])(
     ]);
     expect(withCopies(cluster)).toEqual([]);
     cluster.kill("n3");
-    expect((await cluster.carillon("n1", ["doctor"])).stdout).toContain("carillon recover --abandon");
+    const { stdout } = await cluster.carillon("n1", ["doctor"]);
+    expect(stdout).toContain("carillon recover --abandon");
+    expect(stdout).not.toMatch(/start (n3|it)/i);
     expect(await cluster.carillon("n1", ["recover", "--abandon"])).toMatchObject({ code: 0 });
     await open(cluster, "n3");
     await expectAt(cluster, all, "majority");
