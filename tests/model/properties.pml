@@ -39,7 +39,7 @@ inline checkRollback() {
   check(keepsLastCopy, logOf(winner).root <= logOf(n).root || isDataGroup ||
     !disk[n].id && !disk[winner].id && (logOf(winner).start != logOf(winner).root || disk[n].last > logOf(winner).root));
   side = those(holdsCommand);
-  check(keepsMajority, !(logOf(winner).isForced && !logOf(n).isForced && !hasRemovedVoter(winner) &&
+  check(keepsMajority, !(logOf(winner).isForced && !logOf(n).isForced && (logOf(n).acceptors & removed) == 0 &&
     logOf(n).command > logOf(winner).began && isQuorum(side, logOf(n).acceptors)));
   check(keepsChoice, choices != 1 || lostSurvivors || has(removed, n) || !holds(n, chosen) || holds(winner, chosen) ||
     logOf(winner).isForced && (logOf(n).isForced || logOf(winner).epoch > larger(entry[chosen].epoch, configOf(n).abandonedEpoch)));
