@@ -67,7 +67,9 @@ export async function doctor(call: Call): Promise<number> {
   const evidence = cluster && await evidenceOf(call, cluster, status, reports);
   const findings = causesFirst([
     ...evidence === null ? [] : outageFindings(evidence, urlFlag),
-    ...findingsOf(reports.map((report) => withoutExpected(report, cluster))),
+    // The survivor of a contested recovery would only exit again, so it gets no advice to start.
+    ...findingsOf(reports.map((report) => withoutExpected(report, cluster)))
+      .filter(({ what }) => !evidence?.missing.contested?.some((name) => what === `node ${name}`)),
     ...checked,
     ...timeFindings(reports),
     ...memoryFindings(reports),

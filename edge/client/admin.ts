@@ -85,6 +85,7 @@ export function remoteAdmin(transport: Transport): Admin {
       ...document.diagnosis !== undefined &&
         { diagnosis: document.diagnosis as Required<RecoveryStatus>["diagnosis"] },
       ...document.forced !== undefined && { forced: textsOf(document, "forced") },
+      ...document.contested !== undefined && { contested: textsOf(document, "contested") },
       ...document.removed !== undefined && { removed: textsOf(document, "removed") },
       ...document.emptied !== undefined &&
         { emptied: document.emptied as Required<RecoveryStatus>["emptied"] },
