@@ -21,9 +21,9 @@ export function reportOf(status: ClusterStatus): NodeReport {
   };
 }
 
-/** Has the node behind `fetch` ask a peer over their link. Null if that fails. */
+/** Has the node behind `send` ask a peer over their link. Null if that fails. */
 export async function relayedReport(
-  fetch: (request: Request) => Response | Promise<Response>,
+  send: (request: Request) => Response | Promise<Response>,
   node: string,
   timeoutMs: number,
   token?: string,
@@ -34,7 +34,7 @@ export async function relayedReport(
     ...token !== undefined && { authorization: `Bearer ${token}` },
   };
   try {
-    const response = await fetch(
+    const response = await send(
       new Request(`http://localhost/v1/cluster?${new URLSearchParams({ node })}`, { headers }),
     );
     const status = await response.json() as ClusterStatus;

@@ -134,6 +134,7 @@ test("while a region is down, the others store their parts, and no complete back
   expect(await doctor(cluster, "eu1")).toEqual([
     expect.stringMatching(/^wrong: the last complete backup is /),
   ]);
+  expect((await cluster.carillon("eu1", ["doctor"])).stdout).toContain("destination\twas not tried from us1");
   const listed = await command(cluster, bucket, "ls", "s3://b/{region}");
   expect(listed.stdout.match(/complete|lacks \w+/g)!.slice(0, 4)).toEqual([
     "complete",
