@@ -12,6 +12,7 @@ import { allGroups, metaId, type Topology } from "../../core/topology.ts";
 import type { GroupView } from "../../core/view.ts";
 import type { Kv } from "../../services/api.ts";
 import { sleep } from "../../services/call/activities.ts";
+import { Backoff, policies } from "../../services/call/retry.ts";
 import { newClusterId } from "../codec/cluster_id.ts";
 import type { Happening } from "../health/event.ts";
 import { nameOf } from "../health/status.ts";
@@ -23,8 +24,6 @@ import { begunAgain, notAsSet, withoutData } from "./founding.ts";
 import type { Host } from "./host.ts";
 
 const key = "cluster-id";
-const pollMsMin: Millis = 5;
-const pollMsMax: Millis = 250;
 const timeoutMs: Millis = 2_000;
 /** Before a node stops among those of another cluster, they get this long to notice it too. */
 const noticeMs: Millis = 1_500;
@@ -150,7 +149,8 @@ export class ClusterIdentity {
     const { runtime, log } = this.#options;
     const { signal } = this.#closing;
     const onFailure = failureLog(log, "Cannot store the cluster's id");
-    for (let ms = pollMsMin; !signal.aborted; ms = Math.min(1.2 * ms, pollMsMax)) {
+    const backoff = new Backoff(runtime, policies.replica);
+    while (!signal.aborted) {
       try {
         const entry = await kv.get(key, { consistency: "local", signal });
         if (entry !== null) return await this.#store(entry.text());
@@ -160,7 +160,7 @@ export class ClusterIdentity {
       } catch (error) {
         if (!signal.aborted) onFailure(error);
       }
-      await sleep(runtime.clock.after, ms, signal);
+      await backoff.pause(undefined, signal);
     }
   }
 

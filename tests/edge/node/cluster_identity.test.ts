@@ -131,6 +131,19 @@ test.each(["udp", "h2"] as const)("the handshake alone keeps another cluster out
   expect([1, 3].map((node) => [...cluster.running(node).cluster.foreigners().keys()])).toEqual([[3], [1]]);
 });
 
+test.each(["udp", "h2"] as const)(
+  "an open channel serves no peer that turns out to be foreign: %s",
+  async (driver) => {
+    await using site = await start(2, { links: { driver } });
+    const { cluster } = site;
+    const ask = async () => (await fetch(`${cluster.url(1)}/v1/cluster?node=n2`)).ok;
+    expect(await ask()).toBe(true);
+    // Only the serving side knows, as just after it has stored its id.
+    cluster.running(2).cluster.gate.refuses = (peer) => peer === 1;
+    expect(await ask()).toBe(false);
+  },
+);
+
 test("a node that has missed the id stays out of an empty cluster", async () => {
   await using site = await start(4);
   const { cluster, crashes } = site;
