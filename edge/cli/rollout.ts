@@ -15,7 +15,7 @@ import { refreshScripts } from "./deploy/scripts.ts";
 import { noNodeRuns } from "./no_response.ts";
 import { word } from "./failure.ts";
 import { renew as renewCertificates } from "./rollout/certificates.ts";
-import { adoptClusterId } from "./rollout/cluster_id.ts";
+import { adoptClusterId, checkTornDown } from "./rollout/cluster_id.ts";
 import { Directory, onlyDeployment, platformIn } from "./rollout/directory.ts";
 import type { Driver } from "./rollout/driver.ts";
 import { drivers } from "./rollout/drivers.ts";
@@ -284,6 +284,7 @@ async function beforeUp(call: Call, directory: Directory): Promise<Directory> {
   const driver = driverOf(call, directory);
   if (!await isBlank(driver, directory.nodes)) return directory;
   if (clusterId !== undefined) {
+    await checkTornDown(driver, directory, clusterId);
     await call.output.note(
       `warning: no machine has data of cluster ${clusterId}, so ${configFile} gets a new cluster.id`,
     );

@@ -1,4 +1,5 @@
 /** Writes `cluster.id` to a deployment, so that its nodes never begin an empty cluster. Nodes report an id only once level 5 is final. */
+import type { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import { clusterIdLevel } from "../../network/link/cluster_gate.ts";
@@ -6,7 +7,8 @@ import { sleep } from "../../util/timer.ts";
 import { configFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { levelOfVersion } from "../deploy/release.ts";
-import { type Rollout, rolloutLine } from "./rollout.ts";
+import type { Driver } from "./driver.ts";
+import { type Records, type Rollout, rolloutLine } from "./rollout.ts";
 import { statusesIn, type Survey } from "./survey.ts";
 
 /** A cluster draws its id within moments of its start or upgrade, unless a member is down. */
@@ -71,9 +73,21 @@ export async function refuseAllEmpty({ records }: Rollout, found: Survey): Promi
     id === undefined || !found.config?.nodes.every(({ name }) => found.seen.get(name)?.kind === "responds")
   ) return;
   if (!areWaitingEmpty(found) || found.responding.length < records.nodes.length) return;
-  throw errorFrom("check-failed", {
+  throw withoutData(records, id, "all nodes have started empty");
+}
+
+/** For machines without data. Throws unless the nodes were taken off them, since the volumes may only be unmounted. */
+export async function checkTornDown(driver: Driver, records: Records, id: string): Promise<void> {
+  for (const node of records.nodes) {
+    if (await driver.stateOf(node) === "absent" && !await driver.isEnabled?.(node)) continue;
+    throw withoutData(records, id, `${node.name} is installed, but all nodes are empty`);
+  }
+}
+
+function withoutData(records: Records, id: string, state: string): CarillonError {
+  return errorFrom("check-failed", {
     action: `find the data of cluster ${id}`,
-    text: "all nodes have started empty. Check their volumes. Only to begin an empty cluster, " +
+    text: `${state}. Check their volumes. Only to begin an empty cluster, ` +
       `remove the id from [cluster] in ${configFile}, and add --restart. If the disks are lost, ` +
       "they need a restore",
     next: rolloutLine(records, "restore"),

@@ -1,6 +1,5 @@
 /** A deployment directory as a rollout finds, reads and updates it. */
 import { refuse } from "../../config/read.ts";
-import { parseToml } from "../../config/toml.ts";
 import { keyText } from "../../network/link/keys/key.ts";
 import { readKeyFile } from "../../network/link/keys/key_file.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
@@ -8,6 +7,7 @@ import {
   isThere,
   joinPath,
   makeReadable,
+  readBytes,
   readTextIfThere,
   removeTree,
   replacePrivateText,
@@ -30,7 +30,7 @@ import { type AskImage, type Release, releaseIn } from "../deploy/release.ts";
 import { type Roles, rolesFile } from "./roles.ts";
 import type { Records } from "./rollout.ts";
 import { certificateHolder } from "./systemd.ts";
-import { clusterIdIn, withClusterId } from "./cluster_id_line.ts";
+import { clusterIdOf, editedClusterId } from "./cluster_id_line.ts";
 
 /** A platform, and a file that none of the later ones has. */
 const marks: readonly (readonly [platform: string, file: string])[] = [
@@ -114,16 +114,13 @@ export class Directory implements Records {
   }
 
   async clusterId(): Promise<string | undefined> {
-    return clusterIdIn(await readTextIfThere(joinPath(this.path, configFile)) ?? "");
+    return clusterIdOf(configFile, await readTextIfThere(joinPath(this.path, configFile)) ?? "");
   }
 
   async setClusterId(id: string | undefined): Promise<void> {
     if (id === await this.clusterId()) return;
     const path = joinPath(this.path, configFile);
-    const text = withClusterId((await readTextIfThere(path))!, id);
-    // Throws if the section is written in a form that takes no further line.
-    parseToml({ path, text });
-    await replaceText(path, text);
+    await replaceText(path, editedClusterId(path, await readBytes(path), id));
   }
 
   releaseOf(ask: AskImage): Promise<Release | null> {

@@ -17,6 +17,8 @@ export interface Driver {
   readonly keepsRetiredData?: boolean;
   /** Throws if the platform cannot be asked: that says nothing about the node. */
   stateOf(node: DeployNode): Promise<NodeState>;
+  /** For an `absent` node: whether its machine would still start it, as when only its volume is missing. */
+  isEnabled?(node: DeployNode): Promise<boolean>;
   /** For a node that does not respond. False only if its data is known to be gone. */
   mayHaveData(node: DeployNode): Promise<boolean>;
   /** Whether the running node was started from the directory's present files. Its certificate does not count. */

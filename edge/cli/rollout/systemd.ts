@@ -58,6 +58,10 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
       : "absent";
   }
 
+  async isEnabled(node: DeployNode): Promise<boolean> {
+    return /^enabled/m.test(await this.#must(node, "check", `systemctl is-enabled ${unitOf(node)} || true`));
+  }
+
   async mayHaveData(node: DeployNode): Promise<boolean> {
     const script = `[ -e ${dataOf(node)}/${superblockFile} ] || echo empty`;
     return !/^empty$/m.test(await this.#must(node, "check", script));

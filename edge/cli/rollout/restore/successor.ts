@@ -6,7 +6,7 @@ import { keyFileText, newKeyPair } from "../../../network/link/keys/node_key.ts"
 import { joinPath, readTextIfThere, replacePrivateText } from "../../../runtime/system.ts";
 import { loadAsNode } from "../../deploy/cluster.ts";
 import { configFile, secretsDirectory } from "../../deploy/files.ts";
-import { withClusterLine, withoutClusterId } from "../cluster_id_line.ts";
+import { clusterIdOf, withClusterLine, withoutClusterId } from "../cluster_id_line.ts";
 import { type Directory, replaceText } from "../directory.ts";
 import { runtime } from "#runtime";
 
@@ -31,6 +31,9 @@ export async function successorOf(directory: Directory, backup: string): Promise
   }
   if ((parseToml({ path, text }).cluster as { restoredFrom?: string } | undefined)?.restoredFrom !== backup) {
     refuse(`${path}: it needs a section [cluster], in which a restore sets restoredFrom`);
+  }
+  if (clusterIdOf(path, text) !== undefined) {
+    refuse(`${path}: remove cluster.id, since a restore begins a new cluster`);
   }
   return async () => {
     await directory.setRebuilt([]);

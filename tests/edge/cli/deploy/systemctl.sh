@@ -11,7 +11,10 @@ stop() {
   tail --sleep-interval 0.1 --pid "$(cat "$pid")" -f /dev/null
 }
 case $1 in
-  daemon-reload | enable | disable) ;;
+  daemon-reload) ;;
+  enable) : >"$pid.enabled" ;;
+  disable) rm -f "$pid.enabled" ;;
+  is-enabled) [ -f "$pid.enabled" ] && echo enabled ;;
   show) if [ -f "$pid" ] && kill -0 "$(cat "$pid")" 2>/dev/null; then echo SubState=running; else echo SubState=dead; fi ;;
   stop) stop ;;
   restart)

@@ -27,6 +27,16 @@ withMachine(
         stderr: "",
       });
 
+      const idLine = `grep -E '^id = "[0-9a-f]{32}"$' /etc/carillon/carillon.toml`;
+      const again = await machine.run(`${idLine} && sh up.sh`, { directory });
+      expect([again.code, restarts(again)]).toEqual([0, []]);
+      const unmounted = await machine.run(
+        `for node in a b c; do systemctl stop carillon@$node; done
+        mv /var/lib/carillon /var/lib/volume; sh up.sh; mv /var/lib/volume /var/lib/carillon; sh up.sh`,
+        { directory },
+      );
+      expect(unmounted).toMatchObject({ code: 0, stderr: expect.stringContaining("a is installed, but") });
+
       const toSecure = await deployed(folder, ["systemd", "--tls", "--force"]);
       bringFiles(machine, written, directory);
       const secured = await machine.run(toSecure.slice(-3).join("\n"), { directory });

@@ -4,6 +4,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import {
   clusterIdIn,
+  editedClusterId,
   withClusterId,
   withoutClusterId,
 } from "../../../../edge/cli/rollout/cluster_id_line.ts";
@@ -17,10 +18,19 @@ test.each([
   "\uFEFF[ cluster ] # ours\r\nname = 'a'\r\n",
   '\uFEFFcluster.name = "a"',
   "[node]\n",
+  '["cluster"]\n',
 ])("the line can be added to %j, and removed without a trace", (before) => {
-  const text = withClusterId(before, otherId);
+  const text = editedClusterId("", Buffer.from(before), otherId);
   expect(parseToml({ path: "", text }).cluster).toMatchObject({ id: otherId });
   expect([clusterIdIn(text), withoutClusterId(text)]).toEqual([otherId, before]);
+});
+
+test("a file that takes no such line is left alone", () => {
+  const inline = Buffer.from(`cluster = { id = "${otherId}" }\n`);
+  for (const id of [undefined, "cd".repeat(16)]) {
+    expect(() => editedClusterId("", inline, id)).toThrow("[cluster]");
+  }
+  expect(() => editedClusterId("", Buffer.from("\uFEFF[cluster]\n", "utf16le"), otherId)).toThrow("UTF-8");
 });
 
 test("a rollout writes the id without a restart, and a restore replaces nodes that wait for its data", async () => {
@@ -55,6 +65,10 @@ test("a rollout on blank machines begins a new cluster, which warns of the old o
   await site.backedUp();
   const check = () => site.at("fra-1", "backup check --json");
   expect(await check()).not.toContain("another cluster");
+  await site.lose("");
+  site.bootEmpty("fra-1");
+  await site.noticed();
+  expect(await site.refused("up")).toContain("fra-1 is installed, but all nodes are empty");
   await site.lose("");
   expect(await site.rollout("up")).toMatchObject({
     code: 0,
