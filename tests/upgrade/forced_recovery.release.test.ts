@@ -3,9 +3,10 @@ import { expect } from "bun:test";
 import { open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { ownCopy } from "../harness/operator.ts";
+import { runProgram } from "../harness/program.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
-import { current, restart } from "./kit.ts";
+import { current, peerReleases, restart } from "./kit.ts";
 
 const release = "a419f3e2";
 
@@ -31,3 +32,25 @@ needsRelease(release)("a node of 0.2.0 follows an epoch that an upgraded node ha
   await until("n2 has replayed its journal", async () => await ownCopy(n2, "after") === "2");
   expect(await ownCopy(n2, "before")).toBe("1");
 }, 120_000);
+
+for (const { version, commit } of peerReleases) {
+  needsRelease(commit)(`this command diagnoses and recovers nodes of ${version}`, async () => {
+    await using older = await OlderRelease.of(commit);
+    await using cluster = await RealCluster.start({
+      commands: [older.command, older.command, older.command],
+      groups: ['[groups.main]\nacceptors = ["n1", "n3"]\nkeys = { from = "" }'],
+    });
+    const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
+    const recover = (...flags: string[]) => runProgram(["recover", ...flags, "--url", n1.url]);
+    await using client = await open(n1.url);
+    await client.kv.put("before", "1");
+    expect((await recover()).stderr).toContain("Diagnosis: none: ");
+    await n3.kill();
+    await until(
+      "the loss is diagnosed",
+      async () => (await recover()).stderr.includes("Diagnosis: lost-quorum: "),
+    );
+    expect(await recover("--lose", "n3")).toMatchObject({ code: 0 });
+    expect((await client.kv.get("before"))?.text()).toBe("1");
+  }, 120_000);
+}

@@ -2,8 +2,9 @@
 import type { CarillonError } from "../../../core/errors.ts";
 import { errorFrom, type Reason } from "../../../core/reasons.ts";
 import { reportOf } from "../../admin/node_reports.ts";
-import type { ClusterConfig, Emptied, QuorumLoss } from "../../cluster/document/config_view.ts";
-import { downNodes, lacksQuorum } from "../../cluster/recovery/evidence.ts";
+import type { ClusterConfig, Emptied, GroupConfig, QuorumLoss } from "../../cluster/document/config_view.ts";
+import { outagesOf } from "../../cluster/recovery/diagnosis.ts";
+import { lacksQuorum, nothingMissing } from "../../cluster/recovery/evidence.ts";
 import type { Uncopied } from "../../cluster/recovery/recovery.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
 import { isUnrestored } from "../backup/restore_selection.ts";
@@ -39,11 +40,17 @@ export async function lossesAt({ driver }: Rollout, via: DeployNode): Promise<Lo
   return hasQuorums ? { losses: [] } : message;
 }
 
-/** The members that no report shows to be running. Only the platform can tell whether their disks still exist. */
-function downIn(found: Survey): readonly string[] {
-  return found.config === null
-    ? []
-    : downNodes({ config: found.config, reports: statusesIn(found).map(reportOf) });
+/** The data groups that the diagnosis finds lost, each with its missing acceptors. Only the platform knows about their disks. */
+function lostIn(found: Survey): { readonly group: GroupConfig; readonly missing: readonly string[] }[] {
+  const { config } = found;
+  if (config === null) return [];
+  const outages = outagesOf({ config, reports: statusesIn(found).map(reportOf), missing: nothingMissing });
+  return config.groups.flatMap((group) => {
+    const loss = outages.find(({ kind, groups }) => kind !== "partition" && groups.includes(group.name));
+    return loss === undefined
+      ? []
+      : { group, missing: loss.nodes.filter((name) => group.acceptors.includes(name)) };
+  });
 }
 
 /** Throws if one of `nodes` is among so many lost machines that their group has no quorum. The cluster must have run before. */
@@ -52,16 +59,14 @@ export async function refuseLostQuorum(
   found: Survey,
   nodes: readonly DeployNode[],
 ): Promise<void> {
-  const { config, seen } = found;
-  const down = downIn(found);
+  const { seen } = found;
   const away = rollout.records.nodes.filter(({ name }) =>
-    (isDown(seen.get(name)) || isUnreachable(seen.get(name))) && down.includes(name)
+    isDown(seen.get(name)) || isUnreachable(seen.get(name))
   );
-  for (const group of config?.groups ?? []) {
-    const { name, acceptors } = group;
+  for (const { group, missing } of lostIn(found)) {
     const isFatal = (lost: readonly DeployNode[]): boolean =>
       lacksQuorum(group, lost.map((node) => node.name)) && lost.some((node) => nodes.includes(node));
-    const own = away.filter((node) => acceptors.includes(node.name));
+    const own = away.filter((node) => missing.includes(node.name));
     if (!isFatal(own)) continue;
     const kept = await allOf(
       own.map(async (node) => isDown(seen.get(node.name)) && await rollout.driver.mayHaveData(node)),
@@ -69,18 +74,17 @@ export async function refuseLostQuorum(
     const lost = own.filter((_, index) => !kept[index]);
     if (!isFatal(lost)) continue;
     const state = lost.some((node) => isUnreachable(seen.get(node.name))) ? "empty or unreachable" : "empty";
-    throw lostError(rollout, `group ${name} has no quorum, and the machines are ${state}`, lost);
+    throw lostError(rollout, `group ${group.name} has no quorum, and the machines are ${state}`, lost);
   }
 }
 
 /** The regions whose machines neither the operator nor a node can reach, and without which a group has no quorum. */
 export function deadRegions(found: Survey): string[] {
-  const { nodes = [], groups = [] } = found.config ?? {};
-  const down = downIn(found);
-  const dead = nodes.filter(({ name }) => isUnreachable(found.seen.get(name)) && down.includes(name));
-  const needed = groups.filter((group) => lacksQuorum(group, dead.map(({ name }) => name)))
-    .flatMap(({ acceptors }) => dead.filter(({ name }) => acceptors.includes(name)));
-  return [...new Set(needed.map(regionOf))];
+  const needed = lostIn(found).flatMap(({ group, missing }) => {
+    const dead = missing.filter((name) => isUnreachable(found.seen.get(name)));
+    return lacksQuorum(group, dead) ? dead : [];
+  });
+  return [...new Set(found.config?.nodes.filter(({ name }) => needed.includes(name)).map(regionOf))];
 }
 
 /** Throws if some of `nodes` have started empty, and their group cannot give them its data. */

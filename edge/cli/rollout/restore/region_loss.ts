@@ -1,13 +1,17 @@
 /** Finds out what regions have lost, and how far an earlier restore has come. It changes nothing. */
 import type { ClusterStatus } from "../../../../services/api.ts";
+import { reportOf } from "../../../admin/node_reports.ts";
 import type { ClusterConfig } from "../../../cluster/document/config_view.ts";
+import { diagnose } from "../../../cluster/recovery/diagnosis.ts";
+import { downNodes, type NodeReport } from "../../../cluster/recovery/evidence.ts";
 import { uncopiedGroups } from "../../../cluster/recovery/recovery.ts";
 import { regionOfGroup } from "../../../cluster/regions/owner.ts";
 import { isUnrestored } from "../../backup/restore_selection.ts";
 import type { DeployNode } from "../../deploy/platform.ts";
+import { allOf } from "../lock.ts";
 import { type Losses, lossesAt, regionOf, restoreLine } from "../loss.ts";
 import type { Rollout } from "../rollout.ts";
-import { reaches, type Survey, troubleOf } from "../survey.ts";
+import { type Survey, troubleOf } from "../survey.ts";
 import { quote } from "../workspace.ts";
 import { refuse, type Request } from "./request.ts";
 
@@ -56,30 +60,34 @@ export async function lossOf(
   const away = members.filter(({ name }) => !responds(name) || isEmptied(name));
   const lost = away.filter(isInside).map(({ name }) => name);
   const doctor = `carillon rollout run --dir ${quote(directory.path)} --via ${via.name} -- doctor`;
-  const now = await rollout.lookAt(via);
+  const running = found.responding.filter((node) => members.some(({ name }) => name === node.name));
+  const reports = await reportsOf(rollout, [...new Set([via, ...running])]);
+  const evidence = { config, reports, missing: { ...report, silent: report.silent ?? [] } };
   for (const { name } of members.filter(isInside)) {
-    if (!responds(name) && reaches(now, name)) {
+    const witness = reports.find(({ reaches }) => reaches.includes(name));
+    if (!responds(name) && witness !== undefined) {
       // A colleague may have restored it on another host.
       await rollout.ledger.review(rollout, { ...found, config }, { isQuiet: true });
       refuse(
-        `${via.name} is connected to ${name}, so it is not lost, although it ${
+        `${witness.node} is connected to ${name}, so it is not lost, although it ${
           troubleOf(found.seen.get(name))
         }`,
         doctor,
       );
     }
-    if (
-      !lost.includes(name) &&
-      (report.objection === undefined ? report.silent?.includes(name) : !reaches(now, name))
-    ) {
+    if (!lost.includes(name) && report.silent?.includes(name)) {
       refuse(
         `${name} is running and may have its data, but ${via.name} cannot reach it. Connect them, or stop it`,
         doctor,
       );
     }
   }
-  if (report.objection !== undefined) refuse(report.objection, doctor);
-  const others = away.filter((node) => !isInside(node) && (isEmptied(node.name) || !reaches(now, node.name)));
+  // The node that was asked may reach machines that this one cannot, and the reverse.
+  const { kind, text } = diagnose(evidence);
+  const partition = report.objection ?? (kind === "partition" && lost.length > 0 ? text : undefined);
+  if (partition !== undefined) refuse(`${partition}. Connect the nodes, or stop them`, doctor);
+  const down = downNodes(evidence);
+  const others = away.filter((node) => !isInside(node) && (isEmptied(node.name) || down.includes(node.name)));
   if (lost.length > 0 && others.length > 0) {
     refuse(
       `the cluster also lacks ${
@@ -102,6 +110,12 @@ export async function lossOf(
   const givenUp = config.groups.map(({ name }) => name)
     .filter((name) => isUnrestored(config, name) && !isForeign(name) && !uncopied.includes(name));
   return { found, via, status, config, losses, lost, joining, uncopied, givenUp };
+}
+
+/** The survey may be from before the nodes noticed the loss, so they are asked again. */
+async function reportsOf(rollout: Rollout, nodes: readonly DeployNode[]): Promise<NodeReport[]> {
+  const seen = await allOf(nodes.map((node) => rollout.lookAt(node)));
+  return seen.flatMap((one) => one.kind === "responds" ? reportOf(one.status) : []);
 }
 
 async function reportAt(rollout: Rollout, via: DeployNode): Promise<Losses> {

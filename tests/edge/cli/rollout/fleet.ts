@@ -292,10 +292,14 @@ export class Fleet implements Driver, Records {
         name,
         connected: this.#responds(name) || this.elsewhere.includes(name),
       }));
-      const groups = [...this.groups].map(([name, acceptors]) => ({
+      const hasQuorum = (acceptors: readonly string[]): boolean =>
+        2 * nodes.filter(({ name, connected }) => connected && acceptors.includes(name)).length >
+          acceptors.length;
+      const groups = [...this.groups].map(([name, acceptors], id) => ({
+        id,
         name,
         acceptors,
-        coordinator: this.leaderless.includes(name) ? null : node,
+        coordinator: this.leaderless.includes(name) || !hasQuorum(acceptors) ? null : node,
       }));
       const isDrained = this.members.get(node)?.state === "drained";
       const notReady = [...this.#reasons(node), ...isDrained ? ["this node is drained: undo it"] : []];
@@ -331,11 +335,16 @@ export class Fleet implements Driver, Records {
         link: `${name}:4101`,
         http: `https://${name}:4100`,
       })),
-      groups: [...this.groups].map(([name, acceptors]) => {
+      groups: [...this.groups].map(([name, acceptors], id) => {
         const quorum = Math.floor(acceptors.length / 2) + 1;
-        return { name, acceptors, learners: acceptors, q1: quorum, q2: quorum };
+        return { id, name, acceptors, learners: acceptors, q1: quorum, q2: quorum };
       }),
-      regions: [...regions].map((name) => ({ name, policy: this.groups.has(name) ? { group: name } : null })),
+      regions: [...regions].map((name) => ({
+        name,
+        nodes: this.#namesIn(name),
+        groups: this.groups.has(name) ? [name] : [],
+        policy: this.groups.has(name) ? { group: name } : null,
+      })),
     };
   }
 
