@@ -1,8 +1,9 @@
 /** A node's part in the removal of an empty group (docs/design/placement.md#removing-a-group). */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
+import { majority } from "../../../core/quorum.ts";
 import { type GroupSpec, metaId } from "../../../core/topology.ts";
-import type { NodeView } from "../../../core/view.ts";
+import { everyGroup, type NodeView } from "../../../core/view.ts";
 import { fenceGroup } from "../../../services/dispatch/logs/fence.ts";
 import type { Services } from "../../../services/services.ts";
 import { closeGroup, endRemoval, unacknowledgedBy } from "../changes/removal.ts";
@@ -13,7 +14,7 @@ import { chosenAmong } from "./move_driver.ts";
 
 /** Below this command level the catalog has no fences, so every node must acknowledge. */
 const fenceLevel = 5;
-/** How many polls a node that is up gets to acknowledge. It never does while its disk is full. */
+/** How many polls a node that is up gets to acknowledge. Its disk may be full or stalled. */
 const patientPolls = 40;
 
 export interface GroupRemoverOptions {
@@ -63,7 +64,9 @@ export class GroupRemover {
       if (!signal.aborted) await configStore.change(closeGroup(id, self), { actor: "reconciler" });
     } else if (chosenAmong(document, view(), [], metaId) === self) {
       const absent = unacknowledgedBy(document, closed).map((node) => node.id);
-      if (absent.length > 0 && !(hasFences && this.#canSpare(document, absent, progress.polls++))) return;
+      if (absent.length > 0 && !(hasFences && this.#canSpare(document, group, absent, progress.polls++))) {
+        return;
+      }
       MARK: mark?.("group removal: continues without a node", absent.length > 0);
       // Another node may have acknowledged at a level that this one has yet to learn of.
       if (hasFences || await services.context.upgraded.isRecorded(fenceLevel)) {
@@ -81,8 +84,15 @@ export class GroupRemover {
     );
   }
 
-  #canSpare({ groups }: ClusterDocument, absent: readonly NodeId[], polls: number): boolean {
-    const silent = silentIn(this.#options.view());
+  #canSpare(
+    { groups }: ClusterDocument,
+    group: GroupSpec,
+    absent: readonly NodeId[],
+    polls: number,
+  ): boolean {
+    const view = this.#options.view();
+    if (!group.isNew && mayOrderMessages(group, absent, view)) return false;
+    const silent = silentIn(view);
     // Those nodes may need a checkpoint from one that has acknowledged.
     const haveCheckpoints = groups.every(({ learners, closed, isNew }) =>
       closed !== undefined || isNew || learners.some((node) => !absent.includes(node))
@@ -102,4 +112,19 @@ export class GroupRemover {
       return isSameRemoval ? endRemoval(id, isEmpty)(current) : current;
     }, { actor: "reconciler" });
   }
+}
+
+/**
+ * Whether nodes that take the group for open could still acknowledge messages to it: as its quorum, or as its coordinator, which
+ * would otherwise miss the timestamps of multi-group commands.
+ */
+function mayOrderMessages(
+  { id, acceptors, q2, epoch }: GroupSpec,
+  absent: readonly NodeId[],
+  view: NodeView,
+): boolean {
+  const seen = everyGroup(view).find(({ group }) => group === id);
+  const among = (nodes: readonly NodeId[]): number => nodes.filter((node) => absent.includes(node)).length;
+  if (seen === undefined || absent.includes(seen.coordinator) || among(acceptors) >= q2) return true;
+  return seen.epoch < (epoch?.number ?? 0) && among(seen.acceptors) >= majority(seen.acceptors.length);
 }

@@ -27,16 +27,30 @@ function removed(cluster: Cluster, withinMs = 6_000): Promise<unknown> {
   return until(() => `the group is gone: ${config().pending}`, () => config().groups.length === 1, withinMs);
 }
 
-test.each([[names], [["n3"]]])("a group that votes at %j is removed while n3 is down", async (acceptors) => {
-  await using cluster = await start({}, acceptors);
-  cluster.kill("n3");
-  await cluster.sleep(2_000);
+test.each([[names], [["n3", "n1"]]])(
+  "a group that votes at %j is removed while n3 is down",
+  async (acceptors) => {
+    await using cluster = await start({}, acceptors);
+    cluster.kill("n3");
+    await cluster.sleep(2_000);
+    await cluster.node("n1").admin.removeGroup("side");
+    await removed(cluster);
+    await cluster.node("n1").kv.put("a", "1");
+    await cluster.open("n3");
+    await cluster.ready();
+    expect((await cluster.node("n3").kv.get("a"))?.text()).toBe("1");
+  },
+);
+
+test("a group stays while the absent nodes alone could acknowledge messages to it", async () => {
+  await using cluster = await start({}, ["n3"]);
+  const heal = cluster.partition(["n3"]);
   await cluster.node("n1").admin.removeGroup("side");
-  await removed(cluster);
-  await cluster.node("n1").kv.put("a", "1");
-  await cluster.open("n3");
-  await cluster.ready();
-  expect((await cluster.node("n3").kv.get("a"))?.text()).toBe("1");
+  await cluster.sleep(6_000);
+  await cluster.node("n3").multicast(["side"], "x");
+  expect(cluster.control("n1").config().groups).toHaveLength(2);
+  heal();
+  await removed(cluster, 15_000);
 });
 
 test("a group is removed under unbroken load", async () => {
@@ -52,10 +66,10 @@ test("a group is removed under unbroken load", async () => {
 });
 
 test(
-  "a node with a full disk delays a removal only for a while",
+  "a node whose checkpoints stall delays a removal only for a while",
   reaching(["group removal: continues without a node"], async () => {
-    await using cluster = await start({ hasPageCache: true });
-    cluster.machine("n3").disk.full = true;
+    await using cluster = await start();
+    cluster.node("n3").components.checkpoints.makeAll = () => new Promise(() => {});
     await cluster.node("n1").admin.removeGroup("side");
     await removed(cluster, 20_000);
   }),
@@ -66,8 +80,7 @@ test(
   reaching(
     ["group removal: continues without a node", "group removal: the catalog refuses a late log"],
     async () => {
-      // The node alone is a quorum of the group, so it could also acknowledge appends.
-      await using cluster = await start({}, ["n3"]);
+      await using cluster = await start();
       const heal = cluster.partition(["n3"]);
       const late = cluster.node("n3").log("late").create({ group: "side", timeoutMs: 30_000 }).catch((
         error,
