@@ -30,3 +30,8 @@ export function lacksRoomForResponse(message: string): boolean {
 export function causeOfCompaction(message: string): string | undefined {
   return /: ((?:keys moved|values of) .*); retry/.exec(message)?.[1];
 }
+
+/** The action and cause in the stored message of a failed move. */
+export function attemptOfMove(message: string): string | undefined {
+  return /^Cannot (.*)\. The move was cancelled/s.exec(message)?.[1];
+}

@@ -1,6 +1,7 @@
 /** Why something failed or waits, as data. Code branches on a reason's `kind`, and never on a sentence. */
 import { CarillonError, type ErrorCode, type ErrorDetails, restated } from "./errors.ts";
 import { splitMessage } from "./older_messages.ts";
+import type { ErrorKind, NotReadyKind, PendingKind } from "./reason_kinds.ts";
 
 /** The cause of an error, of a pending change or of a node that is not ready. An error has it as `facts.because`. */
 export interface Reason {
@@ -14,6 +15,9 @@ export interface Reason {
   readonly next?: string;
 }
 
+export type PendingReason = Reason & { readonly kind: PendingKind };
+export type NotReadyReason = Reason & { readonly kind: NotReadyKind };
+
 /** Undefined for an error that states none, such as one from a node before 0.4.0. */
 export function reasonOf(error: unknown): Reason | undefined {
   if (!(error instanceof CarillonError)) return undefined;
@@ -24,7 +28,7 @@ export function reasonOf(error: unknown): Reason | undefined {
 /** The parts of the message "Cannot ACTION: TEXT" + REMARK + "; try: NEXT   (NOTE)". */
 export interface Parts {
   /** Default: the error's code. */
-  readonly kind?: string | undefined;
+  readonly kind?: ErrorKind | ErrorCode | undefined;
   /** Only a name that the message has too, or that every caller may see. */
   readonly subject?: string | undefined;
   /** Without it, `text` begins the message. */
@@ -82,7 +86,8 @@ export function substituted(
 
 /** Works for every error, also for one from an older node. */
 export function partsOf(error: CarillonError): Parts {
-  const reason = reasonOf(error);
+  // A later release's kind is passed on as it is.
+  const reason = reasonOf(error) as Parts | undefined;
   const parts = reason && { ...error.facts["wording"] as object, ...reason };
   // An older node that forwards an error may change its message, and keeps its facts.
   if (parts !== undefined && messageFrom(parts) === error.message) return parts;

@@ -1,6 +1,7 @@
 /** Cluster administration on one node: reports the configuration and pending changes, and submits new changes. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { lapsesMs } from "../../core/roster.ts";
 import {
   allGroups,
@@ -381,10 +382,11 @@ export class ClusterControl {
     const settle = (ms: number): Promise<void> => pause(ms).then(() => confirmLost(lost, this.#inquiry()));
     const groups = await confirmedGroupsToForce(self, lost, () => ({ ...this.#situation, giveUp }), settle);
     if (this.#options.signal?.aborted) {
-      throw new CarillonError(
-        "cancelled",
-        "Cannot recover: the caller cancelled the request. Nothing was changed",
-      );
+      throw errorFrom("cancelled", {
+        action: "recover",
+        text: "the caller cancelled the request",
+        remark: ". Nothing was changed",
+      });
     }
     const before = forcedGroups(topology, view());
     await Promise.all(groups.map((group) => force(group)));
@@ -476,14 +478,12 @@ export class ClusterControl {
       );
       if (loss === undefined) return;
       if (polls === announcePollsMax) {
-        throw new CarillonError(
-          "no-quorum",
-          `Cannot finish the recovery: group ${
-            loss.group || topology.meta!.name
-          } has yet to be recovered at ${loss.by}. ` +
-            `Nothing was changed; try: carillon ${recoverCommand(lost, giveUp)}`,
-          { retryable: true },
-        );
+        throw errorFrom("no-quorum", {
+          action: "finish the recovery",
+          text: `group ${loss.group || topology.meta!.name} has yet to be recovered at ${loss.by}`,
+          remark: ". Nothing was changed",
+          next: `carillon ${recoverCommand(lost, giveUp)}`,
+        }, { retryable: true });
       }
       await this.#pause(announcePollMs);
     }

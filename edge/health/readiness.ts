@@ -3,7 +3,7 @@
  * region's group must not count at the nodes of other regions, whose own groups still work.
  */
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
-import type { Reason } from "../../core/reasons.ts";
+import type { NotReadyReason, Reason } from "../../core/reasons.ts";
 import { type GroupSpec, newcomersOf } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import { type RegionalTopology, shardsOf } from "../cluster/document/policy.ts";
@@ -46,7 +46,7 @@ export function ownGroups({ self, topology }: ReadinessSources): readonly GroupS
  * Returns a reason for each own group without a coordinator in which this node votes. A starting node also waits for
  * other groups that can elect one, since it may just not know that coordinator yet.
  */
-export function withoutCoordinator(sources: ReadinessSources): Reason[] {
+export function withoutCoordinator(sources: ReadinessSources): NotReadyReason[] {
   const { self, topology, view, upMs, wasReady } = sources;
   const seen = new Map(everyGroup(view).map((group) => [group.group, group]));
   const concerned = topology.groups.filter((group) => group.members.includes(self) && !isUnused(group));
@@ -83,7 +83,7 @@ export function isRegainingVote({ self, view }: ReadinessSources, id: GroupId): 
 }
 
 /** Returns a reason for each own group in which this node is far behind the other replicas. */
-export function farBehind(sources: ReadinessSources): Reason[] {
+export function farBehind(sources: ReadinessSources): NotReadyReason[] {
   const names = new Map<GroupId, string>(ownGroups(sources).map(({ id, name }) => [id, name]));
   return sources.view.groups.flatMap(({ group, behind: { entries, ms } = { entries: 0, ms: 0 } }) =>
     names.has(group) && (entries > readyLagEntries || ms > readyLagMs)

@@ -6,7 +6,7 @@ import { restoringOf } from "../../services/call/restoring.ts";
 import { unconfirmedReason } from "../../core/founding.ts";
 import { ballotNode, ballotRound, type NodeId, type Now } from "../../core/ids.ts";
 import type { Durability } from "../../core/node.ts";
-import type { Reason } from "../../core/reasons.ts";
+import type { NotReadyReason } from "../../core/reasons.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { GroupView, NodeView, OutsideView } from "../../core/view.ts";
 import type { ClusterStatus, GroupStatus, Version, Wait } from "../../services/api.ts";
@@ -115,7 +115,7 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
 }
 
 /** Why the node is not ready; empty when it is. */
-export function notReady(sources: NotReadySources): Reason[] {
+export function notReady(sources: NotReadySources): NotReadyReason[] {
   const { self, topology, view, stopping, isDrained, isRemoved, lost = [], withheld = [] } = sources;
   const isExcused = (replica: string): boolean =>
     topology.groups.some((group) =>
@@ -125,7 +125,7 @@ export function notReady(sources: NotReadySources): Reason[] {
     ...(isRemoved
       ? [
         {
-          kind: "removed",
+          kind: "removed" as const,
           text:
             "the cluster has removed this node while it was offline; to add this machine as a new node, move its data directory away and run carillon nodes invite on a member",
         },
@@ -141,33 +141,33 @@ export function notReady(sources: NotReadySources): Reason[] {
     ...(view.isDuplicate
       ? [
         {
-          kind: "duplicate",
+          kind: "duplicate" as const,
           text:
             "another process is running as this node, on a copy of its data directory, and neither can vote: stop one of them",
         },
       ]
       : []),
-    ...withheld.map((text) => ({ kind: "withheld", text })),
+    ...withheld.map((text) => ({ kind: "withheld" as const, text })),
     ...(sources.lacksCredentials
       ? [
         {
-          kind: "no-credentials",
+          kind: "no-credentials" as const,
           text:
             "this node has lost its data, and needs the configuration group once before it accepts stored tokens",
         },
       ]
       : []),
     ...lost.filter((name) => !isExcused(name)).map((name) => ({
-      kind: "needs-checkpoint",
+      kind: "needs-checkpoint" as const,
       subject: name,
       text: `the log that replica ${name} needs has been trimmed, and no checkpoint has been installed yet`,
     })),
-    ...(stopping ? [{ kind: "stopping", text: "this node is stopping" }] : []),
+    ...(stopping ? [{ kind: "stopping" as const, text: "this node is stopping" }] : []),
     ...(isDrained ? [drained(nameOf(topology.nodes)(self))] : []),
   ];
 }
 
-function drained(name: string): Reason {
+function drained(name: string): NotReadyReason {
   const next = `carillon nodes drain ${name} --undo`;
   return {
     kind: "drained",
@@ -178,7 +178,7 @@ function drained(name: string): Reason {
 }
 
 /** A node that has its quorums without those peers stays ready. */
-function otherClusters(sources: NotReadySources): Reason[] {
+function otherClusters(sources: NotReadySources): NotReadyReason[] {
   if (!sources.foreigners?.size || withoutCoordinator(sources).length === 0) return [];
   return [...sources.foreigners].map(([peer, id]) => {
     const subject = nameOf(sources.topology.nodes)(peer);
@@ -276,7 +276,7 @@ function rolesOf(self: NodeId, group: GroupSpec, seen: GroupView | undefined): s
 }
 
 /** A node that may have lost its promises does not vote until it has recovered them from its peers. */
-function withoutVote(sources: NotReadySources): Reason[] {
+function withoutVote(sources: NotReadySources): NotReadyReason[] {
   const { self, topology, view } = sources;
   const toStart = view.groups.find(({ nodesToStart }) => nodesToStart)?.nodesToStart;
   return topology.groups
@@ -305,7 +305,7 @@ function withoutVote(sources: NotReadySources): Reason[] {
 }
 
 /** Reports groups in which so many acceptors have lost their promises that an operator must intervene. */
-function lostPromises(sources: NotReadySources): Reason[] {
+function lostPromises(sources: NotReadySources): NotReadyReason[] {
   const { self, topology, view, durability } = sources;
   const nodeName = nameOf(topology.nodes);
   return topology.groups.flatMap(({ id, name, acceptors, q1 }) => {
@@ -341,7 +341,7 @@ function awaitedGroups(sources: NotReadySources): readonly GroupSpec[] {
 }
 
 /** Until the log is replayed, this node would serve local reads from an old state. */
-function replaying(sources: NotReadySources): Reason[] {
+function replaying(sources: NotReadySources): NotReadyReason[] {
   const { view } = sources;
   return awaitedGroups(sources).flatMap(({ id, name }) => {
     const { toReplay = 0 } = view.groups.find(({ group }) => group === id) ?? {};
@@ -354,7 +354,7 @@ function replaying(sources: NotReadySources): Reason[] {
 }
 
 /** Reports a log that has diverged from that of peers. A node that agrees with a quorum stays ready. */
-function divergence(sources: NotReadySources): Reason[] {
+function divergence(sources: NotReadySources): NotReadyReason[] {
   const { self, topology, view } = sources;
   const nodeName = nameOf(topology.nodes);
   return topology.groups.flatMap(({ id, name, acceptors, q2 }) => {

@@ -9,7 +9,7 @@ import { superblockFile } from "../storage/journal/superblock.ts";
 import type { Disk } from "../runtime.ts";
 import { dialledMarker } from "./markers.ts";
 import { connectPeers, type PeerOptions } from "./peers.ts";
-import { errorFrom, type Reason } from "../../core/reasons.ts";
+import { errorFrom } from "../../core/reasons.ts";
 
 /** A peer retries a refused connection within a second, and its handshake takes a few round trips. */
 const listenMs: Millis = 2_000;
@@ -47,6 +47,8 @@ export function begunAgain(
     ? ""
     : `it belongs to cluster ${ids.own}, and its peers to cluster ${ids.theirs}. Unless it is the wrong directory, `;
   return errorFrom("config", {
+    kind: "other-cluster",
+    subject: root,
     action: `use "${root}" in this cluster`,
     text: `${differ}the other nodes have lost their data and have begun an empty cluster, ` +
       "so this directory may hold the last copy",
@@ -54,37 +56,33 @@ export function begunAgain(
       "move all but node.key out of their data directories, start this node before them, " +
       'and run "carillon recover". To join the empty cluster instead, ' +
       "move all but node.key out of this directory, and correct cluster.id if it is set",
-  }, because("other-cluster", root, "its peers belong to another cluster"));
+  });
 }
 
 /** The error of an empty node that has `cluster.id`, and finds no peer with data. */
 export function withoutData(root: string, clusterId: string): CarillonError {
-  return new CarillonError(
-    "config",
-    `Cannot begin a new cluster in "${root}": cluster.id says that this node belongs to cluster ${clusterId}, but neither ` +
-      `this directory nor a reachable node has its data. Check node.data, and that the volume is mounted. If the disk is lost, ` +
+  return errorFrom("config", {
+    kind: "cluster-not-found",
+    subject: clusterId,
+    action: `begin a new cluster in "${root}"`,
+    text: `cluster.id says that this node belongs to cluster ${clusterId}, but neither ` +
+      `this directory nor a reachable node has its data`,
+    remark: `. Check node.data, and that the volume is mounted. If the disk is lost, ` +
       `list the other nodes as "carillon config export" prints them. Only to begin an empty cluster, as for a restore, remove cluster.id`,
-    because("cluster-not-found", clusterId, "no data of the cluster was found"),
-  );
+  });
 }
 
 /** `whoBelongs`: such as "the other nodes belong". */
 export function notAsSet(clusterId: string, whoBelongs: string, found: string): CarillonError {
   const text = `${whoBelongs} to cluster ${found}`;
   return errorFrom("config", {
+    kind: "other-cluster",
+    subject: found,
     action: `use cluster.id ${clusterId}`,
     text,
     remark: ". Nothing was deleted. Check that the nodes have the right data directories; " +
       `if that is the cluster you want, set cluster.id = "${found}"`,
-  }, because("other-cluster", found, text));
-}
-
-function because(
-  kind: string,
-  subject: string,
-  text: string,
-): { readonly facts: { readonly because: Reason } } {
-  return { facts: { because: { kind, subject, text } } };
+  });
 }
 
 /** `history`: a listed peer has one, so this node will rejoin it. */

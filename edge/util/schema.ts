@@ -216,7 +216,7 @@ export function parse<T>(
   const { within = "", limit }: Partial<Rejection> = input instanceof Rejection ? input : {};
   const parts = path.map(({ key }) => typeof key === "number" ? `[${key}]` : `, ${key}`).join("");
   const subject = `${place}${parts}${within}`;
-  const invalid = { kind: "invalid-value", subject, action: `use ${subject}`, text: message };
+  const invalid = { kind: "invalid-value" as const, subject, action: `use ${subject}`, text: message };
   throw limit === undefined
     ? errorFrom(code, invalid)
     : errorFrom("too-large", invalid, { facts: { limit } });

@@ -1,7 +1,8 @@
 /** A new group may still be replaced, so it gets no logs or messages (docs/design/placement.md#adding-a-group). */
-import { CarillonError } from "../../core/errors.ts";
+import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { hasGroup, isNewGroup } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "./context.ts";
@@ -26,10 +27,10 @@ export function untilBegun(
   }).then(() => {
     if (outage !== null) throw outage;
     if (groups.every((id) => hasGroup(topology, id))) return;
-    throw new CarillonError(
-      "joining",
-      `Cannot ${what()}: a new group was replaced or removed; nothing was written, so try again`,
-      { retryable: true },
-    );
+    throw errorFrom("joining", {
+      action: what(),
+      text: "a new group was replaced or removed",
+      remark: "; nothing was written, so try again",
+    }, { retryable: true });
   });
 }

@@ -17,6 +17,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { mark } from "../../core/mark.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { isPartial, metaId, type NodeSpec } from "../../core/topology.ts";
 import type { CallOptions, Consistency, Kv } from "../api.ts";
 import { currentLevel, type Level, oldestLevel } from "./command_levels.ts";
@@ -154,13 +155,11 @@ export class Upgraded {
       .filter(({ id, name }) => (releases.get(id) ?? (lost.includes(name) ? currentLevel : 0)) < currentLevel)
       .map(({ name }) => name);
     if (nodes.length > 0) {
-      throw new CarillonError(
-        "joining",
-        `Cannot finish the upgrade: ${
-          nodes.join(", ")
-        } cannot be reached, or must be upgraded first. Nothing was changed`,
-        { retryable: false, facts: { nodes } },
-      );
+      throw errorFrom("joining", {
+        action: "finish the upgrade",
+        text: `${nodes.join(", ")} cannot be reached, or must be upgraded first`,
+        remark: ". Nothing was changed",
+      }, { retryable: false, facts: { nodes } });
     }
     await this.#raise(options, "regardless");
     return this.#level;
@@ -270,8 +269,11 @@ export class Upgraded {
     } catch (error) {
       // Whether the level was recorded has no bearing on the caller's command, which has not been proposed.
       if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
-      const why = "Cannot record that all nodes are upgraded: the configuration group did not respond";
-      throw new CarillonError(error.code, `${why}; nothing was written`, { retryable: true, cause: error });
+      throw errorFrom(error.code, {
+        action: "record that all nodes are upgraded",
+        text: "the configuration group did not respond",
+        remark: "; nothing was written",
+      }, { retryable: true, cause: error });
     } finally {
       cancel();
     }

@@ -125,7 +125,7 @@ export class Contacts {
       ? `the data of ${wiped.join(", ")} is lost`
       : `${nodes.join(", ")} cannot be reached`;
     const remedy = wiped.length > 0
-      ? { kind: "lost-data", remark: "; nothing was written", next: "carillon recover" }
+      ? { kind: "lost-data" as const, remark: "; nothing was written", next: "carillon recover" }
       : { remark: "; nothing was written, so try again later" };
     const why = missing.length > 0
       ? `group ${name} has no quorum, because ${cause}`

@@ -2,8 +2,8 @@
  * Keeps logs out of a group that is being removed, even if their creator has an old configuration
  * (docs/design/placement.md#removing-a-group).
  */
-import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { groupName, isOpen, type Topology } from "../../core/topology.ts";
 import type { Context } from "../call/context.ts";
 import { type CatalogResult, encodeFence, type Fenced } from "../machines/log/catalog.ts";
@@ -28,7 +28,7 @@ export async function pastFence<Result extends CatalogResult>(
     if (rank >= rankOf(topology) || !isOpen(topology, group)) {
       MARK: mark?.("group removal: the catalog refuses a late log");
       const why = `group "${groupName(topology, group)}" is being removed`;
-      throw new CarillonError("joining", `Cannot ${what()}: ${why}; nothing was written`, {
+      throw errorFrom("joining", { action: what(), text: why, remark: "; nothing was written" }, {
         retryable: true,
       });
     }

@@ -1,6 +1,7 @@
 /** The invariants of ARCHITECTURE.md about the source, as functions from the tree to violations. */
 import { entryFiles } from "../../tools/entries.ts";
 import { marks } from "./marks.ts";
+import { sentenceReaders, wholeMessages } from "./sentences.ts";
 import { eachSource, lineAt, resolve, type Source, type Tree, type Violation } from "./sources.ts";
 import { edgeOrder, importCycles, localServices, mutualFolders } from "./structure.ts";
 import { ports, sleeps, suites } from "./testing.ts";
@@ -414,6 +415,8 @@ export const rules: Readonly<Record<string, (tree: Tree) => Violation[]>> = {
   "every file is one finished idea": shape,
   "every file is part of the product": reachable,
   "every error code has a status": problems,
+  "no code reads our own sentences": sentenceReaders,
+  "errors with an outcome or a command are built from parts": wholeMessages,
   "every link leads somewhere": links,
   "no modules import each other at run time": importCycles,
   "no two folders import each other": mutualFolders,

@@ -91,6 +91,20 @@ function found(files: Readonly<Record<string, string>>): string[] {
 }
 
 describe("tidy finds", () => {
+  test.each([
+    'error.message.includes("no quorum")',
+    "/no quorum/.test((error as Error).message)",
+    'error.message === "Cannot tell"',
+    'reasonOf(error)?.text.replace("a", "b")',
+    'config.pending.some((one) => one.startsWith("group "))',
+    'new CarillonError("config", "Cannot start; try: carillon init")',
+    "restated(error, `${why}. Nothing was changed`)",
+  ])("a sentence as an interface: %s", (code) => {
+    const text = `/** A. */\nexport const a = ${code};\n`;
+    expect(found({ "services/a.ts": text })).toHaveLength(1);
+    expect(found({ "services/older_a.ts": text })).toEqual([]);
+  });
+
   test("a request that a proxy may see", () => {
     expect(
       found({

@@ -192,6 +192,11 @@ export interface FailedMove {
   /** The job that had started it. */
   readonly job?: number;
   readonly message: string;
+  /** The parts of `message`. Absent before 0.4.0. */
+  readonly attempt?: {
+    readonly action: string;
+    readonly cause: string;
+  };
 }
 
 export interface ClusterConfig {

@@ -163,19 +163,19 @@ async function nothingToRecover(call: Call, admin: Admin, evidence: Evidence): P
   const diagnosis = diagnose(evidence, damage);
   const reason = stalled !== null
     ? {
-      kind: "no-coordinator",
+      kind: "no-coordinator" as const,
       text: stalled.text,
       remark: ". Nothing was changed. Repeat the command in a few seconds",
     }
     : damage.length > 0
     ? {
-      kind: "damaged",
+      kind: "damaged" as const,
       text: `every group has a quorum, but the cluster is damaged. ${damage[0]!.message}`,
       remark: ". Nothing was changed",
       next: at(call, damage[0]!.command),
     }
     : {
-      kind: "nothing-lost",
+      kind: "nothing-lost" as const,
       text: "every group has a quorum, so nothing is lost",
       remark: `. To remove a node, run: ${
         completed(call, "carillon nodes remove NODE")

@@ -1,5 +1,6 @@
 /** The command level in a rollout: refuses a release that is too old for it, holds it during an upgrade, and lets it rise. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { currentLevel, oldestLevel, oldestPeerLevel } from "../../../services/call/command_levels.ts";
 import { holdMarker } from "../../node/markers.ts";
 import type { DeployNode } from "../deploy/platform.ts";
@@ -23,11 +24,12 @@ export async function checkRelease(rollout: Rollout, found: Survey): Promise<Rel
   const level = await levelOf(rollout, found);
   if (release.level > oldestPeerLevel && level < oldestPeerLevel) refuseEarlierNodes(found, release);
   if (release.level >= level) return release;
-  throw new CarillonError(
-    "config",
-    `Cannot install ${release.name}: it is too old. It supports command level ${release.level}, and the cluster's data has level ${level}, ` +
-      "which cannot be lowered. Nothing was changed. Put back the release that the nodes run, or a later one",
-  );
+  throw errorFrom("config", {
+    action: `install ${release.name}`,
+    text: `it is too old. It supports command level ${release.level}, ` +
+      `and the cluster's data has level ${level}, which cannot be lowered`,
+    remark: ". Nothing was changed. Put back the release that the nodes run, or a later one",
+  });
 }
 
 /** In a cluster below level 3, the first restarted node would refuse the others. */
@@ -36,14 +38,13 @@ function refuseEarlierNodes(found: Survey, release: Release): void {
     (levelOfVersion(version) ?? Infinity) <= oldestPeerLevel
   );
   if (earlier.length === 0) return;
-  throw new CarillonError(
-    "config",
-    `Cannot install ${release.name} node by node: the cluster does not have command level ${oldestPeerLevel}, and an earlier ` +
-      `release runs on ${
-        earlier.map(({ node }) => node).join(", ")
-      }. Nothing was changed. Upgrade all nodes to 0.2.0 first, ` +
-      "or stop all nodes and run this command again",
-  );
+  throw errorFrom("config", {
+    action: `install ${release.name} node by node`,
+    text: `the cluster does not have command level ${oldestPeerLevel}, ` +
+      `and an earlier release runs on ${earlier.map(({ node }) => node).join(", ")}`,
+    remark:
+      ". Nothing was changed. Upgrade all nodes to 0.2.0 first, or stop all nodes and run this command again",
+  });
 }
 
 /** What the directory would install; null if that is unknown. `node`: where an image can be tried. */
@@ -92,12 +93,11 @@ export function reportHold(rollout: Rollout, found: Survey, wanted: number | nul
   const statuses = statusesIn(found);
   const risen = statuses.find(({ commandLevel = 0 }) => commandLevel > (wanted ?? Infinity));
   if (risen !== undefined) {
-    throw new CarillonError(
-      "internal",
-      `Cannot hold the upgrade: ${risen.node} already has command level ${risen.commandLevel}, so it cannot be rolled back; try: ${
-        rolloutLine(rollout.records, "run")
-      } -- status`,
-    );
+    throw errorFrom("internal", {
+      action: "hold the upgrade",
+      text: `${risen.node} already has command level ${risen.commandLevel}, so it cannot be rolled back`,
+      next: `${rolloutLine(rollout.records, "run")} -- status`,
+    });
   }
   const level = statuses.find(({ heldLevel }) => heldLevel !== undefined)?.heldLevel;
   if (level === undefined) return;
@@ -125,12 +125,12 @@ export async function finish(rollout: Rollout, lost: readonly string[]): Promise
   const older = statuses.filter((_, index) => levels[index]! < target);
   if (older.length > 0) {
     const names = older.map(({ node }) => node).join(", ");
-    throw new CarillonError(
-      "config",
-      `Cannot finish the upgrade: ${names} must be upgraded first. Nothing was changed; try: ${
-        rolloutLine(rollout.records, "up --hold")
-      }`,
-    );
+    throw errorFrom("config", {
+      action: "finish the upgrade",
+      text: `${names} must be upgraded first`,
+      remark: ". Nothing was changed",
+      next: rolloutLine(rollout.records, "up --hold"),
+    });
   }
   if (!rollout.begins("raising the command level", "raise the command level, which cannot be undone")) return;
   const words = ["upgrade", "finish", ...lost.length > 0 ? ["--lost", lost.join()] : []];

@@ -63,12 +63,14 @@ export function addGroup(
         refuse(
           `group ${name} already exists with other acceptors`,
           `groups set ${name} --acceptors ${names}`,
+          { kind: "already-exists", subject: name },
         );
       }
       if (learners === undefined || isSame(learnersOf(known), withReplicas())) return document;
       refuse(
         `group ${name} already exists with other learners`,
         `groups set ${name} --learners ${namesOf(document, withReplicas()).join()}`,
+        { kind: "already-exists", subject: name },
       );
     }
     for (const node of voters) {
@@ -134,7 +136,9 @@ export function startMove(from: string, to: string | null, targetName: string): 
       );
     }
     if (moves.length >= openMovesMax) {
-      refuse(`${openMovesMax} moves are not finished yet, which is the limit`, "keys ls");
+      refuse(`${openMovesMax} moves are not finished yet, which is the limit`, "keys ls", {
+        kind: "too-many-moves",
+      });
     }
     return withNewMove(document, wanted);
   };
@@ -163,6 +167,7 @@ export function refuseMoving(document: ClusterDocument, move: KeyMove): never {
   refuse(
     `${rangeText(move)} are still moving to group ${target}`,
     move.stage === "copying" ? keysCommand("cancel", target, move) : "keys ls",
+    { kind: "move-in-progress" },
   );
 }
 

@@ -101,6 +101,7 @@ export function withoutNext(
       names === ""
         ? `nodes invite ${freeName(document.nodes)}`
         : `groups set ${group.name} --learners ${names},${name}`,
+      { kind: "still-needed", subject: name },
     );
   }
   const { next } = group;

@@ -101,11 +101,14 @@ function started(
       refuse(
         `${logsText(move.selection)} are still moving to group ${other}`,
         cancelCommand(other, move.selection),
+        { kind: "move-in-progress" },
       );
     }
   }
   if (logMoves.length >= logMovesMax) {
-    refuse(`${logMovesMax} log moves are not finished yet, which is the limit`, "keys ls");
+    refuse(`${logMovesMax} log moves are not finished yet, which is the limit`, "keys ls", {
+      kind: "too-many-moves",
+    });
   }
   const number = logBatches + 1;
   const move: LogMove = {

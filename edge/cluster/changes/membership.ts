@@ -68,9 +68,17 @@ export function invite({ name, listing, ...given }: Invited): Change {
       );
     }
     const known = nodes.find((node) => node.name === name);
-    if (known?.isLeaving) refuse(`${name} is leaving the cluster`, `nodes invite ${freeName(nodes)}`);
+    if (known?.isLeaving) {
+      refuse(`${name} is leaving the cluster`, `nodes invite ${freeName(nodes)}`, {
+        kind: "being-removed",
+        subject: name,
+      });
+    }
     if (known !== undefined && !isInvited(known)) {
-      refuse(`node ${quote(name)} already exists`, `nodes invite ${freeName(nodes)}`);
+      refuse(`node ${quote(name)} already exists`, `nodes invite ${freeName(nodes)}`, {
+        kind: "already-exists",
+        subject: name,
+      });
     }
     const region = given.region ?? known?.region ?? "local";
     const link = given.link ?? known?.link ?? `${name}:4101`;
@@ -198,7 +206,10 @@ export function removeNode(name: string): Change {
     // The node has already been removed.
     if (node === undefined || node.isLeaving) return document;
     if (document.nodes.length === 1) {
-      refuse(`${name} is the only node, and has all data`, `nodes invite ${freeName(document.nodes)}`);
+      refuse(`${name} is the only node, and has all data`, `nodes invite ${freeName(document.nodes)}`, {
+        kind: "still-needed",
+        subject: name,
+      });
     }
     checkNotLastAtHome(document, node);
     const leaving = {
@@ -217,6 +228,7 @@ export function removeNode(name: string): Change {
           others.length === 0
             ? `nodes invite ${freeName(document.nodes)}`
             : `groups set ${group.name} --acceptors ${others.join()}`,
+          { kind: "still-needed", subject: name },
         );
       }
       return withVoters(group, quorumsOf(group, left, {}));
@@ -238,6 +250,7 @@ function checkNotLastAtHome(document: ClusterDocument, node: ClusterNode): void 
   refuse(
     `${node.name} is the last node of region ${quote(node.region)}, which has a group`,
     `regions remove ${quoted(node.region)}`,
+    { kind: "still-needed", subject: node.name },
   );
 }
 

@@ -13,12 +13,12 @@ export function failMove({ number }: KeyMove, reason: string): Change {
   return (document) => {
     const move = moveIn(document, number);
     if (move?.stage !== "copying") return document;
-    const message = messageOf(document, move, rangeText(move), reason, "the keys");
+    const described = describe(document, move, rangeText(move), reason, "the keys");
     return withFailure(withCancelled(document, [move]), {
       kind: "keys",
       number,
       ...move.job !== undefined && { job: move.job },
-      message,
+      ...described,
     });
   };
 }
@@ -27,7 +27,7 @@ export function failBatch({ number }: LogMove, reason: string): Change {
   return (document) => {
     const move = batchIn(document, number);
     if (move?.stage !== "copying") return document;
-    const message = messageOf(
+    const described = describe(
       document,
       move,
       logsText(move.selection),
@@ -38,21 +38,23 @@ export function failBatch({ number }: LogMove, reason: string): Change {
       kind: "logs",
       number: move.id,
       ...move.job !== undefined && { job: move.job },
-      message,
+      ...described,
     });
   };
 }
 
-function messageOf(
+function describe(
   document: ClusterDocument,
   move: MoveProgress,
   what: string,
   reason: string,
   kept: string,
-): string {
+): Pick<FailedMove, "message" | "attempt"> {
   const [source, target] = [move.source, move.target].map((id) => groupName(document, id));
-  return `Cannot move ${what} to group ${target}: ${reason}. The move was cancelled, and group ${source} keeps ${kept}. ` +
+  const action = `move ${what} to group ${target}`;
+  const message = `Cannot ${action}: ${reason}. The move was cancelled, and group ${source} keeps ${kept}. ` +
     "Before you repeat it, try: carillon doctor";
+  return { message, attempt: { action, cause: reason } };
 }
 
 function withFailure(document: ClusterDocument, failure: FailedMove): ClusterDocument {

@@ -2,10 +2,10 @@
  * A job moves any number of key ranges to one group, and then their logs. It starts a few ordinary moves at a time, in the
  * changes that end earlier ones, so it has no state outside the configuration (docs/design/placement.md#jobs).
  */
-import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { overlapsAny } from "../../../core/key_ranges.ts";
 import { mark } from "../../../core/mark.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { groupName, type GroupSpec, type KeyRange } from "../../../core/topology.ts";
 import type { Change } from "../document/change.ts";
 import {
@@ -68,7 +68,9 @@ export const startJob: StartMoves = (request) => (document) => {
   if (rival !== undefined) {
     const group = groupName(document, rival.target);
     // The request may have a wider range, and cancelling that would end other jobs too.
-    refuse(`some of these keys are still moving to group ${group}`, keysCommand("cancel", group, rival));
+    refuse(`some of these keys are still moving to group ${group}`, keysCommand("cancel", group, rival), {
+      kind: "move-in-progress",
+    });
   }
   const next = withJob(document, wanted, request);
   const { logs, source, target } = request;
@@ -81,6 +83,7 @@ export const startJob: StartMoves = (request) => (document) => {
         groupName(document, blocker.target)
       }; retry when that move is complete`,
       "keys ls",
+      { kind: "move-in-progress" },
     );
   }
   // Known logs are announced immediately, so that a move that cannot take them is refused.
@@ -246,11 +249,12 @@ function withJob(document: ClusterDocument, job: MoveJob, request: MoveRequest):
     const why = moveJobs.length >= moveJobsMax
       ? `${moveJobsMax} moves are in progress or waiting`
       : `${queuedMax} earlier moves of these keys are in progress or waiting`;
-    throw new CarillonError(
-      "overloaded",
-      `Cannot start the move: ${why}, which is the limit. Nothing was changed; try again`,
-      { retryable: true, retryAfterMs: 1_000 },
-    );
+    throw errorFrom("overloaded", {
+      kind: "too-many-moves",
+      action: "start the move",
+      text: `${why}, which is the limit`,
+      remark: ". Nothing was changed; try again",
+    }, { retryable: true, retryAfterMs: 1_000 });
   }
   const [next, begun] = advanced(document, job, moveJobs, 0);
   return { ...next, moveJobsStarted: job.id, moveJobs: [...moveJobs, begun] };

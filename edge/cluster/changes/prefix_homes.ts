@@ -63,6 +63,7 @@ export function planPlacement(
     refuse(
       `moving the keys with prefix ${quote(prefix)} to ${quote(region)} would end their history`,
       locate,
+      { kind: "ends-history" },
     );
   }
   const from = sources.map((group) => homeOf(document, group));

@@ -35,10 +35,13 @@ export function removeGroup(name: string, logs: readonly string[] = []): Change 
       refuse(
         `keys are moving from or to group ${quote(name)}; retry when that move is complete`,
         "keys ls",
+        { kind: "move-in-progress" },
       );
     }
     if (isMoving(document, group.id)) {
-      refuse(`logs are moving from or to group ${quote(name)}; retry when that move is complete`, "keys ls");
+      refuse(`logs are moving from or to group ${quote(name)}; retry when that move is complete`, "keys ls", {
+        kind: "move-in-progress",
+      });
     }
     const [range] = group.keys;
     const other = groups.find((one) => one !== group && one.spans.length === 0)!;
@@ -46,6 +49,7 @@ export function removeGroup(name: string, logs: readonly string[] = []): Change 
       refuse(
         `group ${quote(name)} has keys, which have to move first`,
         keysCommand("move", other.name, range),
+        { kind: "not-empty", subject: name },
       );
     }
     if (logs.length > 0) {
@@ -54,6 +58,7 @@ export function removeGroup(name: string, logs: readonly string[] = []): Change 
           logs.length === 1 ? "" : ` and ${logs.length - 1} more`
         }, which ${logs.length === 1 ? "has" : "have"} to move first`,
         `log move ${other.name} --source ${name}`,
+        { kind: "not-empty", subject: name },
       );
     }
     return withGroupReplaced(document, { ...group, closed: [] });

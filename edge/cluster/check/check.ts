@@ -2,8 +2,9 @@
  * Compares the groups with each other, the configuration and the catalog, and repairs what a loss of history has left.
  * Groups are read at different moments, so a violation counts only if two passes find it.
  */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { partsOf, reworded } from "../../../core/reasons.ts";
 import { allGroups, type Topology } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions } from "../../../services/api.ts";
@@ -78,7 +79,12 @@ export class ClusterCheck {
   async repair(effects?: Effects): Promise<RepairReport> {
     await this.#document({ timeoutMs: askMs }).catch((error) => {
       const why = `its configuration cannot be read: ${reasonOf(error)}`;
-      throw restated(error, `Cannot repair the cluster: ${why}. Nothing was changed; try: carillon doctor`);
+      throw reworded(error, {
+        action: "repair the cluster",
+        text: why,
+        remark: ". Nothing was changed",
+        next: "carillon doctor",
+      });
     });
     effects?.add();
     return await this.#sharedRepair();
@@ -301,5 +307,5 @@ function identityOf({ kind, group, message, subject = message }: Violation): str
 /** Rethrows an error that says nothing about a group. */
 function reasonOf(error: unknown): string {
   if (!(error instanceof CarillonError) || ["cancelled", "closed"].includes(error.code)) throw error;
-  return error.message.replace(/^Cannot [^:]*: /, "");
+  return partsOf(error).text;
 }

@@ -179,6 +179,7 @@ export const FailedMove = object({
   number: about(count, "As in `moves` or `logMoves`."),
   job: maybe(count, "The job that had started it."),
   message: text,
+  attempt: maybe(object({ action: text, cause: text }), "The parts of `message`. Absent before 0.4.0."),
 });
 
 export type ClusterConfig = Static<typeof ClusterConfig>;

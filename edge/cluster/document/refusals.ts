@@ -1,6 +1,6 @@
 /** Validation shared by the configuration changes. Every refusal names a helpful command that works when pasted. */
 import type { NodeId } from "../../../core/ids.ts";
-import { errorFrom, type Reason } from "../../../core/reasons.ts";
+import { errorFrom, type Parts } from "../../../core/reasons.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import { shellWord as quoted } from "../../util/escape.ts";
 import type { ClusterDocument, ClusterNode } from "./document.ts";
@@ -10,7 +10,7 @@ import { isGlobal, openShards, policyOf } from "./policy.ts";
 export function refuse(
   reason: string,
   command: string,
-  about: Pick<Reason, "kind" | "subject"> = { kind: "invalid-change" },
+  about: Pick<Parts, "kind" | "subject"> = { kind: "invalid-change" },
 ): never {
   throw errorFrom("bad-request", {
     ...about,
@@ -27,6 +27,7 @@ export function nodeNamed({ nodes }: ClusterDocument, name: string): ClusterNode
   refuse(
     `there is no node ${quote(name)}; the nodes are ${nodes.map((one) => one.name).join(", ")}`,
     "nodes ls",
+    { kind: "unknown-node", subject: name },
   );
 }
 
@@ -38,9 +39,12 @@ export function groupNamed({ groups, regions }: ClusterDocument, name: string): 
     refuse(
       `there is no group ${quote(name)}; the groups are ${groups.map((one) => one.name).join(", ")}`,
       "groups ls",
+      { kind: "unknown-group", subject: name },
     );
   }
-  if (group.closed !== undefined) refuse(`group ${quote(name)} is being removed`, "groups ls");
+  if (group.closed !== undefined) {
+    refuse(`group ${quote(name)} is being removed`, "groups ls", { kind: "being-removed", subject: name });
+  }
   return group;
 }
 
@@ -77,11 +81,17 @@ export function canVote(node: ClusterNode): boolean {
 /** Throws for a node that cannot get votes or replicas now. */
 export function checkCanVote({ nodes }: ClusterDocument, node: ClusterNode): void {
   const { name, isLeaving } = node;
-  if (isLeaving) refuse(`${name} is leaving the cluster`, `nodes invite ${freeName(nodes)}`);
+  if (isLeaving) {
+    refuse(`${name} is leaving the cluster`, `nodes invite ${freeName(nodes)}`, {
+      kind: "being-removed",
+      subject: name,
+    });
+  }
   if (isInvited(node)) {
     refuse(
       `${name} has not joined yet; a new invitation prints the command that it must run`,
       `nodes invite ${name}`,
+      { kind: "not-joined", subject: name },
     );
   }
 }

@@ -7,7 +7,7 @@ import type { GroupId, NodeId, Stamp } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { type GroupSpec, type LostGroup, nextGroupOf } from "../../../core/topology.ts";
 import { withoutRange, withRange } from "../../../core/key_ranges.ts";
-import type { Reason } from "../../../core/reasons.ts";
+import type { PendingReason } from "../../../core/reasons.ts";
 import { isFirst } from "../../../services/replica/replicas.ts";
 import type { Change } from "../document/change.ts";
 import {
@@ -181,7 +181,7 @@ export function settleLoss(id: GroupId): Change {
   };
 }
 
-export function pendingLosses(document: ClusterDocument): Reason[] {
+export function pendingLosses(document: ClusterDocument): PendingReason[] {
   return (document.lostGroups ?? []).flatMap(({ name, fenced }) => {
     if (fenced === undefined) return [];
     const left = unacknowledgedBy(document, fenced).map((node) => node.name);

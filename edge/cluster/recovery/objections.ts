@@ -1,6 +1,7 @@
 /** The evidence that forbids a recovery: one node cannot tell a loss from a partition, but other nodes' reports can. */
 import type { CarillonError } from "../../../core/errors.ts";
 import { mark } from "../../../core/mark.ts";
+import type { ErrorKind } from "../../../core/reason_kinds.ts";
 import { errorFrom, type Reason } from "../../../core/reasons.ts";
 import type { GroupConfig } from "../document/config_view.ts";
 import {
@@ -15,6 +16,7 @@ import {
 import { uncopiedGroups } from "./recovery.ts";
 
 export interface Objection extends Reason {
+  readonly kind: ErrorKind;
   /** The nodes that are not lost. */
   readonly nodes: readonly string[];
   readonly advice: string;

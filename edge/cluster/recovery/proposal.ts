@@ -1,8 +1,10 @@
 /** Errors that end with a command which loses data. It follows its condition, and is never offered as the thing to try. */
 import { CarillonError, type ErrorCode, type ErrorDetails } from "../../../core/errors.ts";
+import type { ErrorKind } from "../../../core/reason_kinds.ts";
 import { type Reason, reasonOf } from "../../../core/reasons.ts";
 
 export interface Proposal extends Reason {
+  readonly kind: ErrorKind;
   readonly action: string;
   /** What follows `text`, with its punctuation, up to "run:". */
   readonly condition: string;
@@ -18,6 +20,6 @@ export function proposing(code: ErrorCode, proposal: Proposal, details: ErrorDet
 }
 
 export function proposalOf(error: CarillonError): Proposal | undefined {
-  const parts: Partial<Proposal> = { ...error.facts["wording"] as object, ...reasonOf(error) };
+  const parts = { ...error.facts["wording"] as object, ...reasonOf(error) } as Partial<Proposal>;
   return parts.condition === undefined || parts.next === undefined ? undefined : parts as Proposal;
 }

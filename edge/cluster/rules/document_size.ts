@@ -16,7 +16,7 @@ const boundsSizeMax = 16_000_000;
 const startBytesMax = clusterValueBytesMax - (128 << 10);
 /** Covers the numbers and flags that a move adds on its way. */
 const progressBytes = 100;
-const about = { kind: "configuration-size" };
+const about = { kind: "configuration-size" } as const;
 const advice = "To make room, let moves finish, or merge key ranges with their neighbours";
 
 type Sizes = Readonly<Record<"whole" | "bounds", number>>;

@@ -1,6 +1,7 @@
 /** The rules for moving keys and logs. Their refusals name groups and no tenant's keys, since `place` reports them too. */
 import type { GroupId } from "../../../core/ids.ts";
 import { overlapsAny } from "../../../core/key_ranges.ts";
+import type { ErrorKind } from "../../../core/reason_kinds.ts";
 import { groupName } from "../../../core/topology.ts";
 import { etcdKeys } from "../../../services/machines/kv/etcd_layout.ts";
 import { keysCommand, rangeText } from "../changes/keys.ts";
@@ -33,7 +34,7 @@ export function checkClosedTarget(before: ClusterDocument, after: ClusterDocumen
 export function checkLeavingTarget(before: ClusterDocument, after: ClusterDocument): void {
   for (const target of targetsOf(before, after)) {
     const policy = policyOf(after, target);
-    const about = { kind: "leaving-target", subject: groupName(after, target) };
+    const about = { kind: "leaving-target", subject: groupName(after, target) } as const;
     if (policy?.successor !== undefined) {
       refuse(
         `group ${quote(about.subject)} is being removed with ${titleOf(policy)}`,
@@ -90,7 +91,7 @@ export function checkUncheckedLoss(before: ClusterDocument, after: ClusterDocume
 function refuseClosed(
   { groups }: ClusterDocument,
   ids: readonly GroupId[],
-  about: { readonly kind: string },
+  about: { readonly kind: ErrorKind },
 ): void {
   const subject = groups.find(({ id, restoring }) => restoring !== undefined && ids.includes(id))?.name;
   if (subject === undefined) return;

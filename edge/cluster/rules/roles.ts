@@ -43,7 +43,7 @@ export function checkLocalReads(before: ClusterDocument, after: ClusterDocument)
   const known = unleasable(before);
   const subject = unleasable(after).find((name) => !known.includes(name));
   if (subject === undefined) return;
-  const about = { kind: "local-reads", subject };
+  const about = { kind: "local-reads", subject } as const;
   if (after.order.merge !== "ts") refuse('local reads need cluster.merge = "ts"', "regions ls", about);
   refuse(
     `group ${quote(subject)} cannot both be a ring and have local reads`,

@@ -1,6 +1,6 @@
 /** Describes key and log moves for operators. */
 import type { GroupId } from "../../../core/ids.ts";
-import type { Reason } from "../../../core/reasons.ts";
+import type { PendingReason, Reason } from "../../../core/reasons.ts";
 import { groupName } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
@@ -123,7 +123,7 @@ export function pendingMoves(moves: Moves): string[] {
   return moveReasons(moves).map(({ text }) => text);
 }
 
-function moveReasons({ moves = [], logMoves = [], moveJobs = [] }: Moves): Reason[] {
+function moveReasons({ moves = [], logMoves = [], moveJobs = [] }: Moves): PendingReason[] {
   const busy = new Set(
     [...moves, ...logMoves].filter(({ state }) => state === "moving").map(({ job }) => job),
   );

@@ -1,6 +1,6 @@
 /** Describes the committed changes that are not complete yet, other than moves. */
 import type { NodeId } from "../../../core/ids.ts";
-import type { Reason } from "../../../core/reasons.ts";
+import type { PendingReason, Reason } from "../../../core/reasons.ts";
 import { allGroups, groupName, metaId, newcomersOf } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document/document.ts";
@@ -13,10 +13,10 @@ import { unacknowledgedBy } from "../changes/removal.ts";
 import { quoted } from "../document/refusals.ts";
 import { hasSettled } from "../document/voters.ts";
 
-export function pendingChanges(document: ClusterDocument, view: NodeView): Reason[] {
+export function pendingChanges(document: ClusterDocument, view: NodeView): PendingReason[] {
   const seen = new Map(everyGroup(view).map((group) => [group.group, group]));
   const names = new Map(document.nodes.map(({ id, name }) => [id, name]));
-  const groups = allGroups(document).flatMap((group) => {
+  const groups = allGroups(document).flatMap((group): PendingReason[] => {
     if (hasSettled(group, view)) return [];
     const { id, name, acceptors } = group;
     const { missing = [] } = seen.get(id) ?? {};
@@ -39,17 +39,17 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): Reaso
     ];
   });
   // A healthy group begins within a round trip or two, and calls wait for that.
-  const beginning = document.groups.flatMap(({ id, name, isNew }) => {
+  const beginning = document.groups.flatMap(({ id, name, isNew }): PendingReason[] => {
     const missing = isNew ? seen.get(id)?.missing.map((node) => names.get(node) ?? node) ?? [] : [];
     const text = `the new group ${name} has yet to begin: ${missing.join(", ")} cannot vote`;
     return missing.length > 0 ? [{ kind: "group-beginning", subject: name, text }] : [];
   });
-  const leaving = document.nodes.filter(({ isLeaving }) => isLeaving).map(({ name }) => ({
+  const leaving = document.nodes.filter(({ isLeaving }) => isLeaving).map(({ name }): PendingReason => ({
     kind: "node-leaving",
     subject: name,
     text: `${name} leaves as soon as no group needs it`,
   }));
-  const learning = document.groups.flatMap((group) => {
+  const learning = document.groups.flatMap((group): PendingReason[] => {
     if (group.next === undefined) return [];
     const newcomers = newcomersOf(group).map((node) => names.get(node) ?? node);
     return [
@@ -64,7 +64,7 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): Reaso
       },
     ];
   });
-  const closing = document.groups.flatMap(({ name, closed }) => {
+  const closing = document.groups.flatMap(({ name, closed }): PendingReason[] => {
     if (closed === undefined) return [];
     const left = unacknowledgedBy(document, closed).map((node) => node.name);
     return [
@@ -80,7 +80,7 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): Reaso
     ];
   });
   const down = silentIn(view);
-  const regions = (document.regions ?? []).flatMap((policy) => {
+  const regions = (document.regions ?? []).flatMap((policy): PendingReason[] => {
     if (policy.successor !== undefined) {
       return [
         {
@@ -113,7 +113,11 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): Reaso
   ];
 }
 
-function pendingShards(document: ClusterDocument, policy: RegionPolicy, down: readonly NodeId[]): Reason[] {
+function pendingShards(
+  document: ClusterDocument,
+  policy: RegionPolicy,
+  down: readonly NodeId[],
+): PendingReason[] {
   if (policy.emptying === undefined) {
     const next = stepIfUp(document, policy, down);
     // A command that has removed a node must not wait for this, since an invitation may follow.
@@ -138,7 +142,7 @@ function pendingShards(document: ClusterDocument, policy: RegionPolicy, down: re
   ];
 }
 
-export function adapting(policy: RegionPolicy, what: string): Reason {
+export function adapting(policy: RegionPolicy, what: string): PendingReason {
   return { kind: "region-adapting", ...subjectOf(policy), text: `${titleOf(policy)} is adapting ${what}` };
 }
 
@@ -147,7 +151,7 @@ function subjectOf(policy: RegionPolicy): Pick<Reason, "subject"> {
 }
 
 /** Drained nodes that still coordinate a group which another acceptor could take over. */
-function draining({ nodes, groups }: ClusterDocument, view: NodeView): Reason[] {
+function draining({ nodes, groups }: ClusterDocument, view: NodeView): PendingReason[] {
   const [seen, { peers }] = [everyGroup(view), view];
   const drained = nodes.filter(({ isDrained }) => isDrained);
   const unable = new Set([

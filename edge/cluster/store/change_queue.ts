@@ -3,6 +3,7 @@
  * the result of the one before, and is refused or cancelled by itself. See docs/design/placement.md.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { Entry } from "../../../services/api.ts";
 import type { Effects } from "../../../services/call/effects.ts";
 import { type Base, withoutEffect, type Written } from "./config_entries.ts";
@@ -193,8 +194,9 @@ function contended(): CarillonError {
 
 function cancelled(isSent: boolean, cause: unknown): CarillonError {
   const effect = isSent ? "The change may still be applied" : "Nothing was changed";
-  return new CarillonError("cancelled", `Cannot change the cluster: the request was cancelled. ${effect}`, {
-    outcome: isSent ? "unknown" : "none",
-    cause,
-  });
+  return errorFrom("cancelled", {
+    action: "change the cluster",
+    text: "the request was cancelled",
+    remark: `. ${effect}`,
+  }, { outcome: isSent ? "unknown" : "none", cause });
 }

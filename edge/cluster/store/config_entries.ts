@@ -5,6 +5,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { mark } from "../../../core/mark.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { CallOptions, Entry, Kv } from "../../../services/api.ts";
 import { type ClusterDocument, documentKey } from "../document/document.ts";
 import {
@@ -72,10 +73,11 @@ export class ConfigEntries {
     if (stored !== null) return this.#remember({ ...stored, version });
     const newer = await kv.get(documentKey, local);
     if (newer !== null && newer.version !== version) return await this.load(newer, options);
-    throw new CarillonError(
-      "internal",
-      "Cannot read the cluster's configuration: its key ranges are incomplete on this node; try: carillon doctor",
-    );
+    throw errorFrom("internal", {
+      action: "read the cluster's configuration",
+      text: "its key ranges are incomplete on this node",
+      next: "carillon doctor",
+    });
   }
 
   /** Replaces the document with compare-and-set. */
@@ -152,8 +154,12 @@ export function partOf(content: Uint8Array, part: number): Uint8Array {
 /** The error of a write that is no change of the configuration itself, whether or not it was applied. */
 export function withoutEffect(error: unknown): never {
   if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
-  const message = "Cannot change the cluster: the configuration group did not respond. Nothing was changed";
-  throw new CarillonError(error.code, `${message}; try: carillon doctor`, { retryable: true, cause: error });
+  throw errorFrom(error.code, {
+    action: "change the cluster",
+    text: "the configuration group did not respond",
+    remark: ". Nothing was changed",
+    next: "carillon doctor",
+  }, { retryable: true, cause: error });
 }
 
 function partsOf({ bytes }: Layer): number[] {

@@ -2,10 +2,10 @@
  * Reads, watches and updates the cluster configuration in the configuration group. The configuration files apply
  * until the first change.
  */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
-import { errorFrom, partsOf, reasonOf } from "../../../core/reasons.ts";
+import { errorFrom, partsOf, reasonOf, reworded } from "../../../core/reasons.ts";
 import { metaId, type Topology } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions, Entry, Kv } from "../../../services/api.ts";
@@ -305,9 +305,12 @@ export class ConfigStore {
       : `has no quorum, because ${missing.join(", ")} cannot be reached`;
     const effect = error.outcome === "none" ? "Nothing was changed" : "The change may still be applied";
     const group = `the configuration group ${meta!.name}`;
-    throw restated(error, `Cannot change the cluster: ${group} ${why}. ${effect}; try: carillon doctor`, {
-      facts: { group: meta!.name, ...missing.length > 0 && { nodes: missing } },
-    });
+    throw reworded(error, {
+      action: "change the cluster",
+      text: `${group} ${why}`,
+      remark: `. ${effect}`,
+      next: "carillon doctor",
+    }, { facts: { group: meta!.name, ...missing.length > 0 && { nodes: missing } } });
   }
 
   async #follow(): Promise<void> {

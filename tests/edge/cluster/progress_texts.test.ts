@@ -36,7 +36,7 @@ test.each<[string[], ClusterDocument]>([
   [["shard fra.2 is removed as soon as its keys and logs have moved"], withFields(sharded, { emptying: 2 })],
 ])("pending: %j", (sentences, document) => {
   // The reasons are also those that are derived for an older node.
-  expect(pendingChanges(document, viewOf(document))).toEqual([...pendingReasonsOf({ pending: sentences })]);
+  expect(pendingReasonsOf({ pending: sentences })).toEqual(pendingChanges(document, viewOf(document)));
 });
 
 test.each([

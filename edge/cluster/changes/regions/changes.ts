@@ -105,6 +105,7 @@ export function removeRegion(
       refuse(
         `keys or logs are moving from or to region ${quote(name)}; retry when that move is complete`,
         "keys ls",
+        { kind: "move-in-progress" },
       );
     }
     const isRemovable = (group: GroupSpec): boolean =>
@@ -123,6 +124,7 @@ export function removeRegion(
         other === undefined
           ? `${command} --keep-group`
           : `${command} --to ${quoted(policyOf(document, other.id)?.name ?? other.name)}`,
+        { kind: "not-empty", subject: name },
       );
     }
     if (policyOf(document, target.id)?.successor !== undefined) {
@@ -321,6 +323,7 @@ function checkSame(document: ClusterDocument, known: RegionPolicy, given: NewReg
   refuse(
     `region ${quote(name)} already exists with another policy`,
     `regions set ${quoted(name)} ${wanted}`,
+    { kind: "already-exists", subject: name },
   );
 }
 
@@ -377,11 +380,17 @@ function policyNamed({ regions, nodes }: ClusterDocument, name: string): RegionP
       refuse(
         `region ${quote(name)} has not been added, and has no nodes${didYouMean(name, places)}`,
         "regions ls",
+        { kind: "unknown-region", subject: name },
       );
     }
-    refuse(`region ${quote(name)} has not been added`, `regions add ${quoted(name)}`);
+    refuse(`region ${quote(name)} has not been added`, `regions add ${quoted(name)}`, {
+      kind: "unknown-region",
+      subject: name,
+    });
   }
-  if (policy.successor !== undefined) refuse(`region ${quote(name)} is being removed`, "regions ls");
+  if (policy.successor !== undefined) {
+    refuse(`region ${quote(name)} is being removed`, "regions ls", { kind: "being-removed", subject: name });
+  }
   return policy;
 }
 

@@ -38,7 +38,9 @@ export function addGlobal(
       : withGlobal(document, named, incarnations, down);
     const policy = declared.regions!.find(isGlobal)!;
     const group = groupOf(declared, policy);
-    if (policy.successor !== undefined) refuse("the group for global data is being removed", "global ls");
+    if (policy.successor !== undefined) {
+      refuse("the group for global data is being removed", "global ls", { kind: "being-removed" });
+    }
     if (named !== undefined && groupNamed(declared, named) !== group) {
       refuse(`global data is already in group ${quote(group.name)}`, `global add ${quoted(prefix)}`);
     }
@@ -64,7 +66,9 @@ export function removeGlobal(
     }
     if (keepGroup) return removeRegion(policy.name, { keepGroup })(document);
     if (isMoving(document, group.id) && isLast && policy.successor === undefined) {
-      refuse("global keys or logs are still moving; retry when that move is complete", "keys ls");
+      refuse("global keys or logs are still moving; retry when that move is complete", "keys ls", {
+        kind: "move-in-progress",
+      });
     }
     if (!isLast && !group.keys.some((owned) => overlap(owned, range))) return document;
     if (isLast && policy.successor !== undefined && to === undefined) return document;

@@ -5,6 +5,7 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { NodeId } from "../../../../core/ids.ts";
 import { mark } from "../../../../core/mark.ts";
+import { attemptOfMove } from "../../../../core/older_messages.ts";
 import { groupName, type GroupSpec } from "../../../../core/topology.ts";
 import type { NodeView } from "../../../../core/view.ts";
 import type { FailedMove } from "../../document/config_view.ts";
@@ -102,7 +103,8 @@ export function emptyingProblem(document: ClusterDocument, policy: RegionPolicy)
   const failure = failureOf(document, policy);
   if (failure === undefined || isMoving(document, policy.emptying!)) return null;
   if (nextTarget(document, policy, []) !== undefined) return null;
-  const reason = /^Cannot (.*)\. The move was cancelled/s.exec(failure.message)?.[1];
+  const { attempt, message } = failure;
+  const reason = attempt ? `${attempt.action}: ${attempt.cause}` : attemptOfMove(message);
   return `shard ${groupName(document, policy.emptying!)} is not being emptied: it cannot ${
     reason ?? "move its data"
   }. ` +
