@@ -1,7 +1,7 @@
 /** Recreates the layout of a backup before its data is written, and reports how the cluster still differs. */
 import { CarillonError } from "../../../core/errors.ts";
 import { normalized, overlapsAny } from "../../../core/key_ranges.ts";
-import { errorFrom, extended } from "../../../core/reasons.ts";
+import { errorFrom, extended, reasonOf } from "../../../core/reasons.ts";
 import type { Admin, CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
 import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import type { Head } from "../../backups/file/content.ts";
@@ -96,7 +96,14 @@ export async function restoreLayout(
   const take = async (admin: Admin, step: Step): Promise<number> => {
     tried.add(step.text);
     try {
-      const { version } = await retriesOn(call.runtime)(() => step.run(admin, timeoutOf(call)));
+      const { version } = await retriesOn(call.runtime)(() =>
+        step.run(admin, timeoutOf(call)).catch((error) => {
+          // Only now, since nodes of earlier releases neither need nor know the option.
+          if (!step.isMove || reasonOf(error)?.kind !== "closed-target") throw error;
+          const options = { ...timeoutOf(call), restores: true };
+          return step.run(admin, options);
+        })
+      );
       const count = changes.push(step.text);
       if (count <= notesMax) await call.output.note(`layout: ${step.text}`);
       else if (count % 1_000 === 0) await call.output.note(`layout: ${count} changes so far`);
