@@ -18,9 +18,19 @@ export function abandon(call: Call): Promise<number> {
     });
     if (call.output.format !== "text") await call.output.json(config);
     else {
-      await call.output.line("Any unfinished recovery is abandoned");
+      await call.output.line(
+        "Any unfinished recovery is abandoned, in the groups that work without its survivor",
+      );
       await call.output.note(
         "Start its survivor, which sets its own writes aside. Then run: carillon doctor",
+      );
+    }
+    // The change is applied, so a failure to ask must not fail the command.
+    const { losses = [], forced = [] } = await admin.recoveryStatus(timeoutOf(call)).catch(() => null) ?? {};
+    const skipped = new Set([...losses.map(({ group }) => group || "(the cluster)"), ...forced]);
+    if (skipped.size > 0) {
+      await call.output.note(
+        `Warning: that does not include ${[...skipped].join(", ")}; try: carillon recover`,
       );
     }
     return exits.fine;

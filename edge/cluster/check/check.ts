@@ -10,6 +10,7 @@ import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Effects } from "../../../services/call/effects.ts";
 import type { Services } from "../../../services/services.ts";
+import { forcedGroups } from "../recovery/recovery.ts";
 import type { ConfigStore } from "../store/config_store.ts";
 import { type ClusterDocument, initialDocument, type MoveProgress, movesOf } from "../document/document.ts";
 import { markChecked, uncheckedAmong, uncheckedGroups } from "../document/unchecked.ts";
@@ -140,6 +141,7 @@ export class ClusterCheck {
     const seen = await this.#document(options);
     const isEnding = endingIn(seen).some(({ source, target }) => uncheckedAmong(seen, [source, target]));
     if (uncheckedGroups(seen).length === 0 || isEnding) return;
+    if (forcedGroups(seen, this.#options.view()).length > 0) return;
     const { found, unchecked } = await this.#inspect(options, ofOwnership);
     // Keys outside all ranges cannot move, and no repair would end their finding.
     const isSafe = found.every(({ invariant, command }) =>

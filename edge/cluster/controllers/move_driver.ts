@@ -7,9 +7,10 @@
  *
  * A move is cancelled by an operator, or because its copy differs from the source or does not fit into the target.
  */
+import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
-import { isNewGroup, metaId } from "../../../core/topology.ts";
+import { type GroupSpec, isNewGroup, metaId } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import { MoveFailure } from "../../../services/call/move_steps.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
@@ -30,6 +31,7 @@ import { advanceMove, endMove, groupsNeeded, moveIn, switchKeys } from "../chang
 import { advanceBatch, batchIn, endBatch, waitsForKeys } from "../changes/log_moves.ts";
 import { failBatch, failMove } from "../changes/move_failures.ts";
 import { jobsAtLogs, settleLogs } from "../changes/move_jobs.ts";
+import { groupsAtSurvivors } from "../recovery/recovery.ts";
 
 export interface MoveDriverOptions {
   readonly configStore: ConfigStore;
@@ -49,7 +51,7 @@ export interface MoveDriverOptions {
 
 /** What differs between the move of a key range and that of a batch of logs. */
 interface Steps {
-  find(document: ClusterDocument): MoveProgress | undefined;
+  find(document: ClusterDocument): KeyMove | LogMove | undefined;
   /** The change that records a stage. It does nothing unless the move is in the preceding one. */
   advance(stage: "committed" | "reclaimed"): Change;
   /** Records that the target serves the data. */
@@ -95,6 +97,7 @@ export class MoveDriver {
   *tasks(document: ClusterDocument): Generator<readonly [name: string, run: () => Promise<void>]> {
     if (!hasSteps(document)) return;
     const view = this.#options.view();
+    const forced = groupsAtSurvivors(document, view);
     const chosen = new Map<string, boolean>();
     const drives = (needed: readonly GroupId[]): boolean => {
       const key = needed.join();
@@ -109,11 +112,13 @@ export class MoveDriver {
     for (const move of movesOf(document)) {
       const needed = groupsNeeded(move);
       if (!drives(needed) || !keyStages!.has(stageOf(move))) continue;
+      if (awaitsRecovery(move, forced)) continue;
       yield [`move ${move.number} in ${needed}`, () => this.#drive(document, this.#keySteps(document, move))];
     }
     for (const move of document.logMoves ?? []) {
       const needed = groupsNeeded(move);
       if (!drives(needed) || !logStages!.has(stageOf(move)) || waitsForKeys(document, move)) continue;
+      if (awaitsRecovery(move, forced)) continue;
       yield [
         `log move ${move.number} in ${needed}`,
         () => this.#drive(document, this.#logSteps(document, move)),
@@ -202,10 +207,20 @@ export class MoveDriver {
 
   /** Records that the move can no longer be cancelled. False if it has been cancelled, or completed. */
   async #commit(steps: Steps): Promise<boolean> {
-    return steps.find(
-      await this.#options.configStore.change(steps.advance("committed"), { actor: "reconciler" }),
-    )?.stage ===
-      "committed";
+    const { configStore, view } = this.#options;
+    const commit: Change = (document, down) => {
+      const move = steps.find(document);
+      // The copy may have begun before the force.
+      if (move !== undefined && awaitsRecovery(move, groupsAtSurvivors(document, view()))) {
+        throw new CarillonError(
+          "no-quorum",
+          "Cannot commit the move yet: a recovery is not finished; try: carillon recover",
+          { retryable: true },
+        );
+      }
+      return steps.advance("committed")(document, down);
+    };
+    return steps.find(await configStore.change(commit, { actor: "reconciler" }))?.stage === "committed";
   }
 
   /** The first such change of a batch also makes the others, because each would copy all ranges of two groups. */
@@ -288,6 +303,12 @@ export class MoveDriver {
     };
     return steps;
   }
+}
+
+/** If the recovery were abandoned, its group would forget the move, after the other had deleted its copy. A cancel is safe. */
+function awaitsRecovery({ source, target, stage }: KeyMove | LogMove, forced: readonly GroupSpec[]): boolean {
+  return stage !== "cancelled" && stage !== "reclaimed" &&
+    forced.some(({ id }) => id === source || id === target || id === metaId);
 }
 
 function hasSteps(document: ClusterDocument): boolean {

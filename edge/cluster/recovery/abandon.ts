@@ -8,7 +8,7 @@ import { errorFrom } from "../../../core/reasons.ts";
 import { allGroups, groupById, type GroupSpec, type Topology } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { Change } from "../document/change.ts";
-import { forcedGroups } from "./recovery.ts";
+import { groupsAtSurvivors } from "./recovery.ts";
 
 export const abandonCommand = "carillon recover --abandon";
 /** Earlier releases would ignore `abandonedEpoch`, and follow the survivor. */
@@ -41,7 +41,7 @@ export function abandonRecovery(topology: Topology, view: NodeView, commandLevel
         "data directory, and start it",
     });
   }
-  const forced = forcedGroups(topology, view);
+  const forced = groupsAtSurvivors(topology, view);
   if (forced.length > 0 && view.groups.every(({ contested }) => contested === undefined)) {
     throw errorFrom("bad-request", {
       ...refusal,

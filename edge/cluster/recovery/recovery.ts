@@ -323,11 +323,31 @@ export function withoutEmptied(lost: readonly string[], { nodes }: Emptied = non
   return lost.filter((name) => !nodes.includes(name));
 }
 
+/** The groups that still run in a forced epoch. The operator may yet abandon what they decide. */
+export function groupsAtSurvivors(topology: Topology, view: NodeView): readonly GroupSpec[] {
+  const groups = everyGroup(view);
+  const unrecorded = unrecordedGroups(topology, view);
+  return allGroups(topology).filter((spec) =>
+    unrecorded.includes(spec) || spec.forcedEpoch !== undefined &&
+      groups.some(({ group, epoch, acceptors }) =>
+        group === spec.id && epoch === spec.forcedEpoch && acceptors.length === 1
+      )
+  );
+}
+
 /**
- * Returns the groups that were forced although the configuration does not reflect it, because a recovery was
- * interrupted before the lost nodes were removed.
+ * Those of them whose recovery needs an operator to finish it. Any change records a forced epoch, but the next one does not
+ * begin while the lost nodes are among its acceptors.
  */
 export function forcedGroups(topology: Topology, view: NodeView): readonly GroupSpec[] {
+  return groupsAtSurvivors(topology, view).filter((group) =>
+    unrecordedGroups(topology, view).includes(group) ||
+    view.peers.some(({ node, suspected }) => suspected && group.acceptors.includes(node))
+  );
+}
+
+/** The groups that were forced although the configuration does not reflect it. */
+function unrecordedGroups(topology: Topology, view: NodeView): readonly GroupSpec[] {
   const groups = everyGroup(view);
   return allGroups(topology).filter(({ id, epoch }) =>
     groups.some(({ group, epoch: present }) => group === id && present > (epoch?.number ?? 0))
@@ -351,7 +371,7 @@ export function earlierSteps(
  * Gives forced groups a newer epoch with their configured acceptors. Their next change would otherwise look complete.
  */
 export function withAcceptorsRestored(document: ClusterDocument, view: NodeView): ClusterDocument {
-  const alone = forcedGroups(document, view);
+  const alone = unrecordedGroups(document, view);
   if (alone.length === 0) return document;
   MARK: mark?.("recovery: forced groups get their acceptors back");
   const again = (group: GroupSpec): GroupSpec => {

@@ -6,6 +6,7 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { abandonRecovery } from "../../../edge/cluster/recovery/abandon.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
+import { movesEnded } from "./lagging.ts";
 
 onVirtualTime();
 
@@ -116,3 +117,46 @@ test("a recovery is not abandoned at its survivor, with other flags, or below le
   expect(await run("--lose", "n1")).toContain("cannot be combined with --lose");
   expect(() => abandonRecovery(topology, cluster.running("n3").view(), 4)).toThrow("needs command level 5");
 });
+
+test.each(["abandoned", "finished"])(
+  "a move into a forced group waits until the recovery is %s",
+  async (end) => {
+    const others = ["n4", "n5", "n6"];
+    const twoGroups = withMeta(parseTopology({
+      nodes: [...all, ...others].map((name) => ({ name })),
+      groups: [
+        { name: "main", acceptors: others, learners: others, keys: [{ from: "l" }] },
+        { name: "side", acceptors: all, learners: all, keys: [{ to: "l" }] },
+      ],
+    }));
+    await using cluster = await Cluster.start(twoGroups, {
+      delayMs: () => 2,
+      durability: "sync",
+      segmentBytes: 1 << 18,
+    });
+    await cluster.settled();
+    const { kv, admin } = cluster.node("n4");
+    await kv.put("t/old", "kept");
+    await cluster.sleep(1_000);
+    cluster.kill(...lost);
+    await admin.moveKeys("side", { prefix: "t/" });
+    await cluster.sleep(4_000);
+    await cluster.node("n3").admin.forceRecovery(lost);
+    await cluster.sleep(2_000);
+    // This records the forced epoch, which does not finish the recovery.
+    await admin.inviteNode("n7");
+    await cluster.sleep(2_000);
+    expect(cluster.control("n4").config().moves).toHaveLength(1);
+    expect(cluster.control("n4").earlierSteps().forced).toEqual(["side"]);
+    expect(await cluster.node("n3").admin.abandonRecovery().catch(String)).toContain("follows its history");
+    if (end === "finished") await admin.finishRecovery(lost);
+    else {
+      await continueWithout(cluster);
+      await cluster.node("n1").admin.abandonRecovery();
+      await open(cluster, "n3");
+      await expectAt(cluster, all, "majority");
+    }
+    await movesEnded(cluster, "n4");
+    expect((await kv.get("t/old"))?.text()).toBe("kept");
+  },
+);
