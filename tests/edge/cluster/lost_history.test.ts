@@ -11,7 +11,7 @@ import { Watch } from "../../../edge/protocols/facades/deno/messages.ts";
 import { watch as denoWatch } from "../../../edge/protocols/facades/deno/watch.ts";
 import { Revisions } from "../../../edge/protocols/facades/etcd/revisions.ts";
 import * as pb from "../../../edge/protocols/facades/protobuf.ts";
-import type { Platform } from "../../../edge/util/timer.ts";
+import type { Platform, Timers } from "../../../edge/util/timer.ts";
 import { open as connect } from "../../../mod.ts";
 import type { Kv } from "../../../services/api.ts";
 import { order } from "../../../services/call/order.ts";
