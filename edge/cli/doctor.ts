@@ -131,7 +131,10 @@ function evidenceOf(
     );
     const reports = [own, ...others.filter((one) => one !== null)];
     const isServed = reports.every(({ groups }) => groups.every(({ coordinator }) => coordinator !== null));
-    if (isServed && !others.includes(null)) return null;
+    if (
+      isServed && examined.every(({ name }) => reports.every(({ reaches }) => reaches.includes(name))) &&
+      !others.includes(null)
+    ) return null;
     const missing = await node.admin.recoveryStatus({ timeoutMs: nodeMs }).catch(() => nothingMissing);
     return { config, reports, missing };
   });

@@ -7,7 +7,13 @@ import { pendingReasonsOf } from "../../admin/older_reasons.ts";
 import { checkCanClose } from "../../cluster/changes/restoring.ts";
 import { repairCommand } from "../../cluster/check/report.ts";
 import { quote, quoted } from "../../cluster/document/refusals.ts";
-import { diagnose, type Diagnosis, noCoordinator, noResponse } from "../../cluster/recovery/diagnosis.ts";
+import {
+  diagnose,
+  type Diagnosis,
+  noCoordinator,
+  noResponse,
+  twoHistories,
+} from "../../cluster/recovery/diagnosis.ts";
 import { type Evidence, planOf } from "../../cluster/recovery/evidence.ts";
 import { refusalFor } from "../../cluster/recovery/objections.ts";
 import { proposalOf, proposing } from "../../cluster/recovery/proposal.ts";
@@ -157,6 +163,17 @@ async function carryOut(
 
 /** Rollouts of earlier releases look for the words "every group has a quorum". */
 async function nothingToRecover(call: Call, admin: Admin, evidence: Evidence): Promise<CarillonError> {
+  const split = twoHistories(evidence);
+  if (split !== null) {
+    const [subject] = split.groups;
+    const text = `group ${subject} is served on both sides of a partition`;
+    const remark = ". Nothing was changed. Choose one side, as the diagnosis says";
+    return await diagnosed(
+      call,
+      errorFrom("bad-request", { kind: "has-quorum", subject, action: "recover", text, remark }),
+      split,
+    );
+  }
   const stalled = noCoordinator(evidence);
   // An earlier recovery may have been interrupted before its repair, or have had none.
   const damage = stalled === null ? await damageOf(call, admin) : [];

@@ -42,6 +42,9 @@ export function outageFindings(evidence: Evidence, urlFlag: string): Finding[] {
   // A node that is refused for its release seems lost, and has a finding of its own.
   if (kind === "other-release") return [];
   if (kind === "contested-recovery") {
+    if (next === undefined) {
+      return [wrong("outage", text, `keep clients away from one side; see ${lossTable}`)];
+    }
     return [wrong("outage", text, `to keep their writes, and set the survivor's aside: ${next}${urlFlag}`)];
   }
   if (kind === "no-data") {

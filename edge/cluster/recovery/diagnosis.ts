@@ -24,8 +24,8 @@ export const lossKinds = [
   "other-cluster",
   "other-release",
   "no-data",
-  "partition",
   "contested-recovery",
+  "partition",
   "unfinished-recovery",
   "lost-group",
   "lost-quorum",
@@ -68,6 +68,8 @@ export function diagnose(evidence: Evidence, damage: readonly Damage[] = []): Di
   const outages = outagesOf(evidence);
   return refusedNodes(evidence) ??
     noData(evidence) ??
+    twoHistories(evidence) ??
+    stoppedSurvivor(evidence) ??
     partition(evidence, outages) ??
     openRecovery(evidence) ??
     lostData(evidence, outages) ??
@@ -147,28 +149,68 @@ function noData({ reports }: Evidence): Diagnosis | null {
   return { kind: "no-data", text, nodes, groups: [], next: "carillon status" };
 }
 
+/** Both sides of a partition serve a group, one of them by force. Either choice loses writes, so neither is the next command. */
+export function twoHistories(evidence: Evidence): Diagnosis | null {
+  const { config } = evidence;
+  const reports = ofOneCluster(evidence.reports);
+  const beyond = ({ reaches }: NodeReport): string[] =>
+    config.nodes.filter(({ name, state }) => state !== "invited" && !reaches.includes(name)).map(({ name }) =>
+      name
+    );
+  const splits = groupsOf(config).flatMap((group) => {
+    const serving = reports.filter((report) => report.reaches.includes(coordinatorAt(report, group) ?? ""));
+    const survivor = serving.find((report) =>
+      coordinatorAt(report, group) === report.node && lacksQuorum(group, beyond(report))
+    );
+    const other = survivor &&
+      serving.find((report) => !survivor.reaches.includes(coordinatorAt(report, group)!));
+    return survivor && other ? { name: group.name, survivor, other: coordinatorAt(other, group)! } : [];
+  });
+  if (splits.length === 0) return null;
+  const { survivor, other } = splits[0]!;
+  const groups = splits.map(({ name }) => name);
+  const text =
+    `an unfinished recovery has continued ${
+      listOf(groups)
+    } at ${survivor.node}, but ${other} is serving too, ` +
+    `and one side's writes will be lost. To keep those of ${other}, run "carillon recover --abandon" there. ` +
+    `Only to give them up, run "carillon ${recoverCommand(beyond(survivor), [])}" at ${survivor.node}`;
+  return { kind: "contested-recovery", text, nodes: [survivor.node], groups };
+}
+
+function stoppedSurvivor({ missing: { contested = [] } }: Evidence): Diagnosis | null {
+  if (contested.length === 0) return null;
+  const text = `an unfinished recovery has chosen ${listOf(contested)}, but the other nodes have continued`;
+  return {
+    kind: "contested-recovery",
+    text,
+    nodes: contested,
+    groups: [],
+    next: "carillon recover --abandon",
+  };
+}
+
 function partition(evidence: Evidence, outages: readonly Diagnosis[]): Diagnosis | null {
   const plan = planOf(evidence);
   // Lost nodes that have returned are no reason to leave a recovery unfinished.
   if (plan === null && evidence.missing.forced?.length) return null;
-  const objection = plan && objectionTo(plan.lose, evidence);
+  const objection = plan === null ? unreachedNodes(evidence) : objectionTo(plan.lose, evidence);
   return outages.find(({ kind }) => kind === "partition") ??
     (objection &&
       { kind: "partition", text: objection.text, nodes: objection.nodes, groups: [], next: doctor });
 }
 
+/** Running nodes that the asked one cannot reach, even if no group has stopped. */
+function unreachedNodes(
+  { reports, missing: { silent } }: Evidence,
+): Pick<Diagnosis, "text" | "nodes"> | null {
+  const nodes = reports.map(({ node }) => node).filter((node) => silent.includes(node));
+  if (nodes.length === 0) return null;
+  return { nodes, text: `running nodes are partitioned: ${reports[0]!.node} cannot reach ${listOf(nodes)}` };
+}
+
 function openRecovery(evidence: Evidence): Diagnosis | null {
-  const { config, missing: { forced = [], contested = [], silent } } = evidence;
-  if (contested.length > 0) {
-    const text = `an unfinished recovery has chosen ${listOf(contested)}, but the other nodes have continued`;
-    return {
-      kind: "contested-recovery",
-      text,
-      nodes: contested,
-      groups: [],
-      next: "carillon recover --abandon",
-    };
-  }
+  const { config, missing: { forced = [], silent } } = evidence;
   if (forced.length === 0) return null;
   const voters = groupsOf(config).flatMap(({ name, acceptors }) => forced.includes(name) ? acceptors : []);
   const { lose, giveUp } = planOf(evidence) ??

@@ -131,3 +131,36 @@ test("an interrupted recovery is finished although the lost nodes serve again", 
   expect(await cluster.carillon(1, ["recover", "--lose", "n2,n3"])).toMatchObject({ code: 0 });
   expect(cluster.control(1).config().nodes.map(({ name }) => name)).toEqual(["n1", "n4"]);
 });
+
+test("after a force in a partition, both sides are told of the other, and neither choice is advised", async () => {
+  await using cluster = await start();
+  cluster.isolate([1]);
+  await cluster.sleep(4_000);
+  await cluster.node(1).admin.forceRecovery([...majority, "n4"]);
+  await cluster.node(2).kv.put("x", "new");
+  for (const node of [1, 2]) {
+    const { stderr } = await cluster.carillon(node, ["recover"]);
+    expect(stderr).toMatch(
+      /contested-recovery: .* at n1, but n2 is serving too.*--abandon.*Only to .*--lose n2,n3,n4/,
+    );
+    expect(stderr).not.toMatch(/try: .*--(lose|abandon)|nothing is lost/);
+  }
+  expect((await cluster.carillon(2, ["doctor"])).stdout).toStartWith("✗\toutage\tan unfinished recovery");
+});
+
+test("a broken link is a partition, even if it stops no group", async () => {
+  await using cluster = await start();
+  cluster.cut([1], [3]);
+  await cluster.sleep(4_000);
+  expect((await cluster.carillon(1, ["recover"])).stderr).toContain("partitioned: n1 cannot reach n3");
+});
+
+test("a group that has never begun is not said to have data at risk", async () => {
+  await using cluster = await start();
+  cluster.kill(4);
+  await cluster.node(1).admin.addGroup("side", { acceptors: ["n4"], learners: ["n4"] });
+  await cluster.sleep(4_000);
+  const { stderr } = await cluster.carillon(1, ["recover"]);
+  expect(stderr).toContain("Group side has yet to begin");
+  expect(stderr).not.toContain("Data is at risk");
+});

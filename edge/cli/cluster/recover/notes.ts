@@ -1,5 +1,6 @@
 /** What `recover` prints before and after a recovery. */
 import type { CheckReport, ClusterConfig, RecoveryResult } from "../../../admin/api.ts";
+import { pendingReasonsOf } from "../../../admin/older_reasons.ts";
 import { rangeText } from "../../../cluster/changes/keys.ts";
 import { repairCommand } from "../../../cluster/check/report.ts";
 import type { Emptied } from "../../../cluster/document/config_view.ts";
@@ -48,7 +49,18 @@ export async function showLosses({ output }: Call, evidence: Evidence, diagnosis
 export async function notePlan(call: Call, { config, missing }: Evidence, plan: RecoveryPlan): Promise<void> {
   const { output } = call;
   const { silent, emptied, forced = [] } = missing;
-  const { needed, lose, giveUp, uncopied } = plan;
+  const { needed, lose, giveUp } = plan;
+  // Without the configuration group, this node may have missed that a group has begun.
+  const isCurrent = missing.losses.every(({ group }) => group !== "");
+  const unused = pendingReasonsOf(config).flatMap(({ kind, subject }) =>
+    isCurrent && kind === "group-beginning" ? subject! : []
+  );
+  for (const name of unused) {
+    await output.note(
+      `Group ${name} has yet to begin, so it has no data and needs no recovery. Give it other nodes, or remove it: carillon groups --help`,
+    );
+  }
+  const uncopied = plan.uncopied.filter(({ name }) => !unused.includes(name));
   for (const group of uncopied) await output.note(lossText(group, emptied));
   for (const advice of new Set(uncopied.map((group) => restoreAdvice(config, group)))) {
     await output.note(advice);
