@@ -65,10 +65,11 @@ export function withoutData(root: string, clusterId: string): CarillonError {
     kind: "cluster-not-found",
     subject: clusterId,
     action: `begin a new cluster in "${root}"`,
-    text: `cluster.id says that this node belongs to cluster ${clusterId}, but neither ` +
-      `this directory nor a reachable node has its data`,
-    remark: `. Check node.data, and that the volume is mounted. If the disk is lost, ` +
-      `list the other nodes as "carillon config export" prints them. Only to begin an empty cluster, as for a restore, remove cluster.id`,
+    text:
+      `cluster.id says that this node belongs to cluster ${clusterId}, but neither this directory nor a reachable node has its data`,
+    remark:
+      ". Check node.data, and that the volume is mounted. If the disk is lost, list the other nodes as " +
+      '"carillon config export" prints them. Only to begin an empty cluster, as for a restore, remove cluster.id',
   });
 }
 

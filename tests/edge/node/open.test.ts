@@ -175,7 +175,7 @@ test("a node with peers needs its own private key and every node's public key", 
   expect(await refusal({ data: join(directory, "keyless") })).toBe(
     `Cannot use the key file ${
       join(directory, "keyless")
-    }/node.key: there is no such file, although a key is listed for this node; check that its volume is mounted, and node.data and node.key. Only if the key is lost, run "carillon init" and list the new one`,
+    }/node.key: there is no such file, although a key is listed for this node; check that its volume is mounted, and node.data and node.key. Only if the key is lost, run "carillon init" and list the new one; try: carillon config show --origin`,
   );
   expect(await refusal({ privateKey: privateKeyOf("b") })).toStartWith(
     'Cannot be node "a": its private key holds the key of node "b";',

@@ -31,12 +31,13 @@ export async function readKeyFile(
 ): Promise<readonly KeyPair[]> {
   const found = await lookAt(path);
   if (found === null && isListed) {
-    throw missing(
-      path,
-      "there is no such file, although a key is listed for this node",
-      "; check that its volume is mounted, and node.data and node.key. " +
-        'Only if the key is lost, run "carillon init" and list the new one',
-    );
+    throw errorFrom("config", {
+      action: `use the key file ${path}`,
+      text: "there is no such file, although a key is listed for this node",
+      remark:
+        '; check that its volume is mounted, and node.data and node.key. Only if the key is lost, run "carillon init" and list the new one',
+      next: "carillon config show --origin",
+    });
   }
   if (found === null) throw missing(path, "there is no such file", `; run "carillon init" to make it`);
   return keysIn(found, path, cryptography);
