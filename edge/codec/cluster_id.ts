@@ -13,6 +13,11 @@ export function isClusterId(text: string): boolean {
   return /^(?!0+$)[\da-f]{32}$/.test(text);
 }
 
+/** False if either has no id. */
+export function areDifferentClusters(one: string = "", other: string = ""): boolean {
+  return one !== "" && other !== "" && one !== other;
+}
+
 export function newClusterId(entropy: () => number): string {
   return Array.from({ length: clusterIdBytes / 4 }, () => (entropy() || 1).toString(16).padStart(8, "0"))
     .join("");

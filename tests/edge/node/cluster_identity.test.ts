@@ -1,6 +1,7 @@
 /** The id of a cluster: how nodes get it, and what keeps a cluster apart from one that was begun from the same files. */
 import { expect, test } from "bun:test";
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
+import { reasonOf } from "../../../core/reasons.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { holdMarker } from "../../../edge/node/markers.ts";
@@ -241,7 +242,7 @@ test("a wrong cluster.id stops only its own node", async () => {
   const { cluster, settings, crashes } = site;
   const id = await idOf(cluster, 1);
   settings.clusterId = otherId;
-  expect(await cluster.restart([3]).catch(String)).toContain(`belongs to cluster ${id}`);
+  expect(await cluster.restart([3]).catch(reasonOf)).toMatchObject({ kind: "other-cluster", subject: id });
   await cluster.restart([3], wipe);
   await cluster.sleep(4_000);
   expect(crashes).toEqual([expect.stringMatching(`^n3: .*the other nodes belong to cluster ${id}`)]);
@@ -257,7 +258,7 @@ test("a standalone node with cluster.id does not start on an empty directory", a
   settings.clusterId = await idOf(cluster, 1);
   await cluster.restart([1]);
   expect(await read(cluster, 1)).toBe("yes");
-  expect(await cluster.restart([1], wipe).catch(String)).toContain("that the volume is mounted");
+  expect(await cluster.restart([1], wipe).catch(reasonOf)).toMatchObject({ kind: "cluster-not-found" });
 });
 
 test("a cluster in memory has no id, and begins again", async () => {
@@ -269,16 +270,23 @@ test("a cluster in memory has no id, and begins again", async () => {
   expect(await read(cluster, 1)).toBe("absent");
 });
 
-test("a removed node that returns is told so over UDP", async () => {
-  await using site = await start(4, { links: { driver: "udp" } });
-  const { cluster, crashes } = site;
-  cluster.kill(4);
-  await cluster.sleep(2_000);
-  expect(await cluster.carillon(1, ["nodes", "remove", "n4"])).toMatchObject({ code: 0 });
-  await cluster.open(4);
-  await cluster.sleep(2_000);
-  expect(crashes).toEqual([expect.stringMatching(/^n4: .*the cluster has removed it/)]);
-});
+test.each(["udp", "h2"] as const)(
+  "a removed node is told so, but only by its own cluster: %s",
+  async (driver) => {
+    await using site = await start(4, { links: { driver } });
+    const { cluster, settings, crashes } = site;
+    cluster.kill(4);
+    await cluster.sleep(2_000);
+    expect(await cluster.carillon(1, ["nodes", "remove", "n4"])).toMatchObject({ code: 0 });
+    await cluster.open(4);
+    await cluster.sleep(2_000);
+    expect(crashes).toEqual([expect.stringMatching(/^n4: .*the cluster has removed it/)]);
+    settings.clusterId = otherId;
+    await cluster.restart([4], wipe);
+    await cluster.sleep(2_000);
+    expect(cluster.running(4).isRemoved).toBe(false);
+  },
+);
 
 test.each([["an empty", wipe], ["its", undefined]])(
   "a node that returns with %s directory does not deny a group that it has missed",

@@ -140,7 +140,7 @@ export function answerHandshake(
   { runtime, identity }: { readonly runtime: Runtime; readonly identity: Identity },
   claim: Claim,
   { nonce, message }: { readonly nonce: string; readonly message: string },
-): Answered | { readonly refusal: string } {
+): Answered | { readonly refusal: string; readonly clusterId?: string } {
   const bytes = message.length > messageTextMax ? null : fromBase64Url(message);
   if (bytes === null) return { refusal: "its handshake is malformed" };
   let stranger: Uint8Array | null = null;
@@ -155,14 +155,16 @@ export function answerHandshake(
         if (identity.roster.nodeOf(publicKey) === claim.from) return true;
         stranger = publicKey;
         identity.onUnlisted?.(claim.from);
-        return false;
+        // The payload shows whether it is this cluster that has removed the sender.
+        return identity.hasLeft?.(claim.from) === true;
       },
     });
     const payload = handshake.read(bytes);
-    if (payload === null) {
-      if (stranger !== null) break;
-      continue;
+    if (stranger !== null) {
+      const refusal = `its key ${keyText(stranger)} is not listed for it`;
+      return { refusal, ...payload && { clusterId: decodeClusterId(payload) } };
     }
+    if (payload === null) continue;
     const answer = handshake.write(nothing);
     if (answer === null) break;
     return {
@@ -174,9 +176,7 @@ export function answerHandshake(
     };
   }
   return {
-    refusal: stranger === null
-      ? "its handshake is for another node or cluster, or for a key that this node does not hold"
-      : `its key ${keyText(stranger)} is not listed for it`,
+    refusal: "its handshake is for another node or cluster, or for a key that this node does not hold",
   };
 }
 

@@ -10,11 +10,12 @@ import { answerChannel } from "./channel.ts";
 import { type Answered, answerHandshake, type Claim } from "./handshake.ts";
 import { holds } from "../keys/key.ts";
 import { Incoming } from "./incoming.ts";
-import { type Lane, lanesOf } from "../link.ts";
+import { type Lane, lanesOf, type LinkOptions } from "../link.ts";
 import { JoinResponder, type JoinResponderOptions } from "../join/responder.ts";
 import { joinPath } from "../join/handshake.ts";
 import { Nonces } from "./nonces.ts";
 import { headerNames, problem } from "../requests.ts";
+import { areDifferentClusters } from "../../../codec/cluster_id.ts";
 
 export const streamPath = "/link/v1/stream";
 
@@ -23,6 +24,8 @@ export const streamPath = "/link/v1/stream";
  * few percent of a core, and is far more than nodes need.
  */
 const handshakes = { perSecond: 200, burst: 1_000 } as const;
+
+type ServerOptions = JoinResponderOptions & Pick<LinkOptions, "clusterId">;
 
 export interface ServerEvents {
   /** See `LinkEvents.onHandshake`. */
@@ -44,7 +47,7 @@ interface AcceptedStream {
 }
 
 export class LinkServer {
-  readonly #options: JoinResponderOptions;
+  readonly #options: ServerOptions;
   readonly #events: ServerEvents;
   readonly #nonces: Nonces;
   readonly #joinResponder: JoinResponder;
@@ -55,7 +58,7 @@ export class LinkServer {
   readonly #open = new Map<string, Incoming>();
   #refused = 0;
 
-  constructor(options: JoinResponderOptions, events: ServerEvents) {
+  constructor(options: ServerOptions, events: ServerEvents) {
     this.#options = options;
     this.#events = events;
     this.#nonces = new Nonces(options.runtime);
@@ -92,7 +95,9 @@ export class LinkServer {
       return refusal(429, "overloaded", "too many handshakes at once");
     }
     const answered = answerHandshake(this.#options, claim, { nonce, message });
-    if ("refusal" in answered) return this.#refuse(claim, answered.refusal, "access denied");
+    if ("refusal" in answered) {
+      return this.#refuse(claim, answered.refusal, "access denied", answered.clusterId);
+    }
     this.#nonces.spend(nonce);
     this.#handshakes.reserve(claim.from, host);
     const accept = claim.lane === channelLane ? this.#events.channelsOf?.(claim.from) : undefined;
@@ -128,9 +133,11 @@ export class LinkServer {
     return refusal(401, "unauthenticated", detail, { [headerNames.nonce]: this.#nonces.issue() });
   }
 
-  #refuse({ from }: Claim, why: string, told = why): Response {
+  #refuse({ from }: Claim, why: string, told = why, clusterId?: string): Response {
     this.#refused++;
-    if (this.#options.identity.hasLeft?.(from)) {
+    if (
+      this.#options.identity.hasLeft?.(from) && !areDifferentClusters(clusterId, this.#options.clusterId?.())
+    ) {
       // Only the removed node's operator has to act, so nothing is logged here.
       return refusal(410, "forbidden", "the cluster has removed this node");
     }

@@ -108,6 +108,7 @@ export class Endpoint {
       sideOf: (connectionId) => this.#side(connectionId),
     });
     this.#responder = new Responder({
+      clusterId: options.clusterId,
       identity,
       cryptography,
       random,

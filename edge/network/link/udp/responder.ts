@@ -24,6 +24,7 @@ import {
   writeVersion,
 } from "./messages.ts";
 import { Packets } from "./packet.ts";
+import { areDifferentClusters } from "../../../codec/cluster_id.ts";
 
 type Init = HandshakeMessage & { kind: "init" };
 
@@ -34,6 +35,7 @@ const cookieNonceBytes = 16;
 
 export interface ResponderOptions {
   readonly identity: Identity;
+  readonly clusterId?: (() => string) | undefined;
   readonly cryptography: Cryptography;
   readonly random: (bytes: number) => Uint8Array;
   readonly now: Millis;
@@ -183,7 +185,10 @@ export class Responder {
     }
     const payload = decodeInit(plaintext);
     if (hasLeft) {
-      if (payload === null) return null;
+      // Another cluster may have a healthy node of that number.
+      if (payload === null || areDifferentClusters(payload.clusterId, this.#options.clusterId?.())) {
+        return null;
+      }
       counts.handshakesRefused++;
       return this.#withoutState(writeRemoved(cryptography, payload.responseKey, init.connectionId));
     }
