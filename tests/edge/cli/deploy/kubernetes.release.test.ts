@@ -133,6 +133,7 @@ withKubernetes(
       operator,
       ["c-fra-0", "c-sin-0"],
       (pod) => `kubectl delete pvc data-${pod} --wait=false; kubectl delete pod ${pod}`,
+      { discards: true },
     );
     expect(
       await operator.run("carillon deploy kubernetes --image own:stable --force; ! carillon rollout up 2>&1"),

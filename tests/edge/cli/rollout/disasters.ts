@@ -7,7 +7,7 @@ export async function expectRestorable(
   operator: Operator,
   nodes: readonly [string, string],
   lose: (node: string) => string,
-  { flags = "--name c --regions fra,sin --nodes-per-region 1" } = {},
+  { flags = "--name c --regions fra,sin --nodes-per-region 1", discards = false } = {},
 ): Promise<void> {
   const cli = "carillon rollout run --";
   await operator.install(flags);
@@ -19,5 +19,5 @@ export async function expectRestorable(
   expect(await operator.run(`${restore} --region sin; ${compare}`)).not.toMatch(/starting .*fra/);
   await operator.run(`carillon rollout up ${nodes[1]} --restart; ${compare}`);
   await operator.run(nodes.map(lose).join("\n"));
-  await operator.run(`${restore}; ${compare}`);
+  await operator.run(`${restore}${discards ? " --discard" : ""}; ${compare}`);
 }
