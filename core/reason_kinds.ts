@@ -25,6 +25,7 @@ export type ErrorKind =
   | "etcd-keys"
   | "local-reads"
   | "unfinished-recovery"
+  | "contested-recovery"
   | "unchecked-loss"
   | "command-level"
   | "configuration-size"
