@@ -157,8 +157,9 @@ test("a broken link is a partition, even if it stops no group", async () => {
 
 test("a group that has never begun is not said to have data at risk", async () => {
   await using cluster = await start();
-  cluster.kill(4);
+  cluster.isolate([4]);
   await cluster.node(1).admin.addGroup("side", { acceptors: ["n4"], learners: ["n4"] });
+  cluster.kill(4);
   await cluster.sleep(4_000);
   const { stderr } = await cluster.carillon(1, ["recover"]);
   expect(stderr).toContain("Group side has yet to begin");
