@@ -10,7 +10,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
-import { type GroupSpec, isNewGroup, metaId } from "../../../core/topology.ts";
+import { isNewGroup, metaId } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import { MoveFailure } from "../../../services/call/move_steps.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
@@ -31,6 +31,7 @@ import { advanceMove, endMove, groupsNeeded, moveIn, switchKeys } from "../chang
 import { advanceBatch, batchIn, endBatch, waitsForKeys } from "../changes/log_moves.ts";
 import { failBatch, failMove } from "../changes/move_failures.ts";
 import { jobsAtLogs, settleLogs } from "../changes/move_jobs.ts";
+import { awaitsRecovery } from "../recovery/abandon.ts";
 import { groupsAtSurvivors } from "../recovery/recovery.ts";
 
 export interface MoveDriverOptions {
@@ -207,20 +208,25 @@ export class MoveDriver {
 
   /** Records that the move can no longer be cancelled. False if it has been cancelled, or completed. */
   async #commit(steps: Steps): Promise<boolean> {
-    const { configStore, view } = this.#options;
+    const { configStore } = this.#options;
     const commit: Change = (document, down) => {
-      const move = steps.find(document);
-      // The copy may have begun before the force.
-      if (move !== undefined && awaitsRecovery(move, groupsAtSurvivors(document, view()))) {
-        throw new CarillonError(
-          "no-quorum",
-          "Cannot commit the move yet: a recovery is not finished; try: carillon recover",
-          { retryable: true },
-        );
-      }
+      this.#checkNotHeld(steps, document);
       return steps.advance("committed")(document, down);
     };
     return steps.find(await configStore.change(commit, { actor: "reconciler" }))?.stage === "committed";
+  }
+
+  /** A copy may have begun before the force. */
+  #checkNotHeld(steps: Steps, document: ClusterDocument = this.#options.configStore.document!): void {
+    const move = steps.find(document);
+    if (move === undefined || !awaitsRecovery(move, groupsAtSurvivors(document, this.#options.view()))) {
+      return;
+    }
+    throw new CarillonError(
+      "no-quorum",
+      "Cannot continue the move yet: a recovery is not finished; try: carillon recover",
+      { retryable: true },
+    );
   }
 
   /** The first such change of a batch also makes the others, because each would copy all ranges of two groups. */
@@ -244,6 +250,7 @@ export class MoveDriver {
     const concurrent = {
       settled: movesOf(document)[0]!.number - 1,
       isCommitted: move.stage === "committed",
+      beforeHandOver: (): void => this.#checkNotHeld(steps),
       commit: (): Promise<boolean> => this.#commit(steps),
     };
     const task = {
@@ -284,6 +291,7 @@ export class MoveDriver {
       settled: Math.min(...document.logMoves!.map((one) => one.number)) - 1,
       epoch: view().groups.find(({ group }) => group === source)?.epoch ?? 0,
       isCommitted: move.stage === "committed",
+      beforeHandOver: (): void => this.#checkNotHeld(steps),
       commit: (): Promise<boolean> => this.#commit(steps),
     };
     const steps: Steps = {
@@ -303,12 +311,6 @@ export class MoveDriver {
     };
     return steps;
   }
-}
-
-/** If the recovery were abandoned, its group would forget the move, after the other had deleted its copy. A cancel is safe. */
-function awaitsRecovery({ source, target, stage }: KeyMove | LogMove, forced: readonly GroupSpec[]): boolean {
-  return stage !== "cancelled" && stage !== "reclaimed" &&
-    forced.some(({ id }) => id === source || id === target || id === metaId);
 }
 
 function hasSteps(document: ClusterDocument): boolean {

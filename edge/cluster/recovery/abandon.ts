@@ -5,9 +5,10 @@
 import type { Contest } from "../../../core/effects.ts";
 import type { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
-import { allGroups, groupById, type GroupSpec, type Topology } from "../../../core/topology.ts";
+import { allGroups, groupById, type GroupSpec, metaId, type Topology } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { Change } from "../document/change.ts";
+import type { KeyMove } from "../document/document.ts";
 import { groupsAtSurvivors } from "./recovery.ts";
 
 export const abandonCommand = "carillon recover --abandon";
@@ -68,6 +69,15 @@ export function abandonRecovery(topology: Topology, view: NodeView, commandLevel
     groups: document.groups.map(voided),
     meta: voided(document.meta),
   });
+}
+
+/** If the recovery were abandoned, its group would forget the move, after the other had deleted its copy. A cancel is safe. */
+export function awaitsRecovery(
+  { source, target, stage }: Pick<KeyMove, "source" | "target" | "stage">,
+  forced: readonly GroupSpec[],
+): boolean {
+  return stage !== "cancelled" && stage !== "reclaimed" &&
+    forced.some(({ id }) => id === source || id === target || id === metaId);
 }
 
 /** The error with which the survivor exits. */

@@ -1,7 +1,7 @@
 /** Describes key and log moves for operators. */
 import type { GroupId } from "../../../core/ids.ts";
 import type { PendingReason, Reason } from "../../../core/reasons.ts";
-import { groupName } from "../../../core/topology.ts";
+import { groupName, type GroupSpec } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
@@ -11,6 +11,8 @@ import { groupsNeeded, keysCommand, rangeText } from "../changes/keys.ts";
 import { cancelCommand, logsText, waitsForKeys } from "../changes/log_moves.ts";
 import { sourcesLeft } from "../changes/move_jobs.ts";
 import { uncheckedAmong } from "../document/unchecked.ts";
+import { awaitsRecovery } from "../recovery/abandon.ts";
+import { groupsAtSurvivors } from "../recovery/recovery.ts";
 
 /** More cleanups than this share one sentence. */
 const cleanupsNamedMax = 3;
@@ -63,14 +65,14 @@ export function withMoves(
 }
 
 export function moveStatuses(document: ClusterDocument, view: NodeView): MoveStatus[] {
-  const lost = lostIn(view);
+  const [lost, forced] = [lostIn(view), groupsAtSurvivors(document, view)];
   return movesOf(document).map((move) => {
     const { number, from, to } = move;
     const cancel = move.stage === "copying"
       ? keysCommand("cancel", groupName(document, move.target), move)
       : null;
     const endsHistory = isActive(move) && leavesRegion(document, move.source, move.target);
-    const status = statusOf(document, lost, move, rangeText(move), cancel);
+    const status = statusOf(document, lost, forced, move, rangeText(move), cancel);
     return { number, from, to, ...status, ...endsHistory && { endsHistory } };
   });
 }
@@ -151,7 +153,7 @@ function moveReasons({ moves = [], logMoves = [], moveJobs = [] }: Moves): Pendi
 }
 
 export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogMoveStatus[] {
-  const lost = lostIn(view);
+  const [lost, forced] = [lostIn(view), groupsAtSurvivors(document, view)];
   return (document.logMoves ?? []).map((move) => {
     const { id, selection, isLast, isOver, ...rest } = move;
     const cancel = isLast ? null : cancelCommand(groupName(document, move.target), selection);
@@ -159,7 +161,14 @@ export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogM
       "prefix" in selection ? ` in group ${groupName(document, move.source)}` : ""
     }`;
     // More batches may follow one that has moved.
-    const status = statusOf(document, lost, { ...rest, ...isLast && isOver && { isOver } }, subject, cancel);
+    const status = statusOf(
+      document,
+      lost,
+      forced,
+      { ...rest, ...isLast && isOver && { isOver } },
+      subject,
+      cancel,
+    );
     const description = waitsForKeys(document, move)
       ? `${subject} will follow their keys`
       : status.description;
@@ -176,6 +185,7 @@ function lostIn(view: NodeView): readonly GroupId[] {
 function statusOf(
   document: ClusterDocument,
   lost: readonly GroupId[],
+  forced: readonly GroupSpec[],
   move: MoveProgress,
   subject: string,
   cancel: string | null,
@@ -188,6 +198,7 @@ function statusOf(
   const description = [
     `${subject} ${progressOf(move, source, target)}`,
     ...blockedBy.map((name) => `group ${name} has no quorum`),
+    ...awaitsRecovery(move, forced) ? ["that waits until the recovery is finished or abandoned"] : [],
     ...blockedBy.length > 0 && cancel !== null ? [`to cancel: carillon ${cancel}`] : [],
   ].join("; ");
   const job = move.job !== undefined && { job: move.job };

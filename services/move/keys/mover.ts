@@ -79,6 +79,8 @@ export interface Concurrent {
   readonly settled: number;
   /** An earlier attempt has called `commit`. */
   readonly isCommitted?: boolean;
+  /** Throws if the move could not commit now, so that the source keeps serving. */
+  readonly beforeHandOver?: () => void;
   /** Records that the move can no longer be cancelled. False if it has been cancelled, or completed. */
   readonly commit: () => Promise<boolean>;
 }
@@ -186,6 +188,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     await idempotency.copy();
     await orderAfter(context, target, source, lastCopyAt);
     MARK: mark?.("move: about to hand over");
+    concurrent?.beforeHandOver?.();
     const handedOver = await step(context, source, handOver!);
     if (handedOver.isDone) return;
     assert(

@@ -46,6 +46,8 @@ export interface LogMoveTask extends Pick<command.Step, "number" | "settled" | "
   readonly selection: LogSelection;
   /** An earlier attempt has called `commit`. */
   readonly isCommitted?: boolean;
+  /** Throws if the move could not commit now, so that the source keeps serving. */
+  readonly beforeHandOver?: () => void;
   /** Records that the move can no longer be cancelled. False if it has been cancelled, or completed. */
   readonly commit: () => Promise<boolean>;
 }
@@ -86,6 +88,7 @@ export class LogMover {
     let after = start;
     if (await copier.open() && await copier.copyWhileInUse()) {
       MARK: mark?.("log move: about to hand over");
+      task.beforeHandOver?.();
       const handedOver = await step(context, task, "source", command.opHandOver, { logs });
       if (handedOver.result.kind === "over") return "over";
       MARK: mark?.("log move: the source has handed over");

@@ -146,7 +146,8 @@ test.each(["abandoned", "finished"])(
     // This records the forced epoch, which does not finish the recovery.
     await admin.inviteNode("n7");
     await cluster.sleep(2_000);
-    expect(cluster.control("n4").config().moves).toHaveLength(1);
+    expect(cluster.control("n4").config().pending.join()).toContain("waits until the recovery is finished");
+    expect((await kv.get("t/old"))?.text()).toBe("kept");
     expect(cluster.control("n4").earlierSteps().forced).toEqual(["side"]);
     expect(await cluster.node("n3").admin.abandonRecovery().catch(String)).toContain("follows its history");
     if (end === "finished") await admin.finishRecovery(lost);
