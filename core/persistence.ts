@@ -50,7 +50,9 @@ export class Persistence {
     if (group === undefined) return null;
     // The old acceptors must not forget that their epoch has ended. They drop their logs once the new ones have voted.
     const changesVoters = (group.log.isClosed || !group.epochs.isSettled) && record.kind !== "promise";
-    return (group.id === metaId || changesVoters) && group.isAcceptor ? group.id : null;
+    // A restore continues after an outage, and would not notice that earlier pages are gone.
+    const isRestoring = (group.context.topology.restoring ?? group.spec.restoring) !== undefined;
+    return (group.id === metaId || changesVoters || isRestoring) && group.isAcceptor ? group.id : null;
   }
 
   /** Null unless this node votes in the group, and has the log of the ballot that it has promised. */

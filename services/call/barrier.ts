@@ -44,17 +44,21 @@ export async function hasLoggedCommits(context: Context, lost: GroupId): Promise
 /** A group that lost the outcome of a multi-group command could not ask the removed group again. */
 async function beginSyncOfAll(context: Context): Promise<Sync> {
   const syncs = await Promise.all(
-    Array.from(context.replicas.kvs.keys(), (group) => beginSync(context, group)),
+    awaitedGroups(context).map((group) => beginSync(context, group)),
   );
   return async () => void await Promise.all(syncs.map((sync) => sync()));
 }
 
 function orderNoOps(context: Context): Promise<readonly { readonly position: Position }[]> {
   return Promise.all(Array.from(
-    [...context.replicas.kvs.keys()].filter((group) => isAwaited(context, group)),
+    awaitedGroups(context),
     (group) =>
       order(context, { service: kvService, group, bytes: encodeExpire(0), what, options: undefined }),
   ));
+}
+
+function awaitedGroups(context: Context): GroupId[] {
+  return [...context.replicas.kvs.keys()].filter((group) => isAwaited(context, group));
 }
 
 /** A group that is new or closed has no data, so it must not hold up the others while it lacks a quorum. */

@@ -250,3 +250,36 @@ test("a group remembers a transaction until the other one has synced the decisio
   await commit(10);
   expect(commits.size).toBeGreaterThanOrEqual(10);
 });
+
+test.each([["group", { groups: ["g2"] }], ["cluster", {}]])(
+  "a closed %s acknowledges only the restored data that it has synced",
+  async (_, closed) => {
+    await using cluster = await start();
+    const { admin, kv } = cluster.node(other);
+    await admin.beginRestore("monday", closed);
+    stall(cluster, target);
+    const restore = () => cluster.at(other).forRestore.kv.put("m", "restored", { timeoutMs: 1_000 });
+    expect(await restore().catch((error) => error)).toMatchObject({ code: "timeout" });
+    await losePower(cluster, target);
+    await until("the restore continues", () => restore().catch(() => null));
+    await admin.finishRestore(closed);
+    stall(cluster, target);
+    expect(await cluster.time(() => kv.put("n", "new"))).toBeLessThan(50);
+    await losePower(cluster, target);
+    expect((await until("a read", () => kv.get("m").catch(() => null))).text()).toBe("restored");
+  },
+);
+
+test("a new group that cannot begin does not hold up the removal of another", async () => {
+  await using cluster = await start(together);
+  const { admin } = cluster.node(1);
+  await admin.addGroup("empty", { acceptors: ["n1"] });
+  await ended(cluster);
+  cluster.pause(3);
+  await admin.addGroup("stuck", { acceptors: ["n3"] });
+  await admin.removeGroup("empty");
+  await until(
+    "it is removed",
+    async () => (await admin.config()).groups.every(({ name }) => name !== "empty"),
+  );
+});

@@ -210,7 +210,7 @@ test("ranges leave the document only after a held upgrade, and survive restarts,
   await store().put("cluster", { json: inline });
   await store().deleteRange({ prefix: "ranges/" });
   await cluster.restart(["fra"], (directory) => {
-    for (const file of ["cluster", "cluster.mirror"]) rmSync(join(directory, file));
+    for (const file of ["cluster", "cluster.mirror"]) rmSync(join(directory, file), { force: true });
   });
   await cluster.ready();
   expect((await cluster.node("fra").admin.repair()).repaired).toContainEqual(

@@ -38,7 +38,7 @@ function responding(responses: unknown[], level = 4): Context {
   return fake({
     upgraded: { supports: (needed: number) => needed <= level, held: null },
     orderer: { topology: plain, self: 9, subscriptions: [] },
-    replicas: { log: () => ({ machine }) },
+    replicas: { kvs: new Map(), log: () => ({ machine }) },
     peers: { call: () => responses.length > 0 ? Promise.resolve(responses.shift()) : expect.unreachable() },
   });
 }
