@@ -7,7 +7,7 @@ import { addGroups } from "../../../edge/cluster/changes/spanning.ts";
 import { initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { giveUpGroups } from "../../../edge/cluster/recovery/give_up.ts";
-import { Cluster, wipe } from "../../harness/cluster.ts";
+import { Cluster, type Node, wipe } from "../../harness/cluster.ts";
 import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
 import { nodesIn } from "./regional.ts";
@@ -24,6 +24,17 @@ async function start(topology: Topology): Promise<Cluster> {
   await cluster.settled();
   await cluster.sleep(500);
   return cluster;
+}
+
+/** The nodes die before they learn of the change. A pause breaks no link, so the others still take them for up. */
+async function dyingDuring(
+  cluster: Cluster,
+  nodes: readonly Node[],
+  change: () => Promise<unknown>,
+): Promise<void> {
+  for (const node of nodes) cluster.pause(node);
+  await change();
+  cluster.kill(...nodes);
 }
 
 function completed(cluster: Cluster): Promise<unknown> {
@@ -46,8 +57,7 @@ test(
       const node = cluster.node(1);
       await node.kv.put("t/key", "1");
       await node.log("t/log").create();
-      cluster.kill(2, 3);
-      await node.admin.addGroup("side", { acceptors: founders });
+      await dyingDuring(cluster, [2, 3], () => node.admin.addGroup("side", { acceptors: founders }));
       await node.admin.moveKeys("side", { prefix: "t/" });
       await expect(node.log("early").create({ group: "side" })).rejects.toMatchObject({
         code: "no-quorum",
@@ -107,8 +117,7 @@ test("a group that has begun is not replaced, even without keys", async () => {
 test("a group on named nodes waits for them, and begins once the operator names others", async () => {
   await using cluster = await start(plain);
   const { admin } = cluster.node(1);
-  cluster.kill(2, 3);
-  await admin.addGroup("side", { acceptors: founders });
+  await dyingDuring(cluster, [2, 3], () => admin.addGroup("side", { acceptors: founders }));
   await cluster.sleep(6_000);
   expect(groupsOf(cluster)[1]).toBe(`2 side: ${founders}`);
   expect((await admin.config()).pending).toEqual([
@@ -143,8 +152,7 @@ test(
   reaching(["new group: one that cannot begin is replaced"], async () => {
     const groups = [{ name: "main", acceptors: ["iad-1"], keys: [{}] }];
     await using cluster = await start(parseTopology({ nodes: nodesIn({ iad: 1, fra: 5 }), groups }));
-    cluster.kill("fra-1", "fra-2");
-    await cluster.node(1).admin.addRegion("fra", {});
+    await dyingDuring(cluster, ["fra-1", "fra-2"], () => cluster.node(1).admin.addRegion("fra", {}));
     await completed(cluster);
     expect(groupsOf(cluster)[1]).toBe("3 fra: fra-3,fra-4,fra-5");
     expect(cluster.control(1).groupsOfKeys()("fra/key")).toBe("fra");
