@@ -26,6 +26,7 @@ import { outlineOf, type Stored } from "../document/range_layers.ts";
 import { forcedGroups, withAcceptorsRestored } from "../recovery/recovery.ts";
 import { awaitingStore, droppedSharding, withoutSharding } from "../regions/sharding.ts";
 import { Turns } from "./turns.ts";
+import { isInvited } from "../document/refusals.ts";
 
 const retryMs = 500;
 /** How long the first change waits to hear from all nodes, since it would plan without those that are just starting. */
@@ -348,7 +349,9 @@ export class ConfigStore {
     while (self !== undefined) {
       await sleep(after, retryMs, signal);
       if (signal.aborted) return;
-      if (!this.#meta?.acceptors.some((voter) => topology.nodes.every(({ id }) => id !== voter))) continue;
+      // It has no key of a node that it knows only as invited.
+      const known = this.document?.nodes.filter((node) => !isInvited(node)) ?? topology.nodes;
+      if (!this.#meta?.acceptors.some((voter) => known.every(({ id }) => id !== voter))) continue;
       MARK: mark?.("configuration: a node returns to voters that it does not know");
       await this.catchUp(self, "local").catch((error) => {
         if (!(error instanceof CarillonError)) throw error;
