@@ -50,7 +50,7 @@ export class Disturbances {
 
   /** Of the path between two nodes, in either direction, or of the node itself if they are the same. */
   of(a: NodeId, b: NodeId = a): Disturbance {
-    const key = 1_000 * Math.min(a, b) + Math.max(a, b);
+    const key = keyOf(a, b);
     if (!this.#all.has(key)) this.#all.set(key, new Disturbance());
     return this.#all.get(key)!;
   }
@@ -78,8 +78,14 @@ export class Disturbances {
     return `disturbed: ${names.join(" ") || "nothing"}`;
   }
 
+  /** Forgets the cluster's start. A path that is still bad keeps its age, since its link may have been silent all along. */
   clear(): void {
-    this.#all.clear();
+    const { machines } = this.#world;
+    for (const a of machines.keys()) {
+      for (const b of machines.keys()) {
+        if (a === b || this.#stateBetween(a, b) === "healthy") this.#all.delete(keyOf(a, b));
+      }
+    }
   }
 
   observe(): void {
@@ -120,4 +126,8 @@ export class Disturbances {
     const longestMs = 50 * delayTypicalMs + Math.max(network.extraMs(a, b), network.extraMs(b, a));
     return drops || bytesPerMs < ampleBytesPerMs || longestMs > limits.stallMs ? "impaired" : "healthy";
   }
+}
+
+function keyOf(a: NodeId, b: NodeId): number {
+  return 1_000 * Math.min(a, b) + Math.max(a, b);
 }
