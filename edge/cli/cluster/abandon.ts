@@ -8,6 +8,14 @@ export function abandon(call: Call): Promise<number> {
     ["force", "repair"].find((flag) => call.on(flag));
   if (other !== undefined) call.fail(`--abandon cannot be combined with --${other}`);
   return withNode(call, async ({ admin }) => {
+    const before = await admin.recoveryStatus(timeoutOf(call));
+    if (before.silent.length + before.losses.length === 0 && !before.forced && !before.contested) {
+      if (call.output.format !== "text") await call.output.json(await admin.config(timeoutOf(call)));
+      else {await call.output.line(
+          "There is nothing to abandon: all nodes are up, and no recovery is unfinished",
+        );}
+      return exits.fine;
+    }
     const config = await admin.abandonRecovery(timeoutOf(call)).catch((error: unknown): never => {
       if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
       throw new CarillonError(

@@ -76,6 +76,7 @@ test.each([0, 3])(
     await open(cluster, "n3");
     await expectAt(cluster, all, "majority");
     expect([crashes.length, withCopies(cluster)]).toEqual([1, ["n3"]]);
+    expect((await cluster.carillon("n1", ["recover", "--abandon"])).stdout).toContain("nothing to abandon");
     expect((await cluster.node("n1").admin.repair()).findings).toEqual([]);
     await cluster.sleep(2_000);
     for (const node of all) expect(cluster.control(node).config().nodes.map(({ name }) => name)).toEqual(all);
