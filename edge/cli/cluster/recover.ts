@@ -286,11 +286,15 @@ async function checkGivenUp(call: Call, admin: Admin, givenUp: readonly Uncopied
   const pending = pendingReasonsOf(config).find(({ kind }) => kind === "giving-up")?.text;
   if (pending === undefined) return;
   // A loss may be reported late. The nodes of that group acknowledge nothing until it is recovered too.
-  const { emptied } = await admin.recoveryStatus(timeoutOf(call));
+  const { losses, emptied } = await admin.recoveryStatus(timeoutOf(call));
   const others = uncopiedGroups(config, emptied?.nodes ?? [], emptied)
     .filter(({ name }) => givenUp.every((group) => group.name !== name));
+  const stopped = losses.filter(({ group, missing }) =>
+    missing.every((name) => emptied?.nodes.includes(name)) && givenUp.every(({ name }) => name !== group)
+  );
+  const wiped = [...new Set(stopped.flatMap(({ missing }) => missing))];
   if (others.length > 0) {
-    const holders = new Set(others.flatMap(({ holders }) => holders));
+    const holders = new Set([...others.flatMap(({ holders }) => holders), ...wiped]);
     throw proposing("no-quorum", {
       kind: "no-copy",
       subject: others[0]!.name,
@@ -298,6 +302,20 @@ async function checkGivenUp(call: Call, admin: Admin, givenUp: readonly Uncopied
       text: `${pending}, and group ${others[0]!.name} is lost too`,
       condition: `. ${rescueOf(others[0]!, emptied)}; only to continue without all its keys and logs`,
       next: `carillon ${recoverCommand([...holders], others.map(({ label }) => label))}`,
+    }, { outcome: "applied", retryable: false });
+  }
+  if (stopped.length > 0) {
+    throw proposing("no-quorum", {
+      kind: "unnamed-node",
+      subject: wiped[0]!,
+      action: "finish the recovery",
+      text: `${pending}, and the quorum of group ${
+        stopped[0]!.group || config.configurationGroup?.name
+      } is lost too`,
+      condition: `. Restore the data directories of ${
+        wiped.join(", ")
+      }; only to continue without their last writes`,
+      next: `carillon ${recoverCommand(wiped, [])}`,
     }, { outcome: "applied", retryable: false });
   }
   throw errorFrom("timeout", {

@@ -75,3 +75,34 @@ test("a repeated finishRecovery does not deny the first, even after a restart", 
   expect(message).toContain("An earlier request has recovered group sin");
   expect(message).not.toContain("Nothing was changed");
 });
+
+test("a give-up that waits for a quorum whose loss is reported late names the next command", async () => {
+  const topology = withMeta(parseTopology({
+    nodes: ["fra", "iad", "sin"].map((name) => ({ name })),
+    groups: [
+      { name: "fra", acceptors: ["fra"], learners: ["fra"], keys: [{ to: "m" }] },
+      { name: "both", acceptors: ["iad"], learners: ["fra", "iad"], keys: [{ from: "m" }] },
+      { name: "sin", acceptors: ["sin"], learners: ["sin"], keys: [] },
+    ],
+  }));
+  await using cluster = await Cluster.start(topology, {
+    delayMs: () => 2,
+    durability: "sync",
+    segmentBytes: 1 << 18,
+  });
+  await cluster.settled();
+  await cluster.node("fra").kv.put("x", "1");
+  await cluster.sleep(1_000);
+  await cluster.restart(["iad", "sin"], wipe);
+  await cluster.sleep(4_000);
+  const { losses } = ClusterControl.prototype;
+  using _ = spyOn(ClusterControl.prototype, "losses").mockImplementation(function (this: ClusterControl) {
+    return this.config().lostGroups === undefined ? [] : losses.call(this);
+  });
+  expect((await giveUp(cluster, "sin", "monday")).stderr).toMatch(
+    /group both is lost too.*run: carillon recover --lose iad\n/,
+  );
+  expect(await cluster.carillon("fra", ["recover", "--lose", "iad"])).toMatchObject({ code: 0 });
+  await cluster.sleep(2_000);
+  expect(cluster.control("fra").config().pending).toEqual([]);
+});
