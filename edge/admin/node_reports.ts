@@ -15,6 +15,7 @@ export function reportOf(status: ClusterStatus): NodeReport {
     groups: groups.map(({ id, coordinator }) => ({ id, coordinator })),
     hasLog: groups.some(({ decided }) => decided > 0),
     isEmpty: notReadyReasonsOf(status).some(({ kind }) => kind === "unconfirmed"),
+    isRemoved: notReadyReasonsOf(status).some(({ kind }) => kind === "removed"),
     clusterId,
     ofOtherCluster: namesWith("otherCluster"),
     ofOtherRelease: namesWith("refusal"),

@@ -1,6 +1,6 @@
 /** carillon recover: says what is lost, and restores a quorum after most acceptors of a group are permanently lost. */
 import { CarillonError, restated } from "../../../core/errors.ts";
-import { errorFrom, partsOf, reworded } from "../../../core/reasons.ts";
+import { errorFrom, extended, partsOf, reworded } from "../../../core/reasons.ts";
 import { policies, retry } from "../../../services/call/retry.ts";
 import type { Admin, CheckReport, ClusterConfig, RecoveryResult, RecoveryStatus } from "../../admin/api.ts";
 import { pendingReasonsOf } from "../../admin/older_reasons.ts";
@@ -10,6 +10,7 @@ import { quote, quoted } from "../../cluster/document/refusals.ts";
 import {
   diagnose,
   type Diagnosis,
+  firstSteps,
   noCoordinator,
   noResponse,
   twoHistories,
@@ -31,7 +32,7 @@ import { sleep } from "../../util/timer.ts";
 import { type Call, exits, UsageError } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
-import { isSilence, withOutageAdvice } from "../no_response.ts";
+import { isSilence } from "../no_response.ts";
 import { warnOfPolicies } from "./cluster.ts";
 import { examine } from "./recover/examine.ts";
 import {
@@ -85,11 +86,20 @@ function recoverLost(call: Call): Promise<number> {
       checkCanClose((await node.status(timeoutOf(call))).commandLevel ?? 0);
     }
     const config = await admin.config(timeoutOf(call)).catch(async (error) => {
-      throw isSilence(error) ? await diagnosed(call, withOutageAdvice(error), noResponse) : error;
+      if (!isSilence(error)) throw error;
+      throw await diagnosed(call, extended(error, { remark: `. ${firstSteps["no-response"]}` }), noResponse);
     });
     const evidence = await examine(call, node, config, lost ?? []);
     const { missing, running, objection } = evidence;
     const diagnosis = diagnose(evidence);
+    if (diagnosis.kind === "removed-node") {
+      const remark = `. Nothing was changed. ${firstSteps[diagnosis.kind]}`;
+      throw await diagnosed(
+        call,
+        errorFrom("bad-request", { action: "recover", text: diagnosis.text, remark }),
+        diagnosis,
+      );
+    }
     if (objection !== null) throw await diagnosed(call, refusalFor(objection), diagnosis);
     const plan = planOf(evidence);
     if (
@@ -178,11 +188,12 @@ async function nothingToRecover(call: Call, admin: Admin, evidence: Evidence): P
   // An earlier recovery may have been interrupted before its repair, or have had none.
   const damage = stalled === null ? await damageOf(call, admin) : [];
   const diagnosis = diagnose(evidence, damage);
+  const step = firstSteps[diagnosis.kind];
   const reason = stalled !== null
     ? {
       kind: "no-coordinator" as const,
       text: stalled.text,
-      remark: ". Nothing was changed. Repeat the command in a few seconds",
+      remark: `. Nothing was changed. ${step ?? "Repeat the command in a few seconds"}`,
     }
     : damage.length > 0
     ? {
@@ -190,6 +201,12 @@ async function nothingToRecover(call: Call, admin: Admin, evidence: Evidence): P
       text: `every group has a quorum, but the cluster is damaged. ${damage[0]!.message}`,
       remark: ". Nothing was changed",
       next: at(call, damage[0]!.command),
+    }
+    : !["none", "lost-minority"].includes(diagnosis.kind)
+    ? {
+      kind: "nothing-lost" as const,
+      text: "every group has a quorum, so there is nothing to force",
+      remark: `. Nothing was changed${step === undefined ? "" : `. ${step}`}`,
     }
     : {
       kind: "nothing-lost" as const,

@@ -1,5 +1,13 @@
 /** The causes of an outage, which `doctor` shows before their symptoms. */
-import { diagnose, type Diagnosis, listOf, lossTable, outagesOf } from "../../cluster/recovery/diagnosis.ts";
+import { abandonCommand } from "../../cluster/recovery/abandon.ts";
+import {
+  diagnose,
+  type Diagnosis,
+  firstSteps,
+  listOf,
+  lossTable,
+  outagesOf,
+} from "../../cluster/recovery/diagnosis.ts";
 import { type Evidence, planOf } from "../../cluster/recovery/evidence.ts";
 import { regionOfGroup } from "../../cluster/regions/owner.ts";
 import { shellWord } from "../../util/escape.ts";
@@ -38,31 +46,34 @@ export function withLinksFolded(findings: readonly Finding[]): readonly Finding[
 
 /** One finding for each cause. `urlFlag` is appended to commands, so that they reach the same cluster. */
 export function outageFindings(evidence: Evidence, urlFlag: string): Finding[] {
-  const { kind, text, next } = diagnose(evidence);
+  const { kind, text, groups } = diagnose(evidence);
   // A node that is refused for its release seems lost, and has a finding of its own.
   if (kind === "other-release") return [];
   if (kind === "contested-recovery") {
-    if (next === undefined) {
+    if (groups.length > 0) {
       return [wrong("outage", text, `keep clients away from one side; see ${lossTable}`)];
     }
-    return [wrong("outage", text, `to keep their writes, and set the survivor's aside: ${next}${urlFlag}`)];
-  }
-  if (kind === "no-data") {
     return [
       wrong(
         "outage",
         text,
-        `check that the volumes are mounted, and start the other nodes; see ${lossTable}`,
+        `to keep their writes, and set the survivor's aside: ${abandonCommand}${urlFlag}`,
       ),
     ];
   }
-  return outagesOf(evidence).map((outage) => {
+  const first = kind === "no-data" || kind === "removed-node"
+    ? [wrong("outage", text, `${firstSteps[kind]}; see ${lossTable}`)]
+    : [];
+  if (kind === "removed-node") return first;
+  // Empty nodes explain what looks like a partition, but not the loss of others.
+  const outages = outagesOf(evidence).filter((outage) => kind !== "no-data" || outage.kind !== "partition");
+  return first.concat(outages.map((outage) => {
     const { text, groups } = outage;
     const effect = groups.join() === evidence.config.configurationGroup?.name
       ? "the configuration, credentials and the list of logs cannot be changed"
       : `requests for ${groups.length === 1 ? "group" : "groups"} ${listOf(groups)} fail`;
     return wrong("outage", `${text}, so ${effect}`, remedyFor(outage, evidence, urlFlag));
-  });
+  }));
 }
 
 function remedyFor({ kind, nodes, groups }: Diagnosis, evidence: Evidence, urlFlag: string): string {

@@ -21,6 +21,7 @@ import { recoverCommand, type Uncopied, uncopiedGroups } from "./recovery.ts";
 /** The rows of the manual's table, in its order. The first that applies is the diagnosis. */
 export const lossKinds = [
   "no-response",
+  "removed-node",
   "other-cluster",
   "other-release",
   "no-data",
@@ -36,6 +37,22 @@ export const lossKinds = [
   "none",
 ] as const;
 export type LossKind = (typeof lossKinds)[number];
+
+/** What to do first, where the next step is not a command. */
+export const firstSteps: Partial<Record<LossKind, string>> = {
+  "no-response":
+    "If other nodes may be running, name one with --url. If all are down, start their machines, which loses nothing",
+  "removed-node": "Stop this node, and ask a current member with --url",
+  "other-cluster":
+    "Delete nothing: those nodes may have the last copy. Check the volumes and cluster.id of all nodes",
+  "other-release": "Those nodes still have their data, so upgrade them",
+  "no-data":
+    "Mount the volumes, and start the other nodes. The empty nodes' file must list those that have data",
+  "contested-recovery":
+    `Either side may have acknowledged writes. "carillon recover --abandon" sets the survivor's aside, ` +
+    "and finishing the recovery loses the others'",
+  partition: "Repair the network",
+};
 
 export const lossTable: string = "docs/operating/disaster-recovery.md#decide-what-is-lost";
 
@@ -66,13 +83,14 @@ export const noResponse: Diagnosis = {
 
 export function diagnose(evidence: Evidence, damage: readonly Damage[] = []): Diagnosis {
   const outages = outagesOf(evidence);
-  return refusedNodes(evidence) ??
+  return removedNode(evidence) ??
+    refusedNodes(evidence) ??
     noData(evidence) ??
     twoHistories(evidence) ??
     stoppedSurvivor(evidence) ??
     partition(evidence, outages) ??
     openRecovery(evidence) ??
-    lostData(evidence, outages) ??
+    lostData(evidence) ??
     noCoordinator(evidence) ??
     damaged(damage) ??
     lostMinority(evidence) ??
@@ -119,6 +137,12 @@ export function listOf(names: readonly string[]): string {
   return names.slice(0, namesMax).join(", ") + (rest > 0 ? ` and ${rest} more` : "");
 }
 
+/** The asked node's configuration is outdated, so the real cluster seems lost or cut off. */
+function removedNode({ reports: [own] }: Evidence): Diagnosis | null {
+  if (!own?.isRemoved) return null;
+  return { kind: "removed-node", text: `the cluster has removed ${own.node}`, nodes: [own.node], groups: [] };
+}
+
 /** A refused node seems lost, but may have the data. */
 function refusedNodes({ reports }: Evidence): Diagnosis | null {
   const own = ofOneCluster(reports);
@@ -141,11 +165,18 @@ function refusedNodes({ reports }: Evidence): Diagnosis | null {
   };
 }
 
+/** An empty node refuses a survivor that its file does not list, which looks like a partition. */
 function noData({ reports }: Evidence): Diagnosis | null {
-  const nodes = reports.filter(({ isEmpty }) => isEmpty).map(({ node }) => node);
-  const hasBegun = reports.some(({ hasLog }) => hasLog);
-  if (nodes.length === 0 || hasBegun) return null;
-  const text = `${listOf(nodes)} started without data, and no reachable node has any`;
+  const holders = reports.filter(({ hasLog }) => hasLog).map(({ node }) => node);
+  const nodes = reports.filter(({ isEmpty, reaches }) =>
+    isEmpty && !reaches.some((name) => holders.includes(name))
+  ).map(({ node }) => node);
+  if (nodes.length === 0) return null;
+  const text = `${listOf(nodes)} started without data, and ${
+    holders.length === 0
+      ? "no reachable node has any"
+      : `cannot connect to the nodes that have it: ${listOf(holders)}`
+  }`;
   return { kind: "no-data", text, nodes, groups: [], next: "carillon status" };
 }
 
@@ -186,7 +217,6 @@ function stoppedSurvivor({ missing: { contested = [] } }: Evidence): Diagnosis |
     text,
     nodes: contested,
     groups: [],
-    next: "carillon recover --abandon",
   };
 }
 
@@ -224,7 +254,7 @@ function openRecovery(evidence: Evidence): Diagnosis | null {
   };
 }
 
-function lostData(evidence: Evidence, outages: readonly Diagnosis[]): Diagnosis | null {
+function lostData(evidence: Evidence): Diagnosis | null {
   const plan = planOf(evidence);
   if (plan === null) return null;
   const { needed, lose, giveUp, uncopied } = plan;
@@ -233,7 +263,9 @@ function lostData(evidence: Evidence, outages: readonly Diagnosis[]): Diagnosis 
   );
   return {
     kind: uncopied.length > 0 ? "lost-group" : "lost-quorum",
-    text: outages.map(({ text }) => text).join("; ") || `the cluster lacks ${listOf(needed)}`,
+    text: `${absenceOf(needed, evidence)}, which stops ${groups.length === 1 ? "group" : "groups"} ${
+      listOf(groups.map(({ name }) => name))
+    }`,
     nodes: lose,
     groups: groups.map(({ name }) => name),
     next: `carillon ${recoverCommand(lose, giveUp)}`,
@@ -310,18 +342,24 @@ function lossOf(
   down: readonly string[],
   evidence: Evidence,
 ): Diagnosis | null {
-  const { config, missing: { emptied } } = evidence;
+  const { emptied } = evidence.missing;
   const needed = lost?.holders ?? group.acceptors;
   const away = needed.filter((node) => down.includes(node));
   const wiped = needed.filter((node) => emptied?.nodes.includes(node));
   const isStopped = lost !== undefined || lacksQuorum(group, away) || lossIn(evidence, group) !== undefined;
   if (!isStopped || away.length + wiped.length === 0) return null;
-  const text = [
+  const text = absenceOf([...away, ...wiped], evidence);
+  const kind = lost === undefined ? "lost-quorum" : "lost-group";
+  return { kind, text, nodes: [...away, ...wiped], groups: [group.name] };
+}
+
+function absenceOf(nodes: readonly string[], { config, missing: { emptied } }: Evidence): string {
+  const wiped = nodes.filter((node) => emptied?.nodes.includes(node));
+  const away = nodes.filter((node) => !wiped.includes(node));
+  return [
     ...away.length > 0 ? [`${named(config, away)} cannot be reached`] : [],
     ...wiped.length > 0 ? [`${named(config, wiped)} restarted without data`] : [],
   ].join(" and ");
-  const kind = lost === undefined ? "lost-quorum" : "lost-group";
-  return { kind, text, nodes: [...away, ...wiped], groups: [group.name] };
 }
 
 function named({ regions }: ClusterConfig, nodes: readonly string[]): string {

@@ -14,6 +14,8 @@ export interface NodeReport {
   readonly hasLog: boolean;
   /** It has no data, and does not know yet whether it has lost any. */
   readonly isEmpty: boolean;
+  /** A peer has told it that it is no longer a member. */
+  readonly isRemoved: boolean;
   /** Empty if it has none. */
   readonly clusterId: string;
   /** The peers that it refuses. */

@@ -69,7 +69,8 @@ function notConnected(cutOff: readonly NodeReport[]): Objection | null {
     subject: node,
     nodes: [node],
     text: `${node} is up with an empty disk, but has not connected to the cluster`,
-    advice: "Repeat the command in a few seconds, or stop that node if it must be removed",
+    advice: `If that lasts, check that its file lists all nodes that "carillon config export" prints here. ` +
+      "Stop that node only if it must be removed",
   };
 }
 

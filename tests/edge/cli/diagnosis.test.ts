@@ -46,6 +46,11 @@ async function expectRow(
   const { diagnosis } = printed.error ?? printed;
   expect({ ...diagnosis, code }).toMatchObject({ kind, nodes, code: exit });
   expect(stderr).toContain(`Diagnosis: ${kind}: `);
+  if (kind !== "none" && kind !== "lost-minority") {
+    expect(stderr).not.toMatch(
+      /so nothing is lost|nodes remove|in a few seconds|try: carillon rollout restore/,
+    );
+  }
   return diagnosis;
 }
 
@@ -114,4 +119,25 @@ test("an election, a refused release and a finding of the check are no loss", as
     "other-release",
   );
   expect(kindOf({}, [{ group: "main", message: "", command: "" }])).toBe("damaged");
+});
+
+test("empty nodes that do not connect to the survivor are no partition", async () => {
+  const settings: { clusterId?: string } = {};
+  await using cluster = await start(settings);
+  settings.clusterId = (await cluster.node(1).status()).clusterId!;
+  cluster.isolate([1]);
+  await cluster.restart([2, 3, 4], wipe);
+  expect((await expectRow(cluster, "no-data", 2, ["n2", "n3", "n4"])).text).toEndWith("that have it: n1");
+});
+
+test("a node that a recovery has removed does not take the cluster for cut off", async () => {
+  await using cluster = await start();
+  cluster.kill(1, 2);
+  await cluster.sleep(4_000);
+  expect(await cluster.carillon(3, ["recover", "--lose", "n1,n2"])).toMatchObject({ code: 0 });
+  await cluster.sleep(2_000);
+  // A node exits once most of the others confirm its removal.
+  cluster.kill(4);
+  await cluster.open(1, 2);
+  await expectRow(cluster, "removed-node", 2, ["n1"]);
 });

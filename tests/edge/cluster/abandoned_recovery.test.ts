@@ -71,7 +71,9 @@ test.each([0, 3])(
     const { stdout } = await cluster.carillon("n1", ["doctor"]);
     expect(stdout).toContain("carillon recover --abandon");
     expect(stdout).not.toMatch(/start (n3|it)/i);
-    expect((await cluster.carillon("n1", ["recover"])).stderr).toContain("Diagnosis: contested-recovery: ");
+    expect((await cluster.carillon("n1", ["recover"])).stderr).toMatch(
+      /Diagnosis: contested-recovery: .*Either side may have/s,
+    );
     expect(await cluster.carillon("n1", ["recover", "--abandon"])).toMatchObject({ code: 0 });
     await open(cluster, "n3");
     await expectAt(cluster, all, "majority");
