@@ -158,7 +158,7 @@ export class Upgraded {
       throw errorFrom("joining", {
         action: "finish the upgrade",
         text: `${nodes.join(", ")} cannot be reached, or must be upgraded first`,
-        remark: ". Nothing was changed",
+        remark: ". Nothing was changed. Only if a node is permanently lost, name it with --lost",
       }, { retryable: false, facts: { nodes } });
     }
     await this.#raise(options, "regardless");
