@@ -54,6 +54,7 @@ export class ClusterIdentity {
   #tell: ((event: Happening) => void) | null = null;
   #founded: Founded | null = null;
   #isLearning = false;
+  #hasWarned = false;
 
   constructor(options: ClusterIdentityOptions, journal: Journal, host: Host) {
     this.#options = options;
@@ -155,6 +156,7 @@ export class ClusterIdentity {
         const entry = await kv.get(key, { consistency: "local", signal });
         if (entry !== null) return await this.#store(entry.text());
         if (this.#meta?.coordinates) {
+          this.#warnIfFromSetting();
           if ((await kv.put(key, this.#proposal, { ifVersion: null, timeoutMs, signal })).ok) continue;
         }
       } catch (error) {
@@ -162,6 +164,17 @@ export class ClusterIdentity {
       }
       await backoff.pause(undefined, signal);
     }
+  }
+
+  /** It cannot be refused: a survivor that has missed the end of an upgrade has the setting, and no stored id either. */
+  #warnIfFromSetting(): void {
+    const { clusterId, log } = this.#options;
+    if (clusterId === undefined || this.id !== undefined || this.#hasWarned) return;
+    this.#hasWarned = true;
+    log(
+      `This node has no record of the cluster's id, and proposes ${clusterId} from cluster.id. That is expected after a recovery. ` +
+        "If the setting was copied from another cluster, the id cannot keep the two apart",
+    );
   }
 
   /** A recovery may continue from a copy that lacks the entry. A cluster that has just begun is still in its first epoch. */

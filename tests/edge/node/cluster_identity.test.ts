@@ -199,6 +199,7 @@ test("an upgraded cluster gets its id with level 5, and a recovery from a copy w
   await recoverFromSurvivor(cluster);
   await cluster.control(4).finishUpgrade([]);
   expect([await idOf(cluster, 4), await idOf(cluster, 1), crashes]).toEqual([id, id, []]);
+  expect(cluster.notices.join()).toContain(`proposes ${id} from cluster.id`);
 });
 
 test("with cluster.id, one empty node rejoins, but all of them begin no cluster", async () => {
