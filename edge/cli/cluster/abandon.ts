@@ -1,5 +1,6 @@
 /** carillon recover --abandon: keeps the history of the nodes that an unfinished recovery took for lost. */
 import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 
@@ -18,11 +19,13 @@ export function abandon(call: Call): Promise<number> {
     }
     const config = await admin.abandonRecovery(timeoutOf(call)).catch((error: unknown): never => {
       if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-      throw new CarillonError(
-        "config",
-        "Cannot abandon the recovery: this node runs an earlier release. Nothing was changed. " +
-          "Stop the survivor, move all but node.key out of its data directory, and start it",
-      );
+      throw errorFrom("config", {
+        action: "abandon the recovery",
+        text: "this node runs an earlier release",
+        remark:
+          ". Nothing was changed. Stop the survivor, move all but node.key out of its data directory, " +
+          "and start it",
+      });
     });
     if (call.output.format !== "text") await call.output.json(config);
     else {

@@ -7,9 +7,9 @@
  *
  * A move is cancelled by an operator, or because its copy differs from the source or does not fit into the target.
  */
-import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
+import { errorFrom } from "../../../core/reasons.ts";
 import { isNewGroup, metaId } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import { MoveFailure } from "../../../services/call/move_steps.ts";
@@ -222,11 +222,11 @@ export class MoveDriver {
     if (move === undefined || !awaitsRecovery(move, groupsAtSurvivors(document, this.#options.view()))) {
       return;
     }
-    throw new CarillonError(
-      "no-quorum",
-      "Cannot continue the move yet: a recovery is not finished; try: carillon recover",
-      { retryable: true },
-    );
+    throw errorFrom("no-quorum", {
+      action: "continue the move yet",
+      text: "a recovery is not finished",
+      next: "carillon recover",
+    }, { retryable: true });
   }
 
   /** The first such change of a batch also makes the others, because each would copy all ranges of two groups. */

@@ -127,7 +127,7 @@ describe.each(["embedded", "over HTTP"])("admin, %s", (kind) => {
     expect((await admin.readiness()).ready).toBe(true);
     expect((await admin.drainNode(self)).nodes[0]!.state).toBe("drained");
     await until("the node is not ready", async () => !(await admin.readiness()).ready);
-    expect((await admin.readiness()).checks.filter(({ ok }) => !ok)).toMatchObject([{ name: "joined" }]);
+    expect((await admin.readiness()).checks.filter(({ ok }) => !ok)).toMatchObject([{ name: "draining" }]);
     expect((await admin.undrainNode(self)).nodes[0]!.state).toBe("member");
     expect((await failure(admin.removeNode(self))).message).toContain("is the only node");
     expect((await failure(admin.replaceNode(self, "a/b?c"))).message).toContain('no node "a/b?c"');

@@ -6,7 +6,7 @@ import { join } from "node:path";
 const root = join(import.meta.dir, "../../../..");
 
 test("the table of peer calls has every call and stream, and no other", () => {
-  const defined = ["services", "edge/cluster"].flatMap((folder) =>
+  const defined = ["services", "edge"].flatMap((folder) =>
     readdirSync(join(root, folder), { recursive: true, encoding: "utf8" }).map((file) =>
       join(root, folder, file)
     )

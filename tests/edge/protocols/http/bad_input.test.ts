@@ -81,6 +81,7 @@ const table: readonly Row[] = [
   [400, "bad-request", "PUT", "/v1/splits?key=a&group=none"],
   [400, "bad-request", "DELETE", "/v1/splits"],
   [400, "bad-request", "POST", "/v1/recovery"],
+  [400, "bad-request", "POST", "/v1/recovery/abandon?lost=n1"],
   [400, "bad-request", "DELETE", "/v1/recovery"],
   [400, "bad-request", "DELETE", "/v1/recovery?lost=n1"],
   [400, "bad-request", "GET", "/v1/check?group=main"],
