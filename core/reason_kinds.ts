@@ -5,6 +5,7 @@ export type ErrorKind =
   | "bad-encoding"
   | "history-ended"
   | "lost-data"
+  | "unconfirmed"
   | "not-placed-yet"
   | "unknown-node"
   | "unknown-group"

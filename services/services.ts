@@ -209,7 +209,10 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const requests = new Requests(
     options.after,
     limits,
-    () => orderer.nodesToStart() ?? timeoutCause(orderer.leaderless()),
+    () => {
+      const text = orderer.nodesToStart();
+      return text === null ? { text: timeoutCause(orderer.leaderless()) } : { kind: "unconfirmed", text };
+    },
     () => orderer.tickMs ?? null,
   );
   const replicas = new Replicas(orderer, requests, limits, options.checksum);

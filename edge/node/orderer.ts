@@ -22,6 +22,7 @@ import { groupById, hasGroup, isPartial, metaId, replicates, type Topology } fro
 import type { Undelivered } from "../../core/group/read_leases/holding.ts";
 import { lanesOf } from "../../core/lanes.ts";
 import type { Position } from "../../core/position.ts";
+import { errorFrom } from "../../core/reasons.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type {
   GroupOutage,
@@ -430,7 +431,11 @@ export class HostOrderer implements Orderer {
   onRefusal({ ticket, code, reason }: Refusal): void {
     const proposal = this.#proposals[this.#index(ticket)];
     try {
-      proposal?.refused(new CarillonError(code, `Cannot order a command: ${reason}`, whenToRetry(code)));
+      const isUnconfirmed = code === "no-quorum" && this.startedEmpty && this.nodesToStart() !== null;
+      const kind = isUnconfirmed ? "unconfirmed" : code;
+      proposal?.refused(
+        errorFrom(code, { kind, action: "order a command", text: reason }, whenToRetry(code)),
+      );
     } catch (error) {
       this.report(error);
     }

@@ -5,6 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
+import { errorFrom, type Parts } from "../../core/reasons.ts";
 import { type Phase, type PhaseTimer, type PhaseTimes, timerOf } from "../phases.ts";
 
 export interface Call {
@@ -72,7 +73,7 @@ export interface RequestLimits {
 export class Requests {
   readonly #after: (ms: number, callback: () => void) => () => void;
   readonly #limits: RequestLimits;
-  readonly #trouble: () => string;
+  readonly #trouble: () => Pick<Parts, "kind" | "text">;
   readonly #tickMs: () => Millis | null;
   readonly #waiting = new Map<number, PendingCall>();
   readonly #queues = new Map<number, TimeoutQueue>();
@@ -81,11 +82,11 @@ export class Requests {
   #refuses = false;
   #closed = false;
 
-  /** `trouble`: a known problem of this node, for the error of a call that timed out; "" for none. `tickMs`: see `Orderer`. */
+  /** `trouble`: a known problem of this node, for the error of a call that timed out; no text for none. `tickMs`: see `Orderer`. */
   constructor(
     after: (ms: number, callback: () => void) => () => void,
     limits: RequestLimits,
-    trouble: () => string = () => "",
+    trouble: () => Pick<Parts, "kind" | "text"> = () => ({ text: "" }),
     tickMs: () => Millis | null = () => null,
   ) {
     this.#after = after;
@@ -268,11 +269,11 @@ export class Requests {
     queue.steps++;
     while (queue.oldest !== null && queue.oldest.due <= queue.steps) {
       const waiting = queue.oldest;
-      const trouble = this.#trouble();
+      const { kind, text: trouble } = this.#trouble();
       const state = `no response within ${waiting.call.options?.timeoutMs ?? queue.timeoutMs} ms${
         trouble === "" ? "" : `, and ${trouble}`
       }`;
-      this.fail(waiting.request, ended(waiting.call, "timeout", state));
+      this.fail(waiting.request, ended(waiting.call, "timeout", state, kind));
     }
     if (queue.oldest === null) this.#queues.delete(queue.timeoutMs);
     else this.#arm(queue);
@@ -285,9 +286,14 @@ function rounded(timeoutMs: number): number {
   return Math.ceil(timeoutMs / step) * step;
 }
 
-function ended(call: Call, code: "timeout" | "cancelled" | "closed", state: string): CarillonError {
-  const tail = call.write ? "; it may still be applied" : "";
-  return new CarillonError(code, `Cannot ${call.what()}: ${state}${tail}`, {
+function ended(
+  call: Call,
+  code: "timeout" | "cancelled" | "closed",
+  text: string,
+  kind?: Parts["kind"],
+): CarillonError {
+  const remark = call.write ? "; it may still be applied" : "";
+  return errorFrom(code, { kind, action: call.what(), text, remark }, {
     outcome: call.write ? "unknown" : "none",
     retryable: code === "timeout",
   });

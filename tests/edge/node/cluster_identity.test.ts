@@ -215,6 +215,9 @@ test("with cluster.id, one empty node rejoins, but all of them begin no cluster"
   expect(await read(cluster, 1)).toBe("unavailable");
   expect((await cluster.node(1).status()).notReady.join()).toContain(`the data of cluster ${id}`);
   expect(cluster.notices.join()).toContain("that the volume is mounted");
+  const { kv } = cluster.node(1);
+  expect(await kv.get("a", { timeoutMs: 500 }).catch(reasonOf)).toMatchObject({ kind: "unconfirmed" });
+  expect(await kv.put("a", "1").catch(reasonOf)).toMatchObject({ kind: "unconfirmed" });
   await cluster.restart(acceptors, (directory) => {
     wipe(directory);
     renameSync(`${directory}.volume`, directory);

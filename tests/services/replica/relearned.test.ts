@@ -19,7 +19,7 @@ const learnedBy = (...first: string[]): Topology =>
 test("a node serves a group as long as it learns it, and only with a complete replica", () => {
   const topology = { ...learnedBy("n1", "n2") };
   const orderer = new IdleOrderer(1, topology, origin(1, 1));
-  const replicas = new Replicas(orderer, new Requests(() => () => {}, defaultServiceLimits, () => ""));
+  const replicas = new Replicas(orderer, new Requests(() => () => {}, defaultServiceLimits));
   const served = (): string[] =>
     ["kv", "log", "messages", "catalog"].filter((service) => {
       try {

@@ -8,7 +8,7 @@ const limits = { timeoutMs: 1_000, timeoutMsMax: 60_000 };
 
 function setUp(trouble = ""): { timers: Timers; requests: Requests } {
   const timers = new Timers();
-  return { timers, requests: new Requests(timers.after, limits, () => trouble) };
+  return { timers, requests: new Requests(timers.after, limits, () => ({ text: trouble })) };
 }
 
 const call = (options?: Call["options"], more?: Partial<Call>): Call => ({
