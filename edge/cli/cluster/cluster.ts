@@ -78,8 +78,31 @@ function whoOf({ nodes }: ClusterConfig, names: readonly string[]): string {
 
 export async function remove(call: Call): Promise<number> {
   const [name] = call.operands as [string];
+  await warnOfAbsent(call, name);
   const done = await goneOr(call, name, `Removed node ${name}`);
   return await change(call, (admin, options) => admin.removeNode(name, options), nodeRemoved(name, done));
+}
+
+/** Whoever takes out a healthy node while another is down may have confused the two. */
+async function warnOfAbsent(call: Call, leaving: string): Promise<void> {
+  const [config, status] = await withFewRanges(
+    call,
+    (node) =>
+      Promise.all([node.admin.config(timeoutOf(call)), node.status(timeoutOf(call)).catch(() => null)]),
+  );
+  const members = config.nodes.filter(({ state }) => state !== "invited" && state !== "leaving").map((
+    { name },
+  ) => name);
+  const down = members.filter((name) =>
+    status?.nodes.find((node) => node.name === name)?.connected === false
+  );
+  if (down.length === 0 || down.includes(leaving) || !members.includes(leaving)) return;
+  await call.output.note(
+    `warning: ${leaving} is up, but ${
+      down.join(", ")
+    } cannot be reached. The removal of ${leaving} cannot be undone, ` +
+      "and waits until all remaining acceptors of its groups are up",
+  );
 }
 
 /** Returns `done` if the node exists. An unknown name is not an error, but may be a typo. */
@@ -93,6 +116,7 @@ export async function replace(call: Call): Promise<number> {
   const [name] = call.operands as [string];
   const by = call.text("by");
   if (by === undefined) call.fail("specify the replacement: --by NODE");
+  await warnOfAbsent(call, name);
   return await change(
     call,
     (admin, options) => admin.replaceNode(name, by, options),

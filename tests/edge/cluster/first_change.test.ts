@@ -112,3 +112,17 @@ test("a coordinator that cannot save the configuration creates a shard", async (
   await cluster.node(1).admin.setRegion("fra", { shards: 2 });
   await until("the shard exists", () => cluster.control(1).config().groups.length === 2);
 });
+
+test("a command warns if it takes out a healthy node instead of the dead one", async () => {
+  await using cluster = await withDeadNode(currentLevel);
+  const warns = async (command: string) =>
+    (await cluster.carillon(1, `nodes ${command} --dry-run`.split(" "))).stderr.includes(
+      "is up, but fra-3 cannot be reached",
+    );
+  for (const slip of ["remove fra-1", "remove fra-2", "replace fra-2 --by fra-3"]) {
+    expect(await warns(slip)).toBe(true);
+  }
+  for (const other of ["remove fra-3", "replace fra-3 --by fra-2", "remove typo"]) {
+    expect(await warns(other)).toBe(false);
+  }
+});
