@@ -127,7 +127,7 @@ async function load(
     );
   };
   const damaged =
-    "is damaged; replace this node with an empty one: carillon nodes invite NAME, then carillon nodes replace";
+    'is damaged; replace this node with an empty one, unless it has the only copy of a group: run "carillon recover" at another node first';
   const readDocument = async (): Promise<Intact> =>
     await readIntact(disk, clusterFile, (bytes) => readCheckedText(bytes, crc32) !== null) ??
       refuse(clusterFile, damaged);
