@@ -60,8 +60,8 @@ export async function buildPackage(root: string, directory: string): Promise<num
     // Names and lines stay, for stack traces.
     ...await bundle(root, ours, {
       splitting: true,
-      // On disk, a smaller file takes a whole block all the same.
-      minChunkSize: 4_096,
+      // On disk, every file takes whole blocks.
+      minChunkSize: 8_192,
       plugins: [leftOut],
       minify: { syntax: true, keepNames: true },
     }),
@@ -90,7 +90,7 @@ async function bundle(
     entrypoints: entries.map((entry) => joinPath(root, entry)),
     target: "node",
     conditions: ["node"],
-    naming: { entry: "[name].js" },
+    naming: { entry: "[name].js", chunk: "[hash].js" },
     ...withoutMarks,
     ...more,
   });
@@ -102,19 +102,23 @@ async function bundle(
   );
 }
 
-/** In valid code, none of these forms another token with its neighbour. */
-const separator = /[,;:?=&|(){}[\]]/;
+/** In valid code, no such pair of characters forms another token: a separator and any other, or an operator and an operand. */
+const separator = /[,;:?=&|(){}[\]]|[-+*<>!][\w"`]|[\w"`][-+*<>!]/;
 
 /**
- * Spaces are a large share of a bundle. This drops the indentation, and the spaces around punctuation. Within a token, such as
- * a template literal, they are content.
+ * Spaces are a large share of a bundle. This drops the indentation, the spaces around punctuation, and the line breaks within lists
+ * and next to braces. Comments keep their lines. Within a token, such as a template literal, they are content.
  */
 function compact(code: string): string {
-  let [result, at] = ["", 0];
-  for (const { start, end } of parse(code, { sourceType: "module", tokens: true }).tokens!) {
-    const gap = code.slice(at, start);
-    const isNeedless = gap === " " && separator.test(code.charAt(at - 1) + code.charAt(start));
-    result += (isNeedless ? "" : gap.replace(/\n +/g, "\n")) + code.slice(start, at = end);
+  let [result, at, followsComment] = ["", 0, false];
+  for (const { type, start, end } of parse(code, { sourceType: "module", tokens: true }).tokens!) {
+    const [gap, token] = [code.slice(at, start), code.slice(start, end)];
+    const pair = code.charAt(at - 1) + code.charAt(start);
+    const isNeedless = !followsComment && type !== "CommentLine" &&
+      (gap === " " ? separator.test(pair) : /^[,{]|\}$/.test(pair));
+    followsComment = type === "CommentLine";
+    at = end;
+    result += (isNeedless ? "" : gap.replace(/\n\s+/g, "\n")) + token;
   }
   return result;
 }

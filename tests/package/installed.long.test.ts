@@ -61,7 +61,7 @@ describe("the package", () => {
     for (const file of files) {
       expect(file).toStartWith("./");
       const imports = readFileSync(join(folder, file), "utf8").matchAll(
-        /^(?:import\b.*|\} ?from ?)"([^"]+)";$/gm,
+        /^(?:import\b.*|export\b.*from ?)"([^"]+)";$/gm,
       );
       for (const [, name] of imports) if (!files.includes(name!)) files.push(name!);
     }
