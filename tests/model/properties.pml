@@ -32,6 +32,8 @@ inline checkApart() {
 }
 
 #define holdsCommand(x) (votes(x) && holds(x, logOf(n).command))
+/* The operator has removed an acceptor that the forced epoch replaced, whether or not node x knows that yet. */
+#define wasFinished(x) (entry[entry[logOf(x).began].parent].acceptors & removed)
 #define holdsLog(x) (votes(x) && holds(x, disk[n].last))
 
 /* Node n is about to take the log of `winner`. */
@@ -39,7 +41,7 @@ inline checkRollback() {
   check(keepsLastCopy, logOf(winner).root <= logOf(n).root || isDataGroup ||
     !disk[n].id && !disk[winner].id && (logOf(winner).start != logOf(winner).root || disk[n].last > logOf(winner).root));
   side = those(holdsCommand);
-  check(keepsMajority, !(logOf(winner).isForced && !logOf(n).isForced && (logOf(n).acceptors & removed) == 0 &&
+  check(keepsMajority, !(logOf(winner).isForced && !logOf(n).isForced && !wasFinished(winner) &&
     logOf(n).command > logOf(winner).began && isQuorum(side, logOf(n).acceptors)));
   check(keepsChoice, choices != 1 || lostSurvivors || has(removed, n) || !holds(n, chosen) || holds(winner, chosen) ||
     logOf(winner).isForced && (logOf(n).isForced || logOf(winner).epoch > larger(entry[chosen].epoch, configOf(n).abandonedEpoch)));
