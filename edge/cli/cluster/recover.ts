@@ -92,7 +92,7 @@ function recoverLost(call: Call): Promise<number> {
     const evidence = await examine(call, node, config, lost ?? []);
     const { missing, running, objection } = evidence;
     const diagnosis = diagnose(evidence);
-    if (diagnosis.kind === "removed-node") {
+    if (lost === undefined && diagnosis.kind === "removed-node") {
       const remark = `. Nothing was changed. ${firstSteps[diagnosis.kind]}`;
       throw await diagnosed(
         call,

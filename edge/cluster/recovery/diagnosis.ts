@@ -42,7 +42,7 @@ export type LossKind = (typeof lossKinds)[number];
 export const firstSteps: Partial<Record<LossKind, string>> = {
   "no-response":
     "If other nodes may be running, name one with --url. If all are down, start their machines, which loses nothing",
-  "removed-node": "Stop this node, and ask a current member with --url",
+  "removed-node": "Keep this node's data directory, and ask a current member with --url",
   "other-cluster":
     "Delete nothing: those nodes may have the last copy. Check the volumes and cluster.id of all nodes",
   "other-release": "Those nodes still have their data, so upgrade them",
@@ -140,7 +140,16 @@ export function listOf(names: readonly string[]): string {
 /** The asked node's configuration is outdated, so the real cluster seems lost or cut off. */
 function removedNode({ reports: [own] }: Evidence): Diagnosis | null {
   if (!own?.isRemoved) return null;
-  return { kind: "removed-node", text: `the cluster has removed ${own.node}`, nodes: [own.node], groups: [] };
+  const hasQuorum = own.groups.some(({ coordinator }) => coordinator !== null);
+  const warning = hasQuorum
+    ? ", but its side still has a quorum, and may have the only copy of acknowledged writes"
+    : "";
+  return {
+    kind: "removed-node",
+    text: `the cluster has removed ${own.node}${warning}`,
+    nodes: [own.node],
+    groups: [],
+  };
 }
 
 /** A refused node seems lost, but may have the data. */
@@ -166,12 +175,21 @@ function refusedNodes({ reports }: Evidence): Diagnosis | null {
 }
 
 /** An empty node refuses a survivor that its file does not list, which looks like a partition. */
-function noData({ reports }: Evidence): Diagnosis | null {
+function noData(evidence: Evidence): Diagnosis | null {
+  const { config, reports, missing: { forced = [], contested = [] } } = evidence;
   const holders = reports.filter(({ hasLog }) => hasLog).map(({ node }) => node);
   const nodes = reports.filter(({ isEmpty, reaches }) =>
     isEmpty && !reaches.some((name) => holders.includes(name))
   ).map(({ node }) => node);
   if (nodes.length === 0) return null;
+  const others = reports.filter(({ hasLog }) => hasLog);
+  // Beside nodes with data, this applies only if a group has stopped, and nothing else is amiss among those.
+  const isOnlyCause = forced.length + contested.length === 0 &&
+    others.every(({ reaches }) => holders.every((name) => reaches.includes(name))) &&
+    groupsOf(config).some((group) =>
+      lacksQuorum(group, nodes) && others.every((report) => !coordinatorAt(report, group))
+    );
+  if (holders.length > 0 && !isOnlyCause) return null;
   const text = `${listOf(nodes)} started without data, and ${
     holders.length === 0
       ? "no reachable node has any"

@@ -139,5 +139,15 @@ test("a node that a recovery has removed does not take the cluster for cut off",
   // A node exits once most of the others confirm its removal.
   cluster.kill(4);
   await cluster.open(1, 2);
-  await expectRow(cluster, "removed-node", 2, ["n1"]);
+  expect((await expectRow(cluster, "removed-node", 2, ["n1"])).text).toContain("may have the only copy");
+});
+
+test("an empty node that is cut off neither calls for a restore nor hides a partition", async () => {
+  await using cluster = await start();
+  cluster.isolate([3]);
+  await cluster.restart([3], wipe);
+  await expectRow(cluster, "partition", 2, ["n3"]);
+  cluster.isolate([1, 4]);
+  await cluster.restart([4], wipe);
+  await expectRow(cluster, "partition", 2, ["n1"]);
 });
