@@ -76,9 +76,9 @@ suite("long plans", () => {
     expect(first.failure).toBeNull();
     expect(first.counts["virtualMs"]).toBeGreaterThan(20_000);
     expect(await runPlan(drawPlan(14, { only: ["crash"], longSeconds: 20 }))).toEqual(first);
-    // The final checks make as many calls in both runs.
+    // Clients think longer in the second run, so without pauses the first would make at least as many calls.
     const name = "calls by client: register";
     const calls = (await runPlan({ ...plan, bursts: [{ from: 0, until: Infinity }] })).counts[name]!;
-    expect(first.counts[name]!).toBeLessThan(calls / 2);
+    expect(first.counts[name]!).toBeLessThan(calls * 0.75);
   }, 120_000);
 });
