@@ -142,6 +142,7 @@ inline finish() {
   copyConfig();
   changed.members = with;
   removed = removed | EVERYONE & ~with;
+  when(entry[entry[logOf(n).began].parent].acceptors & ~with, finished = finished | only(logOf(n).began));
   changed.acceptors = (changed.acceptors & with -> changed.acceptors & with : only(n));
   when(!recordsNoEpoch, changed.forcedEpoch = logOf(n).epoch);
   changed.epoch = logOf(n).epoch + 1;

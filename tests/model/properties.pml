@@ -25,6 +25,8 @@ bit wasForced;
 /* The last entry of the history that the operator has chosen, and how often the operator has chosen. */
 byte chosen, choices;
 byte removed, lostSurvivors;
+/* The entries of the forced epochs whose own recovery has removed an acceptor that they replaced. */
+short finished;
 
 #define isStranger(x) (has(with, x) && disk[x].id && logOf(x).root != logOf(n).root)
 inline checkApart() {
@@ -32,8 +34,7 @@ inline checkApart() {
 }
 
 #define holdsCommand(x) (votes(x) && holds(x, logOf(n).command))
-/* The operator has removed an acceptor that the forced epoch replaced, whether or not node x knows that yet. */
-#define wasFinished(x) (entry[entry[logOf(x).began].parent].acceptors & removed)
+#define wasFinished(x) has(finished, logOf(x).began)
 #define holdsLog(x) (votes(x) && holds(x, disk[n].last))
 
 /* Node n is about to take the log of `winner`. */
