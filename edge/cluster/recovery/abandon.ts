@@ -13,7 +13,7 @@ import { groupsAtSurvivors } from "./recovery.ts";
 
 export const abandonCommand = "carillon recover --abandon";
 /** Earlier releases would ignore `abandonedEpoch`, and follow the survivor. */
-const abandonLevel = 5;
+export const abandonLevel = 5;
 /** The survivor may have changed its own configuration, and adopts only a higher version. */
 const versionsSkipped = 10_000;
 
