@@ -374,7 +374,7 @@ export const excuses = {
   },
   "unvoted-command-in-loss": {
     covers:
-      "No multi-group command of 0.1.1 is proposed from 2 s before the loss of a region until its recovery.",
+      "In every plan of wipes.ts, even one that gives up no group, no multi-group command of 0.1.1 is proposed from 2 s before the backup, move and lag that precede the loss, until the recovery and restore have ended.",
     page: "reference/protocol.md",
     sentence:
       "If every such node is lost first, the replica stays blocked, even after the lost group is given up.",
