@@ -229,9 +229,10 @@ test("the catalog lists a log until its group has synced the deletion", async ()
 test("restored data opens only when it is synced", async () => {
   await using cluster = await start();
   const { admin } = cluster.node(other);
-  await admin.beginRestore("backup");
   stall(cluster, target);
+  // Like an acceptor that has yet to learn of the closing, it does not wait for the sync.
   await cluster.at(target).forRestore.kv.put("m", "restored");
+  await admin.beginRestore("backup");
   expect(await Promise.race([admin.finishRestore(), cluster.sleep(3_000)])).toBeUndefined();
 });
 
