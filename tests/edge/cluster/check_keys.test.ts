@@ -14,6 +14,7 @@ import {
 import type { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
+import { until } from "../../harness/until.ts";
 import {
   before,
   fra,
@@ -363,11 +364,14 @@ test.each([undefined, "lost"] as const)(
     await loseSin(cluster);
     const resumed = before(cluster, kvService, opOpen);
     await cluster.node("iad").admin.forceRecovery(["sin"]);
+    // The move waits while the recovery could still be abandoned.
+    await until("the old entry is served", () => kv.get("sin/t/a").catch(() => null));
+    const finished = admin.finishRecovery(["sin"]);
     const proceed = await resumed;
     const { entry, position: after } = await kv.read("sin/t/a");
     const finish = async (): Promise<void> => {
       proceed();
-      await admin.finishRecovery(["sin"]);
+      await finished;
       await movesEnded(cluster);
     };
     await (fate === "lost" ? reaching(["move: a recovery has undone the hand-over"], finish) : finish)();

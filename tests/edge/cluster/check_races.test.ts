@@ -31,7 +31,7 @@ function passWith(
 ): Pass {
   const ask = async ({ name }: { name: string }, group: number) => await responses[name]!(group);
   const context = {
-    replicas: { catalogs: new Map(), firstGroup: 1 },
+    replicas: { kvs: new Map(), catalogs: new Map(), firstGroup: 1 },
     orderer: { topology: document },
     upgraded: { supports: () => true },
     peers: { call: (call: { name: string }, groups: number[]) => ask(call, groups[0]!) },
