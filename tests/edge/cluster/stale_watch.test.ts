@@ -2,9 +2,10 @@
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import { kvService } from "../../../services/machines/command.ts";
-import { opOpen, opOwn } from "../../../services/machines/kv/moves.ts";
+import { opOwn } from "../../../services/machines/kv/moves.ts";
 import { holdingsCall } from "../../../services/move/keys/holdings.ts";
 import { failure } from "../../harness/failure.ts";
+import { until } from "../../harness/until.ts";
 import { before, loseSin, repair, startLagging, stopCopies, syd } from "./lagging.ts";
 
 test("a repair that cannot check every group leaves a stale copy to the next, which ends its watches", async () => {
@@ -17,12 +18,9 @@ test("a repair that cannot check every group leaves a stale copy to the next, wh
   await admin.moveKeys("fra", { prefix: "sin/t/" });
   (await own)();
   await loseSin(cluster);
-  const resumed = before(cluster, kvService, opOpen);
   await cluster.node("iad").admin.forceRecovery(["sin"]);
-  const proceed = await resumed;
-  const { entry, position: after } = await kv.read("sin/t/a");
+  const { entry, position: after } = await until("a read", () => kv.read("sin/t/a").catch(() => null));
   expect(entry?.text()).toBe("old");
-  proceed();
 
   const { peers } = cluster.at("fra").context;
   const call = peers.call.bind(peers);
