@@ -83,7 +83,7 @@ export async function remove(call: Call): Promise<number> {
   return await change(call, (admin, options) => admin.removeNode(name, options), nodeRemoved(name, done));
 }
 
-/** Whoever takes out a healthy node while another is down may have confused the two. */
+/** An operator who removes a healthy node while another is down may have confused the two. */
 async function warnOfAbsent(call: Call, leaving: string): Promise<void> {
   const [config, status] = await withFewRanges(
     call,

@@ -3,7 +3,7 @@ import { type Finding, type Report, wrong } from "./findings.ts";
 
 export function clusterFindings(reports: readonly Pick<Report, "status">[]): Finding[] {
   const statuses = reports.flatMap(({ status }) => status ?? []);
-  // A node's own word comes last, and so replaces what its peers remember.
+  // A node's own report comes last, and so replaces what its peers remember.
   const ids = new Map([
     ...statuses.flatMap(({ nodes }) => nodes.map(({ name, otherCluster }) => [name, otherCluster] as const)),
     ...statuses.map(({ node, clusterId }) => [node, clusterId] as const),

@@ -1,5 +1,5 @@
 /**
- * The rules that every change of the configuration passes, whoever makes it (docs/design/placement.md#one-table-of-rules).
+ * The rules that every change of the configuration passes, for every actor (docs/design/placement.md#one-table-of-rules).
  * A rule's name is the kind of its refusal's reason.
  */
 import type { ClusterDocument } from "../document/document.ts";
