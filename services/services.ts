@@ -285,6 +285,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   upgraded.onLevel((level) => level >= 4 && replicas.storeScopes());
   upgraded.onLevel((level) => level >= 4 && replicas.storeMessages());
   upgraded.onLevel((level) => level >= 5 && replicas.storeSpans());
+  upgraded.onLevel((level) => level >= 5 && replicas.storeMetadata());
   const restoreGate = new RestoreGate();
   restoreGate.adopt(orderer.topology, replicas.all);
   const applications = { ...context, restoreGate };

@@ -8,12 +8,14 @@
  *            5: the history of the machine before it, 6: gaps and borrowed positions, 7: retained messages
  *
  * The sections and their order depend on the replica's groups and machines, so a replica rejects the checkpoint of a
- * different one. Version 3 (0.1.2) has no history. Version 2 (0.1.0) has no data files: the machine sections contain all values.
+ * different one. Version 4 (0.2.0 and 0.3.0) has whole sections instead of metadata items.
+ * Version 3 (0.1.2) has no history. Version 2 (0.1.0) has no data files: the machine sections contain all values.
  */
 import type { Position } from "../../core/position.ts";
 import { Reader, type Writer } from "../memory/bytes.ts";
 import type { DataFile, Room, StoredItems } from "./store/data_file.ts";
 import type { DataFiles } from "./store/data_files.ts";
+import { firstTag, recordsTag } from "./store/metadata.ts";
 import { FilesItems, FilesLoader, isDead, isMarked, type Needed } from "./store/snapshot.ts";
 import { multicastService, parkingService } from "./command.ts";
 import type { State } from "./machine.ts";
@@ -67,12 +69,25 @@ export interface ReplicaRestore extends Restore {
   finish(): boolean;
 }
 
-const version = 4;
+const version = 5;
+const versionWithoutMetadata = 4;
 const versionWithoutHistory = 3;
 const oldVersion = 2;
 const headBytes = 3;
-/** Items loaded between two yields. */
+/** Items loaded between two yields, and the bytes of their heads. */
 const itemsPerStep = 5_000;
+const bytesPerStep = 256 << 10;
+
+/** The section of a metadata item, whose `head` is after the tag. Each group has a table of idempotency records, so those name it. */
+export function ownerOf<Part extends Section>(
+  parts: readonly Part[],
+  tag: number,
+  { bytes, at }: Reader,
+): Part | undefined {
+  return parts.find(({ state, number }) =>
+    state.tags?.includes(tag) && (tag !== recordsTag || number === (bytes[at]! | bytes[at + 1]! << 8))
+  );
+}
 
 export class CheckpointItems implements Items {
   readonly files: FilesItems;
@@ -83,14 +98,20 @@ export class CheckpointItems implements Items {
   #head = true;
   readonly #version: number;
 
-  /** Without `hasHistory`, 0.1.2 can read the checkpoint. */
-  constructor(sections: readonly Section[], position: Position, files: DataFiles, hasHistory = false) {
-    this.#version = hasHistory ? version : versionWithoutHistory;
-    this.files = new FilesItems(files, hasHistory);
+  /** Without `hasHistory`, 0.1.2 can read the checkpoint. Without `hasMetadata`, which requires it, 0.3.0 can. */
+  constructor(
+    sections: readonly Section[],
+    position: Position,
+    files: DataFiles,
+    hasHistory = false,
+    hasMetadata = false,
+  ) {
+    this.#version = hasMetadata ? version : hasHistory ? versionWithoutMetadata : versionWithoutHistory;
+    this.files = new FilesItems(files, hasHistory, hasMetadata);
     this.#sections = [
       { kind: filesKind, number: 0, items: this.files },
       ...sections.filter(({ state }) => state.isBlank !== true).flatMap(({ kind, number, state }) => [
-        { kind, number, items: state.snapshot(position) },
+        { kind, number, items: state.snapshot(position, hasMetadata) },
         ...hasHistory && state.snapshotHistory
           ? [{ kind: historyKind, number, items: state.snapshotHistory() }]
           : [],
@@ -148,12 +169,13 @@ export class CheckpointLoader implements Loader {
   #parts: readonly SectionLoader[] = [];
   /** The parts that the checkpoint omits. */
   readonly #missing: SectionLoader[] = [];
-  /** Version 2, in which the machine sections contain all items. */
-  #isOld = false;
+  #version = 0;
   #at = 0;
   #head = true;
   /** The loader of data file items, by service number. */
   readonly #takers: (ItemLoader | undefined)[] = [];
+  /** The same for metadata items, by tag. */
+  readonly #owners: (Loader | undefined)[] = [];
   #history: HistoryLoader | null = null;
   #messages: RetainedLoader | null = null;
   readonly #reader = new Reader();
@@ -164,6 +186,7 @@ export class CheckpointLoader implements Loader {
     this.#position = position;
     this.#files = files;
     this.#list = new FilesLoader(files);
+    files.beginLoading();
   }
 
   /** The full data files that the checkpoint refers to. */
@@ -174,6 +197,10 @@ export class CheckpointLoader implements Loader {
   /** Whether the checkpoint has the version with history. */
   get hasHistory(): boolean {
     return this.#list.hasHistory;
+  }
+
+  get hasMetadata(): boolean {
+    return this.#version > versionWithoutMetadata;
   }
 
   get hasMessages(): boolean {
@@ -221,38 +248,47 @@ export class CheckpointLoader implements Loader {
     const { length } = table.ends;
     if (length !== count) throw corrupt(`a data file has ${length} items, not ${count}`);
     const file = this.#files.adopt(table);
-    for (let from = 0; from < count; from += itemsPerStep) {
+    for (let from = 0; from < count;) {
       if (from > 0) yield;
-      this.#takeItems(file, needed, table, from, Math.min(from + itemsPerStep, count));
+      from = this.#takeItems(file, needed, table, from, Math.min(from + itemsPerStep, count));
     }
   }
 
-  /** A separate function, because runtimes optimize a loop with a `yield` less well. */
-  #takeItems(file: DataFile, { dead, retained }: Needed, table: Table, from: number, to: number): void {
+  /** A separate function, because runtimes optimize a loop with a `yield` less well. Returns the next item. */
+  #takeItems(file: DataFile, { dead, retained }: Needed, table: Table, from: number, to: number): number {
+    let bytes = 0;
     for (let item = from; item < to; item++) {
       const isRetained = isMarked(retained, item);
       if (isDead(dead, item) && !isRetained) continue;
       file.revive(item);
       if (isRetained) file.retain(item);
-      this.#takeItem(table.head(item, this.#reader), this.#files.address(file, item), file.size(item));
+      const head = table.head(item, this.#reader);
+      bytes += head.left;
+      this.#takeItem(head, file, item);
+      if (bytes >= bytesPerStep) return item + 1;
     }
+    return to;
   }
 
   /** Loads the items stored in the checkpoint itself. Call it once, after all bytes and files have been added. */
   *takeOwn(): Generator<void, void> {
-    if (this.#isOld) return;
     const file = this.#files.newest;
     const room: Room = { bytes: new Uint8Array(0), at: 0 };
-    for (let item = 0; item < file.count; item++) {
-      if (item % itemsPerStep === itemsPerStep - 1) yield;
+    for (let item = 0, taken = 0; item < this.#list.ownItems; item++) {
+      if (item % itemsPerStep === itemsPerStep - 1 || taken >= bytesPerStep) {
+        taken = 0;
+        yield;
+      }
       if (!file.isLive(item)) continue;
       file.locate(item, room);
       const { bytes, at } = room;
       const size = file.size(item);
       const head = size < 2 ? size : bytes[at]! | bytes[at + 1]! << 8;
       if (head + 2 > size) throw corrupt("an item is invalid");
-      this.#takeItem(this.#reader.reset(bytes, at + 2, at + 2 + head), this.#files.address(file, item), size);
+      this.#takeItem(this.#reader.reset(bytes, at + 2, at + 2 + head), file, item);
+      taken += head;
     }
+    for (const { loader } of this.#parts) if (loader.complete !== undefined) yield* loader.complete();
     if (this.#history !== null) yield* this.#history.link();
   }
 
@@ -269,36 +305,55 @@ export class CheckpointLoader implements Loader {
       for (const part of this.#missing) if (isLast(part) === last) part.clear!();
       for (const part of this.#parts) if (isLast(part) === last) part.loader.finish();
     }
+    this.#files.endLoading();
   }
 
   #begin(found: number): readonly SectionLoader[] {
     if (found < oldVersion || found > version) {
       throw corrupt(`its format is version ${found}, and this program supports ${oldVersion} to ${version}`);
     }
-    this.#list.hasHistory = found === version;
+    this.#version = found;
+    this.#list.hasHistory = found > versionWithoutHistory;
     const parts = this.#sections.flatMap(({ kind, number, state }): SectionLoader[] => {
       const loader: Loader | ItemLoader =
         (found === oldVersion ? state.restoreOld?.(this.#position, this.#files) : undefined) ??
-          state.restore(this.#position, this.#files);
+          state.restore(this.#position, this.#files, this.hasMetadata);
       const clear = state.clear === undefined ? null : () => state.clear!(this.#position, this.#files);
-      const history = found === version ? (loader as Partial<ItemLoader>).history : undefined;
+      const history = this.hasHistory ? (loader as Partial<ItemLoader>).history : undefined;
       return [
         { kind, number, clear, loader },
         ...history === undefined ? [] : [{ kind: historyKind, number, clear: () => {}, loader: history }],
       ];
     });
-    this.#isOld = found === oldVersion;
-    return this.#isOld ? parts : [{ kind: filesKind, number: 0, clear: null, loader: this.#list }, ...parts];
+    return found === oldVersion
+      ? parts
+      : [{ kind: filesKind, number: 0, clear: null, loader: this.#list }, ...parts];
   }
 
-  #takeItem(head: Reader, address: number, size: number): void {
-    if (this.#files.isRetained(address)) {
+  #takeItem(head: Reader, file: DataFile, item: number): void {
+    const address = this.#files.address(file, item);
+    if (file.isRetained(item)) {
       const loader = head.bytes[head.at] === multicastService ? this.#messages : this.#history;
       // A blank machine is left out with its history, and messages are left out below command level 4.
       return loader === null ? this.#files.free(address) : loader.takeRetained(head, address);
     }
     const service = head.u8();
-    (this.#takers[service] ??= this.#taker(service)).takeItem(head, address, size);
+    const size = file.size(item);
+    if (service < firstTag) {
+      return (this.#takers[service] ??= this.#taker(service)).takeItem(head, address, size);
+    }
+    file.markMetadata(item);
+    (this.#owners[service] ?? this.#owner(service, head)).takeMetadata!(service, head, address, size);
+  }
+
+  #owner(tag: number, head: Reader): Loader {
+    const section = ownerOf(this.#sections, tag, head);
+    const part = this.#parts.find(({ kind, number }) => kind === section?.kind && number === section.number);
+    if (!this.hasMetadata || part?.loader.takeMetadata === undefined) {
+      throw corrupt("an item belongs to an unknown section");
+    }
+    if (tag !== recordsTag) this.#owners[tag] = part.loader;
+    return part.loader;
   }
 
   #taker(service: number): ItemLoader {

@@ -50,15 +50,18 @@ export interface State {
    * Restores from a checkpoint that omits this machine: empties it and switches to `files`. Required with `isBlank`.
    */
   clear?(position: Position, files: DataFiles): void;
-  /** Captures the current state, after the command at `position`. Later commands do not affect the snapshot. */
-  snapshot(position: Position): Items;
+  /**
+   * Captures the current state, after the command at `position`. Later commands do not affect the snapshot. With `hasMetadata`, it
+   * leaves out what its metadata items hold. State checks hash the whole form.
+   */
+  snapshot(position: Position, hasMetadata?: boolean): Items;
   /** Like `snapshot`, for the history, which is not replicated state. At most one machine of a replica has one. */
   snapshotHistory?(): Items;
   /**
    * Loads a snapshot. The machine serves its old state until the loader finishes, and snapshots in progress keep
-   * reading the old state. `files` are the data files of the new state.
+   * reading the old state. `files` are the data files of the new state. Without `hasMetadata`, the loader adds the metadata items.
    */
-  restore(position: Position, files: DataFiles): Loader | ItemLoader;
+  restore(position: Position, files: DataFiles, hasMetadata?: boolean): Loader | ItemLoader;
   /** Like `restore`, for checkpoint version 2, which has no data files. Absent if the layout is the same. */
   restoreOld?(position: Position, files: DataFiles): Loader;
   /**
@@ -66,6 +69,10 @@ export interface State {
    * service number. Returns false if the machine no longer refers to the item.
    */
   moved?(head: Reader, from: number, to: number): boolean;
+  /** The tags of its metadata items: see store/metadata.ts. A blank state has no live ones. */
+  readonly tags?: readonly number[];
+  /** Like `moved`, for a metadata item. */
+  metadataMoved?(tag: number, head: Reader, from: number, to: number): boolean;
 }
 
 /** Belongs to one parked command, which is evaluated several times. Its machine may keep here what it has parsed. */

@@ -19,6 +19,10 @@ export interface Loader {
   measure(bytes: Uint8Array, at: number, end: number): number;
   /** Loads one complete item, whose bytes are valid only during the call. Returns false after the last one. */
   take(bytes: Uint8Array, at: number, end: number): boolean;
+  /** Loads a live item with one of `State.tags`, after all sections and in any order. `head` is after the tag. May throw `corrupt`. */
+  takeMetadata?(tag: number, head: Reader, address: number, size: number): void;
+  /** Called after the last item, in the order of the sections. Yields between short steps. May throw `corrupt`. */
+  complete?(): Generator<void, void>;
   /** Replaces the old state with the loaded one, and notifies its watchers. */
   finish(): void;
 }

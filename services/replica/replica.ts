@@ -22,11 +22,13 @@ import type { Claim } from "../machines/parking/claims.ts";
 import { Parking, type ParkingLimits } from "../machines/parking/parking.ts";
 import type { DataFile } from "../machines/store/data_file.ts";
 import { DataFiles, type Storage } from "../machines/store/data_files.ts";
+import { firstTag } from "../machines/store/metadata.ts";
 import {
   CheckpointItems,
   CheckpointLoader,
   machineKind,
   messagesKind,
+  ownerOf,
   positionsKind,
   type ReplicaRestore,
   type Section,
@@ -95,6 +97,8 @@ export class Replica {
   storesHistory = false;
   /** The same for the retained messages, which 0.2.0 cannot read. */
   storesMessages = false;
+  /** The same for metadata items, which 0.3.0 cannot read. */
+  storesMetadata = false;
   /** Why callers must not get this replica now; null if they may. */
   withheld: string | null = null;
   /** Called when a reason to withhold it has been added. */
@@ -268,7 +272,8 @@ export class Replica {
     );
     const messages = this.storesMessages ? this.#messages : [];
     const sections = this.storesHistory ? [...this.sections, this.#known, ...messages] : this.sections;
-    const items = new CheckpointItems(sections, position, this.#files, this.storesHistory);
+    const hasMetadata = this.storesHistory && this.storesMetadata;
+    const items = new CheckpointItems(sections, position, this.#files, this.storesHistory, hasMetadata);
     const chunker = new Chunker(items);
     return {
       position,
@@ -320,6 +325,7 @@ export class Replica {
         // After a restart, the node learns the cluster's level only a moment later.
         this.storesHistory ||= loader.hasHistory;
         this.storesMessages ||= loader.hasMessages;
+        this.storesMetadata ||= loader.hasMetadata;
         // The state must not be treated as current until the replica has subscribed again.
         this.#isLost = this.#started || this.#isSuspended;
         if (this.#started && !this.#isSuspended) this.#subscribe();
@@ -340,8 +346,11 @@ export class Replica {
   /** Moves an item to a new address, if it is still live. `head` excludes the length field. */
   moved(head: Reader, from: number, to: number): void {
     if (!this.#files.isLive(from)) return;
+    const tag = head.u8();
     const moved = this.#files.isRetained(from) ||
-      (this.#machines[head.u8()]?.moved?.(head, from, to) ?? false);
+      (tag < firstTag
+          ? this.#machines[tag]?.moved?.(head, from, to)
+          : ownerOf(this.sections, tag, head)?.state.metadataMoved?.(tag, head, from, to)) === true;
     assert(moved, `Cannot move an item of replica ${this.name}: no machine refers to it`);
     this.#files.move(from, to);
   }

@@ -118,6 +118,7 @@ export class Replicas {
   #storesHistory = false;
   #storesScopes = false;
   #storesMessages = false;
+  #storesMetadata = false;
   #storesSpans = false;
   /** The groups that this node served at the last call of `haveLeft`. */
   #served: readonly GroupId[];
@@ -176,6 +177,12 @@ export class Replicas {
   storeSpans(): void {
     this.#storesSpans = true;
     for (const replica of this.all) replica.storeSpans();
+  }
+
+  /** The same for metadata items. */
+  storeMetadata(): void {
+    this.#storesMetadata = true;
+    for (const replica of this.all) replica.storesMetadata = true;
   }
 
   /** Frees space on a full disk. Each group keeps enough for listeners that merely reconnect. */
@@ -458,6 +465,7 @@ export class Replicas {
     });
     replica.storesHistory = this.#storesHistory;
     replica.storesMessages = this.#storesMessages;
+    replica.storesMetadata = this.#storesMetadata;
     if (this.#storesSpans) replica.storeSpans();
     if (this.#storesScopes) replica.idempotency.storeScopes();
     replica.parking.events = {

@@ -3,7 +3,7 @@
  * is immutable and can be written to disk, after which its memory can be released.
  *
  *   item: head length u16 · head · body
- *   head: service u8 · what the service needs to find the item again
+ *   head: service u8, or a tag of metadata.ts · what the service needs to find the item again
  *
  * An item is live until it is freed. A live item is either part of the state, or retained: only a history needs it.
  */
@@ -76,6 +76,7 @@ export class DataFile {
   #count: number;
   #dead: Uint8Array;
   #retained: Uint8Array;
+  #metadata: Uint8Array;
   #live = 0;
   #bytes: number;
 
@@ -89,7 +90,9 @@ export class DataFile {
     this.#bytes = stored?.ends.at(-1) ?? 0;
     this.#dead = new Uint8Array(Math.ceil(this.#ends.length / 8));
     this.#retained = new Uint8Array(this.#dead.length);
-    for (let item = 0; item < this.#count; item++) this.#dead[item >>> 3]! |= 1 << (item & 7);
+    this.#metadata = new Uint8Array(this.#dead.length);
+    this.#dead.fill(0xff, 0, this.#count >>> 3);
+    if (this.#count % 8 > 0) this.#dead[this.#count >>> 3] = (1 << this.#count % 8) - 1;
   }
 
   get count(): number {
@@ -113,7 +116,7 @@ export class DataFile {
 
   get heldBytes(): number {
     const chunks = this.#chunks?.reduce((sum, { bytes }) => sum + bytes.byteLength, 0) ?? 0;
-    return chunks + this.#ends.byteLength + 2 * this.#dead.byteLength + (this.stored?.sums.byteLength ?? 0);
+    return chunks + this.#ends.byteLength + 3 * this.#dead.byteLength + (this.stored?.sums.byteLength ?? 0);
   }
 
   get isInMemory(): boolean {
@@ -136,6 +139,14 @@ export class DataFile {
     return (this.#retained[item >>> 3]! & 1 << (item & 7)) !== 0;
   }
 
+  isMetadata(item: number): boolean {
+    return (this.#metadata[item >>> 3]! & 1 << (item & 7)) !== 0;
+  }
+
+  markMetadata(item: number): void {
+    this.#metadata[item >>> 3]! |= 1 << (item & 7);
+  }
+
   /** Whether any item is part of the state. */
   get hasState(): boolean {
     for (let item = 0; item < this.#count; item++) {
@@ -151,6 +162,7 @@ export class DataFile {
       this.#ends = longer(this.#ends, new Uint32Array(item * 2));
       this.#dead = longer(this.#dead, new Uint8Array(item / 4));
       this.#retained = longer(this.#retained, new Uint8Array(item / 4));
+      this.#metadata = longer(this.#metadata, new Uint8Array(item / 4));
     }
     const chunk = this.#room(size);
     this.#ends[item] = this.start(item) + size;
@@ -203,14 +215,16 @@ export class DataFile {
     this.#ends = this.stored!.ends;
   }
 
-  /** `whole`: the items will be read, not only their metadata. */
-  extract(whole: boolean): Extract {
+  /** `whole`: the items will be read, not only their sizes. Without `hasMetadata`, metadata items count as dead. */
+  extract(whole: boolean, hasMetadata = false): Extract {
     let chunks = whole ? [...this.#chunks!] : [];
     for (const chunk of chunks) chunk.readers++;
     const ends = this.#ends;
     const { dead } = this;
     const retained = this.#retained.slice(0, dead.length);
-    for (let at = 0; at < dead.length; at++) dead[at]! |= retained[at]!;
+    for (let at = 0; at < dead.length; at++) {
+      dead[at]! |= retained[at]! | (hasMetadata ? 0 : this.#metadata[at]!);
+    }
     return {
       file: this,
       count: this.#count,

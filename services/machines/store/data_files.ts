@@ -9,6 +9,7 @@ import { assert } from "../../../core/assert.ts";
 import { Hash } from "../../memory/hash.ts";
 import { DataFile, type Extract, type Room, type StoredItems } from "./data_file.ts";
 import { type Job, planCompaction } from "./compaction.ts";
+import { metadataBytesMax } from "./metadata.ts";
 
 /** Where full files are kept. Without one, they stay in memory. */
 export interface Storage {
@@ -71,6 +72,8 @@ export class DataFiles implements Room {
   /** What `unexamined` has beyond `#freed`. Unlike that, it may differ between nodes. */
   #carried = 0;
   #fill: () => void = () => {};
+  /** While a checkpoint is loaded: the bytes of metadata that it has added, and the file for those that the active one has no room for. */
+  #loading: { bytes: number; overflow: DataFile | null } | null = null;
 
   constructor(options: DataFilesOptions = { fileBytes: usualBytes }) {
     this.#options = options;
@@ -122,6 +125,43 @@ export class DataFiles implements Room {
   add(size: number, announced = 0): number {
     this.#grown += size - announced;
     return this.#open.slot * itemsMax + this.#open.add(size, this);
+  }
+
+  /**
+   * Like `add`, for a metadata item. `at` points after the tag, where the caller writes `headBytes`, and then `bodyBytes`, which a
+   * restore does not read.
+   */
+  addMetadata(tag: number, headBytes: number, announced = 0, bodyBytes = 0): number {
+    assert(headBytes <= metadataBytesMax, "Cannot add a metadata item: its head is too long");
+    const size = 3 + headBytes + bodyBytes;
+    if (this.#loading === null) this.#grown += size - announced;
+    const file = this.#fileForMetadata(size);
+    const item = file.add(size, this);
+    file.markMetadata(item);
+    this.bytes[this.at++] = headBytes + 1;
+    this.bytes[this.at++] = (headBytes + 1) >>> 8;
+    this.bytes[this.at++] = tag;
+    return this.address(file, item);
+  }
+
+  /** Until `endLoading`, metadata items do not count towards the active file, which thus ends where those of other replicas do. */
+  beginLoading(): void {
+    this.#loading = { bytes: 0, overflow: null };
+  }
+
+  endLoading(): void {
+    if (this.#loading?.overflow) this.#seal(this.#loading.overflow);
+    this.#loading = null;
+  }
+
+  #fileForMetadata(size: number): DataFile {
+    const loading = this.#loading;
+    if (loading === null || (loading.bytes += size) <= this.fileBytes / 4) return this.#open;
+    if (loading.overflow !== null && loading.overflow.liveBytes >= this.fileBytes) {
+      this.#seal(loading.overflow);
+      loading.overflow = null;
+    }
+    return loading.overflow ??= this.#add(null);
   }
 
   /** Points `bytes` and `at` at an item, if it is in memory. */
@@ -197,13 +237,17 @@ export class DataFiles implements Room {
     this.#fill();
     for (const keeper of this.keepers.values()) keeper.fill?.();
     const file = this.#open;
-    file.seal();
-    this.#full = [...this.#full, file];
     this.#grown = 0;
     this.filled++;
     this.#open = this.#add(null);
-    this.#storage?.keep(file);
+    this.#seal(file);
     this.#choose();
+  }
+
+  #seal(file: DataFile): void {
+    file.seal();
+    this.#full = [...this.#full, file];
+    this.#storage?.keep(file);
   }
 
   #choose(): void {
@@ -248,6 +292,7 @@ export class DataFiles implements Room {
     const [file, item] = [this.fileOf(from), from % itemsMax];
     this.fileOf(to).revive(to % itemsMax);
     if (file.isRetained(item)) this.retain(to);
+    if (file.isMetadata(item)) this.fileOf(to).markMetadata(to % itemsMax);
     file.free(item);
     (file.copies ??= new Float64Array(file.count).fill(-1))[item] = to;
   }
@@ -268,9 +313,11 @@ export class DataFiles implements Room {
   }
 
   /** Captures the current files, the active one last. */
-  extract(): { readonly files: readonly Extract[]; readonly grown: number; readonly freed: number } {
+  extract(
+    hasMetadata = false,
+  ): { readonly files: readonly Extract[]; readonly grown: number; readonly freed: number } {
     return {
-      files: [...this.full, this.#open].map((file) => file.extract(file === this.#open)),
+      files: [...this.full, this.#open].map((file) => file.extract(file === this.#open, hasMetadata)),
       grown: this.#grown,
       freed: this.#freed,
     };

@@ -30,9 +30,9 @@ export class FilesItems implements Items {
   #item = 0;
   readonly #hasHistory: boolean;
 
-  constructor(files: DataFiles, hasHistory: boolean) {
+  constructor(files: DataFiles, hasHistory: boolean, hasMetadata: boolean) {
     this.#hasHistory = hasHistory;
-    const { files: extracts, grown, freed } = files.extract();
+    const { files: extracts, grown, freed } = files.extract(hasMetadata);
     this.files = extracts;
     this.#grown = grown;
     this.#freed = freed;
@@ -108,6 +108,8 @@ export class FilesLoader implements Loader {
   readonly needed: Needed[] = [];
   /** To be set before the first bytes. */
   hasHistory = false;
+  /** The number of items of the active file that came with the checkpoint. */
+  ownItems = 0;
   readonly #files: DataFiles;
   readonly #reader = new Reader();
   #full = -1;
@@ -146,7 +148,7 @@ export class FilesLoader implements Loader {
         dead: reader.slice(Math.ceil(count / 8)),
         retained: reader.slice(reader.left),
       });
-    } else if (this.#left === -1) this.#left = reader.u32();
+    } else if (this.#left === -1) this.#left = this.ownItems = reader.u32();
     else {
       const field = reader.u32();
       const size = field % retainedBit;

@@ -519,9 +519,9 @@ test("damaged checkpoints, and those of other replicas and formats, are corrupt 
     "Cannot restore a checkpoint: it belongs to a different replica",
   );
   const future = eu!.slice();
-  future[0] = 5;
+  future[0] = 6;
   expect(attempt(0, good[0]!.position, future)).toBe(
-    "Cannot restore a checkpoint: its format is version 5, and this program supports 2 to 4",
+    "Cannot restore a checkpoint: its format is version 6, and this program supports 2 to 5",
   );
   expect(attempt(0, good[0]!.position, new Uint8Array([...eu!, 0]))).toBe(
     "Cannot restore a checkpoint: there are bytes after its end",

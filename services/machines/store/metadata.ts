@@ -1,0 +1,20 @@
+/**
+ * Metadata items: state other than entries and records that is stored in the data files, so that checkpoints need not write it
+ * whole (docs/design/store.md). The first byte of the head is a tag instead of a service number.
+ *
+ * They are written at every command level, but only checkpoints of version 5 refer to them. Earlier versions mark them as dead and
+ * have whole sections, whose loaders add the items again. State checks and backups never see them.
+ */
+
+export const firstTag = 64;
+
+export const recordsTag = 64;
+export const adoptedTag = 65;
+
+export const deadlinesTag = 72;
+
+export const logStateTag = 80;
+export const catalogTag = 81;
+
+/** The most that follows the tag in a head, which is all that a restore reads of an item. */
+export const metadataBytesMax = 0xffff - 1;
