@@ -69,6 +69,17 @@ export type PendingKind =
   | "move"
   | "not-listed";
 
+/** The list `unmet` has these, and the pending changes. */
+export type UnmetKind =
+  | "replica-missing"
+  | "replica-sick"
+  | "repair-blocked"
+  | "votes-concentrated"
+  | "tenant-cut"
+  | "move-blocked"
+  | "upgrade-held"
+  | "erasure-overdue";
+
 export type NotReadyKind =
   | "no-coordinator"
   | "lagging"

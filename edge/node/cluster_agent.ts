@@ -30,6 +30,7 @@ import { isListing } from "../cluster/document/refusals.ts";
 import { withLeaseHolders } from "../cluster/changes/regions/leases.ts";
 import type { Repair } from "../cluster/controllers/repairer.ts";
 import { RestoreSteps } from "../cluster/controllers/restore_steps.ts";
+import { UnmetReports } from "../cluster/status/unmet_reports.ts";
 import { nameOf } from "../health/status.ts";
 import { newToken } from "../network/link/join/token.ts";
 import { keyText } from "../network/link/keys/key.ts";
@@ -70,6 +71,7 @@ export interface ClusterAgentOptions {
 export class ClusterAgent {
   readonly control: ClusterControl;
   readonly balancing: Balancing | undefined;
+  readonly unmet: UnmetReports;
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
   readonly #reconciler: Reconciler | null;
@@ -90,6 +92,7 @@ export class ClusterAgent {
     const kv = services.cluster;
     this.#options = options;
     this.#keys = options.keys;
+    this.unmet = new UnmetReports(() => runtime.clock.mono());
     const { disk } = node.checkpointing;
     this.#file = disk && new ConfigFile(disk, runtime.crc32);
     const view = node.wholeView;
