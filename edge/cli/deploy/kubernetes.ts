@@ -93,7 +93,7 @@ configMapGenerator:
 
 const tls = tlsFilesIn(tlsDirectory);
 
-const copyCertificate =
+const copyCertificate = (plan: Plan): string =>
   `        # The Secret has the TLS keys of all nodes, and the node gets only its own. To use cert-manager, remove this
         # container and the directory secrets/tls, and mount the Secret of your Certificate as the volume "tls".
         - name: certificate
@@ -108,6 +108,8 @@ const copyCertificate =
           env:
             - name: CARILLON_NODE_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+          resources:
+${resources(plan)}
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
@@ -119,14 +121,15 @@ const copyCertificate =
 
 /** The lines that TLS adds to the pod, by where they go. */
 function tlsParts(
-  { label, isTls, shipsCertificates }: Plan,
+  plan: Plan,
 ): Record<"probe" | "url" | "init" | "mount" | "volumes", string> {
+  const { label, isTls, shipsCertificates } = plan;
   const ifShipped = (text: string): string => shipsCertificates ? text : "";
   return {
     // The kubelet does not verify certificates.
     probe: isTls ? ", scheme: HTTPS" : "",
     url: isTls ? `            - { name: CARILLON_URL, value: "https://localhost:${ports.http}" }\n` : "",
-    init: ifShipped(copyCertificate),
+    init: ifShipped(copyCertificate(plan)),
     mount: ifShipped(`            - { name: tls, mountPath: ${tlsDirectory} }\n`),
     volumes: ifShipped(
       `        # Pods copy their certificate when they start. "carillon rollout renew" also replaces the copy of a running one.
@@ -196,11 +199,12 @@ const identityScript =
               else [ -s ${volume}/node.key ] ||
               install -m 600 "${ownSecret}.key" ${volume}/node.key; fi`;
 
+/** A ResourceQuota needs them of every container. A pod counts with its largest, so equal ones cost nothing. */
 function resources({ memoryMb }: Plan): string {
   if (memoryMb === undefined) return "            requests: { cpu: 500m, memory: 1Gi }";
   return `            # node.memoryMb in ${configFile}. With an equal request, the pod is among the last to be evicted.
             requests: { cpu: 500m, memory: ${memoryMb}Mi }
-            limits: { memory: ${memoryMb}Mi }`;
+            limits: { cpu: "2", memory: ${memoryMb}Mi }`;
 }
 
 /** Only for a region with shards: a change of the template restarts the pods, and earlier releases do not know these. */
@@ -264,6 +268,8 @@ ${placement(label, set)}
           env:
             - name: CARILLON_NODE_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+          resources:
+${resources(plan)}
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false

@@ -109,11 +109,14 @@ test("the etcd port and the budget reach the platform", async () => {
       b: { mem_limit: "9000m", ports: ["127.0.0.1:4110:4100", "127.0.0.1:2389:2379"] },
     },
   });
-  expect(files["kubernetes/nodes.yaml"]!.match(/name: etcd, [^}]*|limits: .*/g)).toEqual([
+  expect(files["kubernetes/nodes.yaml"]!.match(/name: etcd, [^}]*/g)).toEqual([
     "name: etcd, port: 2379 ",
     "name: etcd, containerPort: 2379 ",
-    "limits: { memory: 9000Mi }",
   ]);
+  // A ResourceQuota needs them of the init containers too.
+  expect(files["kubernetes/nodes.yaml"]!.match(/limits: .*/g)!.slice()).toEqual(
+    files["kubernetes/nodes.yaml"]!.match(/ image: /g)!.map(() => 'limits: { cpu: "2", memory: 9000Mi }'),
+  );
   expect(files["fly/a.toml"]).toContain('size = "performance-2x"\nmemory = "9gb"');
 });
 
@@ -147,7 +150,8 @@ test.each(["compose", "kubernetes"])(
   async (platform) => {
     const folder = mkdtempSync(join(root, "budget-"));
     const limits = (): unknown =>
-      Object.values(filesIn(join(folder, "deploy"))).join().match(/mem_limit: .*|limits: .*/g);
+      Object.values(filesIn(join(folder, "deploy"))).join().match(/mem_limit: .*|limits: .*/g)?.slice(-1) ??
+        null;
     await deployment(folder, [platform]);
     expect([generated(folder, platform)["node.memoryMb"], limits()]).toEqual([1_024, [
       expect.stringMatching(/1024/),
