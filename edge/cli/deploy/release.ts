@@ -12,6 +12,8 @@ export interface Release {
   /** The path of the executable, or the image. */
   readonly name: string;
   readonly level: number;
+  /** Absent if the executable does not show it. */
+  readonly version?: string | undefined;
 }
 
 /** Returns what `carillon --version` prints in the image; null if it cannot be run. */
@@ -24,10 +26,12 @@ export async function releaseIn(directory: string, ask: AskImage): Promise<Relea
   const path = joinPath(directory, "carillon");
   if (!await isThere(path)) return null;
   // The executable may be for another system. It contains the keys with which it records its levels (services/call/upgraded.ts).
-  const levels = (await matchesIn(path, /commands\/\d|CARILLON_URL/g)).map((found) =>
-    Number(found.at(-1)) || 1
+  const found = await matchesIn(path, /commands\/\d|CARILLON_URL|carillon \d+\.\d+\.\d+(?= \()/g);
+  const banner = found.find((text) => text.startsWith("carillon "));
+  const levels = found.filter((text) => !text.startsWith("carillon ")).map((text) =>
+    Number(text.at(-1)) || 1
   );
-  return levels.length === 0 ? null : { name: path, level: Math.max(...levels) };
+  return levels.length === 0 ? null : { name: path, level: Math.max(...levels), version: versionIn(banner) };
 }
 
 /** The name of what the deployment installs, if that is known to refuse shards. */
@@ -48,8 +52,13 @@ export async function releaseWithoutShards(call: Call, directory: string): Promi
 async function releaseOfImage(image: string, ask: AskImage): Promise<Release | null> {
   const tag = /:v?(\d+\.\d+\.\d+)[^/]*$/.exec(image)?.[1] ?? "";
   // A tag may follow the operator's own numbering, so the image is asked before it is refused.
-  const level = levelOfVersion(tag === version ? tag : await ask(image) ?? tag);
-  return level === null ? null : { name: `the image ${image}`, level };
+  const text = tag === version ? tag : await ask(image) ?? tag;
+  const level = levelOfVersion(text);
+  return level === null ? null : { name: `the image ${image}`, level, version: versionIn(text) };
+}
+
+function versionIn(text: string = ""): string | undefined {
+  return /\d+\.\d+\.\d+/.exec(text)?.[0];
 }
 
 /** Null for a release after this one. */

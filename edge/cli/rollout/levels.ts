@@ -32,6 +32,33 @@ export async function checkRelease(rollout: Rollout, found: Survey): Promise<Rel
   });
 }
 
+/** Names the releases before the first restart, and says whether there is a way back. */
+export function announceRelease(
+  rollout: Rollout,
+  found: Survey,
+  release: Release | null,
+  holds: boolean,
+): void {
+  if (release === null) return;
+  const statuses = statusesIn(found);
+  const others = statuses.map(({ version }) => version).filter((version) =>
+    release.version === undefined
+      ? (levelOfVersion(version) ?? release.level) !== release.level
+      : version !== release.version
+  );
+  if (others.length === 0) return;
+  const target = release.version ?? `${release.name} (command level ${release.level})`;
+  rollout.say(`release: ${[...new Set(others)].sort().join(" and ")} → ${target}`);
+  if (others.every((version) => (levelOfVersion(version) ?? Infinity) >= release.level)) return;
+  rollout.say(
+    holds || statuses.some(({ heldLevel }) => heldLevel !== undefined)
+      ? `this upgrade can be rolled back until you run: ${rolloutLine(rollout.records, "finish")}`
+      : `this upgrade is final once the last node has restarted. To be able to roll back, run instead: ${
+        rolloutLine(rollout.records, "up --hold")
+      }`,
+  );
+}
+
 /** In a cluster below level 3, the first restarted node would refuse the others. */
 function refuseEarlierNodes(found: Survey, release: Release): void {
   const earlier = statusesIn(found).filter(({ version }) =>

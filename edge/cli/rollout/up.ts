@@ -11,7 +11,7 @@ import type { DeployNode } from "../deploy/platform.ts";
 import { tryBackups } from "./backup_check.ts";
 import { serveCertificates } from "./certificates.ts";
 import { adoptClusterId, refuseAllEmpty, shareClusterId } from "./cluster_id.ts";
-import { checkRelease, hold, reportHold } from "./levels.ts";
+import { announceRelease, checkRelease, hold, reportHold } from "./levels.ts";
 import { allOf } from "./lock.ts";
 import {
   deadRegions,
@@ -82,6 +82,7 @@ class Up {
         isInvited || found.seen.get(name)!.kind === "absent"
       );
     const release = await checkRelease(rollout, found);
+    announceRelease(rollout, found, release, this.#options.holds === true);
     await adoptClusterId(rollout, found);
     if (!rollout.isDryRun) await this.#checkAll(found);
     const held = this.#options.holds ? await hold(rollout, found, release) : null;

@@ -38,7 +38,7 @@ class Levelled extends Fleet {
   }
 
   releaseOf(): Promise<Release> {
-    return Promise.resolve({ name: "it", level: this.release + 2 });
+    return Promise.resolve({ name: "it", level: this.release + 2, version: `0.${this.release + 1}.0` });
   }
 
   override async exec(node: DeployNode, script: string): Promise<Ran> {
@@ -91,6 +91,19 @@ test("an upgrade is held, rolled back and finished, and then the earlier release
   expect([fleet.actions, fleet.outages]).toEqual([[], []]);
 });
 
+test("the plan of an upgrade names both releases, and says whether it is final", async () => {
+  const fleet = await Levelled.running();
+  const plan = async (holds: boolean): Promise<string> => {
+    fleet.said.length = 0;
+    await fleet.run((rollout) => up(rollout, { holds }), { isDryRun: true });
+    return fleet.said.join("\n");
+  };
+  expect(await plan(false)).not.toContain("release:");
+  fleet.release = 2;
+  expect(await plan(false)).toContain("release: 0.2.0 → 0.3.0\nthis upgrade is final");
+  expect(await plan(true)).toContain("release: 0.2.0 → 0.3.0\nthis upgrade can be rolled back");
+});
+
 test("a held upgrade is not finished while the nodes run two releases that both know holds", async () => {
   const fleet = await Levelled.running();
   fleet.release = 2;
@@ -133,6 +146,7 @@ test.each(["docker", "compose", "kubernetes", "fly"])(
     await deployed(cwd, [platform, "--image", "a.invalid:5000/c:0.2.0"]);
     await deployed(cwd, [platform, "--force"]);
     expect(await releaseIn(directory, () => Promise.resolve(null))).toEqual({
+      version: "0.2.0",
       name: "the image a.invalid:5000/c:0.2.0",
       level: 3,
     });
