@@ -5,6 +5,7 @@
  *     backup/parts/TIME/DIVISION/PART        the number of parts
  *     backup/parts/TIME/verified/PART/FILE   the losses that preceded the part; 0.2.0 ignores it, since it is no number
  *     backup/holds/CAUSE/GROUP/EPOCH         a `Hold`
+ *     backup/restores/RESTORE                the time of the backup that follows it
  */
 import type { DataLoss, Kv } from "../../../services/api.ts";
 import { documentKey } from "../../cluster/document/document.ts";
@@ -34,6 +35,7 @@ interface Recorded {
 const seriesKey = "backup/series";
 const partsPrefix = "backup/parts/";
 const holdsPrefix = "backup/holds/";
+const restoresPrefix = "backup/restores/";
 const verified = "verified";
 
 export class Ledger {
@@ -59,6 +61,15 @@ export class Ledger {
     const series = earlier ?? this.#platform.entropy().toString(16).padStart(8, "0");
     const result = await this.#kv.insert(seriesKey, series, { signal });
     return result.ok ? series : result.current!.text();
+  }
+
+  /** The time of the backup after a restore. The first node to propose one decides for all. */
+  async dueAfter(restore: string, proposedMs: number): Promise<number> {
+    const [key, signal] = [restoresPrefix + restore, this.#signal];
+    const known = await this.#kv.get(key, { consistency: "local", signal });
+    if (known !== null) return Number(known.text());
+    const result = await this.#kv.insert(key, String(proposedMs), { signal });
+    return result.ok ? proposedMs : Number(result.current!.text());
   }
 
   /** `division` is equal for the parts of nodes that have divided the cluster in the same way. */

@@ -24,6 +24,7 @@ import { formatName, type Manifest, type NewPart, readManifest } from "../stored
 import { isAfter, lossesIn, supersedes } from "../stored/losses.ts";
 import { type Part, partsOf, withUncovered } from "../stored/parts.ts";
 import { probe } from "../stored/probe.ts";
+import { nextDueMs, restoresIn, soonMs } from "./due.ts";
 import { type Hold, Ledger } from "./ledger.ts";
 import { otherSeriesIn } from "./other_series.ts";
 import type { BackupPlan } from "./plan.ts";
@@ -66,6 +67,8 @@ interface Job {
 /** A snapshot is requested this long before its time, so that no replica has passed that. */
 const leadMsMax = 3_000;
 const pollMsMax = 30_000;
+/** Time for every node to poll the ledger, and then to look at the clock. */
+const noticeMs = 2.5 * pollMsMax;
 /** Fewer consecutive failures may be due to an election. */
 const pollFailuresMax = 3;
 const beatMsMax = 5_000;
@@ -96,6 +99,7 @@ export class Schedule {
   /** No backup is deleted meanwhile. */
   #isLedgerFailing = false;
   #lastAtMs = 0;
+  #afterRestoreMs = 0;
   #expiredBeforeMs = 0;
 
   constructor(options: ScheduleOptions) {
@@ -167,7 +171,7 @@ export class Schedule {
     const leadMs = this.#leadMs;
     for (let doneMs = 0; !this.#closing.signal.aborted;) {
       // The clock may be stepped, so long waits are made in pieces, and the time is computed anew.
-      const atMs = Math.ceil((nowMs() + leadMs / 4) / everyMs) * everyMs;
+      const atMs = nextDueMs(nowMs() + leadMs / 4, everyMs, this.#afterRestoreMs);
       const waitMs = atMs - (atMs === doneMs ? 0 : leadMs) - nowMs();
       if (waitMs > 0) {
         await this.#sleep(Math.min(waitMs, pollMsMax));
@@ -415,9 +419,16 @@ export class Schedule {
   }
 
   async #poll(): Promise<void> {
-    const { plan: { keep }, topology, self, nowMs } = this.#options;
+    const { plan: { keep, everyMs }, topology, self, nowMs } = this.#options;
     const series = this.#series = await this.#ledger.series(this.#series);
     this.#searching ??= this.#warnOfOtherSeries();
+    const restores = everyMs > soonMs ? restoresIn(topology) : null;
+    if (restores !== null) {
+      this.#afterRestoreMs = await this.#ledger.dueAfter(
+        restores,
+        Math.ceil(nowMs() / 1_000) * 1_000 + noticeMs,
+      );
+    }
     const complete = await this.#ledger.complete();
     this.#lastAtMs = Math.max(this.#lastAtMs, complete[0] ?? 0);
     const oldestMs = complete[keep - 1] ?? 0;
