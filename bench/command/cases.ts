@@ -37,6 +37,8 @@ export const cases = {
   vertical: "puts and gets of a region that grows from three nodes, and the cost of a forwarded put",
   tenants: "a home region for each of 50 000 tenants, and the cost and rate of moving keys",
   store: "a data set larger than memory",
+  size:
+    "a node with millions of random keys, sessions or logs: puts, pauses and starts, compared with the last release",
   space: "how soon deleted values leave the disk",
   history: "what the history costs a put, and its memory",
   "journal-bound": "directory size under continuous 1 MiB writes",

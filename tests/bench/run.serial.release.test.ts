@@ -97,3 +97,12 @@ test("the phases case compares the measuring steps with a put", async () => {
   const put = rows.find(([name]) => name === "a put in this process")!;
   for (const row of [steps, put]) expect(parseFloat(row[1]!)).toBeGreaterThan(0);
 }, 120_000);
+
+test("the size case probes, restarts and empties a node", async () => {
+  const rows = await run(
+    ..."size --only sessions,expiry --keys 2000 --puts 1000 --runs 1 --against none".split(" "),
+  );
+  const measured = rows.filter((row) => row[2] === "this");
+  expect(measured.map(([data]) => data)).toEqual(["sessions", "deleteRange, sessions", "expiry"]);
+  expect(Number(measured[0]![7])).toBeGreaterThan(0);
+}, 120_000);
