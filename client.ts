@@ -112,6 +112,7 @@ export type {
   Counted,
   CountOptions,
   DeletedRange,
+  DeleteRangeOptions,
   DeleteResult,
   Delivered,
   DeliveryEvent,

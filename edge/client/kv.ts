@@ -50,6 +50,7 @@ import { cborPageItems } from "../codec/cbor_response.ts";
 import { inWorkerd } from "../requests/platform.ts";
 import { randomId } from "../util/timer.ts";
 import { batchItem } from "./batch_item.ts";
+import { remoteDeleteRange } from "./delete_range.ts";
 import {
   asDocument,
   contentOf,
@@ -245,19 +246,8 @@ class RemoteKv implements PurgingKv {
     });
   }
 
-  async deleteRange(range: DeletedRange, options: CallOptions = {}): Promise<RangeDeleted> {
-    const { from, to } = parseErased(range, { keyBytesMax });
-    const bounds = {
-      ...from !== "" && { start: binaryBytes(from) },
-      ...to !== null && { end: binaryBytes(to) },
-    };
-    return await send(this.#transport, kvOperations.deleteRange, options, {
-      method: "DELETE",
-      path: from === "" && to === null ? "/v1/kv?everything=1" : withQuery("/v1/kv", bounds),
-      lane: laneOf(from),
-      key: from,
-      result: (result) => ({ deleted: numberOf(result, "deleted"), position: textOf(result, "position") }),
-    });
+  async deleteRange(...[range, options = {}]: Parameters<Kv["deleteRange"]>): Promise<RangeDeleted> {
+    return await remoteDeleteRange(this.#transport, parseErased(range, { keyBytesMax }), options);
   }
 
   revert(...args: Parameters<Kv["revert"]>): ReturnType<Kv["revert"]> {

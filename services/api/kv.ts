@@ -92,11 +92,18 @@ export type DeletedRange =
   | { readonly start?: Key; readonly end?: Key }
   | { readonly everything: true };
 
+export interface DeleteRangeOptions extends CallOptions {
+  /** Returns after about a second, with `more` if entries may remain. Repeat the call to continue. */
+  readonly paged?: boolean;
+}
+
 export interface RangeDeleted {
   /** The number of entries deleted. */
   readonly deleted: number;
   /** The position at which the range was empty. With several groups, the latest of their positions. */
   readonly position: Version;
+  /** Only with `paged`: the range may not be empty yet. */
+  readonly more?: true;
 }
 
 export interface LockOptions {
@@ -320,8 +327,11 @@ export interface Kv {
    * Deletes all entries in a range, atomically within each group. More than 10 000 entries in one group, or entries
    * in more than 1000 of its separate ranges, are deleted in several steps, so that other requests are not delayed;
    * readers can see the intermediate states. In a transaction, `deleteRange` is atomic at any size.
+   *
+   * Without `timeoutMs`, it continues for as long as it makes progress. If it fails midway, the error's `facts.deleted`
+   * says how far it got.
    */
-  deleteRange(range: DeletedRange, options?: CallOptions): Promise<RangeDeleted>;
+  deleteRange(range: DeletedRange, options?: DeleteRangeOptions): Promise<RangeDeleted>;
   /**
    * Restores the values, content types and TTLs that the keys had at a time or position, and deletes the keys created
    * since. Equal keys are not written, and concurrent writes are kept. It is atomic up to 1 000 keys and 1 MiB, and

@@ -82,7 +82,7 @@ class DispatchedKv extends InvokedKv {
     return getMany(this, keys, options);
   }
 
-  override deleteRange(range: api.DeletedRange, options?: api.CallOptions): Promise<api.RangeDeleted> {
+  override deleteRange(range: api.DeletedRange, options?: api.DeleteRangeOptions): Promise<api.RangeDeleted> {
     const gathered: Pick<api.Kv, "deleteRange"> = {
       deleteRange: (range, options) => deleteRange(this.#context, this.#partitions, range, options),
     };

@@ -76,7 +76,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     deletes: true,
     scope: erased,
     parameters: [deletedRange],
-    options: call,
+    options: { ...call, paged: true },
     refusesKey: ["delete a range of keys", "a retry would also delete keys written since"],
   },
   revert: {

@@ -151,8 +151,10 @@ export const kvCommands: readonly Command[] = [
       "kv del --prefix user/ --dry-run  # only counts the keys",
       "kv del --prefix user/",
     ],
-    ...onNode((connected) =>
-      connected.call.operands.length === 0 ? deleteRange(connected) : deleteKey(connected)
+    ...onNode(async (connected) =>
+      connected.call.operands.length === 0
+        ? (await import("../data/delete_range.ts")).deleteRange(connected)
+        : deleteKey(connected)
     ),
   },
   {
@@ -330,25 +332,6 @@ async function deleteKey({ call, kv, operands: [key], options, output }: Connect
   if (!result.ok) refuse(key, result);
   if (output.format !== "text") await output.json(result);
   else if (output.human) await output.line(result.existed ? `deleted ${key}` : `${key} did not exist`);
-}
-
-async function deleteRange({ call, kv, options, output }: Connected): Promise<void> {
-  const { timeoutMs, ifVersion, idempotencyKey, ...bounds } = options;
-  const timeout = timeoutMs === undefined ? {} : { timeoutMs };
-  const everything = call.on("everything");
-  if (everything === (Object.keys(bounds).length > 0)) {
-    call.fail("specify either a KEY, a range (--prefix, --start, --end) or --everything");
-  }
-  if (ifVersion !== undefined || idempotencyKey !== undefined) {
-    call.fail("--if-version and --idempotency-key apply only to a single key");
-  }
-  if (call.on("dry-run")) {
-    let found = 0;
-    for await (const _ of kv.list({ ...options, keysOnly: true, limit: 10_000 })) found++;
-    return await output.result({ found }, output.human ? `${found} keys would be deleted` : String(found));
-  }
-  const result = await kv.deleteRange(everything ? { everything } : bounds, timeout);
-  await output.result(result, output.human ? `deleted ${result.deleted} keys` : String(result.deleted));
 }
 
 /** Prints page by page, so that a long list is streamed. */

@@ -1,27 +1,37 @@
 /** `kv.deleteRange`: one command per group, or several if the range has many entries. */
-import { CarillonError, restated } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
-import type { CallOptions, DeletedRange, RangeDeleted } from "../../api.ts";
+import type { CallOptions, DeletedRange, DeleteRangeOptions, RangeDeleted } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { type Partitions, partitionsOf } from "../../call/partitions.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
 import { trailOf } from "../../call/peers/trail.ts";
 import { type KeyRange, parseErased } from "../../machines/keys.ts";
+import { partlyDeleted } from "../../kv/deletion_pages.ts";
 import { coveringShares } from "../../kv/shares.ts";
 import { deletingRange as what, erase, type Erasing } from "../../kv/erase.ts";
 
 const notPassed = `Cannot ${what()} strictly: not every group has passed its position in time`;
+const pageMsMax = 1_000;
+
+interface Progress {
+  deleted: number;
+  position: Position;
+  readonly pausesAt: number;
+  isPaused: boolean;
+}
 
 export async function deleteRange(
   context: Context,
   partitions: Partitions,
   range: DeletedRange,
-  options: CallOptions | undefined,
+  options: DeleteRangeOptions | undefined,
 ): Promise<RangeDeleted> {
   const keys = parseErased(range, context.limits);
-  const done = { deleted: 0, position: start };
+  const pageMs = options?.paged ? Math.min(pageMsMax, (options.timeoutMs ?? Infinity) / 4) : Infinity;
+  const done: Progress = { deleted: 0, position: start, pausesAt: context.mono() + pageMs, isPaused: false };
   try {
     await followingRedirects(context, what, options, async () => {
       while (!await deleteOnce(context, partitions, keys, options, done));
@@ -29,14 +39,13 @@ export async function deleteRange(
   } catch (error) {
     // "applied" refers to one step of a strict call. The later steps were not run.
     if (!(error instanceof CarillonError) || done.deleted === 0 && error.outcome !== "applied") throw error;
-    const why = error.outcome === "applied" ? notPassed : error.message;
-    throw restated(
-      error,
-      `${why}; at least ${done.deleted} entries have been deleted; delete the range again for the rest`,
-      { outcome: "unknown", facts: { deleted: done.deleted } },
-    );
+    throw partlyDeleted(error, done.deleted, error.outcome === "applied" ? notPassed : error.message);
   }
-  return { deleted: done.deleted, position: formatPosition(done.position) };
+  return {
+    deleted: done.deleted,
+    position: formatPosition(done.position),
+    ...done.isPaused && { more: true },
+  };
 }
 
 /** Returns false if keys have moved in the meantime, so that the rest must be deleted in their new groups. */
@@ -45,7 +54,7 @@ async function deleteOnce(
   partitions: Partitions,
   keys: KeyRange,
   options: CallOptions | undefined,
-  done: { deleted: number; position: Position },
+  done: Progress,
 ): Promise<boolean> {
   const parts = coveringShares(context, partitions, keys);
   const groups = new Set(parts.map(({ group }) => group));
@@ -70,6 +79,9 @@ async function deleteOnce(
       done.deleted += step.count;
       if (comparePositions(step.position, done.position) > 0) done.position = step.position;
       ({ more, rest } = step);
+      // The next call begins anew, so this one must have made progress.
+      done.isPaused = more && step.count > 0 && context.mono() >= done.pausesAt;
+      if (done.isPaused) return true;
     }
   }
   return true;

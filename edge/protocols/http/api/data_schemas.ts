@@ -127,7 +127,11 @@ export const dataSchemas = {
     },
   }),
   CountedEntries: object({ count: count("Number of entries."), position }),
-  DeletedEntries: object({ deleted: count("Number of entries."), position }),
+  DeletedEntries: object({
+    deleted: count("Number of entries."),
+    position,
+    "more?": { const: true, description: "With `paged`: entries may remain." },
+  }),
   PurgedEntries: object({
     position: { ...position, description: "The history of the keys now begins here." },
     groups: { type: "array", items: text(), description: "The groups that have or had some of the keys." },

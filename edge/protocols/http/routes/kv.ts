@@ -164,6 +164,7 @@ export const kvRoutes: Routes = {
     query: {
       ...parameter.range,
       everything: parameter.flag("Delete every key. Without this, a range is required."),
+      paged: parameter.flag("Respond after about a second, with `more` if the request must be repeated."),
       key64: parameter.key64,
     },
     answers: {

@@ -20,6 +20,7 @@ const rangeParameters = [
   "end64",
   "limit",
   "cursor",
+  "paged",
   "reverse",
   "keys-only",
   "everything",
@@ -97,20 +98,17 @@ export async function purge(call: RouteCall<WatchRange & { readonly everything?:
 }
 
 export async function deleteRange(
-  call: RouteCall<KeyBounds & { readonly everything?: true }>,
+  call: RouteCall<KeyBounds & { readonly everything?: true; readonly paged?: boolean }>,
 ): Promise<Reply> {
   if (writeCondition(call.request.headers).kind !== "always") {
     throw badRequest("Cannot delete a range under a condition: If-Match is for one entry");
   }
-  const { everything, ...range } = call.given;
+  const { everything, paged = false, ...range } = call.given;
   if (everything && Object.keys(range).length > 0) {
     throw badRequest('Cannot delete "everything" and a range together: specify only one', {
       parameter: "everything",
     });
   }
-  const { deleted, position } = await call.service.kv.deleteRange(
-    everything ? { everything } : range,
-    call.options,
-  );
-  return call.answer({ deleted, position });
+  const options = { ...call.options, paged };
+  return call.answer({ ...await call.service.kv.deleteRange(everything ? { everything } : range, options) });
 }
