@@ -126,6 +126,19 @@ const own: Record<string, Case> = {
       await rest!();
     };
   },
+  async "kv.deleteRange paged"(s) {
+    // In the far group, one step takes longer than a page may.
+    const prefix = `~${s.name}/`;
+    await Promise.all(Array.from({ length: 11 }, (_, part) => {
+      const txn = s.node.txn();
+      for (let n = 0; n < 1_000; n++) txn.put(`${prefix}${part}/${n}`, "");
+      return txn.commit();
+    }));
+    await s.cluster.sleep(8 * farMs);
+    expect(await s.kv.deleteRange({ prefix }, { paged: true, timeoutMs: 7 * farMs })).toMatchObject({
+      more: true,
+    });
+  },
   async "kv.revert paged"(s) {
     await overfill(s);
     expect(await s.call({ paged: true, dryRun: true })).toMatchObject({
