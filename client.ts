@@ -168,6 +168,7 @@ export type {
   Settled,
   Settlement,
   Stall,
+  StateBytes,
   Taken,
   TakeOptions,
   Transaction,

@@ -8,6 +8,8 @@ export type Advisory =
     | DiskState & { readonly topic: "disk" }
     /** The sender's key index is full at this size; 0 if it has room again. */
     | { readonly topic: "index"; readonly limitBytes: number }
+    /** What the sender has no memory for. It replaces `index` from command level 5 on. */
+    | { readonly topic: "memory"; readonly shortfalls: readonly Shortfall[] }
     /** A full disk has left the sender behind in this group, of which it holds this much data. */
     | { readonly topic: "data"; readonly group: GroupId; readonly bytes: number }
     /** Values that the group ordered up to the position with this major are to be erased from the receiver's journal. */
@@ -28,12 +30,55 @@ export interface DiskState {
   readonly stopped: readonly GroupId[];
 }
 
+/**
+ * The ways in which commands use more memory. Advisories contain the indices of this list and the next, so only append.
+ *
+ * - `entries`: new keys, logs, consumers and delays.
+ * - `extensions`: appends, and a TTL for a key that has none.
+ * - `leases`: further unfinished jobs of a consumer.
+ * - `catalog`, `ranges`: new logs and key ranges of any group, which every node lists.
+ * - `parked`: writes that wait for other groups.
+ * - `values`: more data, for a node without a disk.
+ */
+export const growths = ["entries", "extensions", "leases", "catalog", "ranges", "parked", "values"] as const;
+export const stateKinds = [
+  "keys",
+  "deadlines",
+  "logs",
+  "catalog",
+  "queues",
+  "ranges",
+  "parked",
+  "values",
+] as const;
+
+export type Growth = typeof growths[number];
+export type StateKind = typeof stateKinds[number];
+
+export interface Shortfall {
+  readonly growth: Growth;
+  /** What takes most of the limit. */
+  readonly kind: StateKind;
+  readonly limitBytes: number;
+}
+
+/** The part that releases before command level 5 understand. */
+export function asIndex({ kind, shortfalls }: AdvisoryOn<"memory">): AdvisoryOn<"index"> {
+  return {
+    kind,
+    topic: "index",
+    limitBytes: shortfalls.find(({ growth }) => growth === "entries")?.limitBytes ?? 0,
+  };
+}
+
 export function describeAdvisory(advisory: Advisory): string {
   switch (advisory.topic) {
     case "disk":
       return `advisory disk ${advisory.room} stopped=[${advisory.stopped}]`;
     case "index":
       return `advisory index limit=${advisory.limitBytes}`;
+    case "memory":
+      return `advisory memory refuses=[${advisory.shortfalls.map(({ growth }) => growth)}]`;
     case "data":
       return `advisory data g${advisory.group} (${advisory.bytes} bytes)`;
     case "erase":

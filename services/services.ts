@@ -17,6 +17,7 @@ import type { Context, Endable } from "./call/context.ts";
 import { AgeProbes } from "./call/age_probes.ts";
 import { Freshness } from "./call/freshness.ts";
 import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
+import { refusalOfGrowth } from "./call/new_keys.ts";
 import { MovePacer } from "./call/move_pacer.ts";
 import { type FreeBytes, Room } from "./call/room.ts";
 import { ReadGate } from "./call/read_gate.ts";
@@ -186,8 +187,6 @@ export interface Services
   histories(): ReadonlyMap<GroupId, History>;
   /** See `Replicas.shedMessages`. */
   shedMessages(): void;
-  /** The estimated memory of all key indexes. */
-  keyBytes(): number;
   /**
    * A hash of all replicated state by "group/machine": equal at nodes that have applied the same commands.
    */
@@ -219,7 +218,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const outcomeQueries = new OutcomeQueries(orderer, replicas.decider, options.after);
   replicas.onBlocked = (group, blocked) => outcomeQueries.ask(group, blocked);
   const { mono = () => 0 } = options;
-  const commit = new AtomicCommit({
+  const commit: AtomicCommit = new AtomicCommit({
     mono,
     orderer,
     after: options.after,
@@ -229,7 +228,8 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     commitsKept: limits.commitsKept,
     readSynced: (replica, read) => readSynced(context, replica, read),
     hasLevel3: () => upgraded.reached(3),
-    refusal: (replica, part) => refusalOfPart(orderer, replica, part),
+    refusal: (replica, part) =>
+      refusalOfPart(orderer, replica, part) ?? refusalOfGrowth(context, replica, part),
   });
   const feeds = new Set<Endable>();
   const context: StreamContext = {
@@ -375,7 +375,6 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     rangeSizes: () => rangeSizes(context),
     histories: () => new Map(Array.from(replicas.kvs, ([group, { machine }]) => [group, machine.history])),
     shedMessages: () => replicas.shedMessages(),
-    keyBytes: () => [...replicas.kvs.values()].reduce((sum, { machine }) => sum + machine.keyBytes, 0),
     digest: () => replicas.digest(),
     endActivities: () => context.activities.close(options.after),
     finish: () => requests.finish(),

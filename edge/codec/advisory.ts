@@ -6,11 +6,21 @@
  *   2 data:  group u16 · bytes u53
  *   3 ping, 4 pong: nothing
  *   5 erase, 6 erasing: group u16 · up to u53 (from command level 4)
+ *   7 memory: count u32 · each: growth u8 · kind u8 · limit u53 (from command level 5)
  */
-import type { Advisory, DiskState } from "../../core/advisory.ts";
+import { type Advisory, type DiskState, growths, stateKinds } from "../../core/advisory.ts";
 import { DecodeError, type Reader, type Writer } from "./bytes.ts";
 
-const topics: readonly Advisory["topic"][] = ["disk", "index", "data", "ping", "pong", "erase", "erasing"];
+const topics: readonly Advisory["topic"][] = [
+  "disk",
+  "index",
+  "data",
+  "ping",
+  "pong",
+  "erase",
+  "erasing",
+  "memory",
+];
 const rooms: readonly DiskState["room"][] = ["room", "full", "over"];
 
 export function writeAdvisory(writer: Writer, advisory: Advisory): void {
@@ -23,6 +33,14 @@ export function writeAdvisory(writer: Writer, advisory: Advisory): void {
       return;
     case "index":
       writer.u53(advisory.limitBytes);
+      return;
+    case "memory":
+      writer.u32(advisory.shortfalls.length);
+      for (const { growth, kind, limitBytes } of advisory.shortfalls) {
+        writer.u8(growths.indexOf(growth));
+        writer.u8(stateKinds.indexOf(kind));
+        writer.u53(limitBytes);
+      }
       return;
     case "data":
       writer.u16(advisory.group);
@@ -46,6 +64,14 @@ export function readAdvisory(reader: Reader): Advisory {
     }
     case "index":
       return { kind, topic, limitBytes: reader.u53() };
+    case "memory": {
+      const shortfalls = Array.from({ length: reader.count(3) }, () => ({
+        growth: readOneOf(reader, growths, "growth"),
+        kind: readOneOf(reader, stateKinds, "kind of state"),
+        limitBytes: reader.u53(),
+      }));
+      return { kind, topic, shortfalls };
+    }
     case "data":
       return { kind, topic, group: reader.u16(), bytes: reader.u53() };
     case "erase":

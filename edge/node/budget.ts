@@ -24,8 +24,13 @@ import {
 export interface Budget {
   readonly bytes: number;
   readonly source: "setting" | "container" | "machine";
-  /** For the key indexes of all groups. */
+  /** For the keys, logs, queues and key ranges of all groups. */
   readonly keyBytes: number;
+  /** For these and the values together, on a node without a disk. */
+  readonly valueBytes: number;
+  /** For the commands that wait for other groups, and for the caches of counters. */
+  readonly parkedBytes: number;
+  readonly counterBytes: number;
   /** For the values in all histories of a node without a disk. */
   readonly historyBytes: number;
   /** Records that wait to be written to the journal. */
@@ -75,6 +80,9 @@ export function budgetOf(
     source,
     // A restore builds the new index beside the old one.
     keyBytes: Math.floor(Math.max(bytes / 8, (bytes - workingBytes) / 2)),
+    valueBytes: Math.floor(bytes / 2),
+    parkedBytes: Math.floor(bytes / 16),
+    counterBytes: Math.floor(bytes / 32),
     historyBytes: Math.floor(bytes / 8),
     backlogBytes: share(32, backlogBytesMax, 8),
     laneBytes: Math.min(payloadBytesMax, 2 * pendingBytes),

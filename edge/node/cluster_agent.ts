@@ -1,7 +1,7 @@
 /** Keeps a node in step with the cluster's stored configuration, and lets operators change that configuration. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { replaceTopology } from "../../core/topology.ts";
+import { metaId, replaceTopology } from "../../core/topology.ts";
 import type { ReadOptions } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
@@ -119,6 +119,7 @@ export class ClusterAgent {
         inlineBytes: services.context.limits.inlineRangeBytes,
       },
       valueBytesMax: services.context.limits.valueBytesMax,
+      fullOfRanges: () => services.context.keySpace.fullIndexOf(metaId, "ranges"),
       keys: () => this.#keys,
       view,
       commandLevel: () => services.commandLevel(),

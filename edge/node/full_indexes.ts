@@ -1,41 +1,43 @@
 /**
- * Tracks which key indexes have used up their share of the memory budget, on this node and its peers. Every replica
- * must apply what is ordered, so a full node tells the other replicas of its groups to refuse new keys too.
+ * Tracks which state has used up its share of the memory budget, on this node and its peers. Every replica must apply what
+ * is ordered, so a full node tells the nodes that propose for its groups to refuse that growth too.
  */
-import type { AdvisoryOn } from "../../core/advisory.ts";
+import { type AdvisoryOn, asIndex, type Growth, type Shortfall } from "../../core/advisory.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
-import { metaId, replicates, type Topology } from "../../core/topology.ts";
-import type { FullIndex, KeySpace } from "../../services/call/key_space.ts";
+import { replicates, type Topology } from "../../core/topology.ts";
+import type { StateBytes } from "../../services/api/status.ts";
+import { type FullIndex, fullText, type KeySpace, remedyText } from "../../services/call/key_space.ts";
 import { nameOf } from "../health/status.ts";
 import type { Clock } from "../runtime.ts";
+import { assess, type StateLimits } from "./shortfalls.ts";
 
 /** Reports are repeated at this interval, and expire after the next. */
 const repeatMs: Millis = 250;
 const reportMs: Millis = 2_000;
-/** About the fastest that an index grows. */
+/** About the fastest that the state grows. */
 const bytesPerMs = 256 << 10;
 const pollMsMin: Millis = 20;
 const pollMsMax: Millis = 2_000;
-/** A full node accepts new keys again below this fraction of its limit, so that it does not flap. */
-const resumeBelow = 0.95;
 
 export interface FullIndexesOptions {
   readonly self: NodeId;
   readonly topology: Topology;
   readonly clock: Clock;
-  readonly limitBytes: number;
-  /** The size of all indexes of this node. */
-  readonly usedBytes: () => number;
-  readonly send: (to: readonly NodeId[], message: AdvisoryOn<"index">) => void;
+  readonly limits: StateLimits;
+  /** Of all groups of this node. */
+  readonly measure: () => StateBytes;
+  readonly commandLevel: () => number;
+  readonly send: (to: readonly NodeId[], message: AdvisoryOn<"index" | "memory">) => void;
   readonly log: (message: string) => void;
 }
 
 export class FullIndexes implements KeySpace {
   isShort = false;
-  /** Whether this node's own indexes are full. */
-  isFull = false;
+  /** What this node itself has no room for. */
+  own: readonly Shortfall[] = [];
   readonly #options: FullIndexesOptions;
-  readonly #peers = new Map<NodeId, { readonly limitBytes: number; readonly until: Millis }>();
+  readonly #peers = new Map<NodeId, { readonly shortfalls: readonly Shortfall[]; readonly until: Millis }>();
+  #reportedAt: Millis = -Infinity;
   #cancel: () => void = () => {};
   #closed = false;
 
@@ -52,60 +54,86 @@ export class FullIndexes implements KeySpace {
     this.#cancel();
   }
 
-  onAdvisory(from: NodeId, { limitBytes }: AdvisoryOn<"index">): void {
-    if (limitBytes === 0) this.#peers.delete(from);
-    else this.#peers.set(from, { limitBytes, until: this.#options.clock.now().mono + reportMs });
+  onAdvisory(from: NodeId, advisory: AdvisoryOn<"index" | "memory">): void {
+    const shortfalls: readonly Shortfall[] = advisory.topic === "memory"
+      ? advisory.shortfalls
+      : advisory.limitBytes === 0
+      ? []
+      : [{ growth: "entries", kind: "keys", limitBytes: advisory.limitBytes }];
+    if (shortfalls.length === 0) this.#peers.delete(from);
+    else this.#peers.set(from, { shortfalls, until: this.#options.clock.now().mono + reportMs });
     if (!this.isShort) this.#poll();
   }
 
-  fullIndexOf(id: GroupId): FullIndex | null {
-    const { self, topology, limitBytes } = this.#options;
-    // Cluster changes and credentials must work on a full node.
-    const group = id === metaId ? undefined : topology.groups.find((one) => one.id === id);
-    if (group === undefined || !group.learners.includes(self)) return null;
-    const name = nameOf(topology.nodes);
+  fullIndexOf(id: GroupId, growth: Growth = "entries"): FullIndex | null {
+    const { self, topology } = this.#options;
+    const group = topology.groups.find((one) => one.id === id);
+    const isGlobal = isOfAllNodes({ growth });
+    if (!isGlobal && !group?.learners.includes(self)) return null;
+    const fullAt = (node: NodeId, shortfalls: readonly Shortfall[]): FullIndex | null => {
+      const found = shortfalls.find((one) => one.growth === growth);
+      return found === undefined ? null : { ...found, node: nameOf(topology.nodes)(node) };
+    };
     // Deletions take effect immediately.
-    if (this.isFull && !this.#isOver()) this.#poll();
-    if (this.isFull) return { node: name(self), limitBytes };
-    for (const [node, { limitBytes }] of this.#peers) {
-      if (replicates(group, node)) return { node: name(node), limitBytes };
+    if (fullAt(self, this.own) !== null) this.#assess();
+    let full = fullAt(self, this.own);
+    for (const [node, { shortfalls }] of this.#peers) {
+      if (isGlobal || replicates(group!, node)) full ??= fullAt(node, shortfalls);
     }
-    return null;
-  }
-
-  #isOver(): boolean {
-    const { usedBytes, limitBytes } = this.#options;
-    return usedBytes() >= (this.isFull ? resumeBelow : 1) * limitBytes;
+    return full;
   }
 
   #poll(): void {
     if (this.#closed) return;
-    const { clock, limitBytes, usedBytes, log } = this.#options;
+    const { clock } = this.#options;
     const now = clock.now().mono;
     for (const [node, { until }] of this.#peers) if (until < now) this.#peers.delete(node);
-    const wasFull = this.isFull;
-    this.isFull = this.#isOver();
-    if (this.isFull !== wasFull) {
-      log(
-        this.isFull
-          ? "The key index has used up its share of the memory budget: new keys are refused; delete keys or raise node.memoryMb"
-          : "The key index has room again: new keys are accepted",
-      );
-    }
-    if (this.isFull || wasFull) this.#report();
-    this.isShort = this.isFull || this.#peers.size > 0;
-    const untilFullMs = this.isFull ? Infinity : (limitBytes - usedBytes()) / bytesPerMs;
+    const untilFullMs = this.#assess() / bytesPerMs;
     const waitMs = Math.min(Math.max(untilFullMs, pollMsMin), this.isShort ? repeatMs : pollMsMax);
     this.#cancel();
     this.#cancel = clock.wakeAt(now + waitMs, () => this.#poll(), waitMs / 4);
   }
 
-  /** Only a node with a replica of a group proposes writes to its keys. */
-  #report(): void {
-    const { self, topology, limitBytes, send } = this.#options;
-    const groups = topology.groups.filter((group) => replicates(group, self));
-    const others = [...new Set(groups.flatMap(({ learners }) => learners))].filter((node) => node !== self);
-    if (others.length === 0) return;
-    send(others, { kind: "advisory", topic: "index", limitBytes: this.isFull ? limitBytes : 0 });
+  /** Returns the bytes until the next refusal. */
+  #assess(): number {
+    const { self, topology, clock, limits, measure, log } = this.#options;
+    const before = this.own;
+    const { shortfalls, roomBytes } = assess(measure(), limits, before);
+    this.own = shortfalls;
+    this.isShort = shortfalls.length > 0 || this.#peers.size > 0;
+    const added = shortfalls.filter(({ growth }) => before.every((one) => one.growth !== growth));
+    for (const one of added.filter(isLasting)) {
+      log(`Memory is full: ${fullText({ ...one, node: nameOf(topology.nodes)(self) })}. ${remedyText(one)}`);
+    }
+    if (before.some(isLasting) && !shortfalls.some(isLasting)) {
+      log("Memory has room again: new keys are accepted");
+    }
+    const isDue = shortfalls.length > 0 && clock.now().mono >= this.#reportedAt + repeatMs;
+    if (isDue || added.length > 0 || shortfalls.length < before.length) {
+      this.#report([...before, ...shortfalls].some(isOfAllNodes));
+    }
+    return roomBytes;
   }
+
+  /** Only a node with a replica of a group proposes its commands. */
+  #report(isForAll: boolean): void {
+    const { self, topology, clock, commandLevel, send } = this.#options;
+    this.#reportedAt = clock.now().mono;
+    const nodes = isForAll
+      ? topology.nodes.map(({ id }) => id)
+      : topology.groups.filter((group) => replicates(group, self)).flatMap(({ learners }) => learners);
+    const others = [...new Set(nodes)].filter((node) => node !== self);
+    if (others.length === 0) return;
+    const advisory = { kind: "advisory", topic: "memory", shortfalls: this.own } as const;
+    send(others, commandLevel() >= 5 ? advisory : asIndex(advisory));
+  }
+}
+
+function isOfAllNodes({ growth }: Pick<Shortfall, "growth">): boolean {
+  return growth === "catalog" || growth === "ranges";
+}
+
+/** Parked commands can come and go several times a second. */
+function isLasting({ growth }: Shortfall): boolean {
+  return growth !== "parked";
 }

@@ -1,5 +1,9 @@
 /** Enforces a node's memory budget while it runs, and reports its use. */
-import type { MemoryStatus } from "../../services/api/status.ts";
+import type { MemoryStatus, StateBytes } from "../../services/api/status.ts";
+import { sharedBytes } from "../../services/call/key_space.ts";
+import { heldBytes } from "../../services/replica/held.ts";
+import type { Services } from "../../services/services.ts";
+import { CounterTrimmer } from "../../services/txn/counter_trimmer.ts";
 import type { Admission } from "../access/admission.ts";
 import type { Runtime } from "../runtime.ts";
 import type { Budget } from "./budget.ts";
@@ -12,8 +16,8 @@ export interface NodeMemoryOptions extends Pick<ResolvedOptions, "self" | "topol
   readonly runtime: Runtime;
   readonly node: RunningNode;
   readonly admission: Admission;
-  /** The size of all key indexes. */
-  readonly keyBytes: () => number;
+  /** They are created later, because they need `indexes`. */
+  readonly services: () => Services;
   readonly log: (message: string) => void;
 }
 
@@ -24,24 +28,32 @@ export class NodeMemory {
   readonly guard: MemoryGuard;
   readonly indexes: FullIndexes;
   readonly #budget: Budget;
-  readonly #keyBytes: () => number;
+  readonly #measure: () => StateBytes;
   readonly #residentBytes: () => number;
 
-  constructor({ runtime, self, topology, budget, node, admission, keyBytes, log }: NodeMemoryOptions) {
+  constructor({ runtime, self, topology, budget, node, admission, services, log }: NodeMemoryOptions) {
     const { clock, resources: { residentBytes } } = runtime;
     this.#residentBytes = residentBytes;
     this.#budget = budget;
-    this.#keyBytes = keyBytes;
+    this.#measure = () => heldBytes(services().context.replicas, topology, node.checkpointing.disk !== null);
+    const trimmer = new CounterTrimmer();
     this.indexes = new FullIndexes({
       self,
       topology,
       clock,
-      limitBytes: budget.keyBytes,
-      usedBytes: keyBytes,
+      limits: budget,
+      measure: () => {
+        const state = this.#measure();
+        if (state.counters > budget.counterBytes) trimmer.trim(services().context, budget.counterBytes);
+        return state;
+      },
+      commandLevel: () => services().commandLevel(),
       send: (to, message) => node.link?.send({ to, message }),
       log,
     });
-    node.onAdvisories.push((from, one) => one.topic === "index" && this.indexes.onAdvisory(from, one));
+    node.onAdvisories.push((from, one) =>
+      (one.topic === "index" || one.topic === "memory") && this.indexes.onAdvisory(from, one)
+    );
     let noticedAt = -Infinity;
     this.guard = new MemoryGuard({
       clock,
@@ -67,14 +79,16 @@ export class NodeMemory {
   }
 
   status(): MemoryStatus {
+    const stateBytes = this.#measure();
     return {
       budgetBytes: this.#budget.bytes,
       source: this.#budget.source,
       residentBytes: this.#residentBytes(),
       isUnderPressure: this.guard.isUnderPressure,
-      keyBytes: this.#keyBytes(),
+      keyBytes: sharedBytes(stateBytes),
       keyBytesMax: this.#budget.keyBytes,
-      refusesKeys: this.indexes.isFull,
+      refusesKeys: this.indexes.own.some(({ growth }) => growth === "entries" || growth === "values"),
+      stateBytes,
     };
   }
 }

@@ -125,8 +125,8 @@ export class LocalNode implements LocalCarillon, Placement {
       limitsWithin(runtime.resources.openFilesMax, budget.admission),
     );
     this.#shared = sharedByApps(runtime.clock, budget);
-    const keyBytes = (): number => this.#services.keyBytes();
-    this.#memory = new NodeMemory({ ...resolved, node, admission: this.#admission, keyBytes, log });
+    const services = (): Services => this.#services;
+    this.#memory = new NodeMemory({ ...resolved, node, admission: this.#admission, services, log });
     this.#services = servicesOf(
       runtime,
       node,

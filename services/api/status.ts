@@ -60,11 +60,35 @@ export interface MemoryStatus {
   readonly residentBytes: number;
   /** Whether the node admits fewer requests because it is close to its budget. */
   readonly isUnderPressure: boolean;
-  /** The estimated size of the node's key indexes, and their share of the budget. */
+  /** The estimated size of the node's keys, TTLs, logs, queues and key ranges, and their share of the budget. */
   readonly keyBytes: number;
   readonly keyBytesMax: number;
   /** Whether new keys are refused in the node's groups, because that share is used up. */
   readonly refusesKeys: boolean;
+  /** Absent for a node before 0.4.0. */
+  readonly stateBytes?: StateBytes;
+}
+
+/** The estimated memory of a node's replicated state, by kind. The first six add up to `keyBytes`. */
+export interface StateBytes {
+  readonly keys: number;
+  /** What TTLs add to their keys. */
+  readonly deadlines: number;
+  /** The logs of its groups, with their record indexes and tombstones. */
+  readonly logs: number;
+  /** The names of all logs of the cluster. */
+  readonly catalog: number;
+  /** Consumers, unfinished jobs and delays. */
+  readonly queues: number;
+  /** The key ranges of the cluster, and the records of their moves. */
+  readonly ranges: number;
+  readonly idempotency: number;
+  /** The cached results of increments, and the metadata of etcd's keys. */
+  readonly counters: number;
+  /** Commands that wait for other groups. */
+  readonly parked: number;
+  /** Values and records. 0 if the node has a disk. */
+  readonly values: number;
 }
 
 /** What one replica retains for watches, reads at a position, and reverts. */

@@ -1,33 +1,82 @@
-/** Checks a write against the `KeySpace` before it is ordered. */
+/** Checks a command against the `KeySpace` before it is proposed. Every command of every entrance passes here. */
+import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { start } from "../../core/position.ts";
+import { metaId } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
-import { readable } from "./blocked.ts";
-import { keyClaim } from "../machines/parking/claims.ts";
+import { headerBytes, keyedBit, readKey } from "../machines/command.ts";
+import { Reader } from "../memory/bytes.ts";
+import type { Replica } from "../replica/replica.ts";
 import type { Context } from "./context.ts";
-import { indexFull } from "./key_space.ts";
+import { growthOf } from "./growth.ts";
+import { type FullIndex, indexFull } from "./key_space.ts";
 import { ready } from "./ready.ts";
 
-/** Throws `too-large` if the group has no room and the key does not exist. Null stands for a generated key. */
-export async function refuseNewKey(
+/** Begins the idempotency key of an append that is part of settling a job, which a full node must allow. */
+export const deadLetterKeyPrefix = "dead-letter ";
+
+interface Proposed {
+  /** With `keyedBit` if the bytes have an idempotency key. */
+  readonly service: number;
+  /** The group that orders it. */
+  readonly group: GroupId;
+  readonly groups?: readonly GroupId[];
+  readonly awaited?: readonly GroupId[];
+  readonly bytes: Uint8Array;
+}
+
+/** Null if the command may be proposed immediately. Delegates check the groups that this node lacks. */
+export function refuseGrowth(
   context: Context,
-  group: GroupId,
-  key: string | null,
-  what: () => string,
-  options: CallOptions | undefined,
-): Promise<void> {
-  const full = context.keySpace.fullIndexOf(group);
-  if (full === null) return;
-  if (key !== null) {
-    const { replica, machine } = context.replicas.kv(group);
-    if (machine.versionOf(key) !== null) return;
-    // Another node may have acknowledged the key already.
-    const waiting = {
-      ...options?.signal && { signal: options.signal },
-      ...options?.timeoutMs !== undefined && { timeoutMs: options.timeoutMs },
-    };
-    await ready(context, replica, waiting, what);
-    await readable(context, replica, keyClaim(key), waiting, what);
-    if (machine.versionOf(key) !== null) return;
+  command: Proposed & { readonly what: () => string; readonly options: CallOptions | undefined },
+  isMultiGroup: boolean,
+): Promise<void> | null {
+  const { service, group, groups = [group], awaited = groups, what, options } = command;
+  const fullAt = (replica: Replica): FullIndex | null => fullFor(context, replica, command, isMultiGroup);
+  const short = awaited.flatMap((id) => context.replicas.replicaOf(id, service % keyedBit) ?? [])
+    .filter((replica) => fullAt(replica) !== null);
+  if (short.length === 0) return null;
+  const waiting = {
+    ...options?.signal && { signal: options.signal },
+    ...options?.timeoutMs !== undefined && { timeoutMs: options.timeoutMs },
+  };
+  // Another node may have acknowledged the key, or an earlier attempt.
+  return Promise.all(short.map((replica) => ready(context, replica, waiting, what))).then(() => {
+    const full = short.map(fullAt).find((one) => one !== null);
+    if (full) throw indexFull(what(), full);
+  });
+}
+
+/** Like `refuseGrowth`, for one group's part of another node's command. */
+export function refusalOfGrowth(context: Context, replica: Replica, part: Uint8Array): CarillonError | null {
+  if (!context.keySpace.isShort) return null;
+  const full = fullFor(context, replica, { service: part[0]!, group: replica.home, bytes: part }, true);
+  return full && indexFull("write to several groups", full);
+}
+
+function fullFor(
+  context: Context,
+  replica: Replica,
+  { service: header, group, bytes }: Proposed,
+  isMultiGroup: boolean,
+): FullIndex | null {
+  const { home, parking, idempotency, applied } = replica;
+  // Cluster changes and credentials have limits of their own, and must work on a full node.
+  if (home === metaId) return null;
+  const reader = new Reader().reset(bytes, headerBytes);
+  const keyed = header >= keyedBit ? readKey(reader) : null;
+  if (keyed !== null) {
+    // A retry must get the result of its first attempt. A lookup at the start of time evicts no record.
+    if (parking.holderOf(keyed.key) || idempotency.find(keyed, { ...start, group }).length > 0) return null;
+    if (keyed.key.startsWith(deadLetterKeyPrefix)) return null;
   }
-  throw indexFull(what(), full);
+  const [service, bodyAt] = [header % keyedBit, reader.at];
+  const willPark = (): boolean =>
+    isMultiGroup ||
+    !parking.isEmpty && parking.conflicts(parking.claimsOf(service, applied, bytes, bodyAt)).size > 0;
+  for (const growth of new Set(growthOf(context, home, service, reader))) {
+    const full = context.keySpace.fullIndexOf(home, growth);
+    if (full !== null && (growth !== "parked" || willPark())) return full;
+  }
+  return null;
 }

@@ -13,6 +13,7 @@ import { KeyInUse } from "../machines/parking/errors.ts";
 import { keyedBit, stamp, withKey } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import { timerOf } from "../phases.ts";
+import { refuseGrowth } from "./new_keys.ts";
 import { checkStrict, passedByAll } from "./strict.ts";
 import { changedNothing } from "./writes.ts";
 
@@ -161,7 +162,11 @@ function keyFreed(
   }) ?? null;
 }
 
-function send<T>(context: Context, command: Command, parts: number): Promise<T> {
+function send<T>(context: Context, command: Command, parts: number, hasRoom = false): Promise<T> {
+  if (context.keySpace.isShort && !hasRoom) {
+    const checking = refuseGrowth(context, command, isMultiGroup(command));
+    if (checking !== null) return checking.then(() => send(context, command, parts, true));
+  }
   const { what, options, service, group, groups, awaited, bytes, partOf } = command;
   const { orderer, limits, outages, requests, commit, restoreGate } = context;
   let end = null as (() => void) | null;

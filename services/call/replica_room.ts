@@ -1,6 +1,7 @@
 /** Asks whether a node has room for a replica of a group. Needs command level 4. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
+import { logBytesOf } from "../replica/held.ts";
 import type { Context } from "./context.ts";
 import { peerCall } from "./peers/operations.ts";
 import { type Need, nothing, type Shortage } from "./room.ts";
@@ -11,7 +12,8 @@ const sizeCall = peerCall("replica-size", ({ replicas }, { group }: { group: Gro
   const { machine } = replicas.kv(group);
   const { entries, bytes } = machine.stats();
   const logBytes = replicas.logs.get(group)?.machine.stats().bytes ?? 0;
-  return Promise.resolve({ indexBytes: entries === 0 ? 0 : machine.keyBytes, dataBytes: bytes + logBytes });
+  const indexBytes = (entries === 0 ? 0 : machine.keyBytes) + logBytesOf(replicas, group);
+  return Promise.resolve({ indexBytes, dataBytes: bytes + logBytes });
 });
 
 const roomCall = peerCall(

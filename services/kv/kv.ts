@@ -22,7 +22,6 @@ import type { Context } from "../call/context.ts";
 import { refuseIdempotencyKey, replayed, whyNotDeleteNothing } from "../call/idempotency.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
-import { refuseNewKey } from "../call/new_keys.ts";
 import { gatedBytes } from "../call/read_gate.ts";
 import { order } from "../call/order.ts";
 import { readable } from "../call/blocked.ts";
@@ -124,7 +123,6 @@ export class KvStore implements OnOneKey {
     for (let position = earlier === null ? undefined : await earlier;;) {
       const { group, bounds } = routeAdd(context, this.#partitions, { key: binary }, position);
       context.replicas.kv(group);
-      if (context.keySpace.isShort) await refuseNewKey(context, group, null, what, options);
       const command = bounds === undefined ? identity : encodeAdd(binary, type, bytes, ttl, bounds);
       const reply = await order<KvResult>(context, {
         service: kvService,
@@ -194,10 +192,6 @@ export class KvStore implements OnOneKey {
     const binary = this.#key(key);
     const { type, bytes } = parseValue(value, this.#context.cbor, this.#context.limits);
     const ttl = parseTtl(this.#context, options?.ttlMs);
-    if (this.#context.keySpace.isShort && (wanted === "always" || wanted === "absent")) {
-      const what = (): string => `${verb} ${quoted(binary)}`;
-      await refuseNewKey(this.#context, this.#partitions.groupOf(binary), binary, what, options);
-    }
     const command = ttl === null
       ? encodePut(binary, type, bytes, wanted)
       : encodePutFor(binary, type, bytes, wanted, ttl);

@@ -22,6 +22,8 @@ interface Node<Range> extends Indexed<Range> {
 const noEnd = "\u0100";
 
 export class RangeIndex<Range extends KeyRange> {
+  /** The estimated memory of the ranges, with the lists and the encoded form that their owners keep. */
+  heldBytes = 0;
   #root: Node<Range> | null = null;
   #size = 0;
   #added = 0;
@@ -36,6 +38,7 @@ export class RangeIndex<Range extends KeyRange> {
     const node = { range, order, priority, left: null, right: null, reach: range.to ?? noEnd };
     this.#root = inserted(this.#root, node);
     this.#size++;
+    this.heldBytes += bytesOf(range);
     return node;
   }
 
@@ -43,6 +46,7 @@ export class RangeIndex<Range extends KeyRange> {
   remove(indexed: Indexed<Range>): void {
     this.#root = removed(this.#root!, indexed);
     this.#size--;
+    this.heldBytes -= bytesOf(indexed.range);
   }
 
   /** Whether a range contains the key. */
@@ -83,6 +87,10 @@ export class RangeIndex<Range extends KeyRange> {
     collect(this.#root);
     return all.sort((a, b) => a.order - b.order).map(({ range }) => range);
   }
+}
+
+function bytesOf({ from, to }: KeyRange): number {
+  return 500 + 3 * (from.length + (to?.length ?? 0));
 }
 
 function search<Range extends KeyRange>(

@@ -171,10 +171,14 @@ export class OneConsumer implements Consumer {
     const isBounded = context.upgraded.reached(3) && context.times().steady > 0;
     const postponement = ({ home }: Homed): QueuePostponement =>
       QueuePostponement.of(context, context.replicas.queue(home));
+    const fitting = ({ home }: Homed): Taking =>
+      context.keySpace.isShort && context.keySpace.fullIndexOf(home, "leases")
+        ? { ...taking, limit: 1 }
+        : taking;
     const { log, reply: { result, position } } = await orderFor<QueueResult>(context, name, {
       service: queueService,
       encode: (log) =>
-        encodeTake(log.name, this.name, taking, isBounded ? postponement(log).takeBy(log) : null),
+        encodeTake(log.name, this.name, fitting(log), isBounded ? postponement(log).takeBy(log) : null),
       what,
       options: generation === undefined ? options : { ...options, generation },
     });

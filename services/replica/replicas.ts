@@ -107,7 +107,7 @@ export class Replicas {
   readonly decider = new Decider();
   /** Called when a group's replica needs the outcomes of its next transactions from other nodes. */
   onBlocked: (group: GroupId, blocked: Parameters<Replica["onBlocked"]>[0]) => void = () => {};
-  readonly #txns = new Map<GroupId, Hosted<TxnMachine>>();
+  readonly txns = new Map<GroupId, Hosted<TxnMachine>>();
   readonly #messages = new Map<GroupId, Hosted<MulticastMachine>>();
   readonly #orderer: Orderer;
   readonly #requests: Requests;
@@ -228,7 +228,7 @@ export class Replicas {
       // The cluster's own group is never among them.
       for (const list of [this.all, this.ofUsers]) list.splice(list.indexOf(replica), 1);
       const { kvs, logs, queues, retentions, logMoves, catalogs } = this;
-      for (const hosts of [kvs, logs, queues, retentions, logMoves, this.#txns, catalogs, this.#messages]) {
+      for (const hosts of [kvs, logs, queues, retentions, logMoves, this.txns, catalogs, this.#messages]) {
         hosts.delete(replica.home);
       }
     }
@@ -244,7 +244,7 @@ export class Replicas {
   }
 
   txn(group: GroupId): Hosted<TxnMachine> {
-    return this.#hosted(this.#txns, group);
+    return this.#hosted(this.txns, group);
   }
 
   log(group: GroupId): Hosted<LogMachine> {
@@ -309,7 +309,7 @@ export class Replicas {
     add("queue", this.queues);
     add("retentions", this.retentions);
     add("log-moves", new Map([...this.logMoves].filter(([, { machine }]) => !machine.isBlank)));
-    add("txn", this.#txns);
+    add("txn", this.txns);
     add("catalog", this.catalogs);
     add("messages", this.#messages);
     for (const replica of this.all) {
@@ -400,7 +400,7 @@ export class Replicas {
     );
     this.#messages.set(group.id, { replica, machine: messages });
     if (txn !== null) {
-      this.#txns.set(group.id, { replica, machine: txn });
+      this.txns.set(group.id, { replica, machine: txn });
       this.decider.join(group.id, { replica, machine: txn });
       txn.onUnknown = () => replica.miss();
       replica.onBlocked = (blocked) => this.onBlocked(group.id, blocked);

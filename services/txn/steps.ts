@@ -287,7 +287,7 @@ export function stores(steps: readonly Step[]): boolean {
 }
 
 /** For a step or an operation. */
-export function setsKey({ kind, action }: { readonly kind: string; readonly action?: EtcdAction }): boolean {
+function setsKey({ kind, action }: { readonly kind: string; readonly action?: EtcdAction }): boolean {
   return kind === "put" || isComputed(kind) || action?.name === "put";
 }
 

@@ -280,6 +280,11 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
           room: random.pick(["room", "full", "over"] as const),
           stopped: many(random, 4, () => random.number(16)),
         },
+        {
+          kind,
+          topic: "memory",
+          shortfalls: [{ growth: "leases", kind: "queues", limitBytes: random.number(53) }],
+        },
         { kind, topic: "index", limitBytes: random.number(53) },
         { kind, topic: "data", group, bytes: random.number(53) },
         { kind, topic: "erase", group, upTo: random.number(53) },

@@ -1,4 +1,6 @@
 /** carillon status: shows the health of the cluster, the role of each node, and what is stalled. */
+import { stateTexts } from "../../../services/call/key_space.ts";
+import { fullestKind, kindsText } from "../../health/memory_text.ts";
 import type { ClusterStatus, GroupStatus } from "../../../services/api.ts";
 import { describeHold } from "../../../services/call/upgraded.ts";
 import { notReadyReasonsOf } from "../../admin/older_reasons.ts";
@@ -99,7 +101,9 @@ async function show(
   }
   for (const [node, { memory }] of statuses) {
     if (memory?.refusesKeys !== true) continue;
-    const what = `the key index of ${node} is full: new keys are refused; see carillon doctor`;
+    const what = `${
+      stateTexts[fullestKind(memory)].name
+    } of ${node} is full: new keys are refused; see carillon doctor`;
     await output.line(`  ${output.paint("yellow", "!")} ${what}`);
   }
   for (const [node, { history = [] }] of statuses) {
@@ -162,6 +166,10 @@ async function show(
   if (!output.human) return;
   const reaches = seen.groups.flatMap(({ name }) => reachOf(name, statuses.values()) ?? []);
   if (reaches.length > 0) await output.line(`\nHistory: ${reaches.join(", ")}`);
+  for (const [node, { memory }] of statuses) {
+    const kinds = memory?.stateBytes && kindsText(memory.stateBytes);
+    if (kinds) await output.line(`Memory of ${node}: ${kinds}`);
+  }
 }
 
 /** The shortest history among the group's replicas, since any of them may serve a call. */

@@ -1,9 +1,11 @@
 /** Findings about the nodes' memory budgets. */
 import type { MemoryStatus } from "../../../services/api/status.ts";
+import { stateTexts } from "../../../services/call/key_space.ts";
+import { fullestKind, kindsText } from "../../health/memory_text.ts";
 import { bytesText } from "../../util/units.ts";
 import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";
 
-/** A key index above this fraction of its limit needs attention. */
+/** State above this fraction of its limit needs attention. */
 const nearlyFull = 0.8;
 
 export function memoryFindings(reports: readonly Pick<Report, "name" | "memory">[]): Finding[] {
@@ -11,7 +13,7 @@ export function memoryFindings(reports: readonly Pick<Report, "name" | "memory">
   const problems = known.flatMap((one) => {
     const { name, refusesKeys, keyBytes, keyBytesMax, isUnderPressure } = one;
     const findings: Finding[] = [];
-    const remedy = `delete keys, or ${raise(one)}`;
+    const remedy = `${stateTexts[fullestKind(one)].remedy}, or ${raise(one)}`;
     if (refusesKeys) findings.push(wrong("memory", `${name} refuses new keys: ${keys(one)}`, remedy));
     else if (keyBytes > nearlyFull * keyBytesMax) {
       findings.push(warning("memory", `${name} will soon refuse new keys: ${keys(one)}`, remedy));
@@ -33,8 +35,10 @@ function use({ residentBytes, budgetBytes }: MemoryStatus): string {
   return `${bytesText(residentBytes)} of ${bytesText(budgetBytes)}`;
 }
 
-function keys({ keyBytes, keyBytesMax }: MemoryStatus): string {
-  return `its keys take ${bytesText(keyBytes)} of ${bytesText(keyBytesMax)}`;
+function keys({ keyBytes, keyBytesMax, stateBytes }: MemoryStatus): string {
+  const share = `${bytesText(keyBytes)} of ${bytesText(keyBytesMax)}`;
+  const kinds = stateBytes === undefined ? "" : kindsText(stateBytes);
+  return kinds === "" ? `its keys take ${share}` : `its keys, logs and queues take ${share} (${kinds})`;
 }
 
 function raise({ name, source }: MemoryStatus & { readonly name: string }): string {

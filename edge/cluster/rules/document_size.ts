@@ -3,6 +3,7 @@
  * that must not fail: the steps of a move that has begun, the replacement of a node, and a recovery.
  */
 import { compareKeys, firstIndex, type KeyRange, rangeAt } from "../../../core/key_ranges.ts";
+import { type FullIndex, fullText, remedyText } from "../../../services/call/key_space.ts";
 import { clusterValueBytesMax } from "../../../services/limits.ts";
 import { type ClusterDocument, isActive, movesOf } from "../document/document.ts";
 import { rangeCountOf, withoutRanges } from "../document/range_layers.ts";
@@ -27,6 +28,8 @@ export interface Room {
   readonly bytesMax: number;
   /** The length of all bounds if ranges can be stored apart from the document, otherwise null. */
   readonly boundsSize: number | null;
+  /** A node that has no memory for more key ranges. */
+  readonly full?: FullIndex | null | undefined;
 }
 
 export function checkRoom(before: ClusterDocument, after: ClusterDocument, room: Room): void {
@@ -42,6 +45,7 @@ export function checkRoom(before: ClusterDocument, after: ClusterDocument, room:
   if (started.length === 0 && !addsGroup && !addsOther) return;
   const addsRanges = started.some(({ from, to }) => !isBound(before, from) || !isBound(before, to));
   const moving = [...movesOf(after).filter(isActive), ...jobs.filter(({ next }) => next !== undefined)];
+  if (addsRanges && room.full) refuse(`${fullText(room.full)}. ${remedyText(room.full)}`, "keys ls", about);
   if (addsRanges && room.boundsSize !== null) checkRanges(after, moving, room.boundsSize);
   // At its end, a move adds a range to its source, and a range and an arrival to its target.
   const { openMoves = [], moveJobs: _, ...rest } = room.boundsSize === null ? after : withoutRanges(after);

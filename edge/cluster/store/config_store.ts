@@ -77,6 +77,7 @@ export interface ConfigStoreOptions {
   readonly complete?: (document: ClusterDocument, before?: ClusterDocument) => ClusterDocument;
   /** The node's limit for values. See `checkRoom`. */
   readonly valueBytesMax?: number;
+  readonly fullOfRanges?: () => Facts["room"]["full"];
   /** Applies the document to this node. */
   readonly adopt: (document: ClusterDocument, stored: Stored) => Promise<void>;
   readonly after: (ms: number, callback: () => void) => () => void;
@@ -215,7 +216,13 @@ export class ConfigStore {
       const before = withAcceptorsRestored(isEarly ? withoutSharding(document) : document, view);
       const [down, forced] = [silentIn(view), forcedGroups(document, view)];
       const made = make(before, down);
-      const room = { bytesMax, boundsSize: this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null) };
+      // The other actors relieve a full node, or continue what has been accepted.
+      const full = actor === "place" || actor === "operator" ? this.#options.fullOfRanges?.() : null;
+      const room = {
+        bytesMax,
+        full,
+        boundsSize: this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null),
+      };
       judge(before, made, { actor, view, down, forced, commandLevel, usesEtcd, logHomes, room });
       const next = this.#options.complete?.(made, document) ?? made;
       (dryRun ? assertChange : assertAllButKeys)(document, next);

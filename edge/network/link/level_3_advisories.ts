@@ -2,7 +2,7 @@
  * 0.2.0 cannot decode advisories. Below command level 4, they travel as checkpoint messages about names that no replica can
  * have. That form is understood at every level, because nodes learn of a level at different times.
  */
-import type { Advisory, DiskState } from "../../../core/advisory.ts";
+import { type Advisory, asIndex, type DiskState } from "../../../core/advisory.ts";
 import type { Message, Offer, Seek } from "../../../core/message.ts";
 import { start } from "../../../core/position.ts";
 
@@ -19,6 +19,8 @@ export function toLevel3(advisory: Advisory): Seek | Offer {
       return seek(`disk:${advisory.room}:${advisory.stopped}`);
     case "index":
       return seek(`keys:${advisory.limitBytes}`);
+    case "memory":
+      return toLevel3(asIndex(advisory));
     case "data":
       return seek(`holds:${advisory.group}:${advisory.bytes}`);
     // Its sender waits for level 4, which the link may learn slightly later.

@@ -5,6 +5,7 @@ import { groupName, isOpen } from "../../../core/topology.ts";
 import type { CallOptions, LogInfo, LogSettings } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { carrying, Effects } from "../../call/effects.ts";
+import { indexFull } from "../../call/key_space.ts";
 import { parseGroup } from "../../call/parse.ts";
 import { checkConsumers, createConsumers } from "../../log/consumers.ts";
 import { ready } from "../../call/ready.ts";
@@ -58,6 +59,7 @@ export async function createLog(
   context.replicas.log(known !== undefined && isOpen(context.orderer.topology, known) ? known : home);
   const consumers = options?.consumers ?? [];
   checkConsumers(context, consumers);
+  if (context.keySpace.isShort) await refuseNewLog(context, name, home, what, options);
   const result = await listedElsewhere(context, name, home, what, options) ??
     await logs.list(name, home, what, options);
   const isNew = result.kind === "found" && result.created;
@@ -107,6 +109,20 @@ export async function createLog(
   // A log that has already reached `first` needs no command.
   if (log.machine.extent(log.name).next < first) await beginAt(context, log, first, rest);
   return { ...await infoAfterChange(context, log, rest), created: isNew };
+}
+
+/** Programs create their logs at every start, so one that exists passes on a full node. */
+async function refuseNewLog(
+  context: Context,
+  name: string,
+  home: GroupId,
+  what: () => string,
+  options: CallOptions | undefined,
+): Promise<void> {
+  const full = context.keySpace.fullIndexOf(home) ?? context.keySpace.fullIndexOf(home, "catalog");
+  if (full === null || knownLog(context, name) !== undefined) return;
+  const catalog = await readCatalog(context, withoutConsistency(options), what);
+  if (catalog.find(name) === undefined) throw indexFull(what(), full);
 }
 
 /** The balancer and a restore choose among the shards of a region, so a log in any of them satisfies `group`. */

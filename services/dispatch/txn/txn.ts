@@ -19,7 +19,6 @@ import { partsOf } from "../../txn/ranges.ts";
 import { requireRenewalChecks } from "../../txn/renewals.ts";
 import { distinctFailures, distinctResults } from "../../txn/replay.ts";
 import type { Content } from "../../memory/content.ts";
-import { refuseNewKey } from "../../call/new_keys.ts";
 import { orderParts } from "../../call/order.ts";
 import type { Partitions } from "../../call/partitions.ts";
 import { within } from "../../call/ready.ts";
@@ -39,17 +38,7 @@ import type { Done, TxnResult as Applied } from "../../machines/txn/machine.ts";
 import { isSafe, numberText, parseExact } from "../../machines/txn/numbers.ts";
 import { isSameType, needsLookup, placeEtcd, splitEtcd } from "./etcd.ts";
 import { headOf, type KnownHead, rules } from "../../machines/txn/updates.ts";
-import {
-  isCheck,
-  isComputed,
-  rangeOf,
-  reads,
-  setsKey,
-  type Step,
-  Steps,
-  what,
-  writes,
-} from "../../txn/steps.ts";
+import { isCheck, isComputed, rangeOf, reads, type Step, Steps, what, writes } from "../../txn/steps.ts";
 import type { Reply } from "../../machines/machine.ts";
 import type { Failed } from "../../machines/txn/decision.ts";
 import { checkTimed, unixMs } from "../../call/time.ts";
@@ -115,7 +104,6 @@ export class Transaction extends Steps {
         ? steps.map((step) => this.#placePlain(step, attempt))
         : await Promise.all(steps.map((step) => this.#place(step, attempt)));
       const operations = placed.some(Array.isArray) ? placed.flat() : placed as Operation[];
-      if (context.keySpace.isShort) await this.#refuseNewKeys(operations, options);
       const result = await this.#order(steps, operations, attempt);
       if (result !== null) return result;
       if (attempt.refusal !== null) throw attempt.refusal;
@@ -129,18 +117,6 @@ export class Transaction extends Steps {
     if (kind === "etcd") return !isRetry && !needsLookup(this.#context, step, this.#partitions.groupOf(key));
     return kind !== "append" && kind !== "value" && kind !== "unchanged" && !isComputed(kind) &&
       !("unrenewedSince" in step);
-  }
-
-  async #refuseNewKeys(
-    operations: readonly Operation[],
-    options: IdempotentOptions | undefined,
-  ): Promise<void> {
-    const writes = operations.filter(setsKey);
-    await Promise.all(
-      writes.map((one) =>
-        refuseNewKey(this.#context, one.group, "suffix" in one ? null : one.key, this.#what, options)
-      ),
-    );
   }
 
   /** Finds the groups of a step, and reads what the replicas cannot compare. */

@@ -33,6 +33,10 @@ export class Arrivals {
     this.#countMax = countMax;
   }
 
+  get heldBytes(): number {
+    return this.#index.heldBytes;
+  }
+
   /** If there are too many, the two oldest become one without a source. */
   add(arrival: Arrival): void {
     this.#insert(arrival);

@@ -11,6 +11,17 @@ export const counterKey = "etcd/counter";
 export const keysPrefix = "etcd/keys/";
 export const storedKeys = { from: keysPrefix, to: "etcd/keys0" } as const;
 export const etcdKeys = { from: "etcd/", to: "etcd0" } as const;
+export const compactedKey = "etcd/compacted";
+export const grantedPrefix = "etcd/leases/granted/";
+export const renewedPrefix = "etcd/leases/renewed/";
+export const extendedKey = "etcd/leases/extended";
+export const expiredKey = "etcd/leases/expired";
+
+/** Whether the adapter writes this key to renew or expire a lease, or to compact. */
+export function isHousekeeping(key: string, exists: (key: string) => boolean): boolean {
+  return key === compactedKey || key === extendedKey || key === expiredKey ||
+    key.startsWith(renewedPrefix) && exists(grantedPrefix + key.slice(renewedPrefix.length));
+}
 
 /** Leases are named by 16 hexadecimal digits. */
 export function attachedPrefixOf(lease: string): string {

@@ -227,6 +227,10 @@ export class Moves {
     return this.#isEmpty;
   }
 
+  get heldBytes(): number {
+    return this.#away.heldBytes + this.#incoming.heldBytes + this.#finished.heldBytes;
+  }
+
   /** This group has finished its part in all moves up to this number. */
   get done(): number {
     return this.#done;

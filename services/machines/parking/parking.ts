@@ -33,6 +33,7 @@ import {
   type CommitVote,
   type Draft,
   type GroupVote,
+  heldBytesOf,
   isReadLock,
   nameOf,
   type Outcome,
@@ -73,6 +74,7 @@ export class Parking implements Machine {
   });
   /** The position of the log's current command. */
   now: Position = start;
+  heldBytes = 0;
   readonly #host: ParkingHost;
   /** By name, in the order of positions. */
   readonly #parked = new Map<string, Parked>();
@@ -308,10 +310,11 @@ export class Parking implements Machine {
     if (key !== null) this.#byKey.set(key, [...this.#byKey.get(key) ?? [], parked]);
   }
 
-  #count({ waitsFor, bytes }: Parked, sign: 1 | -1): void {
-    const load = this.#loads[Math.min(waitsFor.size, 1)]!;
+  #count(parked: Parked, sign: 1 | -1): void {
+    const load = this.#loads[Math.min(parked.waitsFor.size, 1)]!;
     load.commands += sign;
-    load.bytes += sign * bytes.byteLength;
+    load.bytes += sign * parked.bytes.byteLength;
+    this.heldBytes += sign * heldBytesOf(parked);
   }
 
   #forgetRequest(parked: Parked): void {
@@ -552,6 +555,7 @@ export class Parking implements Machine {
     for (const map of [this.#parked, this.#byKey, this.#byRequest]) map.clear();
     this.#claims = new ClaimTable();
     this.#loads = [{ commands: 0, bytes: 0 }, { commands: 0, bytes: 0 }];
+    this.heldBytes = 0;
     this.commits = commits;
     this.lateWrites = new LateWrites(position);
     this.now = position;

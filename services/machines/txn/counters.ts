@@ -6,11 +6,14 @@
  *   number: key length u16 · key · version 10 bytes · value f64
  *   head:   0xffff u16 · length of the rest u16 · key length u16 · key · version 10 bytes · head (from command level 3)
  *   ends with a key length of 0
+ *
+ * The command that trims it is a transaction without operations (from command level 5): 0 u16 · entries to keep u32
  */
 import { comparePositions, type Position } from "../../../core/position.ts";
-import { binaryBytes, positionBytes, Reader, type Writer } from "../../memory/bytes.ts";
+import { binaryBytes, positionBytes, Reader, Writer } from "../../memory/bytes.ts";
 import type { Content } from "../../memory/content.ts";
 import type { Hash } from "../../memory/hash.ts";
+import { headerBytes } from "../command.ts";
 import { keysPrefix } from "../kv/etcd_layout.ts";
 import { corrupt } from "../restore.ts";
 import { readNumber, writeNumber } from "./command.ts";
@@ -19,6 +22,8 @@ import { headBytes, headOf, readHead, writeHead } from "./updates.ts";
 
 /** The most recently written entries are kept. */
 const countMax = 65_536;
+/** The memory of an entry, besides its key. */
+const entryBytes = 200;
 const iteratorSets = 4_096;
 /** No key is this long. */
 const headMark = 0xffff;
@@ -29,6 +34,7 @@ export type Computed = number | Head;
 export type Counter = readonly [key: string, { readonly version: Position; readonly value: Computed }];
 
 export class Counters {
+  heldBytes = 0;
   #known: Map<string, Counter[1]>;
   /** Since the last `evict`. */
   #wasSet = false;
@@ -38,6 +44,7 @@ export class Counters {
 
   constructor(known: Iterable<Counter> = []) {
     this.#known = new Map(known);
+    for (const key of this.#known.keys()) this.heldBytes += entryBytes + key.length;
   }
 
   get size(): number {
@@ -51,7 +58,7 @@ export class Counters {
   }
 
   set(key: string, version: Position, value: Computed): void {
-    this.#known.delete(key);
+    if (!this.#known.delete(key)) this.heldBytes += entryBytes + key.length;
     this.#known.set(key, { version, value });
     this.#wasSet = true;
     // An idle iterator retains every table that the map has outgrown.
@@ -66,12 +73,17 @@ export class Counters {
   evict(isHeld: (key: string) => boolean): void {
     if (!this.#wasSet) return;
     this.#wasSet = false;
+    this.trim(countMax, isHeld);
+  }
+
+  /** Evicts the oldest entries beyond `count`, except those that `evict` keeps. */
+  trim(count: number, isHeld: (key: string) => boolean): void {
     let hasSkipped = false;
-    while (this.#known.size > countMax) {
+    while (this.#known.size > count) {
       const { done, value: oldest } = (this.#oldest ??= this.#known.entries()).next();
       if (done) break;
       if (mayDecideVote(oldest) && isHeld(oldest[0])) hasSkipped = true;
-      else this.#known.delete(oldest[0]);
+      else if (this.#known.delete(oldest[0])) this.heldBytes -= entryBytes + oldest[0].length;
     }
     if (hasSkipped) this.#oldest = null;
   }
@@ -92,6 +104,17 @@ export class Counters {
 /** etcd's operations have no vote. One that is parked holds all of etcd's keys, so nothing would be evicted. */
 function mayDecideVote([key, { value }]: Counter): boolean {
   return typeof value === "number" || !key.startsWith(keysPrefix);
+}
+
+export function encodeTrimCounters(count: number): Uint8Array {
+  const writer = new Writer(headerBytes + 6);
+  writer.at = headerBytes;
+  return writer.u16(0).u32(count).out;
+}
+
+/** The number of entries to keep, or null. No valid transaction is this short. */
+export function readTrimCounters(reader: Reader): number | null {
+  return reader.left === 6 && reader.u16() === 0 ? reader.u32() : null;
 }
 
 export function numberContent(value: number): Content {

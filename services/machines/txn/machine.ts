@@ -20,7 +20,7 @@ import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import { type Operation, type RangePart, readTxn } from "./command.ts";
 import { type Current, passesAfter } from "./certain_vote.ts";
-import { asHead, asNumber, type Computed, Counters, numberContent } from "./counters.ts";
+import { asHead, asNumber, type Computed, Counters, numberContent, readTrimCounters } from "./counters.ts";
 import { EtcdOperations } from "./etcd.ts";
 import { combine, combineRounding } from "./numbers.ts";
 import { coversRange, failedRange, isOutOfBounds, movedKey } from "./ranges.ts";
@@ -99,7 +99,16 @@ export class TxnMachine implements Machine {
     this.refused = new RepeatedPositions(options.refusedMax);
   }
 
+  get counters(): Pick<Counters, "size" | "heldBytes"> {
+    return this.#counters;
+  }
+
   apply(position: Position, reader: Reader, reply: boolean, isOurs: boolean = reply): TxnResult {
+    const kept = readTrimCounters(reader);
+    if (kept !== null) {
+      this.#counters.trim(kept, this.kv.isHeld);
+      return { kind: "done", done: [] };
+    }
     const operations = readTxn(reader, position);
     if (operations === null) return badRequest;
     this.#isBlank = false;

@@ -11,6 +11,8 @@ import { resolveOptions } from "../../../edge/node/resolve.ts";
 import { memoryLimit } from "../../../edge/runtime/memory_limit.ts";
 import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { open } from "../../../mod.ts";
+import { assess } from "../../../edge/node/shortfalls.ts";
+import type { StateBytes } from "../../../services/api/status.ts";
 import { ReadGate } from "../../../services/call/read_gate.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
 import { until } from "../../harness/until.ts";
@@ -134,41 +136,77 @@ test("large reads are spread over ticks, in order", async () => {
   expect(ticks).toEqual([]);
 });
 
-test("a full node makes the other replicas of its groups refuse new keys, until it has room or is gone", async () => {
-  const clock = new ManualClock();
-  const topology = parseTopology({
-    nodes: [{ name: "n1" }, { name: "n2" }],
-    groups: [{ name: "shared", acceptors: ["n1", "n2"] }, {
-      name: "own",
-      acceptors: ["n1"],
-      learners: ["n1"],
-    }],
-  });
-  let used = 0;
-  const node = (
-    self: number,
-    usedBytes: () => number,
-    send: (message: AdvisoryOn<"index">) => void,
-  ): FullIndexes => {
-    const options = { self, topology, clock, limitBytes: 100, usedBytes, log: () => {} };
-    return new FullIndexes({ ...options, send: (_, message) => send(message) });
-  };
-  const n1 = node(1, () => 0, () => {});
-  const n2 = node(2, () => used, (message) => n1.onAdvisory(2, message));
-  n2.start();
-  const after = async (bytes: number, ms = 500): Promise<unknown[]> => {
-    used = bytes;
-    await clock.pass(ms);
-    return [n1.fullIndexOf(1)?.node, n1.fullIndexOf(2)?.node];
-  };
-  expect(await after(100, 5_000)).toEqual(["n2", undefined]);
-  expect(await after(97)).toEqual(["n2", undefined]);
-  expect(await after(90)).toEqual([undefined, undefined]);
-  expect(await after(100)).toEqual(["n2", undefined]);
-  n2.close();
-  expect(await after(100, 3_000)).toEqual([undefined, undefined]);
-  expect(n1.isShort).toBe(false);
+const limits = { keyBytes: 100, parkedBytes: 10, valueBytes: 400 };
+const empty: StateBytes = {
+  keys: 0,
+  deadlines: 0,
+  logs: 0,
+  catalog: 0,
+  queues: 0,
+  ranges: 0,
+  idempotency: 0,
+  counters: 0,
+  parked: 0,
+  values: 0,
+};
+
+test.each<[Partial<StateBytes>, string]>([
+  [{ keys: 99, idempotency: 500, counters: 500 }, ""],
+  [{ keys: 30, deadlines: 20, logs: 40, queues: 10 }, "entries: logs"],
+  [{ keys: 500, logs: 5, catalog: 2, ranges: 2 }, "entries: keys"],
+  [{ keys: 500, logs: 12 }, "entries: keys, extensions: keys"],
+  [{ queues: 112 }, "entries: queues, extensions: queues, leases: queues"],
+  [{ keys: 70, catalog: 15, ranges: 15 }, "entries: keys, catalog: catalog, ranges: ranges"],
+  [{ ranges: 50 }, "ranges: ranges"],
+  [{ parked: 10 }, "parked: parked"],
+  [{ keys: 50, values: 350 }, "values: values"],
+])("a node with %j refuses [%s]", (state, refused) => {
+  const { shortfalls } = assess({ ...empty, ...state }, limits, []);
+  expect(shortfalls.map(({ growth, kind }) => `${growth}: ${kind}`).join(", ")).toBe(refused);
 });
+
+test.each([4, 5])(
+  "at level %d, a full node makes the other replicas of its groups refuse new keys, until it has room or is gone",
+  async (level) => {
+    const clock = new ManualClock();
+    const topology = parseTopology({
+      nodes: [{ name: "n1" }, { name: "n2" }],
+      groups: [{ name: "shared", acceptors: ["n1", "n2"] }, {
+        name: "own",
+        acceptors: ["n1"],
+        learners: ["n1"],
+      }],
+    });
+    let used = 0;
+    const node = (
+      self: number,
+      usedBytes: () => number,
+      send: (message: AdvisoryOn<"index" | "memory">) => void,
+    ): FullIndexes => {
+      const options = { self, topology, clock, limits, commandLevel: () => level, log: () => {} };
+      const measure = (): StateBytes => ({ ...empty, keys: usedBytes() });
+      return new FullIndexes({ ...options, measure, send: (_, message) => send(message) });
+    };
+    const n1 = node(1, () => 0, () => {});
+    const n2 = node(2, () => used, (message) => {
+      expect(message.topic).toBe(level < 5 ? "index" : "memory");
+      n1.onAdvisory(2, message);
+    });
+    n2.start();
+    const after = async (bytes: number, ms = 500): Promise<unknown[]> => {
+      used = bytes;
+      await clock.pass(ms);
+      return [n1.fullIndexOf(1)?.node, n1.fullIndexOf(2)?.node];
+    };
+    expect(await after(100, 5_000)).toEqual(["n2", undefined]);
+    expect(await after(97)).toEqual(["n2", undefined]);
+    expect(await after(90)).toEqual([undefined, undefined]);
+    expect(await after(100)).toEqual(["n2", undefined]);
+    n2.close();
+    expect(await after(100, 3_000)).toEqual([undefined, undefined]);
+    expect(n1.isShort).toBe(false);
+  },
+);
 
 test("a full key index refuses new keys, and nothing else", async () => {
   await using node = await open({ memoryMb: 128 });
@@ -210,5 +248,5 @@ test("a full key index refuses new keys, and nothing else", async () => {
 
   await kv.deleteRange({ prefix: "long/" });
   expect((await kv.put("new", "")).ok).toBe(true);
-  expect((await memory()).keyBytes).toBeLessThan(1_000);
+  expect((await memory()).stateBytes!.keys).toBeLessThan(1_000);
 });

@@ -92,6 +92,9 @@ export function toRpcError(error: unknown): RpcError {
       "Cannot serve this call, which may have been applied; see the node's log",
     );
   }
+  if (error.code === "too-large" && error.outcome === "none" && "fullNode" in error.facts) {
+    return etcdError("noSpace", error.message);
+  }
   // This is etcd's error for a write that may have been applied.
   const known = error.outcome === "none" ? translations[error.code] ?? codes.internal : "timedOut";
   return typeof known === "number" ? new RpcError(known, error.message) : etcdError(known, error.message);

@@ -82,7 +82,9 @@ export async function importEtcd(
     return { keys, leases: leases.size, bytes, revision, latestRevision: await currentRevision(source) };
   } catch (cause) {
     if (!(cause instanceof CarillonError)) throw cause;
-    const remedy = cause.code === "too-large" ? " (a value needs store.valueKb = 1536 on every node)" : "";
+    const remedy = cause.code === "too-large" && !("fullNode" in cause.facts)
+      ? " (a value needs store.valueKb = 1536 on every node)"
+      : "";
     throw extended(cause, {
       remark: `${remedy}. The copy is incomplete; repeat it with --replace`,
       next: "carillon etcd import --help",

@@ -14,6 +14,7 @@ import type { Entry, Key, Version } from "../../../../services/api.ts";
 import { type KeyRange, prefixEnd } from "../../../../services/machines/keys.ts";
 import {
   attachedPrefixOf,
+  grantedPrefix,
   keysPrefix,
   metadataOf,
   type Origin,
@@ -24,11 +25,13 @@ import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts"
 import type { KeyValue } from "./messages.ts";
 
 export { keysPrefix };
-export const compactedKey = "etcd/compacted";
-export const grantedPrefix = "etcd/leases/granted/";
-export const renewedPrefix = "etcd/leases/renewed/";
-export const extendedKey = "etcd/leases/extended";
-export const expiredKey = "etcd/leases/expired";
+export {
+  compactedKey,
+  expiredKey,
+  extendedKey,
+  grantedPrefix,
+  renewedPrefix,
+} from "../../../../services/machines/kv/etcd_layout.ts";
 
 export const noBytes: Uint8Array = new Uint8Array(0);
 

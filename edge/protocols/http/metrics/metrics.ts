@@ -322,9 +322,15 @@ function writeMemory(page: Page, { health }: Telemetry): void {
     "1 while fewer requests are admitted because memory is short.",
     memory?.isUnderPressure,
   );
-  page.gauge("carillon_key_index_bytes", "Estimated memory of the key indexes.", memory?.keyBytes);
+  page.gauge(
+    "carillon_key_index_bytes",
+    "Estimated memory of keys, logs, queues and ranges.",
+    memory?.keyBytes,
+  );
   page.gauge("carillon_key_index_limit_bytes", "Their share of the memory budget.", memory?.keyBytesMax);
   page.gauge("carillon_key_index_full", "1 while new keys are refused.", memory?.refusesKeys);
+  page.each(Object.entries<number>({ ...memory?.stateBytes }), ([kind]) => ({ kind }))
+    .gauge("carillon_state_bytes", "Estimated memory of the replicated state.", ([, bytes]) => bytes);
 }
 
 function writeHistory(page: Page, { health }: Telemetry): void {

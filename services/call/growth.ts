@@ -1,0 +1,124 @@
+/**
+ * Tells how a command would grow a group's memory, by this node's replica. Deletions, renewals and settlements never count.
+ * Moves reserve their room instead (room.ts).
+ */
+import type { Growth } from "../../core/advisory.ts";
+import type { GroupId } from "../../core/ids.ts";
+import { kvService, logService, multicastService, queueService, txnService } from "../machines/command.ts";
+import * as kv from "../machines/kv/command.ts";
+import { attachedPrefixOf, isHousekeeping, keysPrefix } from "../machines/kv/etcd_layout.ts";
+import type { KvMachine } from "../machines/kv/machine.ts";
+import * as log from "../machines/log/command.ts";
+import { keyClaim } from "../machines/parking/claims.ts";
+import * as queue from "../machines/queue/command.ts";
+import { type Operation, readTxn } from "../machines/txn/command.ts";
+import { positionBytes, type Reader } from "../memory/bytes.ts";
+import type { Hosted } from "../replica/replicas.ts";
+import type { Context } from "./context.ts";
+
+type Store = Hosted<KvMachine>;
+type Growths = readonly Growth[];
+
+/** Here, `parked` applies only if the command has to wait for other groups. */
+const ofNewEntry: Growths = ["entries", "values", "parked"];
+const ofAppend: Growths = ["extensions", "values", "parked"];
+
+/** The reader is at the command's body. */
+export function growthOf(context: Context, group: GroupId, service: number, reader: Reader): Growths {
+  const store = context.replicas.kvs.get(group);
+  if (store === undefined) return [];
+  switch (service) {
+    case kvService:
+      return ofKv(store, reader);
+    case txnService:
+      return readTxn(reader)?.flatMap((one) => one.group === group ? ofOperation(store, one) : []) ?? [];
+    case logService:
+      return [log.opAppend, log.opAppendDated, log.opBegin].includes(reader.u8()) ? ofAppend : [];
+    case queueService:
+      return ofQueue(context, group, reader);
+    case multicastService:
+      return ["parked"];
+    default:
+      return [];
+  }
+}
+
+function ofKv(store: Store, reader: Reader): Growths {
+  const op = reader.u8();
+  if (op === kv.opAdd) return ofNewEntry;
+  if (op !== kv.opPut && op !== kv.opPutFor) return [];
+  const condition = reader.u8();
+  if (condition === kv.ifAtVersion) reader.skip(positionBytes);
+  const key = reader.binary(reader.u16());
+  const willFail = condition !== kv.always && exists(store, key) === (condition === kv.ifAbsent);
+  return willFail ? [] : ofWrite(store, key, reader.left, op === kv.opPutFor && !hasTtl(store, key));
+}
+
+function ofOperation(store: Store, operation: Operation): Growths {
+  const { key } = operation;
+  switch (operation.kind) {
+    case "put":
+    case "update":
+      if ("suffix" in operation) return ofNewEntry;
+      return ofWrite(
+        store,
+        key,
+        operation.content.bytes.length,
+        operation.micros > 0 && !hasTtl(store, key),
+      );
+    case "number":
+      return ofWrite(store, key, 0, (operation.exact?.micros ?? 0) > 0 && !hasTtl(store, key));
+    case "etcd": {
+      const { action } = operation;
+      if (action.name !== "put") return [];
+      // A lease has a key for each key that is attached to it.
+      const note = action.lease && attachedPrefixOf(action.lease) + key.slice(keysPrefix.length);
+      return ofWrite(store, key, action.value.length, !!note && !exists(store, note));
+    }
+    case "append":
+      return ofAppend;
+    default:
+      return [];
+  }
+}
+
+function ofWrite(store: Store, key: string, valueBytes: number, addsTtl: boolean): Growths {
+  if (store.machine.moves.hasLeft(key) || isHousekeeping(key, (other) => exists(store, other))) return [];
+  if (!exists(store, key)) return ofNewEntry;
+  const growths: Growth[] = ["parked"];
+  if (addsTtl) growths.push("extensions");
+  if (key.length + valueBytes > store.machine.sizeOf(key)) growths.push("values");
+  return growths;
+}
+
+/** A parked command that creates the key may have been acknowledged. */
+function exists({ machine, replica }: Store, key: string): boolean {
+  return machine.versionOf(key) !== null || replica.parking.firstWriter(keyClaim(key)) !== undefined;
+}
+
+function hasTtl({ machine }: Store, key: string): boolean {
+  return machine.deadlines.of(key) !== null;
+}
+
+function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
+  const op = reader.u8();
+  if (op === queue.opAppendDelayed || op === queue.opDelay) return ofNewEntry;
+  const isTake = op === queue.opTakeV2 || op === queue.opTakeBy;
+  if (!isTake && op !== queue.opSeekV2 && op !== queue.opCreateConsumer) return [];
+  const { machine, replica } = context.replicas.queues.get(group)!;
+  const name = reader.binary(reader.u8());
+  if (context.replicas.logs.get(group)!.machine.refusal(name) !== null) return [];
+  const consumer = machine.of(name).get(reader.binary(reader.u8()));
+  if (consumer === undefined) return ["entries"];
+  if (op === queue.opSeekV2) {
+    reader.skip(8);
+    return reader.u16() > consumer.open.size ? ["entries"] : [];
+  }
+  if (!isTake || context.keySpace.fullIndexOf(group, "leases") === null) return [];
+  // The take is for one job then. A redelivery adds nothing, but each delayed record that it skips would.
+  const now = Math.max(replica.applied.major, context.now());
+  if (consumer.ready > 0 || consumer.soonest <= now) return [];
+  const grows = consumer.open.size > 0 ||
+    machine.delayed(name, now).some(([offset]) => offset === consumer.next);
+  return grows ? ["leases"] : [];
+}

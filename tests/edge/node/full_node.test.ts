@@ -1,0 +1,184 @@
+/** What a cluster refuses when one node is full of each kind of state, and what continues. */
+import { expect, test } from "bun:test";
+import type { CarillonError } from "../../../core/errors.ts";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import type { StateBytes } from "../../../services/api.ts";
+import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
+import { until } from "../../harness/until.ts";
+
+/**
+ * Node `small` has a share of 1 MiB. It replicates `main` with `large`. Node `other` has only the group of the keys from
+ * `x` on.
+ */
+async function start(options: ClusterOptions = {}): Promise<Cluster> {
+  const topology = parseTopology({
+    nodes: [{ name: "large" }, { name: "small" }, { name: "other" }],
+    groups: [
+      { name: "main", acceptors: ["large"], learners: ["large", "small"], keys: [{ from: "", to: "x" }] },
+      { name: "rest", acceptors: ["other"], learners: ["other"], keys: [{ from: "x" }] },
+    ],
+  });
+  const cluster = await Cluster.start(withMeta(topology), {
+    durability: "sync",
+    hasPageCache: true,
+    runtime: (runtime) => ({
+      ...runtime,
+      resources: { ...runtime.resources, memoryLimit: () => ({ bytes: 8 << 20, source: "container" }) },
+    }),
+    options: (name) => ({
+      ...name !== "small" && { memoryMb: 1_024 },
+      ...name === "large" && { etcd: { host: "127.0.0.1", port: 2_371 } },
+    }),
+    ...options,
+  });
+  await cluster.settled();
+  return cluster;
+}
+
+const refused = (fullState: unknown, code = "too-large"): object => ({
+  code,
+  outcome: "none",
+  facts: { fullNode: "small", fullState },
+});
+
+const failureOf = (call: Promise<unknown>): Promise<CarillonError | null> =>
+  call.then(() => null, (error) => error);
+
+/** Calls `grow` in rounds, and returns the first refusal. */
+async function fill(
+  cluster: Cluster,
+  each: number,
+  grow: (n: number) => Promise<unknown>,
+): Promise<CarillonError> {
+  for (let round = 0; round < 100; round++) {
+    const failures = await Promise.all(
+      Array.from({ length: each }, (_, at) => failureOf(grow(round * each + at))),
+    );
+    await cluster.sleep(30);
+    const failure = failures.find((one) => one !== null);
+    if (failure) return failure;
+  }
+  throw new Error("Cannot fill the node: it refuses nothing");
+}
+
+const long = (prefix: string, n: number, length = 2_000): string => `${prefix}${n}`.padEnd(length, "k");
+const fillKeys = (cluster: Cluster): Promise<CarillonError> =>
+  fill(cluster, 50, (n) => cluster.node("large").kv.put(long("long/", n), ""));
+const stateOf = async (cluster: Cluster, node = "small"): Promise<StateBytes> =>
+  (await cluster.node(node).status()).memory!.stateBytes!;
+
+test("every node refuses growth of a full replica, also after its restart, until keys are deleted", async () => {
+  await using cluster = await start();
+  const jobs = cluster.node("large").log("jobs");
+  await jobs.create({ consumers: ["old"] });
+  await cluster.node("large").kv.put("old", "");
+  const added = await cluster.node("large").kv.add("added/", "", { idempotencyKey: "once" });
+  await fillKeys(cluster);
+  await cluster.restart(["small"]);
+  await cluster.settled();
+  await cluster.sleep(300);
+
+  for (const name of cluster.names) {
+    const node = cluster.node(name);
+    const log = node.log("jobs");
+    for (
+      const grow of [
+        () => node.kv.put("new", ""),
+        () => node.txn().put("new", "").put("x/new", "").commit(),
+        () => node.log("new").create({ group: "main" }),
+        () => log.consumer("new").take(),
+        () => log.consumer("new").seek(0),
+        () => log.append("later", { delayMs: 1_000 }),
+      ]
+    ) expect(await failureOf(grow())).toMatchObject(refused("keys"));
+    expect((await node.txn().put("old", name).put(`x/${name}`, "").commit()).ok).toBe(true);
+    expect(await node.kv.add("added/", "", { idempotencyKey: "once" })).toEqual({ ...added, replayed: true });
+    await node.log(`in-rest-${name}`).create({ group: "rest" });
+    await log.create({ consumers: ["old"] });
+    await log.append("job");
+    const { jobs: [job] } = await log.consumer("old").take();
+    expect((await log.consumer("old").settle({ fail: [job!.id] })).lost).toEqual([]);
+  }
+  expect(await cluster.node("other").kv.get("x/new")).toBeNull();
+  expect((await cluster.carillon("large", ["doctor"])).stdout).toMatch(/small refuses new keys: .*\(keys 1/);
+  expect(await (await fetch(`${cluster.url("small")}/metrics`)).text()).toMatch(
+    /state_bytes\{kind="keys"\} \d{7}/,
+  );
+
+  await cluster.node("small").kv.deleteRange({ prefix: "long/" });
+  await cluster.sleep(400);
+  expect((await cluster.node("other").txn().put("new", "").put("x/new", "").commit()).ok).toBe(true);
+});
+
+test("etcd clients get etcd's error for a full store, and their leases are renewed and expire", async () => {
+  await using cluster = await start();
+  const { etcdUrl, kv } = cluster.node("large");
+  const post = async (path: string, body: object): Promise<string> =>
+    await (await fetch(`${etcdUrl}/v3/${path}`, { method: "POST", body: JSON.stringify(body) })).text();
+  await post("lease/grant", { ID: "7", TTL: 3 });
+  await post("kv/put", { key: btoa("k"), lease: "7" });
+  await fillKeys(cluster);
+  expect(await post("lease/grant", { TTL: 3 })).toContain("database space exceeded");
+  expect(await post("kv/put", { key: btoa("new") })).toContain("database space exceeded");
+  expect(await post("lease/keepalive", { ID: "7" })).toContain('"TTL":"3"');
+  await until("the lease has expired", async () => await kv.get("etcd/keys/k") === null);
+});
+
+test("placed prefixes stop at half of the share, and can still return", async () => {
+  await using cluster = await start();
+  const place = (n: number, group = "rest") => cluster.node("other").place(`${long("t/", n, 1_000)}/`, group);
+  const failure = await fill(cluster, 8, place);
+  expect(failure.message).toContain("the table of key ranges of node small has used up its 1 MiB");
+  await cluster.node("large").kv.put("new", "");
+  expect((await place(0, "main")).group).toBe("main");
+});
+
+test("a node without a disk refuses more data, but not its replacement", async () => {
+  await using cluster = await start({ durability: "memory", hasPageCache: false });
+  const { kv } = cluster.node("large");
+  const value = new Uint8Array(256 << 10);
+  await kv.put("short", "");
+  expect(await fill(cluster, 2, (n) => kv.put(`value/${n}`, value))).toMatchObject(refused("values"));
+  expect(await failureOf(kv.put("short", value))).toMatchObject(refused("values"));
+  await kv.put("value/0", value);
+  await kv.deleteRange({ prefix: "value/" });
+  await cluster.sleep(400);
+  await kv.put("short", value);
+});
+
+test("parked commands refuse further ones until they are decided", async () => {
+  await using cluster = await start({
+    delayMs: (from, to) => from !== to && (from === 3 || to === 3) ? 60 : 0,
+  });
+  const node = cluster.node("large");
+  const write = (n: number, bytes: number) =>
+    node.txn().put(`a/${n}`, new Uint8Array(bytes)).put(`x/${n}`, "").commit();
+  const first = failureOf(write(0, 300 << 10));
+  while ((await stateOf(cluster)).parked === 0) await cluster.sleep(1);
+  const heal = cluster.partition(["other"]);
+  await cluster.sleep(50);
+  expect(await failureOf(write(1, 1))).toMatchObject(refused("parked", "overloaded"));
+  expect(await failureOf(node.kv.put("a/0", ""))).toMatchObject(refused("parked", "overloaded"));
+  await node.kv.put("unrelated", "");
+  heal();
+  await first;
+  await until("nothing is parked", async () => (await stateOf(cluster)).parked === 0);
+  await cluster.sleep(400);
+  expect((await write(1, 1)).ok).toBe(true);
+});
+
+test("deleted counters leave the cache of every replica alike", async () => {
+  await using cluster = await start();
+  const { kv } = cluster.node("large");
+  await kv.increment("kept");
+  for (let round = 0; round < 4; round++) {
+    await Promise.all(Array.from({ length: 100 }, (_, n) => kv.increment(long(`count/${round}/`, n))));
+    await kv.deleteRange({ prefix: "count/" });
+  }
+  await cluster.sleep(200);
+  expect((await stateOf(cluster)).counters).toBeWithin(1, 256 << 10);
+  const digestAt = (node: string) => cluster.at(node).context.replicas.digest()["main/txn"];
+  expect(digestAt("large")).toBe(digestAt("small")!);
+  expect((await kv.increment("kept")).value).toBe(2);
+});
