@@ -39,6 +39,7 @@ export const cases = {
   store: "a data set larger than memory",
   size:
     "a node with millions of random keys, sessions or logs: puts, pauses and starts, compared with the last release",
+  full: "nodes under a memory limit, filled with each kind of state until they refuse it",
   space: "how soon deleted values leave the disk",
   history: "what the history costs a put, and its memory",
   "journal-bound": "directory size under continuous 1 MiB writes",

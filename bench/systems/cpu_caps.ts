@@ -12,13 +12,13 @@ export interface Hierarchy {
   readonly version: 1 | 2;
   /** The cgroup of this process. */
   readonly own: string;
-  /** Where cgroups with a CPU limit can be created. */
+  /** Where cgroups with a limit can be created. */
   readonly parent: string;
 }
 
 /** Throws with advice if there is none. `proc`: the directory of this process in /proc. */
 export function cpuHierarchy(proc = "/proc/self"): Hierarchy {
-  const found = hierarchies(proc).find(({ parent }) => isWritable(parent));
+  const found = writableHierarchy("cpu", proc);
   if (found !== undefined) return found;
   throw new Error(
     "Cannot limit the nodes' CPU time: no cgroup with the cpu controller is writable. Nothing was measured. Run this on " +
@@ -26,20 +26,26 @@ export function cpuHierarchy(proc = "/proc/self"): Hierarchy {
   );
 }
 
-function hierarchies(proc: string): Hierarchy[] {
+export function writableHierarchy(controller: string, proc = "/proc/self"): Hierarchy | undefined {
+  return hierarchies(controller, proc).find(({ parent }) => isWritable(parent));
+}
+
+function hierarchies(controller: string, proc: string): Hierarchy[] {
   const memberships = read(join(proc, "cgroup")).split("\n").map((line) => /^\d+:(.*?):(.*)$/.exec(line));
   return read(join(proc, "mounts")).split("\n").flatMap((line): Hierarchy[] => {
     const [, mount = "", type, flags = ""] = line.split(" ");
-    if (type !== "cgroup2" && !(type === "cgroup" && lists(flags, "cpu"))) return [];
+    if (type !== "cgroup2" && !(type === "cgroup" && lists(flags, controller))) return [];
     const path = memberships.find((one) =>
-      one && (type === "cgroup2" ? one[1] === "" : lists(one[1]!, "cpu"))
+      one && (type === "cgroup2" ? one[1] === "" : lists(one[1]!, controller))
     )?.[2];
     if (path === undefined) return [];
     const own = join(mount, path, ".").replace(/\/$/, "");
     if (type === "cgroup") return [{ version: 1, own, parent: own }];
     // Except for the root, a cgroup that has processes cannot pass a controller on.
     for (let parent = own; parent.startsWith(mount); parent = dirname(parent)) {
-      if (lists(read(join(parent, "cgroup.subtree_control")), "cpu")) return [{ version: 2, own, parent }];
+      if (lists(read(join(parent, "cgroup.subtree_control")), controller)) {
+        return [{ version: 2, own, parent }];
+      }
     }
     return [];
   });

@@ -1,0 +1,135 @@
+/** The ways in which clients fill a node's memory. */
+import { CarillonError } from "../../core/errors.ts";
+import { reasonOf } from "../../core/reasons.ts";
+import { withRetries } from "../../edge/backups/restore/retry.ts";
+import type { Carillon, Placement } from "../../services/api.ts";
+import { defaultServiceLimits } from "../../services/limits.ts";
+import type { RealCluster } from "../../tests/harness/real_cluster.ts";
+import { callAll } from "../load/callers.ts";
+
+export interface Filled {
+  /** How many of its items were accepted. */
+  readonly count: number;
+  /** Null if the state stayed bounded without one. */
+  readonly refusal: CarillonError | null;
+}
+
+type Fill = (client: Carillon & Placement, cluster: RealCluster, shareBytes: number) => Promise<Filled>;
+
+export const patient = { timeoutMs: 120_000 } as const;
+const dayMs = 86_400_000;
+const batch = 250;
+const value = "v".repeat(100);
+const records = Array<string>(1_000).fill("job");
+
+/** 40 bytes. */
+const randomName = (): string => `key/${crypto.randomUUID()}`;
+
+export const fills = {
+  keys: (client) => fillKeys(client, {}),
+  sessions: (client) => fillKeys(client, { ttlMs: dayMs }),
+  /** A full table of idempotency records, and then keys. */
+  async records(client) {
+    const put = (n: number) =>
+      client.kv.put(`same/${n % 100}`, "", { ...patient, idempotencyKey: randomName() });
+    await callAll(defaultServiceLimits.idempotencyKeys, (n) => withRetries(() => put(n)), 256);
+    return await fillKeys(client, {});
+  },
+  counters: (client) =>
+    untilRefused(batch, 4, () => {
+      const txn = client.txn();
+      for (let n = 0; n < batch; n++) txn.increment(randomName().padEnd(500, "c"));
+      return txn.commit(patient);
+    }),
+  logs: (client) =>
+    untilRefused(1, 128, async () => {
+      const log = client.log(randomName());
+      await log.create(patient);
+      await log.append(value, patient);
+    }),
+  tombstones: (client, _, shareBytes) =>
+    untilRefused(1, 128, async () => {
+      const log = client.log(randomName().padEnd(128, "t"));
+      await log.create(patient);
+      await log.delete(patient);
+    }, shareBytes / 256),
+  consumers: (client) =>
+    untilRefused(64, 64, (n) => {
+      const consumers = Array.from({ length: 64 }, () => crypto.randomUUID());
+      return client.log(`queue-${n}`).create({ ...patient, consumers });
+    }),
+  async jobs(client) {
+    const log = client.log("jobs");
+    await log.create(patient);
+    for (let n = 0; n < 10; n++) await log.appendAll(records, patient);
+    const taking = { ...patient, limit: records.length, leaseMs: dayMs };
+    return await untilRefused(records.length, 4, (n) => log.consumer(`c${Math.floor(n / 10)}`).take(taking));
+  },
+  delays: (client) =>
+    untilRefused(records.length, 4, async (n) => {
+      const log = client.log(`delayed-${Math.floor(n / 40)}`);
+      await log.create(patient);
+      await log.appendAll(records, { ...patient, delayMs: dayMs });
+    }),
+  ranges: (client) =>
+    untilRefused(1, 64, () => client.place(`${randomName().padEnd(200, "r")}/`, "second", patient)),
+  /** The second group stops while transactions arrive. */
+  async parked(client, { nodes: [, second] }) {
+    const large = new Uint8Array(512 << 10);
+    const write = (n: number) =>
+      client.txn().put(`a/${n}`, large).put(`~/${n}`, "").commit({ timeoutMs: 5_000 });
+    await withRetries(() => write(0));
+    second!.signal("SIGSTOP");
+    const results = await Promise.allSettled(Array.from({ length: 256 }, (_, n) => write(n)));
+    second!.signal("SIGCONT");
+    const errors = results.flatMap((one) => one.status === "rejected" ? [one.reason] : []);
+    return {
+      count: errors.filter(({ outcome }) => outcome !== "none").length,
+      refusal: errors.find(isFull) ?? null,
+    };
+  },
+} satisfies Record<string, Fill>;
+
+export type Kind = keyof typeof fills;
+
+export function groupsFor(kind: Kind): string[] {
+  if (kind !== "ranges" && kind !== "parked") return ['[groups.main]\nkeys = { from = "" }'];
+  const roles = kind === "parked" ? '\nacceptors = ["n2"]\nlearners = ["n1", "n2", "n3"]' : "";
+  return ['[groups.main]\nkeys = { from = "", to = "~" }', `[groups.second]\nkeys = { from = "~" }${roles}`];
+}
+
+function fillKeys(client: Carillon, options: { readonly ttlMs?: number }): Promise<Filled> {
+  return untilRefused(batch, 4, () => {
+    const txn = client.txn();
+    for (let n = 0; n < batch; n++) txn.put(randomName(), value, options);
+    return txn.commit(patient);
+  });
+}
+
+/** Each call of `grow` adds `items`. */
+async function untilRefused(
+  items: number,
+  callers: number,
+  grow: (n: number) => Promise<unknown>,
+  callsMax = Infinity,
+): Promise<Filled> {
+  const filled = { count: 0, refusal: null as CarillonError | null };
+  let next = 0;
+  await Promise.all(Array.from({ length: callers }, async () => {
+    while (filled.refusal === null && next < callsMax) {
+      const n = next++;
+      await withRetries(() =>
+        grow(n).then(() => filled.count += items, (error) => {
+          if (!isFull(error)) throw error;
+          filled.refusal ??= error;
+        })
+      );
+    }
+  }));
+  return filled;
+}
+
+function isFull(error: unknown): error is CarillonError {
+  return error instanceof CarillonError &&
+    ("fullNode" in error.facts || reasonOf(error)?.kind === "configuration-size");
+}
