@@ -88,6 +88,8 @@ export type {
   ShardPressure,
   TokenCredential,
   TokenTerms,
+  UnmetGoal,
+  UnmetList,
   WriteReport,
 } from "./edge/admin/api.ts";
 export type { ClientOptions, ConnectOptions } from "./edge/client.ts";

@@ -77,6 +77,7 @@ export type UnmetKind =
   | "votes-concentrated"
   | "tenant-cut"
   | "move-blocked"
+  | "move-failing"
   | "upgrade-held"
   | "erasure-overdue";
 

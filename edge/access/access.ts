@@ -75,6 +75,7 @@ export interface AccessOptions extends NodeFigures {
   /** See `PeerRequests.send`. Default: this node has no links. */
   readonly sendToNode?: SendToNode;
   readonly balance?: AdminSources["balance"];
+  readonly unmet?: AdminSources["unmet"];
   readonly checkBackups?: AdminSources["checkBackups"];
 }
 
@@ -313,6 +314,7 @@ function backends(
     audit,
     samples,
     balance: node.balance,
+    unmet: node.unmet,
     checkBackups: node.checkBackups,
     supports: carillon.supports,
     ...cluster && { cluster },

@@ -223,6 +223,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     checkBackups: guard("checkBackups", toBackUp),
     links: guard("links", toObserve),
     balance: guard("balance", toObserve),
+    unmet: guard("unmet", toObserve),
     events: guard("events", toObserve),
     followEvents: (options) => pipeline.stream(toObserve, [], ({ admin }) => admin.followEvents(options)),
     inviteNode: guard("inviteNode", toAdminister),

@@ -33,7 +33,7 @@ import type {
   RevokeOptions,
   TokenTerms,
 } from "./types/arguments.ts";
-import type { ClusterConfig } from "./types/config.ts";
+import type { ClusterConfig, UnmetList } from "./types/config.ts";
 import type { Identity } from "./types/credentials.ts";
 import type {
   AuditPage,
@@ -173,6 +173,8 @@ export interface AdminService extends AdminChanges, CredentialChanges {
   usage(options?: AdminOptions): Promise<UsageReport>;
   /** For each region with `shards`: their pressure, and what its balancer does next or why it cannot help. */
   balance(options?: AdminOptions): Promise<BalanceReport[]>;
+  /** What is wanted and not yet true in the whole cluster, with reasons and ages. It needs no quorum. */
+  unmet(options?: AdminOptions): Promise<UnmetList>;
   events(options?: EventsOptions): Promise<EventPage>;
   /** The retained events, then new ones as they happen. Throws `cancelled` when the signal aborts. */
   followEvents(options?: Pick<EventsOptions, "after" | "signal">): AsyncIterable<DescribedEvent>;

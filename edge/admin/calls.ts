@@ -147,6 +147,7 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   writes: call("GET /v1/writes"),
   usage: call("GET /v1/usage"),
   balance: call("GET /v1/balance"),
+  unmet: call("GET /v1/unmet"),
   events: call("GET /v1/events", {}, args.EventsOptions),
   followEvents: call(null, {}, object({ after, signal })),
   readiness: call(null),

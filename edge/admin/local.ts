@@ -36,6 +36,7 @@ import type {
   LinkStatus,
   MovedLogs,
   MoveRange,
+  UnmetList,
 } from "./api.ts";
 import { createToken, type CredentialSources, importCredentials, revokeCredential } from "./credentials.ts";
 import { skipLostRevisions } from "./lost_revisions.ts";
@@ -59,6 +60,7 @@ export interface AdminSources extends CredentialSources {
   /** Undefined without scheduled backups. */
   readonly checkBackups?: (() => Promise<Omit<BackupCheck, "node">> | undefined) | undefined;
   readonly balance?: ((signal: AbortSignal | undefined) => Promise<BalanceReport[]>) | undefined;
+  readonly unmet?: ((signal: AbortSignal | undefined) => Promise<UnmetList>) | undefined;
   readonly samples?: { recent(): readonly KeySample[] } | null;
   readonly metrics?: {
     readonly links?: () => readonly (Partial<LinkStatus> & Pick<LinkStatus, "peer">)[];
@@ -214,6 +216,8 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       return { node, ...usageOf(samples?.recent() ?? [], carillon.rangeSizes?.() ?? []) };
     },
     balance: async (options) => await sources.balance?.(options?.signal) ?? [],
+    unmet: async (options) =>
+      await sources.unmet?.(options?.signal) ?? { unmet: [], omitted: 0, unasked: [] },
     events({ after, limit } = {}) {
       const page = sources.events.after(after ?? null).slice(0, limit);
       return Promise.resolve({ events: page.map(described), next: page.at(-1)?.id ?? sources.events.last });

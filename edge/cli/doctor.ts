@@ -9,6 +9,7 @@ import { quoted } from "../cluster/document/refusals.ts";
 import { type Evidence, nothingMissing } from "../cluster/recovery/evidence.ts";
 import { sleep } from "../util/timer.ts";
 import { balanceOf } from "./cluster/shards.ts";
+import { unmetAt } from "./cluster/unmet.ts";
 import { type Call, exits } from "./command.ts";
 import { peerUrl, timeoutOf, urlsOf, withFewRanges, withNode } from "./connect.ts";
 import { backupFindings, backupsIn, storageFindings } from "./doctor/backups.ts";
@@ -28,6 +29,7 @@ import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/sam
 import { shardFindings } from "./doctor/shards.ts";
 import { statesIn } from "./doctor/states.ts";
 import { timeFindings } from "./doctor/time.ts";
+import { inferredList, unmetFindings } from "./doctor/unmet.ts";
 import { sampledTimes, writerFindings } from "./doctor/writers.ts";
 import { nextForTls } from "./failure.ts";
 import { isSilence, withOutageAdvice } from "./no_response.ts";
@@ -58,17 +60,20 @@ export async function doctor(call: Call): Promise<number> {
     }),
   );
   const urlFlag = ` --url ${quoted(urlsOf(call)[0])}`;
-  const [reports, checked, storage, balance] = await Promise.all([
+  const [reports, checked, storage, balance, listed] = await Promise.all([
     examined,
     cluster === null ? [] : withNode(call, ({ admin }) => checkFindings(admin, urlFlag)),
     storageFindings(call, { ...status, nodes: members }, urlFlag),
     cluster === null ? [] : withNode(call, ({ admin }) => balanceOf(call, admin, cluster)),
+    withNode(call, ({ admin }) => unmetAt(admin)),
   ]);
+  const goals = listed ?? inferredList(cluster, reports);
   const evidence = cluster && await evidenceOf(call, cluster, status, reports);
   const findings = causesFirst([
     ...evidence === null ? [] : outageFindings(evidence, urlFlag),
     // The survivor of a contested recovery would only exit again, so it gets no advice to start.
     ...findingsOf(reports.map((report) => withoutExpected(report, cluster)))
+      .concat(unmetFindings(goals, call.output.human))
       .filter(({ what }) => !evidence?.missing.contested?.some((name) => what === `node ${name}`)),
     ...checked,
     ...timeFindings(reports),
@@ -91,7 +96,7 @@ export async function doctor(call: Call): Promise<number> {
     ]),
   ]);
   const { output } = call;
-  if (output.format !== "text") await output.json({ findings });
+  if (output.format !== "text") await output.json({ findings, unmet: goals.unmet });
   else await show(call, output.human ? withLinksFolded(findings) : findings);
   return findings.some(({ level }) => level === "wrong") ? exits.failed : exits.fine;
 }

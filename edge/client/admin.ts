@@ -15,6 +15,7 @@ import {
   type LinkReport,
   type RecoveryStatus,
   type RepairReport,
+  type UnmetList,
   type UsageReport,
   type WriteReport,
 } from "../admin/api.ts";
@@ -132,6 +133,7 @@ export function remoteAdmin(transport: Transport): Admin {
     writes: call("writes", withLists<WriteReport>("prefixes")),
     usage: call("usage", withLists<UsageReport>("ranges", "prefixes")),
     balance: call("balance", (document) => documentsOf(document, "regions") as unknown as BalanceReport[]),
+    unmet: call("unmet", withLists<UnmetList>("unmet")),
     events: call("events", (document) => ({
       events: documentsOf(document, "events").map(eventOf),
       next: textOf(document, "next"),

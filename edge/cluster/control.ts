@@ -30,7 +30,7 @@ import { removeGroup } from "./changes/removal.ts";
 import { formatInvitation } from "./document/invitation.ts";
 import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./document/refusals.ts";
 import { addGroups, type NamedGroup } from "./changes/spanning.ts";
-import { adapting, pendingChanges } from "./status/pending.ts";
+import { awaitedPolicies } from "./status/pending.ts";
 import type { PrefixPlacer } from "./controllers/prefix_placer.ts";
 import { prefixRange } from "./document/prefixes.ts";
 import type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval } from "./regions/arguments.ts";
@@ -38,7 +38,6 @@ import { addRegion, removeRegion } from "./changes/regions/changes.ts";
 import { byOperator, logsByOperator } from "./changes/regions/targets.ts";
 import { addGlobal, removeGlobal } from "./changes/regions/global.ts";
 import { defaultPrefix } from "./document/policy.ts";
-import { awaitingStore } from "./regions/sharding.ts";
 import { type Incarnations, incarnationsIn } from "./changes/regions/shards.ts";
 import { configOf } from "./status/config_of.ts";
 import { checkCanClose, close, closedGroups, closing, open } from "./changes/restoring.ts";
@@ -123,14 +122,11 @@ export class ClusterControl {
     const { configStore, topology, keys } = this.#options;
     const document = configStore?.newest ?? null;
     if (document !== null) return this.#configOf(document);
-    const pending = awaitingStore(topology).map((policy) =>
-      adapting(policy, "to its policy as soon as all nodes are online and upgraded")
-    );
     return {
       ...configOf(initialDocument(topology, keys())),
       moves: [],
       logMoves: [],
-      ...pendingLists(pending),
+      ...pendingLists(awaitedPolicies(topology)),
     };
   }
 
@@ -573,6 +569,6 @@ export class ClusterControl {
 
   #configOf(document: ClusterDocument): ClusterConfig {
     const view = this.#options.view();
-    return withMoves(configOf(document), pendingChanges(document, view), document, view);
+    return withMoves(configOf(document), document, view);
   }
 }

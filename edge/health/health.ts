@@ -63,6 +63,8 @@ export interface ErasureHealth {
 }
 
 export interface NodeHealth {
+  /** The unmet goals that this node knows of without asking its peers. */
+  readonly unmet?: () => readonly { readonly kind: string; readonly ageMs: number }[];
   readonly erasure?: () => ErasureHealth | null;
   /** The names of the copies of the data directory that were set aside. */
   readonly asideCopies?: () => readonly string[];

@@ -30,7 +30,6 @@ import { isListing } from "../cluster/document/refusals.ts";
 import { withLeaseHolders } from "../cluster/changes/regions/leases.ts";
 import type { Repair } from "../cluster/controllers/repairer.ts";
 import { RestoreSteps } from "../cluster/controllers/restore_steps.ts";
-import { UnmetReports } from "../cluster/status/unmet_reports.ts";
 import { nameOf } from "../health/status.ts";
 import { newToken } from "../network/link/join/token.ts";
 import { keyText } from "../network/link/keys/key.ts";
@@ -45,6 +44,7 @@ import type { PublicKeys } from "./options.ts";
 import { PeerReports, type Reporter } from "./peer_reports.ts";
 import { removed, type ResolvedOptions } from "./resolve.ts";
 import type { RunningNode } from "./start_node.ts";
+import { Unmet } from "./unmet.ts";
 
 /** How long an invitation is valid. */
 const inviteMs = 3_600_000;
@@ -56,7 +56,7 @@ export interface ClusterAgentOptions {
   readonly identity: OwnIdentity | null;
   readonly node: RunningNode;
   readonly services: Services;
-  readonly checkpoints: Pick<Checkpoints, "makeAll" | "forgetOthers">;
+  readonly checkpoints: Pick<Checkpoints, "makeAll" | "forgetOthers" | "erasure">;
   /** The keys from the local configuration. */
   readonly keys: PublicKeys;
   readonly servesEtcd?: boolean;
@@ -71,7 +71,7 @@ export interface ClusterAgentOptions {
 export class ClusterAgent {
   readonly control: ClusterControl;
   readonly balancing: Balancing | undefined;
-  readonly unmet: UnmetReports;
+  readonly unmet: Unmet;
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
   readonly #reconciler: Reconciler | null;
@@ -92,7 +92,13 @@ export class ClusterAgent {
     const kv = services.cluster;
     this.#options = options;
     this.#keys = options.keys;
-    this.unmet = new UnmetReports(() => runtime.clock.mono());
+    this.unmet = new Unmet({
+      context: services.context,
+      document: () => this.#configStore?.newest ?? null,
+      view: node.wholeView,
+      erasure: () => checkpoints.erasure(),
+      log,
+    });
     const { disk } = node.checkpointing;
     this.#file = disk && new ConfigFile(disk, runtime.crc32);
     const view = node.wholeView;
@@ -173,6 +179,7 @@ export class ClusterAgent {
       logsIn,
       homesOf,
       balancer: this.balancing,
+      watchMove: (step, attempt) => this.unmet.moves.watch(step, attempt),
       newAttempt: () => runtime.entropy() || 1,
       after,
       log,

@@ -204,6 +204,7 @@ export class LocalNode implements LocalCarillon, Placement {
       blocked: () => this.#services.blocked(),
       memory: () => this.#memory.status(),
       history: () => this.#history.status(),
+      unmet: () => this.#agent.unmet.sampled(),
     };
     this.#agent = new ClusterAgent({
       runtime,
@@ -241,6 +242,7 @@ export class LocalNode implements LocalCarillon, Placement {
       poll: (isFull) => {
         this.#history.poll();
         forPeers.poll();
+        this.#agent.unmet.poll();
         observer.poll(isFull);
       },
     });
@@ -541,10 +543,7 @@ export class LocalNode implements LocalCarillon, Placement {
     const names = this.#names;
     return {
       platform: runtime,
-      carillon: {
-        ...this.#services,
-        status: () => this.status(),
-      },
+      carillon: { ...this.#services, status: () => this.status() },
       nodeName: names.node(self),
       version,
       runtime: `${runtime.name} ${runtime.version}`,
@@ -588,6 +587,7 @@ export class LocalNode implements LocalCarillon, Placement {
       verifier: this.#security.verifier,
       audit: this.#security.audit,
       balance: this.#agent.balancing?.reports,
+      unmet: (signal) => this.#agent.unmet.gather(signal),
       checkBackups: () => this.#resolved.backups?.check(),
       sendToNode: (node, path, outgoing) => this.#node.requests.send(node, path, outgoing),
       draining: () => this.#draining,

@@ -71,6 +71,22 @@ inChromium("the cluster view lists everything, and works from the keyboard", asy
   await page.press("Escape");
 });
 
+inChromium("unmet goals are shown with their age and outlook", async () => {
+  const goal = {
+    kind: "repair-blocked",
+    text: "syd-1 is <b>full",
+    outlook: "it waits",
+    ageMs: 180_000,
+    needsOperator: true,
+  };
+  const usual = cluster.answers.get("/v1/unmet")!;
+  cluster.answers.set("/v1/unmet", () => Response.json({ unmet: [goal], omitted: 0, unasked: [] }));
+  await page.show("#/health");
+  await page.show("#/cluster");
+  await page.shows(".goals .broken", "syd-1 is <b>full (for 3 min); it waits");
+  cluster.answers.set("/v1/unmet", usual);
+});
+
 inChromium("failures and changes in progress are shown, as text", async () => {
   const description = `keys <img src=x> are moving to group iad; group syd has no quorum`;
   const cleanup = "logs syd/* have moved; group syd has no quorum";

@@ -59,6 +59,7 @@ export class LargeCluster extends FakeCluster {
       }),
     };
     this.answers.set("/v1/config", () => Response.json(this.config));
+    this.answers.set("/v1/unmet", () => Response.json({ unmet: [], omitted: 0, unasked: [] }));
     this.answers.set("/metrics", (query) => new Response(metricsOf(query.get("node")!)));
   }
 

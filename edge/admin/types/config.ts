@@ -255,6 +255,36 @@ export interface ClusterConfig {
   }[];
 }
 
+/** Something that is wanted and not yet true. */
+export interface UnmetGoal {
+  /** A stable name. Later releases add kinds. */
+  readonly kind: string;
+  /** The node, group or region that it is about. */
+  readonly subject?: string;
+  readonly text: string;
+  /** The command to run next. */
+  readonly next?: string;
+  /** The member that it is about, if the subject is a group. */
+  readonly node?: string;
+  /** For how long a running node has known of it. */
+  readonly ageMs: number;
+  /** What will happen next, for people. */
+  readonly outlook: string;
+  /** The cluster cannot resolve it alone. */
+  readonly needsOperator: boolean;
+  /** It is a committed change, which `pending` of the configuration lists too. */
+  readonly isPending: boolean;
+}
+
+export interface UnmetList {
+  /** Those that need an operator come first, then the oldest. At most 100 of each kind. */
+  readonly unmet: readonly UnmetGoal[];
+  /** The number of further goals. */
+  readonly omitted: number;
+  /** The nodes that do not respond or are older than 0.4.0. What only they know is missing. */
+  readonly unasked: readonly string[];
+}
+
 /** A group that has no quorum. */
 export interface QuorumLoss {
   /** Empty for the configuration group. */
@@ -293,6 +323,8 @@ export interface ConfigTypes {
   LogMoveStatus: LogMoveStatus;
   FailedMove: FailedMove;
   ClusterConfig: ClusterConfig;
+  UnmetGoal: UnmetGoal;
+  UnmetList: UnmetList;
   QuorumLoss: QuorumLoss;
   Emptied: Emptied;
 }

@@ -3,6 +3,7 @@ import { stateTexts } from "../../../services/call/key_space.ts";
 import { fullestKind, kindsText } from "../../health/memory_text.ts";
 import type { ClusterStatus, GroupStatus } from "../../../services/api.ts";
 import { describeHold } from "../../../services/call/upgraded.ts";
+import type { UnmetList } from "../../admin/api.ts";
 import { notReadyReasonsOf } from "../../admin/older_reasons.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { count, span } from "../../util/units.ts";
@@ -10,6 +11,7 @@ import { countOf } from "../../cluster/document/range_lists.ts";
 import { keysText } from "../../cluster/regions/text.ts";
 import { type Call, exits } from "../command.ts";
 import { peerUrl, timeoutOf, withFewRanges, withNode } from "../connect.ts";
+import { folded, goalText, unmetAt } from "./unmet.ts";
 
 /** Timeout for each of the other nodes, so that an unresponsive one does not delay the output. */
 const othersMs = 1_000;
@@ -24,7 +26,10 @@ export function status(call: Call): Promise<number> {
     const code = well ? exits.fine : exits.unavailable;
     if (call.on("quiet")) return code;
     if (call.output.format !== "text") await call.output.json(seen);
-    else await show(call, seen, await others(call, seen));
+    else {
+      const asking = call.output.human ? unmetAt(carillon.admin) : null;
+      await show(call, seen, ...await Promise.all([others(call, seen), asking]));
+    }
     return code;
   });
 }
@@ -50,6 +55,7 @@ async function show(
   { output }: Call,
   seen: ClusterStatus,
   statuses: ReadonlyMap<string, ClusterStatus>,
+  goals: UnmetList | null,
 ): Promise<void> {
   const away = seen.nodes.filter(({ connected }) => !connected);
   const health = seen.notReady.length > 0
@@ -90,7 +96,10 @@ async function show(
     }
   }
   const held = [...statuses.values()].find(({ heldLevel }) => heldLevel !== undefined)?.heldLevel;
-  if (held !== undefined) await output.line(`  ${output.paint("yellow", "!")} ${describeHold(held)}`);
+  const unmet = goals === null
+    ? held === undefined ? [] : [describeHold(held)]
+    : folded(goals.unmet).map(goalText);
+  for (const line of unmet) await output.line(`  ${output.paint("yellow", "!")} ${line}`);
   const own = seen.configurationGroup;
   if (own?.coordinator === null) {
     const what = `the configuration group ${own.name} has no coordinator: the cluster cannot be changed`;

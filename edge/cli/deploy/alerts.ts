@@ -44,6 +44,8 @@ export function alertsOf(job: string): readonly Alert[] {
   const refused = "rate(carillon_admission_refused_total[2m])";
   const requests = "sum without (group, kind) (rate(carillon_request_duration_seconds_count[2m]))";
   const failures = `rate(carillon_failed_requests_total[2m]) + ${refused}`;
+  const unmet = (kinds: string, seconds: number): string =>
+    `max by (job, kind) (carillon_unmet_seconds{kind=~"${kinds}"}) > ${seconds}`;
   return [
     // `absent` also holds when service discovery has dropped the targets. The second term is for crash loops.
     critical(
@@ -105,6 +107,65 @@ export function alertsOf(job: string): readonly Alert[] {
       "2m",
       "{{ $value }} nodes do not reach {{ $labels.peer }}",
       "Restart or replace the node, or repair the network. Another failure may cost a quorum.",
+    ),
+    warning(
+      "ReplicaSick",
+      unmet("replica-sick", 300),
+      "1m",
+      "A member of a group responds, but cannot do its work",
+      "Run carillon doctor, which names the node and the cause.",
+    ),
+    warning(
+      "RepairBlocked",
+      unmet("repair-blocked", 600),
+      "1m",
+      "A failed member of a group cannot be replaced",
+      "Run carillon doctor. Bring the node back, or add a machine.",
+    ),
+    warning(
+      "VotesConcentrated",
+      unmet("votes-concentrated", 3_600),
+      "1m",
+      "One host or zone has too many votes of a group",
+      "Run carillon doctor before you stop any machine.",
+    ),
+    warning(
+      "ChangeStuck",
+      unmet("move-blocked|move-failing|shard-stuck|acceptors-no-quorum|group-beginning", 600),
+      "1m",
+      "A change of the cluster cannot continue ({{ $labels.kind }})",
+      "Run carillon doctor.",
+    ),
+    warning(
+      "ChangeSlow",
+      unmet(
+        ".*-changing|.*-closing|giving-up|node-leaving|handing-over|region-adapting|shard-emptying|move",
+        6 * 3_600,
+      ),
+      "1m",
+      "A change of the cluster has been pending for 6 hours ({{ $labels.kind }})",
+      "Run carillon doctor.",
+    ),
+    warning(
+      "TenantCut",
+      unmet("tenant-cut", 3_600),
+      "1m",
+      "A prefix that should stay in one shard is in several",
+      "Run carillon doctor.",
+    ),
+    warning(
+      "UpgradeHeld",
+      unmet("upgrade-held", day),
+      "1m",
+      "An upgrade has been held for a day",
+      "Run carillon rollout finish, or roll back.",
+    ),
+    warning(
+      "ErasureOverdue",
+      unmet("erasure-overdue", 1_800),
+      "1m",
+      "Moved or purged values are still on a disk after 30 minutes",
+      "Run carillon doctor, which says what the erasure waits for.",
     ),
     critical(
       "GroupBlocked",

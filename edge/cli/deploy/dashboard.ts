@@ -15,6 +15,8 @@ const rows: Readonly<Record<string, readonly Panel[]>> = {
     ["Nodes", "short", [`sum(${of("carillon_ready")})`, "ready"], [`count(${of("up")})`, "all"]],
     ["Nodes that suspect a peer", "short", [`sum by (peer) (${of("carillon_link_suspected")})`, "{{peer}}"]],
     ["Blocked commands", "short", byGroup(of("carillon_blocked_commands"))],
+    ["Unmet goals", "short", [`max by (kind) (${of("carillon_unmet_goals")})`, "{{kind}}"]],
+    ["Oldest unmet goal", "s", [`max by (kind) (${of("carillon_unmet_seconds")})`, "{{kind}}"]],
   ],
   Requests: [
     ["HTTP requests", "reqps", [

@@ -1,23 +1,14 @@
-/** Findings about the configuration group and about blocked key moves. */
+/** Findings about the configuration group. */
 import { majority } from "../../../core/quorum.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
-import { keysCommand, rangeText } from "../../cluster/changes/keys.ts";
 import { criticalRegion } from "../../cluster/document/placement.ts";
 import { type Finding, fine, quorumRemedy, type Report, warning, wrong } from "./findings.ts";
 
 export function configurationFindings(
-  cluster: ClusterConfig,
-  status: ClusterStatus,
-  reports: readonly Report[] = [],
-): Finding[] {
-  return [...ofGroup(cluster, status, reports), ...ofMoves(cluster)];
-}
-
-function ofGroup(
   { nodes, version }: ClusterConfig,
   status: ClusterStatus,
-  reports: readonly Report[],
+  reports: readonly Report[] = [],
 ): Finding[] {
   const group = status.configurationGroup;
   if (group === undefined || nodes.length === 1) return [];
@@ -53,18 +44,4 @@ function ofGroup(
       ? "its acceptors are spread over the regions after the first runtime change, such as carillon nodes invite"
       : "its acceptors are spread automatically once nodes in three regions are up and not drained: carillon nodes ls",
   )];
-}
-
-function ofMoves({ moves = [] }: ClusterConfig): Finding[] {
-  return moves.filter(({ state, blockedBy }) => state === "moving" && blockedBy.length > 0).map((move) =>
-    warning(
-      "keys",
-      `the move of ${rangeText(move)} to group ${move.target} waits for group ${
-        move.blockedBy.join(" and ")
-      }, which has no quorum`,
-      move.cancellable
-        ? `carillon ${keysCommand("cancel", move.target, move)}`
-        : "start the acceptors of that group; this move can no longer be cancelled",
-    )
-  );
 }

@@ -75,7 +75,6 @@ export function findingsOf(reports: readonly Report[]): Finding[] {
   return [
     ...ofReleases(answering),
     ...ofNodes(reports, answering),
-    ...ofHold(answering),
     ...ofBlocked(answering),
     ...ofStates(answering),
     ...ofClocks(answering),
@@ -127,15 +126,6 @@ function ofReleases(reports: readonly Report[]): Finding[] {
     reports.flatMap(({ refusals = [] }) => refusals.map((one) => [one.name, one.refusal])),
   );
   return [...byNode.values()].map((refusal) => wrong("release", ...causeAndSteps(refusal)));
-}
-
-function ofHold(reports: readonly Report[]): Finding[] {
-  const level = reports.find(({ heldLevel }) => heldLevel !== undefined)?.heldLevel;
-  return level === undefined ? [] : [warning(
-    "upgrade",
-    `held at command level ${level}: you can roll back, and features that need a higher level are off`,
-    "when all nodes are upgraded: carillon rollout finish, or carillon upgrade finish",
-  )];
 }
 
 function ofBlocked(reports: readonly Report[]): Finding[] {

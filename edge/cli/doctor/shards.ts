@@ -1,11 +1,11 @@
-/** Findings about shards, hosts and repair: capacity that is not used, and replicas that could fail together. */
+/** Findings about shards and hosts: capacity that is not used, and replicas that could fail together. */
 import type { ClusterStatus } from "../../../services/api.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { BalanceReport, ClusterConfig, GroupConfig, RegionConfig } from "../../admin/api.ts";
 import { quoted } from "../../cluster/document/refusals.ts";
 import { homeReplicas, regionOfGroup, shardNames, shardsText } from "../../cluster/regions/owner.ts";
-import { nodesPerShard, replaceAfterMsOf, shardsWanted } from "../../cluster/document/policy.ts";
-import { count, span } from "../../util/units.ts";
+import { nodesPerShard, shardsWanted } from "../../cluster/document/policy.ts";
+import { count } from "../../util/units.ts";
 import { type Finding, fine, warning } from "./findings.ts";
 
 type Status = Pick<ClusterStatus, "nodes" | "commandLevel">;
@@ -21,11 +21,10 @@ export function shardFindings(
   return [
     ...regions.flatMap((region) => {
       if (region.policy?.shards === undefined) {
-        return [...ofUnsharded(cluster, region, status), ...ofSilent(cluster, region, status)];
+        return ofUnsharded(cluster, region, status);
       }
       const missing = missingShards(cluster, region);
       const findings = [
-        ...ofSilent(cluster, region, status),
         ...ofLent(cluster, region),
         ...missing === null ? [] : [warning(`region ${region.name}`, missing.text, missing.remedy)],
         ...ofBalancer(region, reports.find((report) => report.region === region.name)),
@@ -86,28 +85,6 @@ function ofUnsharded(cluster: ClusterConfig, region: RegionConfig, { commandLeve
     remedy:
       `to use them all, read docs/operating/sizing.md, and run: carillon regions ${words} --shards auto`,
   }];
-}
-
-function ofSilent(cluster: ClusterConfig, region: RegionConfig, status: Status): Finding[] {
-  const afterMs = region.policy && replaceAfterMsOf(region.policy);
-  if (afterMs === null) return [];
-  const isUp = connectedIn(status);
-  const members = cluster.nodes.filter((node) => node.region === region.name && node.state === "member")
-    .map(({ name }) => name);
-  return cluster.groups.filter(({ name }) => shardNames(region).includes(name)).flatMap((group) => {
-    const { name, acceptors, learners, q1, q2 } = group;
-    const own = members.filter((node) => acceptors.includes(node) || learners.includes(node));
-    // Without a quorum or a successor, nothing is replaced.
-    const hasSuccessor = members.some((node) => isUp(node) && !acceptors.includes(node));
-    if (!hasSuccessor || acceptors.filter(isUp).length < Math.max(q1, q2)) return [];
-    return own.filter((node) => !isUp(node)).map((node) =>
-      warning(
-        `node ${node}`,
-        `is silent; after ${span(afterMs)} of that, another node takes its place in group ${name}`,
-        `start it, or keep its place during maintenance: carillon nodes drain ${node}`,
-      )
-    );
-  });
 }
 
 function connectedIn({ nodes }: Status): (node: string) => boolean {

@@ -32,6 +32,8 @@ export interface ReconcilerOptions
     MoveDriverOptions,
     Pick<KeeperOptions, "survey" | "onRepair">,
     Pick<GroupRemoverOptions, "makeCheckpoints" | "logsIn"> {
+  /** Sees each attempt at a step of a move, and settles like it. */
+  readonly watchMove?: (step: string, attempt: Promise<void>) => Promise<void>;
   /** This node's current keys and addresses. */
   readonly facts: () => NodeInfo;
   /** `fallbacks` may take over even if they have recently handed the group over themselves. */
@@ -116,7 +118,7 @@ export class Reconciler {
     for (const [name, run] of this.#moves.tasks(document)) {
       if (this.#tried.has(name)) continue;
       this.#tried.add(name);
-      this.#begin(name, run);
+      this.#begin(name, () => this.#options.watchMove?.(name, run()) ?? run());
     }
   }
 

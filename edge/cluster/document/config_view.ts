@@ -224,6 +224,29 @@ export const ClusterConfig = object({
   pendingReasons: maybe(list(reason), "`pending` as data, in the same order. Absent before 0.4.0."),
 });
 
+export type UnmetGoal = Static<typeof UnmetGoal>;
+export const UnmetGoal = object({
+  ...reason.entries,
+  node: maybe(text, "The member that it is about, if the subject is a group."),
+  ageMs: about(count, "For how long a running node has known of it."),
+  outlook: about(text, "What will happen next, for people."),
+  needsOperator: about(flag, "The cluster cannot resolve it alone."),
+  isPending: about(flag, "It is a committed change, which `pending` of the configuration lists too."),
+}, "Something that is wanted and not yet true.");
+
+export type UnmetList = Static<typeof UnmetList>;
+export const UnmetList = object({
+  unmet: list(
+    UnmetGoal,
+    "Those that need an operator come first, then the oldest. At most 100 of each kind.",
+  ),
+  omitted: about(count, "The number of further goals."),
+  unasked: about(
+    texts,
+    "The nodes that do not respond or are older than 0.4.0. What only they know is missing.",
+  ),
+});
+
 export type QuorumLoss = Static<typeof QuorumLoss>;
 export const QuorumLoss = object({
   group: about(text, "Empty for the configuration group."),

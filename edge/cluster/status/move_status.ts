@@ -4,6 +4,7 @@ import type { PendingReason, Reason } from "../../../core/reasons.ts";
 import { groupName, type GroupSpec } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
+import type { LogSelection } from "../../../services/log/selection.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveStatus } from "../document/config_view.ts";
 import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "../document/document.ts";
@@ -13,6 +14,8 @@ import { sourcesLeft } from "../changes/move_jobs.ts";
 import { uncheckedAmong } from "../document/unchecked.ts";
 import { awaitsRecovery } from "../recovery/abandon.ts";
 import { groupsAtSurvivors } from "../recovery/recovery.ts";
+import type { UnmetReason } from "../document/unmet.ts";
+import { isPendingKind, pendingChanges, withOutlook } from "./pending.ts";
 
 /** More cleanups than this share one sentence. */
 const cleanupsNamedMax = 3;
@@ -24,8 +27,31 @@ type Pending = Pick<ClusterConfig, "pending" | "pendingReasons">;
 type Moves = Pick<ClusterConfig, "moves" | "logMoves" | "moveJobs">;
 type Moving = Moves & Pending;
 
-export function pendingLists(reasons: readonly Reason[]): Pending {
-  return { pending: reasons.map(({ text }) => text), pendingReasons: reasons };
+/** `pending` is the part of the unmet goals that are committed changes. */
+export function pendingLists(goals: readonly Reason[]): Pending {
+  const pendingReasons = goals.filter(({ kind }) => isPendingKind(kind)).map((
+    { kind, subject, text, next },
+  ) => (
+    { kind, ...subject !== undefined && { subject }, text, ...next !== undefined && { next } }
+  ));
+  return { pending: pendingReasons.map(({ text }) => text), pendingReasons };
+}
+
+/** The committed changes that are not complete, and what blocks them. */
+export function changeGoals(document: ClusterDocument, view: NodeView, moves: Moves): UnmetReason[] {
+  return [
+    ...[...pendingChanges(document, view), ...moveReasons(moves)].map(withOutlook),
+    ...blockedMoves(moves),
+    ...heldByRecovery(document, view),
+  ];
+}
+
+export function movesIn(document: ClusterDocument, view: NodeView): Moves {
+  return {
+    moves: moveStatuses(document, view),
+    logMoves: logMoveStatuses(document, view),
+    ...(document.moveJobs?.length ?? 0) > 0 && { moveJobs: jobStatuses(document) },
+  };
 }
 
 /**
@@ -34,19 +60,14 @@ export function pendingLists(reasons: readonly Reason[]): Pending {
  */
 export function withMoves(
   config: Omit<ClusterConfig, "moves" | "pending">,
-  changes: readonly Reason[],
   document: ClusterDocument,
   view: NodeView,
 ): ClusterConfig {
   let known: Moving | undefined;
   const hasJobs = (document.moveJobs?.length ?? 0) > 0;
   const describe = (): Moving => {
-    const moving = {
-      moves: moveStatuses(document, view),
-      logMoves: logMoveStatuses(document, view),
-      ...hasJobs && { moveJobs: jobStatuses(document) },
-    };
-    return { ...moving, ...pendingLists([...changes, ...moveReasons(moving)]) };
+    const moves = movesIn(document, view);
+    return { ...moves, ...pendingLists(changeGoals(document, view, moves)) };
   };
   const result = { ...config };
   if (movesOf(document).length <= eagerMovesMax) return { ...result, ...describe() };
@@ -145,11 +166,57 @@ function moveReasons({ moves = [], logMoves = [], moveJobs = [] }: Moves): Pendi
       { description: `${cleanups} ranges have moved; the old copies are being deleted` },
     ]
     : pending;
-  return [...jobs, ...named, ...logMoves.filter(isPending)].map((move) => ({
-    kind: "move",
-    ..."target" in move && { subject: move.target },
-    text: move.description,
-  }));
+  return Object.entries({ jobs, keys: named, logs: logMoves.filter(isPending) }).flatMap(([type, all]) =>
+    all.map((move) => ({
+      kind: "move" as const,
+      ..."target" in move && { subject: move.target, key: `${type} ${move.number}` },
+      text: move.description,
+    }))
+  );
+}
+
+/** The moves and cleanups that wait for a group without a quorum. */
+export function blockedMoves({ moves = [], logMoves = [] }: Moves): UnmetReason[] {
+  return [...moves, ...logMoves].filter(({ blockedBy }) => blockedBy.length > 0).map((move) => {
+    const { number, state, target, blockedBy, cancellable } = move;
+    const [what, cancel] = "from" in move
+      ? [rangeText(move), keysCommand("cancel", target, move)]
+      : [logsText(selectionOf(move)), cancelCommand(target, selectionOf(move))];
+    return {
+      kind: "move-blocked",
+      subject: blockedBy[0]!,
+      key: `${number} ${what}`,
+      text: `${state === "moving" ? "" : "the cleanup after "}the move of ${what} to group ${target} ` +
+        `waits for group ${blockedBy.join(" and ")}, which has no quorum`,
+      outlook: `it continues when the acceptors return${cancellable ? ", unless you cancel it" : ""}`,
+      needsOperator: true,
+      ...cancellable && { next: `carillon ${cancel}` },
+    };
+  });
+}
+
+function selectionOf({ name, prefix = "" }: LogMoveStatus): LogSelection {
+  return name === undefined ? { prefix } : { name };
+}
+
+function heldByRecovery(document: ClusterDocument, view: NodeView): UnmetReason[] {
+  const forced = groupsAtSurvivors(document, view);
+  const isUnfinished = [...movesOf(document), ...document.logMoves ?? []].some((move) =>
+    awaitsRecovery(move, forced)
+  );
+  const isUnchecked = document.moveJobs?.some((job) =>
+    job.next !== undefined &&
+    uncheckedAmong(document, [...sourcesLeft(document, job).map(({ id }) => id), job.target]) !== undefined
+  );
+  return !isUnfinished && !isUnchecked ? [] : [{
+    kind: "move-blocked",
+    text: "moves wait for a recovery",
+    outlook: `they continue when ${
+      isUnfinished ? "it is finished or abandoned" : "the cluster has passed its check"
+    }`,
+    needsOperator: true,
+    next: isUnfinished ? "carillon recover" : "carillon recover --repair",
+  }];
 }
 
 export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogMoveStatus[] {

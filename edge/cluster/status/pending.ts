@@ -1,7 +1,8 @@
 /** Describes the committed changes that are not complete yet, other than moves. */
 import type { NodeId } from "../../../core/ids.ts";
+import type { PendingKind } from "../../../core/reason_kinds.ts";
 import type { PendingReason, Reason } from "../../../core/reasons.ts";
-import { allGroups, groupName, metaId, newcomersOf } from "../../../core/topology.ts";
+import { allGroups, groupName, metaId, newcomersOf, type Topology } from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { pendingLosses } from "../recovery/give_up.ts";
@@ -12,6 +13,44 @@ import { emptyingProblem, shardStepDelayMs, stepIfUp } from "../changes/regions/
 import { unacknowledgedBy } from "../changes/removal.ts";
 import { quoted } from "../document/refusals.ts";
 import { hasSettled } from "../document/voters.ts";
+import type { UnmetReason } from "../document/unmet.ts";
+import { awaitingStore } from "../regions/sharding.ts";
+
+/** What happens next, for each kind that `pending` has. */
+const outlooks: Readonly<Record<PendingKind, Pick<UnmetReason, "outlook" | "needsOperator">>> = {
+  "acceptors-changing": { outlook: "the former acceptors vote until then" },
+  "learners-changing": { outlook: "the former replicas serve until then" },
+  "acceptors-no-quorum": { outlook: "the change continues when they return", needsOperator: true },
+  "group-beginning": { outlook: "it begins when a quorum of its acceptors is up" },
+  "group-closing": { outlook: "its replicas are then deleted" },
+  "giving-up": { outlook: "an empty group takes its place" },
+  "node-leaving": { outlook: "it then stops" },
+  "handing-over": { outlook: "another acceptor takes over once it has caught up" },
+  "region-adapting": { outlook: "the cluster makes the change in steps" },
+  "region-closing": { outlook: "it serves them until then" },
+  "shard-emptying": { outlook: "it serves them until then" },
+  "shard-stuck": { outlook: "it keeps its data until the change is repeated", needsOperator: true },
+  "move": { outlook: "the move continues while its groups have a quorum" },
+  "not-listed": { outlook: "a request without that header lists them" },
+};
+
+export function isPendingKind(kind: string): boolean {
+  return Object.hasOwn(outlooks, kind);
+}
+
+/** `key`: see `UnmetReason`. */
+export function withOutlook(reason: PendingReason & { readonly key?: string }): UnmetReason {
+  // A subject can have several of these, and their sentences do not change while they last.
+  const isRepeated = reason.kind === "handing-over" || reason.kind === "region-adapting";
+  return { ...reason, ...outlooks[reason.kind], ...isRepeated && { key: reason.text } };
+}
+
+/** What is pending before the first change. */
+export function awaitedPolicies(topology: Topology): PendingReason[] {
+  return awaitingStore(topology).map((policy) =>
+    adapting(policy, "to its policy as soon as all nodes are online and upgraded")
+  );
+}
 
 export function pendingChanges(document: ClusterDocument, view: NodeView): PendingReason[] {
   const seen = new Map(everyGroup(view).map((group) => [group.group, group]));
@@ -142,7 +181,7 @@ function pendingShards(
   ];
 }
 
-export function adapting(policy: RegionPolicy, what: string): PendingReason {
+function adapting(policy: RegionPolicy, what: string): PendingReason {
   return { kind: "region-adapting", ...subjectOf(policy), text: `${titleOf(policy)} is adapting ${what}` };
 }
 

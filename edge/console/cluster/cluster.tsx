@@ -1,11 +1,12 @@
 /**
- * The cluster view: changes in progress, and a table each of regions, shards, members, groups and key ranges. For these it asks only
+ * The cluster view: unmet goals, changes in progress, and a table each of regions, shards, members, groups and key ranges. For these it asks only
  * the node that served the page.
  */
 import type { BalanceReport } from "../../cluster/regions/balance/report.ts";
 import type { JSX } from "preact";
-import type { ClusterConfig } from "../../cluster/document/config_view.ts";
+import type { ClusterConfig, UnmetGoal, UnmetList } from "../../cluster/document/config_view.ts";
 import { fewRanges } from "../../cluster/document/range_lists.ts";
+import { span } from "../../util/units.ts";
 import type { Cluster } from "../api/cluster.ts";
 import { usePoll } from "../api/live.ts";
 import { useOwners } from "../api/placement.ts";
@@ -20,6 +21,8 @@ import { Load } from "./load.tsx";
 const pollMs = 2_000;
 /** Each report asks every node of its region. */
 const balanceMs = 10_000;
+/** Each list asks every node. */
+const unmetMs = 10_000;
 const loadTab = { name: "load", title: "Load", hint: "key or prefix" };
 
 export function ClusterView(
@@ -31,6 +34,7 @@ export function ClusterView(
   const hasShards = config?.regions?.some(({ policy }) => policy?.shards !== undefined);
   const balance =
     usePoll<{ regions: BalanceReport[] }>(hasShards ? "/v1/balance" : null, balanceMs).value?.regions ?? [];
+  const goals = usePoll<UnmetList>("/v1/unmet", unmetMs).value;
   const owners = useOwners(of.get("show") === "ranges" ? config?.groups ?? [] : []);
   if (config === null || status === null) return <Empty>{problem?.message ?? "Loading…"}</Empty>;
   const filter = of.get("filter") ?? "";
@@ -50,7 +54,8 @@ export function ClusterView(
       <section>
         <h1>Cluster {config.cluster}</h1>
         <ProblemAlert problem={problem} />
-        <Changes config={config} />
+        {goals && <Goals {...goals} />}
+        <Changes config={config} goals={goals?.unmet ?? []} />
         {balance.map(({ region, state, description }) => (
           <p key={region} class={state === "stuck" ? "broken" : "dim"}>Balancer of {region}: {description}</p>
         ))}
@@ -69,7 +74,36 @@ export function ClusterView(
   );
 }
 
-function Changes({ config }: { readonly config: ClusterConfig }): JSX.Element {
+function Goals({ unmet, omitted }: UnmetList): JSX.Element | null {
+  const goals = unmet.filter(({ isPending }) => !isPending);
+  return goals.length === 0 ? null : (
+    <div class="goals">
+      <h2>Unmet goals</h2>
+      <ul>
+        {goals.map((goal) => (
+          <li key={goal.text} class={goal.needsOperator ? "broken" : ""}>
+            {goal.text}
+            <Outlook goal={goal} />
+          </li>
+        ))}
+        {omitted > 0 && <li class="dim">and {omitted} more</li>}
+      </ul>
+    </div>
+  );
+}
+
+function Outlook({ goal }: { readonly goal: UnmetGoal | undefined }): JSX.Element | null {
+  return goal === undefined ? null : (
+    <span class="dim">
+      {` (for ${span(goal.ageMs)}); ${goal.outlook}${goal.next ? `; try: ${goal.next}` : ""}`}
+    </span>
+  );
+}
+
+/** From the configuration, which is polled more often than the goals. */
+function Changes(
+  { config, goals }: { readonly config: ClusterConfig; readonly goals: readonly UnmetGoal[] },
+): JSX.Element {
   const moves = [...config.moves ?? [], ...config.logMoves ?? []];
   // `pending` omits the cleanup of a move while it is blocked.
   const changes = [...new Set([...config.pending, ...moves.map(({ description }) => description)])];
@@ -80,7 +114,10 @@ function Changes({ config }: { readonly config: ClusterConfig }): JSX.Element {
       <h2>Changes in progress</h2>
       <ul aria-live="polite">
         {changes.map((change) => (
-          <li key={change} class={blocked.includes(change) ? "broken" : ""}>{change}</li>
+          <li key={change} class={blocked.includes(change) ? "broken" : ""}>
+            {change}
+            <Outlook goal={goals.find(({ text }) => text === change)} />
+          </li>
         ))}
       </ul>
     </div>

@@ -1,4 +1,4 @@
-/** What `doctor` makes of shards, hosts and silent members. */
+/** What `doctor` makes of shards and hosts. */
 import { expect, test } from "bun:test";
 import type { BalanceReport, ClusterConfig } from "../../../edge/admin/api.ts";
 import { membershipFindings } from "../../../edge/cli/doctor/membership.ts";
@@ -48,22 +48,6 @@ test("further shards and spares raise no alarm", () => {
     ),
   )
     .toEqual([]);
-});
-
-test("a silent member is said to be replaced only if its shard can do that", () => {
-  expect(examine(sharded({ fra: 7 }), { down: "fra-5" })).toEqual([
-    expect.stringMatching(
-      /^warning: node fra-5 is silent; after 10 min.* group fra\.2 → .*nodes drain fra-5$/,
-    ),
-  ]);
-  const isQuiet = (config: ClusterConfig, down: string): boolean =>
-    !examine(config, { down }).join().includes("silent");
-  expect([
-    isQuiet(sharded({ fra: 7 }), "fra-7"),
-    isQuiet(sharded({ fra: 7 }), "fra-4 fra-5"),
-    isQuiet(sharded({ fra: 3 }), "fra-2"),
-    isQuiet(sharded({ fra: 7 }, { replaceAfter: "never" }), "fra-5"),
-  ]).toEqual([true, true, true, true]);
 });
 
 test("a lent role, a shared host and a stuck balancer are reported", () => {

@@ -54,7 +54,7 @@ test("a move to the lost region blocks no other change, and is cancelled", async
   await put(sin, "a/2", "meanwhile");
   const doctor = (await carillon(iad, "doctor")).stdout;
   expect(doctor).toContain("survives the loss of any region");
-  const [, remedy] = /waits for group main, which has no quorum\tcarillon (.*)/.exec(doctor)!;
+  const [, remedy] = /waits for group main, which has no quorum.*\tcarillon (.*)/.exec(doctor)!;
   expect(await succeed(sin, remedy!)).toContain(
     "stay in group us; the cleanup follows when group main has a quorum",
   );

@@ -212,6 +212,14 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     errors: guarded,
     curl: "curl localhost:4100/v1/balance",
   },
+  "GET /v1/unmet": {
+    id: "listUnmet",
+    summary: "List what is wanted and not yet true",
+    details: "The node asks all its peers, so poll `pending` of the configuration to wait for a change.",
+    answers: { 200: { description: "The unmet goals of the whole cluster.", body: { json: "Unmet" } } },
+    errors: guarded,
+    curl: "curl localhost:4100/v1/unmet",
+  },
   "POST /v1/groups": {
     id: "addGroup",
     summary: "Add a group",

@@ -13,7 +13,13 @@ import {
   WriteReport,
 } from "../../../admin/results.ts";
 import { CheckReport, RecoveryResult, RepairReport } from "../../../cluster/check/report.ts";
-import { ClusterConfig, keyRange, rangeCount, reason } from "../../../cluster/document/config_view.ts";
+import {
+  ClusterConfig,
+  keyRange,
+  rangeCount,
+  reason,
+  UnmetList,
+} from "../../../cluster/document/config_view.ts";
 import { BalanceReport } from "../../../cluster/regions/balance/report.ts";
 import {
   about,
@@ -118,6 +124,7 @@ export const clusterSchemas = {
   Writes: WriteReport,
   Usage: UsageReport,
   Balance: object({ regions: list(BalanceReport) }),
+  Unmet: UnmetList,
   Losses: RecoveryStatus,
   Recovered: object({ groups: texts }),
   Recovery: RecoveryResult,

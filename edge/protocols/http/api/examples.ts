@@ -149,6 +149,19 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Config: config,
   Invitation: { ...config, invitation: "ci1_…" },
   Writes: { node: "n1", prefixes: [{ prefix: "tenant/42/", group: "main", writes: 5_120, samples: 640 }] },
+  Unmet: {
+    unmet: [{
+      kind: "node-leaving",
+      subject: "n3",
+      text: "n3 leaves as soon as no group needs it",
+      ageMs: 12_000,
+      outlook: "it then stops",
+      needsOperator: false,
+      isPending: true,
+    }],
+    omitted: 0,
+    unasked: [],
+  },
   Balance: {
     regions: [{
       region: "fra",

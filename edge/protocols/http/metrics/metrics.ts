@@ -3,6 +3,7 @@
  * and statuses, of which there are few; never keys or log names.
  */
 import { ballotNode } from "../../../../core/ids.ts";
+import { groupedBy } from "../../../../services/memory/grouped.ts";
 import { phases } from "../../../../services/phases.ts";
 import type { Telemetry } from "../../../access/telemetry.ts";
 import { timeAt } from "../../../health/health.ts";
@@ -36,6 +37,7 @@ export function metricsText(
   writeGroups(page, telemetry);
   writeMerges(page, telemetry);
   writeBlocked(page, telemetry);
+  writeUnmet(page, telemetry);
   writeLinks(page, telemetry);
   writeAdmission(page, telemetry);
   writeCredentials(page, telemetry);
@@ -195,6 +197,16 @@ function writeBlocked(page: Page, { health, view, now, names }: Telemetry): void
     blocked.flatMap(({ group, by, sinceMs }) =>
       by.map((other) => [{ group, by: other }, Math.max(0, (nowMs - sinceMs) / 1_000)] as const)
     ),
+  );
+}
+
+function writeUnmet(page: Page, { health }: Telemetry): void {
+  const each = page.each([...groupedBy(health?.unmet?.() ?? [], ({ kind }) => kind)], ([kind]) => ({ kind }));
+  each.gauge("carillon_unmet_goals", "Unmet goals that this node knows of.", ([, goals]) => goals.length);
+  each.gauge(
+    "carillon_unmet_seconds",
+    "Age of the oldest of them.",
+    ([, goals]) => seconds(goals.reduce((oldest, { ageMs }) => Math.max(oldest, ageMs), 0)),
   );
 }
 

@@ -20,7 +20,7 @@ import { admittedOf } from "../sessions.ts";
 import { mayBeOlderRestore } from "./older_restores.ts";
 
 /** An operator needs these on an overloaded node too. */
-const exempt: readonly AdminMethod[] = ["config", "recoveryStatus", "whoami", "revokeCredential"];
+const exempt: readonly AdminMethod[] = ["config", "recoveryStatus", "unmet", "whoami", "revokeCredential"];
 
 type Fields = Record<string, unknown>;
 type Methods = Record<AdminMethod, (...given: unknown[]) => Promise<object>>;

@@ -27,6 +27,10 @@ const withPromtool = needs("promtool", Bun.which("promtool") !== null);
 type Story = readonly (readonly [series: string, healthy: string, troubled: string])[];
 
 const flag = (series: string): Story => [[series, "0x60", "1x60"]];
+const unmet = (
+  kind: string,
+  seconds: number,
+): Story => [[`carillon_unmet_seconds{kind="${kind}"}`, `${seconds}x60`, `${seconds}+60x60`]];
 const day = 86_400;
 const stories: Readonly<Record<string, Story>> = {
   // n1 is restarting at the end of the hour, so the cluster depends on n2.
@@ -42,6 +46,14 @@ const stories: Readonly<Record<string, Story>> = {
   NodeDown: [["up", "1x58 0 0", "0x60"]],
   NotReady: [["carillon_ready", "1x57 stale 0 0", "0x60"]],
   PeerUnreachable: flag('carillon_link_suspected{peer="n2"}'),
+  ReplicaSick: unmet("replica-sick", 300),
+  RepairBlocked: unmet("repair-blocked", 600),
+  VotesConcentrated: unmet("votes-concentrated", 3_600),
+  ChangeStuck: unmet("group-beginning", 600),
+  ChangeSlow: unmet("move", 6 * 3_600),
+  TenantCut: unmet("tenant-cut", 3_600),
+  UpgradeHeld: unmet("upgrade-held", day),
+  ErasureOverdue: unmet("erasure-overdue", 1_800),
   GroupBlocked: [['carillon_blocked_seconds{group="fra",by="sin"}', "2x60", "0+60x60"]],
   MergeWaiting: [['carillon_merge_wait_seconds{group="fra"}', "1x60", "0+60x60"]],
   ReplicasDiffer: flag('carillon_state_differs{group="fra"}'),
@@ -160,6 +172,9 @@ test(
     named.delete("carillon_blocked_seconds");
     // This one needs an issuer, as in tests/jwt/cli.long.test.ts.
     named.delete("carillon_issuer_keys");
+    // These need an unmet goal, as in tests/edge/health/unmet.test.ts.
+    named.delete("carillon_unmet_seconds");
+    named.delete("carillon_unmet_goals");
     let absent: string[] = [];
     await until(() => `the node has ${absent.join(", ")}`, async () => {
       const page = await scrape();

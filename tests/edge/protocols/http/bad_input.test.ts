@@ -101,6 +101,7 @@ const table: readonly Row[] = [
   [400, "bad-request", "GET", "/v1/writes?limit=1"],
   [400, "bad-request", "GET", "/v1/usage?limit=1"],
   [400, "bad-request", "GET", "/v1/balance?limit=1"],
+  [400, "bad-request", "GET", "/v1/unmet?limit=1"],
   [400, "bad-request", "GET", "/v1/backup/check?limit=1"],
   [400, "bad-request", "PUT", "/v1/groups/main/keys?prefix="],
   [400, "bad-request", "POST", "/v1/groups?name=asia"],

@@ -1,0 +1,47 @@
+/** Findings from the cluster's list of unmet goals. None is an error: what makes requests fail has a finding of its own. */
+import type { ClusterConfig, UnmetGoal, UnmetList } from "../../admin/api.ts";
+import { heldUpgrade } from "../../cluster/status/goals.ts";
+import { blockedMoves } from "../../cluster/status/move_status.ts";
+import { published } from "../../cluster/status/unmet_list.ts";
+import { folded, goalText } from "../cluster/unmet.ts";
+import { type Finding, fine, type Report, warning } from "./findings.ts";
+
+/** A change in progress is normal for this long. */
+const slowChangeMs = 3_600_000;
+
+const topics: Readonly<Record<string, string>> = {
+  "repair-blocked": "repair",
+  "votes-concentrated": "votes",
+  "tenant-cut": "tenants",
+  "move-blocked": "keys",
+  "move-failing": "keys",
+  "upgrade-held": "upgrade",
+  "erasure-overdue": "erasure",
+};
+
+export function unmetFindings({ unmet, omitted, unasked }: UnmetList, isBrief: boolean): Finding[] {
+  const findings = [
+    ...(isBrief ? folded(unmet) : unmet).map(findingOf),
+    ...omitted === 0 ? [] : [warning("goals", `${omitted} more of these kinds are unmet`, null)],
+  ];
+  // A node that could not be asked may know of some.
+  return findings.length > 0 || unasked.length > 0 ? findings : [fine("goals", "none is unmet")];
+}
+
+/** What can be told of the list if the node does not serve it. */
+export function inferredList(cluster: ClusterConfig | null, reports: readonly Report[]): UnmetList {
+  const level = reports.find(({ heldLevel }) => heldLevel !== undefined)?.heldLevel;
+  const goals = [...level === undefined ? [] : [heldUpgrade(level)], ...blockedMoves(cluster ?? {})];
+  return {
+    unmet: goals.map((goal) => published({ ...goal, ageMs: 0 })),
+    omitted: 0,
+    unasked: reports.map(({ name }) => name),
+  };
+}
+
+function findingOf(goal: UnmetGoal): Finding {
+  const { kind, node, isPending, needsOperator, ageMs, next = null } = goal;
+  const what = isPending ? "change" : topics[kind] ?? (node === undefined ? "goals" : `node ${node}`);
+  const isNormal = isPending && !needsOperator && ageMs < slowChangeMs;
+  return isNormal ? fine(what, goalText(goal)) : warning(what, goalText(goal), next);
+}
