@@ -5,6 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { type Position, start } from "../../core/position.ts";
+import { storedMark } from "../machines/idempotency/adopted.ts";
 import { type KeyedRecord, keyedRecordBytes, writeKeyedRecord } from "../machines/idempotency/record.ts";
 import { type DataFilter, narrowed } from "../machines/idempotency/scope.ts";
 import { ageMicrosMax } from "../machines/idempotency/table.ts";
@@ -20,6 +21,8 @@ import { StepPipeline } from "./step_pipeline.ts";
 const pageBytes = 128 << 10;
 /** The bytes of records that are examined between two pauses. */
 const stepBytes = 512 << 10;
+/** What a batch counts besides its records, since even an empty one has examined a summary. */
+const batchBytes = 4 << 10;
 
 interface MovingData {
   readonly filter: DataFilter;
@@ -32,13 +35,15 @@ const rememberCall = peerCall(
   "move-idempotency",
   async (context, { step, records }: { step: Step; records: readonly KeyedRecord[] }, options) => {
     const { replica, machine } = context.replicas.kv(step.group);
-    // The group may have a record among its own, but that stopped naming the data when the data left.
+    // The group may have a record among its own, but evicts those by their own count.
     const missing = records.filter((record) =>
       !machine.adopted.has(record) && replica.applied.major - record.position.major <= ageMicrosMax
     );
     if (missing.length === 0) return null;
     const size = missing.reduce((sum, record) => sum + keyedRecordBytes(record), step.bytes.byteLength);
-    const writer = new Writer(size).bytes(step.bytes);
+    const isStored = context.upgraded.reached(5);
+    const writer = new Writer(size + Number(isStored)).bytes(step.bytes);
+    if (isStored) writer.u8(storedMark);
     for (const record of missing) writeKeyedRecord(writer, record);
     return (await order(context, { ...step, bytes: writer.out, what: () => step.what, options })).result.kind;
   },
@@ -73,28 +78,31 @@ export class IdempotencyCopier {
     let page: KeyedRecord[] = [];
     let bytes = 0;
     let examined = 0;
-    for (const whole of this.#records(from)) {
-      if ((examined += keyedRecordBytes(whole)) >= stepBytes) {
+    for await (const batch of this.#records(from)) {
+      if ((examined += batchBytes) >= stepBytes) {
         examined = 0;
         await pause(this.#context);
       }
-      const record = narrowed(whole, this.#moving.filter);
-      if (record === null) continue;
-      page.push(this.#moving.hasScopes ? record : { ...record, scope: undefined });
-      bytes += keyedRecordBytes(record);
-      if (bytes < pageBytes) continue;
-      await this.#pipeline.add(bytes, () => this.#send(page));
-      [page, bytes] = [[], 0];
+      for (const whole of batch) {
+        examined += keyedRecordBytes(whole);
+        const record = narrowed(whole, this.#moving.filter);
+        if (record === null) continue;
+        page.push(this.#moving.hasScopes ? record : { ...record, scope: undefined });
+        bytes += keyedRecordBytes(record);
+        if (bytes < pageBytes) continue;
+        await this.#pipeline.add(bytes, () => this.#send(page));
+        [page, bytes] = [[], 0];
+      }
     }
     if (page.length > 0) await this.#pipeline.add(bytes, () => this.#send(page));
     await this.#pipeline.settle();
   }
 
-  *#records(from: Position): Generator<KeyedRecord> {
+  async *#records(from: Position): AsyncGenerator<readonly KeyedRecord[]> {
     const { replica, machine } = this.#context.replicas.kv(this.#source);
     // Idempotency keys adopted in an earlier move are passed on too.
     const { filter } = this.#moving;
-    if (from === start && machine.adopted.mayHave(filter)) yield* machine.adopted;
+    if (from === start) yield* machine.adopted.all(filter);
     yield* replica.idempotency.from(from, filter);
   }
 

@@ -82,6 +82,7 @@ export class Delegate {
     const isRefused = result.isProposedHere && result.replica.parking.find(command.name) === undefined;
     if (isRefused) this.#options.resolver.announceAbsent(vote.group, command);
     this.#sendVote(result);
+    void vote.loaded?.then((loaded) => this.#sendVote(Object.assign(result, { vote: loaded })));
   }
 
   /** A copy that the network has delayed says nothing about the distance. */
@@ -201,7 +202,7 @@ export class Delegate {
   #sendVote(result: Result): void {
     const { courier, orderer } = this.#options;
     const { asker } = result;
-    if (asker === null) return;
+    if (asker === null || result.vote!.loaded) return;
     result.asker = null;
     const { group, position: { major: stamp }, isYes, reply, reads, error, conflictMs } = result.vote!;
     assert(!isYes || reply !== undefined, "Cannot send a commit vote: a yes has no result");

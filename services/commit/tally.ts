@@ -33,6 +33,7 @@ export class Tally {
   }
 
   onCommitVote(request: number, vote: GroupVote): void {
+    if (vote.loaded) return void vote.loaded.then((loaded) => this.onCommitVote(request, loaded));
     const open = this.#open.get(request);
     if (open === undefined) return;
     const { position, group } = vote;

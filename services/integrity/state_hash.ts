@@ -11,12 +11,13 @@ import { LogMachine } from "../machines/log/machine.ts";
 import type { LogView } from "../machines/log/view.ts";
 import { bodyAt, runHead } from "../machines/log/records.ts";
 import { pass } from "../machines/log/tail_run.ts";
-import { positionBytes, Reader, Writer } from "../memory/bytes.ts";
+import { positionBytes } from "../memory/bytes.ts";
 import { Hash } from "../memory/hash.ts";
 import { adoptedKind, machineKind, type Section } from "../machines/checkpoint.ts";
 import type { Replica } from "../replica/replica.ts";
-import { readKeyedRecord } from "../machines/idempotency/record.ts";
-import { ageMicrosMax } from "../machines/idempotency/table.ts";
+import { AdoptedRecords } from "../machines/idempotency/adopted.ts";
+import type { CapturedKeys } from "../machines/idempotency/store.ts";
+import { ageMicrosMax, IdempotencyTable } from "../machines/idempotency/table.ts";
 import { Chunker, type Items } from "../machines/snapshot.ts";
 import { FilesView } from "../machines/store/view.ts";
 import { type Crc32, shifted } from "./crc.ts";
@@ -73,7 +74,7 @@ export class StateHasher {
     ];
   }
 
-  /** Call this once. Rejects if the hasher is closed meanwhile, or if the oldest records of a log cannot be read. */
+  /** Call this once. Rejects if the hasher is closed meanwhile, or if idempotency keys or the oldest records of a log cannot be read. */
   async hash(): Promise<StateHash> {
     try {
       const hashes: Record<string, string> = {};
@@ -100,9 +101,12 @@ export class StateHasher {
       for (const log of state.view()) this.#logs.push(log);
       return { name, hash: () => this.#ofLogs() };
     }
+    if (state instanceof IdempotencyTable || state instanceof AdoptedRecords) {
+      const keys = state.captureKeys();
+      return { name, hash: () => this.#ofIdempotencyRecords(keys) };
+    }
     const items = state.snapshot(this.#position);
     this.#items.push(items);
-    if (kind !== machineKind) return { name, hash: () => this.#ofIdempotencyRecords(items) };
     // The position of the last change only limits watches, and a checkpoint of a group without keys leaves it out.
     return { name, hash: () => this.#ofItems(items, state instanceof KvMachine ? positionBytes : 0) };
   }
@@ -124,18 +128,13 @@ export class StateHasher {
    * Leaves out the responses, one of which 0.1.0 stored differently, and keys that are near their expiry: a
    * transaction of another group may drop those a moment before this replica applies it.
    */
-  async #ofIdempotencyRecords(items: Items): Promise<string> {
+  async #ofIdempotencyRecords(keys: CapturedKeys): Promise<string> {
     const hash = new Hash();
-    const [writer, reader] = [new Writer(0), new Reader()];
-    let room = new Uint8Array(0);
-    for (let size = items.next(); size > 0; size = items.next()) {
-      if (room.byteLength < size) room = new Uint8Array(2 * size);
-      items.write(writer.reset(room, 0));
-      const record = readKeyedRecord(reader.reset(room, 0, size));
-      if (record !== null && this.#position.major - record.position.major < ageMicrosMax / 2) {
-        hash.text(record.key).text(record.fingerprint).number(record.position.major);
+    for await (const batch of keys(this.#files)) {
+      for (const { key, fingerprint, position: { major } } of batch) {
+        if (this.#position.major - major < ageMicrosMax / 2) hash.text(key).text(fingerprint).number(major);
       }
-      if (this.#shouldPause(size)) await this.#rest();
+      if (this.#shouldPause(100 * batch.length)) await this.#rest();
     }
     return hash.digest();
   }

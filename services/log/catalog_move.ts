@@ -12,6 +12,7 @@ import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
 import { ready } from "../call/ready.ts";
 import { catalogService, keyedBit, withFingerprint } from "../machines/command.ts";
+import type { KeyedRecord } from "../machines/idempotency/record.ts";
 import {
   type CopyResult,
   encodeCopy,
@@ -133,10 +134,14 @@ async function syncSeal(context: Context, options: CallOptions): Promise<void> {
 async function copyDeletions(context: Context, options: CallOptions): Promise<void> {
   const { replicas, upgraded } = context;
   const copied = replicas.ownCatalog().replica.idempotency.ofHome;
-  const records = [...replicas.firstCatalog().replica.idempotency.ofHome.from(start)]
-    .filter(({ key, fingerprint, outcome }) =>
-      isOutcomeOfWhich(outcome) && copied.find(key, start, fingerprint) === undefined
+  const records: KeyedRecord[] = [];
+  for await (const batch of replicas.firstCatalog().replica.idempotency.ofHome.from(start)) {
+    records.push(
+      ...batch.filter(({ key, fingerprint, outcome }) =>
+        isOutcomeOfWhich(outcome) && copied.find(key, start, fingerprint) === undefined
+      ),
     );
+  }
   if (records.length === 0 || !await upgraded.supports(4, options, true)) return;
   MARK: mark?.("catalog move: deletions can still be retried");
   const command = { service: catalogService + keyedBit, group: metaId, what, options };

@@ -59,8 +59,8 @@ import type { Orderer, ResumePoints, SubscribeOptions, Subscription } from "./or
 import { Confirmations } from "./confirmations.ts";
 import type { Requests } from "./requests.ts";
 import { Assembler } from "../machines/restore.ts";
-import { IdempotencyTables, replayResult } from "../machines/idempotency/tables.ts";
-import { idempotencyLimits, keyReused } from "../machines/idempotency/table.ts";
+import { IdempotencyTables, type Replay, replay } from "../machines/idempotency/tables.ts";
+import { idempotencyLimits } from "../machines/idempotency/table.ts";
 import { Chunker, type Snapshot } from "../machines/snapshot.ts";
 
 /** All of a replica's state, as it was at `position`. */
@@ -182,6 +182,7 @@ export class Replica {
       this.groups,
       limits,
       this.#machines[kvService]?.adopted,
+      this.#files,
     );
     const body = new Reader();
     this.idempotency.scopeOf = ({ service, position, bytes, bodyAt, end }) =>
@@ -194,10 +195,7 @@ export class Replica {
       isOurs: (origin) => this.#isOurs(origin),
       run: ({ position, bytes, origin }) => this.#run(position, bytes, 0, bytes.byteLength, origin),
       applied: () => this.#files.settle(),
-      answer: (request, reply) =>
-        reply instanceof CarillonError
-          ? this.#requests.fail(request, reply)
-          : this.#requests.settle(request, reply, this.home),
+      answer: (request, reply) => this.#answer(request, reply),
       report: (error) => this.#orderer.report(error),
     });
     const retained = machines[multicastService]?.retained;
@@ -270,6 +268,8 @@ export class Replica {
         formatPosition(this.#applied)
       }`,
     );
+    // Such records prove command level 5, of which this node may not have learned yet.
+    if (this.#machines[kvService]?.adopted?.needsMetadata) this.storesHistory = this.storesMetadata = true;
     const messages = this.storesMessages ? this.#messages : [];
     const sections = this.storesHistory ? [...this.sections, this.#known, ...messages] : this.sections;
     const hasMetadata = this.storesHistory && this.storesMetadata;
@@ -542,8 +542,7 @@ export class Replica {
     const request = requestOf(bytes, at);
     const { key, fingerprint } = keyed;
     const known = this.idempotency.find(keyed, position);
-    const [before] = known;
-    if (before === undefined) {
+    if (known.length === 0) {
       // Kept even if another replica has the machine: all replicas of the group must know the used keys.
       const scope = this.idempotency.scopeOf({
         service: bytes[at]! - keyedBit,
@@ -566,16 +565,14 @@ export class Replica {
       return;
     }
     machine?.passOver?.(position);
-    if (ours && before.fingerprint !== fingerprint) {
-      this.#requests.fail(request, keyReused(key));
-    } else if (ours && before.outcome !== "") {
-      const result = replayResult(known, machine!.outcomes!);
-      const { position } = before;
-      this.#requests.settle(
-        request,
-        { position, result, replayed: true } satisfies Reply<object>,
-        this.home,
-      );
-    }
+    if (!ours) return;
+    const reply = replay(keyed, known, machine);
+    if (reply instanceof Promise) void reply.then((loaded) => this.#answer(request, loaded));
+    else this.#answer(request, reply);
   };
+
+  #answer(request: number, reply: Replay): void {
+    if (reply instanceof CarillonError) this.#requests.fail(request, reply);
+    else if (reply !== null) this.#requests.settle(request, reply, this.home);
+  }
 }

@@ -4,6 +4,7 @@ import { start } from "../../core/position.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { IdempotencyTable } from "../../services/machines/idempotency/table.ts";
+import { DataFiles } from "../../services/machines/store/data_files.ts";
 import { withTenant } from "../../services/machines/idempotency/tenant.ts";
 import { Assembler } from "../../services/machines/restore.ts";
 import { Chunker } from "../../services/machines/snapshot.ts";
@@ -71,10 +72,10 @@ test("a restored table finds a retry that names no tenant, until its record is e
   }
   const bytes = new Chunker(table!.snapshot()).next(1_000)!;
   expect(Buffer.from(bytes).toString("base64")).toBe(fixture.table);
-  const loader = restored!.restore(at(2));
+  const loader = restored!.restore(at(2), new DataFiles());
   new Assembler(loader).add(bytes);
   loader.finish();
-  expect([3, 12, 13].map((major) => restored!.find("k", at(major), "b".repeat(16))?.outcome)).toEqual([
+  expect([3, 12, 13].map((major) => restored!.find("k", at(major), "b".repeat(16))?.outcome())).toEqual([
     "b",
     "b",
     undefined,

@@ -3,149 +3,173 @@
  * here and not applied again.
  *
  * They are stored apart from the group's own records because idempotency keys are scoped to a group: the same one may
- * identify different requests in the two groups.
+ * identify different requests in the two groups. Each group records its own part of a transaction, so a request has several
+ * records if the keys of several parts have moved here.
  */
-import { comparePositions, type Position } from "../../../core/position.ts";
-import type { Hash } from "../../memory/hash.ts";
+import { type Position, start } from "../../../core/position.ts";
+import type { Reader } from "../../memory/bytes.ts";
+import { Hash } from "../../memory/hash.ts";
 import type { Keyed } from "../command.ts";
 import type { State } from "../machine.ts";
 import type { Loader } from "../restore.ts";
-import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
-import { type DataFilter, except, narrowed, recordsPerSummary, ScopeSummary } from "./scope.ts";
-import { ageMicrosMax } from "./table.ts";
-import { plainKey } from "./tenant.ts";
 import type { Items } from "../snapshot.ts";
+import { DataFiles } from "../store/data_files.ts";
+import { adoptedTag } from "../store/metadata.ts";
+import { OlderAdoptedRecords } from "./older_adopted.ts";
+import { type KeyedRecord, readKeyedRecord } from "./record.ts";
+import { type DataFilter, encodeScope, isWithin, namesOf } from "./scope.ts";
+import { type CapturedKeys, type Known, RecordStore } from "./store.ts";
+import { storeItems, StoreLoader } from "./store_snapshot.ts";
+import { ageMicrosMax } from "./table.ts";
 
-const none: readonly KeyedRecord[] = [];
+/** From command level 5, this byte precedes the records of a `remember` command. No record begins with it. */
+export const storedMark = 0;
+
+const labelBytesMax = 512;
+const olderPerBatch = 64;
+const none: readonly Known[] = [];
 
 export class AdoptedRecords implements State {
-  /** Called by `forget`, for the group's own records. */
-  onForget: (data: DataFilter) => void = () => {};
+  readonly tags: readonly number[] = [adoptedTag];
+  /** Those that arrived without `storedMark`. */
+  readonly older: OlderAdoptedRecords;
   readonly #countMax: number;
-  /**
-   * By `nameOf`. Each group records its own part of a transaction, so a request has several records
-   * if the keys of several parts have moved here.
-   */
-  #records = new Map<string, readonly KeyedRecord[]>();
-  /** The major of the newest record's position. */
-  #newest = 0;
-  #isBlank = true;
-  /** Each record is in a summary, or else among the unsummarized ones. Not replicated. */
-  #summaries: ScopeSummary[] = [];
-  #unsummarized: KeyedRecord[] = [];
+  #files: DataFiles;
+  #store: RecordStore;
 
-  /** Keeps at least `countMax` requests, and at most twice as many. */
-  constructor(countMax: number) {
-    this.#countMax = countMax;
-  }
-
-  get size(): number {
-    return this.#records.size;
+  /** Keeps the newest records, twice `countMax` of them. */
+  constructor(countMax: number, files: DataFiles = new DataFiles()) {
+    this.older = new OlderAdoptedRecords(countMax);
+    this.#countMax = 2 * countMax;
+    this.#files = files;
+    this.#store = storeIn(files);
   }
 
   get isBlank(): boolean {
-    return this.#isBlank;
+    return this.older.size === 0 && !this.needsMetadata;
+  }
+
+  /** Whether only a checkpoint with metadata items can hold the records. */
+  get needsMetadata(): boolean {
+    return this.#store.index.size > 0;
+  }
+
+  get heldBytes(): number {
+    return this.older.heldBytes + this.#store.heldBytes;
   }
 
   /** The records of this request, if it was applied before its keys moved here. */
-  find(keyed: Keyed, { major }: Position): readonly IdempotencyRecord[] {
-    if (this.size === 0) return none;
-    if (major - this.#newest > ageMicrosMax) this.#hold([]);
-    const found = this.#records.get(nameOf(keyed)) ?? none;
-    return found.length > 0 && major - found[0]!.position.major > ageMicrosMax ? none : found;
+  find(keyed: Keyed, position: Position): readonly Known[] {
+    if (this.isBlank) return none;
+    this.#store.evict(Infinity, position.major - ageMicrosMax);
+    return [
+      ...this.older.find(keyed, position).map((record) => ({ ...record, outcome: () => record.outcome })),
+      ...this.#idsOf(keyed).map((id) => this.#store.known(id)),
+    ];
   }
 
   has(record: KeyedRecord): boolean {
-    const known = this.#records.get(nameOf(record)) ?? none;
-    return known.some(({ outcome, scope }) => outcome === record.outcome && scope === record.scope);
+    return this.older.has(record) ||
+      this.#idsOf(record).some((id) => this.#store.index.checksum(id) === checksumOf(record));
   }
 
-  *[Symbol.iterator](): Generator<KeyedRecord> {
-    for (const records of this.#records.values()) yield* records;
+  #idsOf({ key, fingerprint }: Keyed): readonly number[] {
+    const { index } = this.#store;
+    return index.find(key).filter((id) => index.fingerprint(id) === fingerprint);
   }
 
-  /** False if no record belongs to the data. */
-  mayHave(data: DataFilter): boolean {
-    const records = this.#unsummarized;
-    while (records.length >= recordsPerSummary) {
-      this.#summaries.push(new ScopeSummary(records.splice(-recordsPerSummary)));
+  /** All records, in batches. With `data`, most of those that do not belong to it are skipped. */
+  async *all(data?: DataFilter): AsyncGenerator<readonly KeyedRecord[]> {
+    if (data === undefined || this.older.mayHave(data)) yield* batches([...this.older]);
+    yield* this.#store.from(start, data);
+  }
+
+  /** Takes the records of a `remember` command. `keys`: the moving keys, unless logs move. */
+  take(reader: Reader, keys?: DataFilter): void {
+    const isStored = reader.left > 0 && reader.bytes[reader.at] === storedMark;
+    if (isStored) reader.skip(1);
+    const records: KeyedRecord[] = [];
+    for (let record; (record = readKeyedRecord(reader)) !== null;) records.push(record);
+    if (!isStored) return records.forEach((record) => this.older.keep(record));
+    const label = labelOf(records, keys);
+    let { major } = this.#store.runs.at(-1)?.id ?? start;
+    for (const record of records) {
+      if (this.has(record)) continue;
+      const key = { ...record, checksum: checksumOf(record) };
+      this.#files.announce(this.#store.add(key, record, { ...start, major: ++major }, label));
+      this.#store.evict(this.#countMax, 0);
     }
-    return this.#summaries.some((summary) => summary.mayHave(data)) ||
-      records.some((record) => narrowed(record, data) !== null);
   }
 
-  keep(record: KeyedRecord): void {
-    this.#isBlank = false;
-    if (this.has(record)) return;
-    this.#newest = Math.max(this.#newest, record.position.major);
-    const name = nameOf(record);
-    this.#records.set(name, [...this.#records.get(name) ?? none, record]);
-    this.#unsummarized.push(record);
-    // A Map finds its first entry slowly once many have been deleted.
-    if (this.size > 2 * this.#countMax) this.#evict();
-  }
-
-  /** Keeps the newest requests, since a move may bring old ones after another has brought some that are still retried. */
-  #evict(): void {
-    const requests = [...this.#records];
-    // 0.2.0 evicts in arrival order. Scopes arrive only once no replica runs it.
-    if (requests.some(([, records]) => records[0]!.scope !== undefined)) {
-      requests.sort(([, a], [, b]) => comparePositions(a[0]!.position, b[0]!.position));
-    }
-    this.#hold(requests.slice(-this.#countMax));
-  }
-
-  /** Drops what the records have of data that the group has deleted because another owns it. */
+  /** Drops the records that came with data which the group has deleted because another owns it. */
   forget(data: DataFilter): void {
-    this.onForget(data);
-    if (!this.mayHave(data)) return;
-    const kept = except(data);
-    const before = [...this];
-    const after = before.map((record) => narrowed(record, kept));
-    if (after.every((record, at) => record === before[at])) return;
-    this.#hold([]);
-    for (const record of after) if (record !== null) this.keep(record);
+    this.older.forget(data);
+    this.#store.drop(this.#store.runs.filter(({ label }) => label !== "" && isWithin(label, data)));
   }
 
-  /** Derives everything from the records, so that a replica restored from a checkpoint evicts at the same command. */
-  #hold(records: readonly (readonly [string, readonly KeyedRecord[]])[]): void {
-    this.#records = new Map(records);
-    this.#newest = 0;
-    this.#summaries = [];
-    this.#unsummarized = [...this];
-    for (const { position } of this.#unsummarized) this.#newest = Math.max(this.#newest, position.major);
+  captureKeys(): CapturedKeys {
+    const [older, stored] = [[...this.older], this.#store.captureKeys("arrival")];
+    return async function* (view) {
+      yield* batches(older);
+      yield* stored(view);
+    };
   }
 
-  snapshot(): Items {
-    const kept = [...this];
-    return new IdempotencyItems(kept.map(({ key }) => key), kept, 0, true);
+  /** With `hasMetadata`, the store follows the older records. */
+  snapshot(_position: Position, hasMetadata = false): Items {
+    return hasMetadata ? storeItems(this.#store, this.older.snapshot()) : this.older.snapshot();
   }
 
-  restore(): Loader {
-    const restored = new AdoptedRecords(this.#countMax);
-    return new IdempotencyLoader((record) => {
-      if (restored.has(record)) return false;
-      restored.keep(record);
-      return true;
-    }, () => {
-      this.#hold([...restored.#records]);
-      this.#isBlank = false;
+  restore(_position: Position, files: DataFiles, hasMetadata = false): Loader {
+    const [older, store] = [this.older.restore(), storeIn(files)];
+    const stored = new StoreLoader(store, () => {
+      older.finish();
+      [this.#files, this.#store] = [files, store];
     });
+    const loaders = hasMetadata ? [stored, older] : [older];
+    return {
+      measure: (bytes, at, end) => loaders.at(-1)!.measure(bytes, at, end),
+      take(bytes, at, end): boolean {
+        if (!loaders.at(-1)!.take(bytes, at, end)) loaders.pop();
+        return loaders.length > 0;
+      },
+      takeMetadata: (tag, head, address) => stored.takeMetadata(tag, head, address),
+      complete: () => stored.complete(),
+      finish: stored.finish,
+    };
   }
 
-  clear(): void {
-    this.#hold([]);
-    this.#isBlank = true;
+  clear(_position: Position, files: DataFiles): void {
+    this.older.clear();
+    [this.#files, this.#store] = [files, storeIn(files)];
   }
 
-  /** Adds nothing if no record has ever arrived. */
+  metadataMoved(_tag: number, head: Reader, from: number, to: number): boolean {
+    return this.#store.moved(head, from, to);
+  }
+
+  /** Adds nothing if there is no record. */
   addTo(hash: Hash): void {
-    for (const { key, fingerprint, position, outcome } of this) {
-      hash.text(key).text(fingerprint).number(position.major).text(outcome);
-    }
+    this.older.addTo(hash);
+    this.#store.index.addTo(hash);
   }
 }
 
-function nameOf({ key, fingerprint }: Keyed): string {
-  return fingerprint + plainKey(key);
+function storeIn(files: DataFiles): RecordStore {
+  return new RecordStore(files, { tag: adoptedTag, group: 0, holdsItems: false });
+}
+
+function checksumOf({ outcome, scope = "" }: KeyedRecord): number {
+  return new Hash().text(outcome).text(scope).integer() >>> 0;
+}
+
+/** A record without a scope stands for all data that later moves bring from its group, so it must not leave with this one. */
+function labelOf(records: readonly KeyedRecord[], keys: DataFilter | undefined): string {
+  if (records.some(({ scope }) => scope === undefined)) return "";
+  const label = keys === undefined ? namesOf(records.map(({ scope }) => scope!)) : encodeScope([keys.names]);
+  return label.length <= labelBytesMax ? label : "";
+}
+
+function* batches(records: readonly KeyedRecord[]): Generator<readonly KeyedRecord[]> {
+  for (let at = 0; at < records.length; at += olderPerBatch) yield records.slice(at, at + olderPerBatch);
 }

@@ -1,5 +1,5 @@
 /**
- * Serializes idempotency records, oldest first.
+ * Serializes whole idempotency records, for moves and for checkpoints below command level 5.
  *
  *   record: key length u8 · key · fingerprint 16 · position 10 bytes · outcome length u16 · outcome
  *   end:    0 u8
@@ -49,51 +49,37 @@ export function writeKeyedRecord(
   if (scope !== undefined) writer.u32(scope.length).binary(scope);
 }
 
-/** Emits the records from index `from` to the current end of two append-only lists. */
 export class IdempotencyItems implements Items {
-  readonly #keys: readonly string[];
-  readonly #kept: readonly IdempotencyRecord[];
-  readonly #to: number;
+  readonly #records: Iterator<KeyedRecord, undefined>;
   readonly #hasScopes: boolean;
-  #at: number;
+  #next: KeyedRecord | undefined;
   #ended = false;
 
-  constructor(keys: readonly string[], kept: readonly IdempotencyRecord[], from: number, hasScopes: boolean) {
+  constructor(records: Iterator<KeyedRecord, undefined>, hasScopes: boolean) {
+    this.#records = records;
     this.#hasScopes = hasScopes;
-    this.#keys = keys;
-    this.#kept = kept;
-    this.#to = keys.length;
-    this.#at = from;
+    this.#advance();
   }
 
   next(): number {
     if (this.#ended) return 0;
-    return this.#at === this.#to ? 1 : keyedRecordBytes(this.#record);
+    return this.#next === undefined ? 1 : keyedRecordBytes(this.#next);
   }
 
   write(writer: Writer): void {
-    this.#ended = this.#at === this.#to;
-    if (this.#ended) {
-      writer.u8(0);
-      return;
-    }
-    writeKeyedRecord(writer, this.#record);
-    this.#at++;
+    this.#ended = this.#next === undefined;
+    if (this.#next === undefined) writer.u8(0);
+    else writeKeyedRecord(writer, this.#next);
+    this.#advance();
   }
 
   close(): void {
     this.#ended = true;
   }
 
-  get #record(): KeyedRecord {
-    const { fingerprint, position, outcome, scope } = this.#kept[this.#at]!;
-    return {
-      key: this.#keys[this.#at]!,
-      fingerprint,
-      position,
-      outcome,
-      scope: this.#hasScopes ? scope : undefined,
-    };
+  #advance(): void {
+    const { value } = this.#records.next();
+    this.#next = this.#hasScopes ? value : value && { ...value, scope: undefined };
   }
 }
 

@@ -28,10 +28,13 @@ export type DataFilter = ScopeFilter & {
   readonly names: KeyRange;
 };
 
-/** So many records share a `ScopeSummary`. */
-export const recordsPerSummary = 512;
+/** What the names of keys may take in one record, and all names in a summary. */
+const scopeBytesMax = 8 << 10;
+const summaryBytesMax = 3 << 10;
+/** The most that a part takes besides its names. */
+const partBytes = 7;
 
-/** A longer name is widened to all that begin like it, which bounds the memory of a record. */
+/** A longer name is widened to all that begin like it. */
 const nameBytesMax = 255;
 const noResult = 0xffff;
 const checksMax = 8;
@@ -59,18 +62,64 @@ export function encodeScope(parts: readonly ScopePart[]): string {
   const pieces: string[] = [];
   let previous = "";
   for (const part of parts) {
-    const { result = noResult } = part;
-    const [from, last] = [part.from.slice(0, nameBytesMax), part.to ?? part.from];
-    const to = last.length > nameBytesMax ? prefixEnd(last.slice(0, nameBytesMax))! : part.to ?? "";
+    const { from, to, result = noResult } = widened(part, nameBytesMax);
     pieces.push(
       String.fromCharCode(result & 0xff, result >>> 8),
       encodeName(from, previous),
-      encodeName(to, from),
+      encodeName(to ?? "", from),
     );
     previous = from;
   }
   // Unlike a concatenation, this retains none of the pieces.
   return pieces.join("");
+}
+
+/** Cuts the part's names to this length, so that it covers at least what it did. */
+function widened(part: ScopePart, length: number): ScopePart {
+  const last = part.to ?? part.from;
+  if (part.from.length <= length && last.length <= length) return part;
+  return {
+    ...part,
+    from: part.from.slice(0, length),
+    to: last.length > length ? prefixEnd(last.slice(0, length))! : part.to,
+  };
+}
+
+/** Cuts the keys of a large scope. Names of logs stay whole, because moves select logs by name. */
+export function bounded(scope: string): string {
+  if (scope.length <= scopeBytesMax) return scope;
+  const parts = decodeScope(scope);
+  const keys = parts.filter((part) => !isLog(part));
+  const logs = encodeScope(parts.filter(isLog));
+  if (scope.length - logs.length <= scopeBytesMax + partBytes * keys.length) return scope;
+  return encodeScope(shortened(keys, scopeBytesMax, 0)) + logs;
+}
+
+/** Sorts the parts, and cuts them to the greatest length at which their names fit. Each distinct one takes `extraBytes` more. */
+function shortened(parts: readonly ScopePart[], bytesMax: number, extraBytes: number): ScopePart[] {
+  const sorted = parts.toSorted((a, b) => a.from < b.from ? -1 : a.from > b.from ? 1 : 0);
+  // By offset in a name: how the number of names that store this byte changes, and how many parts first differ there.
+  const [changes, distinct] = [new Int32Array(nameBytesMax + 2), new Int32Array(nameBytesMax + 2)];
+  const count = (name: string, previous: string): number => {
+    const shared = sharedBytes(name, previous);
+    changes[shared]!++;
+    changes[name.length]!--;
+    return shared;
+  };
+  sorted.forEach(({ from, to }, at) => {
+    distinct[count(from, sorted[at - 1]?.from ?? "")]!++;
+    if (to !== null) count(to, from);
+  });
+  let length = 0;
+  for (let names = 0, bytes = 0; length < nameBytesMax; length++) {
+    bytes += (names += changes[length]!) + extraBytes * distinct[length]!;
+    if (bytes > bytesMax) break;
+  }
+  return sorted.map((part) => widened(part, Math.max(length, 1)));
+}
+
+function isLog({ from }: ScopePart): boolean {
+  return from[0] === "l";
 }
 
 function sharedBytes(name: string, previous: string): number {
@@ -142,21 +191,30 @@ export function except(filter: ScopeFilter): ScopeFilter {
   return (part) => filter(part) === part ? null : part;
 }
 
-/** The names in the scopes of some records, so that a move of other data can skip them all. */
-export class ScopeSummary {
-  /** Null if a record has no scope, and so may belong to any data. */
-  readonly #names: RangeSet | null;
+export function isWithin(scope: string, data: DataFilter): boolean {
+  return decodeScope(scope).every((part) => data(part) === part);
+}
 
-  constructor(records: readonly IdempotencyRecord[]) {
-    this.#names = records.some(({ scope }) => scope === undefined) ? null : new RangeSet(
-      records.flatMap(({ scope }) => decodeScope(scope!)).map(({ from, to }) => ({
-        from,
-        to: to ?? `${from}\0`,
-      })),
-    );
-  }
+/** One scope with each name of these once. */
+export function namesOf(scopes: readonly string[]): string {
+  return encodeScope([
+    ...new Map(scopes.flatMap(decodeScope).map(({ from, to }) => [`${from} ${to}`, { from, to }])).values(),
+  ]);
+}
 
-  mayHave({ names }: DataFilter): boolean {
-    return this.#names?.overlaps(names) ?? true;
-  }
+/** A short scope that covers all of these, so that a move of other data can skip their records. A missing one may be any. */
+export function summarized(scopes: readonly (string | undefined)[]): string {
+  const parts = scopes.flatMap((scope) =>
+    scope === undefined ? [{ from: "k", to: "m" }] : decodeScope(scope)
+  );
+  const merged = (parts: readonly ScopePart[]): readonly KeyRange[] =>
+    new RangeSet(parts.map(({ from, to }) => ({ from, to: to ?? `${from}\0` }))).ranges;
+  return encodeScope(merged(shortened(merged(parts), summaryBytesMax, partBytes)));
+}
+
+/** False if the scope has no name of the data. */
+export function mayHave(scope: string, { names }: DataFilter): boolean {
+  return decodeScope(scope).some(({ from, to }) =>
+    from < names.to! && (to === null ? from >= names.from : to > names.from)
+  );
 }

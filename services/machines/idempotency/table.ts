@@ -7,12 +7,18 @@
  * and a command with parts for several replicas is applied by all or by none.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Order, type Position, start } from "../../../core/position.ts";
-import type { Hash } from "../../memory/hash.ts";
+import type { Reader } from "../../memory/bytes.ts";
+import { Hash } from "../../memory/hash.ts";
 import type { Loader } from "../restore.ts";
 import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
-import { type DataFilter, except, narrowed, recordsPerSummary, ScopeSummary } from "./scope.ts";
-import { hasTenant, plainKey, TenantKeys } from "./tenant.ts";
+import { bounded, type DataFilter } from "./scope.ts";
+import { type CapturedKeys, type Known, RecordStore } from "./store.ts";
+import { storeItems, StoreLoader } from "./store_snapshot.ts";
+import { tenantNumber } from "./tenant.ts";
+import { DataFiles } from "../store/data_files.ts";
+import { recordsTag } from "../store/metadata.ts";
 import type { Items } from "../snapshot.ts";
 
 /** An idempotency key expires after a day, measured by the timestamps of the group's commands. */
@@ -37,200 +43,129 @@ export function idempotencyLimits(
 export class IdempotencyTable {
   /** Whether snapshots include the scopes, which 0.2.0 cannot read. Replicas may differ in which scopes they know. */
   storesScopes = false;
+  readonly tags: readonly number[] = [recordsTag];
   readonly #limits: IdempotencyLimits;
-  #records = new Map<string, IdempotencyRecord>();
-  #tenants = new TenantKeys();
-  /**
-   * Keys and records, oldest first, starting at `#oldest`. A Map has the same order, but skips over all deleted
-   * entries to find its first. The lists are append-only, so a snapshot needs only their bounds.
-   */
-  #keys: string[] = [];
-  #kept: IdempotencyRecord[] = [];
-  #oldest = 0;
-  /** A reader may hold the lists, so they must be copied before an insertion. */
-  #isShared = false;
-  /** The records that have been cut off the lists. */
-  #removed = 0;
-  /**
-   * Of full blocks of `recordsPerSummary` records, by the block's number since the first record. Moves make them when they need
-   * them, so that writes pay nothing.
-   */
-  #summaries = new Map<number, ScopeSummary>();
+  readonly #group: GroupId;
+  #files: DataFiles;
+  #store: RecordStore;
 
-  constructor(limits: IdempotencyLimits) {
+  constructor(limits: IdempotencyLimits, group: GroupId = 0, files: DataFiles = new DataFiles()) {
     this.#limits = limits;
+    this.#group = group;
+    this.#files = files;
+    this.#store = new RecordStore(files, { tag: recordsTag, group, holdsItems: true });
   }
 
   get size(): number {
-    return this.#records.size;
+    return this.#store.index.size;
+  }
+
+  get heldBytes(): number {
+    return this.#store.heldBytes;
   }
 
   /**
    * Evicts the keys that have expired at `position`, then returns this key's record, or undefined if the key is new.
    * The record of another tenant counts only if it has the `fingerprint`, or if none is given.
    */
-  find(key: string, position: Position, fingerprint?: string): IdempotencyRecord | undefined {
-    while (this.#records.size > 0 && position.major - this.#first().position.major > this.#limits.ageMax) {
-      this.#forget();
-    }
-    if (this.#tenants.isEmpty) return this.#records.get(plainKey(key));
-    const plain = plainKey(key);
-    // Sorted, because a replica that was restored from a checkpoint has added the keys in another order.
-    const others = Array.from(this.#tenants.of(plain), (one) => this.#records.get(one)!)
-      .sort((a, b) => comparePositions(a.position, b.position));
-    return others.find((record) => record.fingerprint === fingerprint) ?? this.#records.get(key) ??
-      this.#records.get(plain) ?? (hasTenant(key) && fingerprint !== undefined ? undefined : others[0]);
+  find(key: string, position: Position, fingerprint?: string): Known | undefined {
+    this.#store.evict(Infinity, position.major - this.#limits.ageMax);
+    const { index } = this.#store;
+    const ids = index.find(key);
+    if (ids.length === 0) return undefined;
+    const tenant = tenantNumber(key);
+    const equal = ids.find((id) => index.tenant(id) !== 0 && index.fingerprint(id) === fingerprint);
+    const id = equal ?? ids.find((id) => index.tenant(id) === tenant) ??
+      ids.find((id) => index.tenant(id) === 0) ??
+      (tenant !== 0 && fingerprint !== undefined ? undefined : ids[0]);
+    return id === undefined ? undefined : this.#store.known(id);
   }
 
   /**
    * The stored result of the command at `position`; "" if it had no idempotency key or left it unused. Null if it may
-   * have been evicted by `now`, the position of the last command.
+   * have been evicted by `now`, the position of the last command, or is only on disk.
    */
   outcomeAt(position: Position, now: Position): string | null {
-    const low = this.#firstFrom(position);
-    const found = this.#kept[low];
-    if (found !== undefined && comparePositions(found.position, position) === 0) return found.outcome;
+    const { index } = this.#store;
+    const earlier = index.countBefore(position);
+    const id = index.ids[earlier];
+    if (id !== undefined && comparePositions(index.position(id), position) === 0) {
+      const outcome = this.#store.known(id).outcome();
+      if (typeof outcome === "string") return outcome;
+      outcome.catch(() => {});
+      return null;
+    }
     const { countMax, ageMax } = this.#limits;
-    const isFull = low === this.#oldest && this.size >= countMax;
+    const isFull = earlier === 0 && this.size >= countMax;
     return isFull || now.major - position.major > ageMax ? null : "";
   }
 
-  /** The records of commands from `position` on. With `data`, most of those that do not belong to it are skipped. */
-  *from(position: Position, data?: DataFilter): Generator<KeyedRecord> {
-    const [keys, kept] = [this.#keys, this.#kept];
-    this.#isShared = true;
-    for (const at of this.#candidates(this.#firstFrom(position), data)) {
-      yield { key: keys[at]!, ...kept[at]! };
-    }
-  }
-
-  /** Yields offsets in the present lists, even if those are replaced meanwhile. */
-  *#candidates(from: number, data: DataFilter | undefined): Generator<number> {
-    const [kept, removed] = [this.#kept, this.#removed];
-    for (let at = from; at < kept.length;) {
-      const block = Math.floor((removed + at) / recordsPerSummary);
-      const end = (block + 1) * recordsPerSummary - removed;
-      if (data !== undefined && kept === this.#kept && end <= kept.length) {
-        const summary = this.#summaries.get(block);
-        if (summary?.mayHave(data) === false) at = end;
-        // A new summary skips nothing, so that a reader that pauses after some records also pauses during this work.
-        else if (summary === undefined) {
-          this.#summaries.set(block, new ScopeSummary(kept.slice(Math.max(0, end - recordsPerSummary), end)));
-        }
-      }
-      while (at < Math.min(end, kept.length)) yield at++;
-    }
-  }
-
-  #firstFrom(position: Position): number {
-    let [low, high] = [this.#oldest, this.#kept.length];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (comparePositions(this.#kept[middle]!.position, position) < 0) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+  /** See `RecordStore.from`. */
+  from(position: Position, data?: DataFilter): AsyncGenerator<readonly KeyedRecord[]> {
+    return this.#store.from(position, data);
   }
 
   /** Stores a key that `find` did not find. Positions ascend, except those of commands that were parked. */
   keep(key: string, record: IdempotencyRecord): void {
-    if (this.#records.size >= this.#limits.countMax) this.#forget();
-    this.#records.set(key, record);
-    this.#tenants.add(key);
-    if (comparePositions(this.#kept.at(-1)?.position ?? start, record.position) > 0) {
-      return this.#insert(key, record);
-    }
-    this.#keys.push(key);
-    this.#kept.push(record);
+    this.#store.evict(this.#limits.countMax - 1, 0);
+    this.#files.announce(add(this.#store, key, record));
   }
 
-  #insert(key: string, record: IdempotencyRecord): void {
-    this.#unshare();
-    const at = this.#firstFrom(record.position);
-    for (let block = this.#blockOf(at); block <= this.#blockOf(this.#kept.length); block++) {
-      this.#summaries.delete(block);
-    }
-    this.#keys.splice(at, 0, key);
-    this.#kept.splice(at, 0, record);
+  captureKeys(): CapturedKeys {
+    return this.#store.captureKeys("position");
   }
 
-  #unshare(): void {
-    if (this.#isShared) [this.#keys, this.#kept, this.#isShared] = [[...this.#keys], [...this.#kept], false];
-  }
-
-  #blockOf(at: number): number {
-    return Math.floor((this.#removed + at) / recordsPerSummary);
-  }
-
-  /** Removes the data's names from the scopes. The rest of a record is replicated state, which must not depend on them. */
-  forget(data: DataFilter): void {
-    // When the data returns, a replica of 0.2.0 would not adopt the records that it still has.
-    if (!this.storesScopes) return;
-    const filter = except(data);
-    for (const at of [...this.#candidates(this.#oldest, data)]) {
-      const record = this.#kept[at]!;
-      const left = record.scope === "" ? record : narrowed(record, filter);
-      if (left === record) continue;
-      this.#unshare();
-      this.#records.set(this.#keys[at]!, this.#kept[at] = { ...record, scope: left?.scope ?? "" });
-      this.#summaries.delete(this.#blockOf(at));
-    }
-  }
-
-  /** Captures the current records. Later changes do not affect the snapshot. */
-  snapshot(): Items {
-    this.#isShared = true;
-    return new IdempotencyItems(this.#keys, this.#kept, this.#oldest, this.storesScopes);
+  /** Captures the current records. After one snapshot with `hasMetadata`, all must have it. */
+  snapshot(_position?: Position, hasMetadata = false): Items {
+    if (!hasMetadata) return new IdempotencyItems(this.#store.captureRecords(), this.storesScopes);
+    this.#store.release();
+    return storeItems(this.#store);
   }
 
   /** Loads a snapshot taken at `position`. */
-  restore(position: Position): Loader {
-    const records = new Map<string, IdempotencyRecord>();
-    let last = start;
-    return new IdempotencyLoader(({ key, ...record }) => {
+  restore(position: Position, files: DataFiles, hasMetadata = false): Loader {
+    const store = new RecordStore(files, { tag: recordsTag, group: this.#group, holdsItems: !hasMetadata });
+    const { index } = store;
+    let [last, hasScopes] = [start, hasMetadata];
+    const finish = (): void => {
+      [this.#files, this.#store] = [files, store];
+      // After a restart, the node learns the cluster's level only a moment later.
+      this.storesScopes ||= hasScopes;
+    };
+    if (hasMetadata) return new StoreLoader(store, finish);
+    return new IdempotencyLoader((record) => {
       const isNext = comparePositions(record.position, last) > 0 &&
         comparePositions(record.position, position) <= 0;
-      if (!isNext || records.has(key) || records.size === this.#limits.countMax) return false;
-      records.set(key, record);
+      const isKnown = index.find(record.key).some((id) => index.tenant(id) === tenantNumber(record.key));
+      if (!isNext || isKnown || index.size === this.#limits.countMax) return false;
+      add(store, record.key, record);
       last = record.position;
+      hasScopes ||= record.scope !== undefined;
       return true;
-    }, () => {
-      this.#records = records;
-      this.#keys = [...records.keys()];
-      this.#tenants = new TenantKeys();
-      for (const key of this.#keys) this.#tenants.add(key);
-      this.#kept = [...records.values()];
-      this.#oldest = 0;
-      this.#summaries.clear();
-      // After a restart, the node learns the cluster's level only a moment later.
-      this.storesScopes ||= this.#kept.some(({ scope }) => scope !== undefined);
-    });
+    }, finish);
+  }
+
+  metadataMoved(_tag: number, head: Reader, from: number, to: number): boolean {
+    return this.#store.moved(head, from, to);
   }
 
   addTo(hash: Hash): void {
-    for (let at = this.#oldest; at < this.#kept.length; at++) {
-      const [key, { fingerprint, position, outcome }] = [this.#keys[at]!, this.#kept[at]!];
-      hash.text(key).text(fingerprint).number(position.major).number(position.group).number(position.minor)
-        .text(outcome);
-    }
+    this.#store.index.addTo(hash);
   }
+}
 
-  #first(): IdempotencyRecord {
-    return this.#kept[this.#oldest]!;
-  }
-
-  #forget(): void {
-    this.#tenants.delete(this.#keys[this.#oldest]!);
-    this.#records.delete(this.#keys[this.#oldest++]!);
-    if (this.#summaries.size > 0 && (this.#removed + this.#oldest) % recordsPerSummary === 0) {
-      this.#summaries.delete(this.#blockOf(this.#oldest - 1));
-    }
-    if (this.#oldest * 2 <= this.#keys.length) return;
-    this.#removed += this.#oldest;
-    this.#keys = this.#keys.slice(this.#oldest);
-    this.#kept = this.#kept.slice(this.#oldest);
-    this.#oldest = 0;
-  }
+/** A command has one record, so a run is named after the position of its first. */
+function add(
+  store: RecordStore,
+  key: string,
+  { fingerprint, position, outcome, scope }: IdempotencyRecord,
+): number {
+  const checksum = new Hash().text(outcome).integer() >>> 0;
+  return store.add(
+    { key, fingerprint, position, checksum },
+    { outcome, scope: scope && bounded(scope) },
+    position,
+  );
 }
 
 export function keyReused(key: string): CarillonError {

@@ -2,6 +2,7 @@
  * All idempotency records of a replica: one table for each subscribed group, and the records that arrived with moved
  * keys.
  */
+import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position } from "../../../core/position.ts";
 import { binaryBytes, Reader } from "../../memory/bytes.ts";
@@ -9,10 +10,12 @@ import { Hash } from "../../memory/hash.ts";
 import type { AdoptedRecords } from "./adopted.ts";
 import { adoptedKind, idempotencyKind, type Section } from "../checkpoint.ts";
 import type { Keyed } from "../command.ts";
-import type { Outcomes } from "../machine.ts";
-import type { IdempotencyRecord, KeyedRecord } from "./record.ts";
+import type { Machine, Reply } from "../machine.ts";
+import type { DataFiles } from "../store/data_files.ts";
+import type { Known } from "./store.ts";
+import type { KeyedRecord } from "./record.ts";
 import type { DataFilter } from "./scope.ts";
-import { type IdempotencyLimits, IdempotencyTable } from "./table.ts";
+import { type IdempotencyLimits, IdempotencyTable, keyReused } from "./table.ts";
 
 interface CommandBody {
   readonly service: number;
@@ -35,11 +38,11 @@ export class IdempotencyTables {
     groups: readonly GroupId[],
     limits: IdempotencyLimits,
     adopted: AdoptedRecords | undefined,
+    files?: DataFiles,
   ) {
     this.#home = home;
-    this.#own = new Map(groups.map((group) => [group, new IdempotencyTable(limits)]));
+    this.#own = new Map(groups.map((group) => [group, new IdempotencyTable(limits, group, files)]));
     this.#adopted = adopted;
-    if (adopted !== undefined) adopted.onForget = (data) => this.#own.forEach((table) => table.forget(data));
   }
 
   /** From now on, checkpoints include the scopes. Call it once all nodes have command level 4. */
@@ -50,6 +53,11 @@ export class IdempotencyTables {
   /** The number of idempotency keys, excluding adopted ones. */
   get size(): number {
     return [...this.#own.values()].reduce((sum, { size }) => sum + size, 0);
+  }
+
+  /** Excludes the adopted records. */
+  get heldBytes(): number {
+    return [...this.#own.values()].reduce((sum, { heldBytes }) => sum + heldBytes, 0);
   }
 
   get sections(): Section[] {
@@ -70,7 +78,7 @@ export class IdempotencyTables {
   }
 
   /** The records of a request whose command is at `position`: none, or one for each part. */
-  find(keyed: Keyed, position: Position): readonly IdempotencyRecord[] {
+  find(keyed: Keyed, position: Position): readonly Known[] {
     const own = this.for(position).find(keyed.key, position, keyed.fingerprint);
     const adopted = this.#adopted?.find(keyed, position) ?? [];
     // The same idempotency key may have identified a different request in this group.
@@ -79,7 +87,7 @@ export class IdempotencyTables {
   }
 
   /** The records of commands from `position` on, from all tables. See `IdempotencyTable.from`. */
-  *from(position: Position, data?: DataFilter): Generator<KeyedRecord> {
+  async *from(position: Position, data?: DataFilter): AsyncGenerator<readonly KeyedRecord[]> {
     for (const table of this.#own.values()) yield* table.from(position, data);
   }
 
@@ -91,11 +99,45 @@ export class IdempotencyTables {
   }
 }
 
-/** Rebuilds the response to a repeated request. Each group records its own part of a transaction. */
-export function replayResult(records: readonly IdempotencyRecord[], outcomes: Outcomes): object {
+/** The response to a repeated request. Null if the first had no part for this replica. */
+export type Replay = Reply<object> | CarillonError | null;
+
+/** Rebuilds it from the request's records: each group records its own part of a transaction. The promise never rejects. */
+export function replay(
+  { key, fingerprint }: Keyed,
+  records: readonly Known[],
+  machine: Machine | null,
+): Replay | Promise<Replay> {
+  const { position } = records[0]!;
+  if (records[0]!.fingerprint !== fingerprint) return keyReused(key);
+  const outcomes = machine?.outcomes;
+  if (outcomes === undefined) return null;
+  const join = (parts: readonly string[]): Replay => {
+    if (parts[0] === "") return null;
+    const result = Array.from(
+      new Set(parts),
+      (outcome) => outcomes.read(new Reader().reset(binaryBytes(outcome))),
+    )
+      .reduce((whole, part) => outcomes.join?.(whole, part) ?? whole);
+    return { position, result, replayed: true };
+  };
   // Groups may hold refusals of different attempts.
-  const ofOne = records.filter(({ position }) => comparePositions(position, records[0]!.position) === 0);
-  const parts = new Set(ofOne.map(({ outcome }) => outcome));
-  return Array.from(parts, (outcome) => outcomes.read(new Reader().reset(binaryBytes(outcome))))
-    .reduce((whole, part) => outcomes.join?.(whole, part) ?? whole);
+  const parts = records.filter((one) => comparePositions(one.position, position) === 0).map((one) =>
+    one.outcome()
+  );
+  return parts.every((part) => typeof part === "string")
+    ? join(parts)
+    : Promise.all(parts).then(join).catch(unreadable);
+}
+
+function unreadable(cause: unknown): CarillonError {
+  const { code, retryable } = cause instanceof CarillonError
+    ? cause
+    : { code: "behind" as const, retryable: true };
+  return new CarillonError(
+    code,
+    "Cannot read the result of the first request with this idempotency key: its data file is unreadable; that request may have " +
+      "been applied, and nothing was done now",
+    { outcome: "unknown", retryable, cause },
+  );
 }

@@ -4,6 +4,7 @@
  *
  *   1 u8, which no plain key contains · tenant, 11 characters · the plain key
  */
+import { Hash } from "../../memory/hash.ts";
 
 export const tenantLength = 11;
 const prefixLength = 1 + tenantLength;
@@ -12,7 +13,7 @@ export function withTenant(key: string, tenant: string): string {
   return `\x01${tenant}${key}`;
 }
 
-export function hasTenant(key: string): boolean {
+function hasTenant(key: string): boolean {
   return key.charCodeAt(0) === 1;
 }
 
@@ -20,26 +21,7 @@ export function plainKey(key: string): string {
   return hasTenant(key) ? key.slice(prefixLength) : key;
 }
 
-/** The keys of a table that name a tenant, by their plain key. */
-export class TenantKeys {
-  readonly #keys = new Map<string, Set<string>>();
-
-  get isEmpty(): boolean {
-    return this.#keys.size === 0;
-  }
-
-  of(plain: string): Iterable<string> {
-    return this.#keys.get(plain) ?? [];
-  }
-
-  add(key: string): void {
-    if (!hasTenant(key)) return;
-    const plain = plainKey(key);
-    this.#keys.set(plain, (this.#keys.get(plain) ?? new Set<string>()).add(key));
-  }
-
-  delete(key: string): void {
-    const keys = hasTenant(key) ? this.#keys.get(plainKey(key)) : undefined;
-    if (keys?.delete(key) && keys.size === 0) this.#keys.delete(plainKey(key));
-  }
+/** A 32-bit hash of the key's tenant; 0 if it names none. A collision only makes two tenants of one caller share their keys. */
+export function tenantNumber(key: string): number {
+  return hasTenant(key) ? new Hash().text(key.slice(1, prefixLength)).integer() | 1 : 0;
 }

@@ -105,7 +105,7 @@ export class KvMachine implements Machine {
   ) {
     this.#isKeyless = isKeyless;
     this.history = new History(files, { bytes: historyBytes, indexBytes: historyIndexBytes, after: null });
-    this.adopted = new AdoptedRecords(idempotencyKeys);
+    this.adopted = new AdoptedRecords(idempotencyKeys, files);
     this.#steps = new MoveSteps(this.moves, this.adopted, this.history);
     this.#entries = this.#listening(new Entries(files));
     this.#steps.onAdopt = (...copy) => this.revisions.adopt(...copy);

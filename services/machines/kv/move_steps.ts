@@ -6,7 +6,6 @@ import { Reader, Writer } from "../../memory/bytes.ts";
 import { skipType } from "../../memory/content.ts";
 import type { AdoptedRecords } from "../idempotency/adopted.ts";
 import { badRequest } from "../machine.ts";
-import { readKeyedRecord } from "../idempotency/record.ts";
 import { amongKeys } from "../idempotency/scope.ts";
 import { contains } from "../keys.ts";
 import { ttlBytes } from "./command.ts";
@@ -121,7 +120,7 @@ export class MoveSteps {
         return moves.check(move) ?? this.#adopt(move, readPage(move, reader), position, entries);
       case opRemember:
       case opRememberScoped:
-        return moves.check(move) ?? this.#remember(reader);
+        return moves.check(move) ?? this.#remember(move, reader);
       case opYield:
         this.#history.depart(move, entries.keys(move, 1).length > 0);
         return moves.yield(move);
@@ -217,10 +216,8 @@ export class MoveSteps {
     return taken;
   }
 
-  #remember(reader: Reader): KvResult {
-    for (let record = readKeyedRecord(reader); record !== null; record = readKeyedRecord(reader)) {
-      this.#adopted.keep(record);
-    }
+  #remember(move: Move, reader: Reader): KvResult {
+    this.#adopted.take(reader, amongKeys(move));
     return taken;
   }
 

@@ -18,7 +18,6 @@ import { comparePositions, type Position } from "../../../core/position.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import type { AdoptedRecords } from "../idempotency/adopted.ts";
-import { readKeyedRecord } from "../idempotency/record.ts";
 import { amongLogs } from "../idempotency/scope.ts";
 import { type BadRequest, badRequest, type Machine } from "../machine.ts";
 import { type Claim, logClaim } from "../parking/claims.ts";
@@ -141,7 +140,7 @@ export class LogMoves implements Machine {
     if (comparePositions(position, step.after) <= 0) return { kind: "early" };
     if (op === command.opOwn) return this.#own(number, batch);
     if (op === command.opCopy) return this.#copy(position, batch, reader);
-    for (let record; (record = readKeyedRecord(reader)) !== null;) this.#machines.adopted.keep(record);
+    this.#machines.adopted.take(reader);
     return applied;
   }
 

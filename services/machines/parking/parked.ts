@@ -169,9 +169,11 @@ export interface GroupVote {
   /** Of the attempt. A replayed reply has that of the first request. */
   readonly position: Position;
   readonly isYes: boolean;
-  /** One of the two. */
+  /** One of the three. */
   readonly reply?: Reply<object>;
   readonly error?: CarillonError;
+  /** The same vote, once the reply to a repeated request has come from the disk. */
+  readonly loaded?: Promise<GroupVote>;
   readonly reads?: Reads | undefined;
   /** How long the vote has waited for earlier commands. */
   readonly conflictMs?: number | undefined;

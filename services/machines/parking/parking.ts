@@ -6,7 +6,7 @@
  * replicas write the same data files and checkpoints. docs/reference/protocol.md has the rules.
  */
 import { assert } from "../../../core/assert.ts";
-import type { CarillonError } from "../../../core/errors.ts";
+import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Origin } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { before, comparePositions, type Position, start } from "../../../core/position.ts";
@@ -15,7 +15,7 @@ import { Hash } from "../../memory/hash.ts";
 import { type Keyed, kvService } from "../command.ts";
 import { badRequest, type Machine, type Memo } from "../machine.ts";
 import type { Loader } from "../restore.ts";
-import { replayResult } from "../idempotency/tables.ts";
+import { type Replay, replay } from "../idempotency/tables.ts";
 import { keyReused } from "../idempotency/table.ts";
 import { plainKey } from "../idempotency/tenant.ts";
 import { Chunker, type Items } from "../snapshot.ts";
@@ -343,20 +343,19 @@ export class Parking implements Machine {
   /** The idempotency key has been used: this group votes no, and reports the result of the first request. */
   #repeated(command: Parked, machine: Machine): void {
     const { keyed, position } = command;
-    const known = this.#host.idempotency.find(keyed!, position);
-    const first = known[0]!;
-    if (first.fingerprint !== keyed!.fingerprint || first.outcome === "") {
-      return void this.#refuse(command, keyReused(keyed!.key));
-    }
     machine.abort?.(position);
     this.events.changed(command);
     if (!this.#wantsVote(command)) return;
-    const reply = {
-      position: first.position,
-      result: replayResult(known, machine.outcomes!),
-      replayed: true,
-    } as const;
-    this.events.onCommitVote(command, { group: this.#host.home, position, isYes: false, reply });
+    const vote = { group: this.#host.home, position, isYes: false };
+    const withReply = (reply: Replay): GroupVote =>
+      reply === null || reply instanceof CarillonError
+        ? { ...vote, error: reply ?? keyReused(keyed!.key) }
+        : { ...vote, reply };
+    const reply = replay(keyed!, this.#host.idempotency.find(keyed!, position), machine);
+    this.events.onCommitVote(
+      command,
+      reply instanceof Promise ? { ...vote, loaded: reply.then(withReply) } : withReply(reply),
+    );
   }
 
   /** Rejects a command without parking it or using its idempotency key. */

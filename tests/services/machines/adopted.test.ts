@@ -1,9 +1,9 @@
-/** Idempotency records adopted from other groups: lookup, eviction and checkpoints. */
+/** Idempotency records adopted from other groups below command level 5: lookup, eviction and checkpoints. */
 import { expect, test } from "bun:test";
 import type { Position } from "../../../core/position.ts";
 import { Writer } from "../../../services/memory/bytes.ts";
 import { Hash } from "../../../services/memory/hash.ts";
-import { AdoptedRecords } from "../../../services/machines/idempotency/adopted.ts";
+import { OlderAdoptedRecords } from "../../../services/machines/idempotency/older_adopted.ts";
 import { Assembler } from "../../../services/machines/restore.ts";
 import type { KeyedRecord } from "../../../services/machines/idempotency/record.ts";
 
@@ -14,9 +14,9 @@ function record(key: string, major: number, request = "a", outcome = "done"): Ke
   return { key, fingerprint: request.repeat(16), position: at(major), outcome };
 }
 
-function restored(from: AdoptedRecords, countMax: number): AdoptedRecords {
+function restored(from: OlderAdoptedRecords, countMax: number): OlderAdoptedRecords {
   const items = from.snapshot();
-  const copy = new AdoptedRecords(countMax);
+  const copy = new OlderAdoptedRecords(countMax);
   const loader = copy.restore();
   const assembler = new Assembler(loader);
   for (let size = items.next(); size > 0; size = items.next()) {
@@ -29,15 +29,14 @@ function restored(from: AdoptedRecords, countMax: number): AdoptedRecords {
   return copy;
 }
 
-function digest(records: AdoptedRecords): string {
+function digest(records: OlderAdoptedRecords): string {
   const hash = new Hash();
   records.addTo(hash);
   return hash.digest();
 }
 
 test("requests are told apart although their keys are the same, and the parts of one are found together", () => {
-  const adopted = new AdoptedRecords(10);
-  expect(adopted.isBlank).toBe(true);
+  const adopted = new OlderAdoptedRecords(10);
   const [one, part, other] = [record("k", 5), record("k", 5, "a", "rest"), record("k", 7, "b")];
   for (const kept of [one, part, other, one]) adopted.keep(kept);
   expect(adopted.find(one, at(9))).toEqual([one, part]);
@@ -47,7 +46,7 @@ test("requests are told apart although their keys are the same, and the parts of
 });
 
 test("records are evicted after a day, and when there are too many", () => {
-  const adopted = new AdoptedRecords(3);
+  const adopted = new OlderAdoptedRecords(3);
   const all = Array.from({ length: 7 }, (_, n) => record(`k${n}`, 10 + n));
   for (const one of all.slice(0, 6)) adopted.keep(one);
   expect(adopted.size).toBe(6);
@@ -67,7 +66,7 @@ test.each([
   ["with scopes, the oldest requests are evicted", "", [5, 6, 100]],
   ["without scopes, the first to arrive are evicted, as in 0.2.0", undefined, [4, 5, 6]],
 ])("%s", (_, scope, kept) => {
-  const adopted = new AdoptedRecords(3);
+  const adopted = new OlderAdoptedRecords(3);
   for (const major of [100, 1, 2, 3, 4, 5]) adopted.keep({ ...record(`k${major}`, major), scope });
   for (const replica of [adopted, restored(adopted, 3)]) {
     replica.keep({ ...record("k6", 6), scope });

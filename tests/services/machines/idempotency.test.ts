@@ -1,15 +1,17 @@
 /** The idempotency table against a model, and the serialization of results. */
 import { expect, test } from "bun:test";
+import { createHash } from "node:crypto";
 import fc from "fast-check";
 import type { Position } from "../../../core/position.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import { kvOutcomes, type KvResult } from "../../../services/machines/kv/outcome.ts";
 import { logOutcomes, type LogResult } from "../../../services/machines/log/outcome.ts";
+import { blake2s } from "../../../services/memory/blake2s.ts";
 import { binaryBytes, Reader } from "../../../services/memory/bytes.ts";
 import { Hash } from "../../../services/memory/hash.ts";
 import { withKey } from "../../../services/machines/command.ts";
 import type { IdempotencyRecord } from "../../../services/machines/idempotency/record.ts";
-import { amongKeys, encodeScope, recordsPerSummary } from "../../../services/machines/idempotency/scope.ts";
+import { amongKeys, encodeScope } from "../../../services/machines/idempotency/scope.ts";
 import { idempotencyLimits, IdempotencyTable } from "../../../services/machines/idempotency/table.ts";
 
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
@@ -43,11 +45,11 @@ test("a table keeps the newest keys within its count and age limits, like the mo
     for (const { key, step } of commands) {
       const position = at(major += step);
       const found = subject.find(key, position);
-      expect(found).toEqual(model.find(key, position));
-      expect(twin.find(key, position)).toEqual(found);
+      expect<unknown>(found && { ...found, outcome: found.outcome() }).toEqual(model.find(key, position));
+      expect(twin.find(key, position)?.position).toEqual(found?.position);
       if (found === undefined) {
         for (const table of [subject, twin, model]) {
-          table.keep(key, { fingerprint: `${step}`, position, outcome: key });
+          table.keep(key, { fingerprint: `${step}`.padStart(16, "0"), position, outcome: key });
         }
       }
       expect(subject.size).toBe(model.list.length);
@@ -57,12 +59,12 @@ test("a table keeps the newest keys within its count and age limits, like the mo
 });
 
 test("the digest tells tables apart by every part of what they hold", () => {
-  const session: IdempotencyRecord = { fingerprint: "f", position: at(1), outcome: "o" };
+  const session: IdempotencyRecord = { fingerprint: "f".repeat(16), position: at(1), outcome: "o" };
   const tables = [
     [],
     [["k", session]],
     [["l", session]],
-    [["k", { ...session, fingerprint: "g" }]],
+    [["k", { ...session, fingerprint: "e".repeat(16) }]],
     [["k", { ...session, position: at(2) }]],
     [["k", { ...session, outcome: "" }]],
   ] as const;
@@ -78,10 +80,26 @@ test("keys expire after a day with merge ts, and never with merge rr", () => {
   const day = 24 * 60 * 60 * 1_000_000;
   for (const [order, later] of [[{ merge: "ts" }, undefined], [{ merge: "rr", turn: 4 }, "o"]] as const) {
     const subject = new IdempotencyTable(idempotencyLimits(order, 1));
-    subject.keep("k", { fingerprint: "f", position: at(5), outcome: "o" });
-    expect(subject.find("k", at(5 + day))?.outcome).toBe("o");
-    expect(subject.find("k", at(6 + day))?.outcome).toBe(later as string);
+    subject.keep("k", { fingerprint: "f".repeat(16), position: at(5), outcome: "o" });
+    expect(subject.find("k", at(5 + day))?.outcome()).toBe("o");
+    expect(subject.find("k", at(6 + day))?.outcome()).toBe(later as string);
   }
+});
+
+test("a full table of the longest keys takes less than 70 bytes for each", () => {
+  const table = new IdempotencyTable({ countMax: 20_000, ageMax: Infinity });
+  table.snapshot(at(0), true).close();
+  for (let n = 1; n <= 30_000; n++) {
+    table.keep(`${n}`.padStart(255), { fingerprint: "f".repeat(16), position: at(n), outcome: "o" });
+  }
+  expect(table.heldBytes / table.size).toBeWithin(44, 70);
+});
+
+test.each([0, 3, 64, 65, 255])("the digest of a key of %d bytes is BLAKE2s", (length) => {
+  const key = "a key ".repeat(50).slice(0, length);
+  expect(Buffer.from(blake2s(key).buffer).toString("hex")).toBe(
+    createHash("blake2s256").update(key).digest("hex"),
+  );
 });
 
 test("results round-trip; a failed precondition keeps only the entry's version", () => {
@@ -122,28 +140,31 @@ test("an idempotency key costs 17 bytes plus its length on the wire, and nothing
   expect(withKey(plain, 0, "a key").byteLength - plain.byteLength).toBe(17 + 5);
 });
 
-test("a move finds the records of its keys and skips most others, through evictions and parked commands", () => {
-  const countMax = 8 * recordsPerSummary;
+test("a move finds the records of its keys and skips most others, through evictions and parked commands", async () => {
+  const countMax = 2_000;
   const table = new IdempotencyTable({ countMax, ageMax: Infinity });
   table.storesScopes = true;
   const keep = (major: number, key: string) =>
-    table.keep(`${major}`, { fingerprint: "", position: at(major), outcome: "", scope: scopeOf(key) });
+    table.keep(`${major}`, {
+      fingerprint: "f".repeat(16),
+      position: at(major),
+      outcome: "",
+      scope: scopeOf(key),
+    });
   const scopeOf = (key: string) => encodeScope([{ from: `k${key}`, to: null }]);
   const only = (key: string) => amongKeys({ from: key, to: `${key}\0` });
-  const having = (key: string, records: Iterable<IdempotencyRecord>) =>
-    [...records].filter(({ scope }) => scope === scopeOf(key)).map(({ position }) => position.major);
+  const read = async (key?: string) =>
+    (await Array.fromAsync(table.from(at(0), key ? only(key) : undefined))).flat();
+  const having = (key: string, records: readonly IdempotencyRecord[]) =>
+    records.filter(({ scope }) => scope === scopeOf(key)).map(({ position }) => position.major);
   for (let n = 1; n <= 3 * countMax; n++) {
     keep(2 * n, `busy/${n % 50}`);
     if (n % 301 !== 0) continue;
-    expect([...table.from(at(0), only("empty"))].length).toBeLessThanOrEqual(2 * recordsPerSummary);
+    expect((await read("empty")).length).toBeLessThan(600);
     if (n < 1_000) continue;
-    // Its block has a summary by now.
     keep(2 * (n - 900) + 1, `parked/${n}`);
     for (const key of [`parked/${n}`, `parked/${n - 301}`, `parked/${n - 903}`, "busy/7"]) {
-      expect(having(key, table.from(at(0), only(key)))).toEqual(having(key, table.from(at(0))));
+      expect(having(key, await read(key))).toEqual(having(key, await read()));
     }
-    table.forget(only(`parked/${n - 903}`));
-    expect(having(`parked/${n - 903}`, table.from(at(0)))).toEqual([]);
-    Array.from(table.from(at(0), only("empty")));
   }
 });

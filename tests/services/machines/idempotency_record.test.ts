@@ -1,5 +1,6 @@
 /** The stored forms of what a retry is answered from. */
 import { expect, test } from "bun:test";
+import { createHash } from "node:crypto";
 import { start } from "../../../core/position.ts";
 import { levelOf } from "../../../services/call/command_levels.ts";
 import { headerBytes, txnService } from "../../../services/machines/command.ts";
@@ -9,7 +10,15 @@ import {
   keyedRecordBytes,
   writeKeyedRecord,
 } from "../../../services/machines/idempotency/record.ts";
-import { amongKeys, encodeScope, narrowed } from "../../../services/machines/idempotency/scope.ts";
+import {
+  amongKeys,
+  amongLogs,
+  bounded,
+  encodeScope,
+  mayHave,
+  narrowed,
+  summarized,
+} from "../../../services/machines/idempotency/scope.ts";
 import { encodeTxn, readTxn } from "../../../services/machines/txn/command.ts";
 import { Reader, Writer } from "../../../services/memory/bytes.ts";
 
@@ -61,6 +70,33 @@ test("the scope of a long key is short, and still covers it", () => {
   expect(record.scope.length).toBeLessThan(300);
   expect(narrowed(narrowed(record, keys)!, keys)).toEqual(record);
   expect(narrowed(record, amongKeys({ from: "b", to: null }))).toBeNull();
+});
+
+test("the scope of a thousand long keys is bounded, and each result still follows only its own data", () => {
+  const keys = Array.from(
+    { length: 1_000 },
+    (_, n) => `tenant/${createHash("sha512").update(`${n}`).digest("hex")}`,
+  );
+  const log = "a-log".repeat(20);
+  const parts = [...keys.map((key) => `k${key}`), `l${log}`].map((from, result) => ({
+    from,
+    to: null,
+    result,
+  }));
+  const scope = bounded(encodeScope(parts));
+  expect([scope.length < 16_000, bounded(scope) === scope]).toEqual([true, true]);
+  const summary = summarized([scope]);
+  expect(summary.length).toBeLessThan(4_000);
+  const outcome = JSON.stringify({ done: parts.map((_, number) => ({ number })) });
+  for (let number = 0; number <= 1_000; number += 50) {
+    const key = keys[number];
+    const data = key === undefined
+      ? amongLogs((name) => name === log)
+      : amongKeys({ from: key, to: `${key}\0` });
+    const left = narrowed({ fingerprint: "", position: start, outcome, scope }, data);
+    expect([left?.outcome, mayHave(summary, data)]).toEqual([JSON.stringify({ done: [{ number }] }), true]);
+  }
+  expect(mayHave(summary, amongKeys({ from: "u", to: null }))).toBe(false);
 });
 
 test("a numbered part of a range deletion needs level 3", () => {

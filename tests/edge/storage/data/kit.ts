@@ -49,7 +49,7 @@ export class Written {
   major = 0;
   #deliver: (delivery: Delivery) => void = () => {};
 
-  constructor(store: DataStore, fileBytes = 4_000, historyBytes = 1, retained?: RetainedLimits) {
+  constructor(store: DataStore, fileBytes = 4_000, historyBytes = 1, retained?: RetainedLimits, keysMax = 1) {
     const files = new DataFiles({ fileBytes, checksum: runtime.crc32 });
     files.storeIn(store);
     this.kv = new KvMachine({ historyBytes }, files);
@@ -68,7 +68,7 @@ export class Written {
       groups: [1],
       machines: [this.kv, this.logs, this.messages],
       files,
-      keysMax: 1,
+      keysMax,
     });
     this.replica.start();
   }

@@ -1,0 +1,246 @@
+/**
+ * What a replica needs in memory to recognize a retry: the same few words for each idempotency record, whatever its size. They are
+ * in one block for each run. A record's id is `block * blockRecords + its number in the run`.
+ */
+import type { Position } from "../../../core/position.ts";
+import { blake2s } from "../../memory/blake2s.ts";
+import type { Hash } from "../../memory/hash.ts";
+import type { RecordKey } from "./run.ts";
+import { plainKey, tenantNumber } from "./tenant.ts";
+
+export const blockRecords = 256;
+
+// The words of a record. The first three are the digest of its plain key.
+const tenantAt = 3;
+const fingerprintAt = 4;
+const majorAt = 6;
+/** The position's group and minor. */
+const restAt = 8;
+const checksumAt = 9;
+/** The next record in its bucket, `none`, or `removed`. */
+const nextAt = 10;
+const words = 11;
+
+const none = -1;
+const removed = -2;
+const fewRecords = 16;
+const noIds: readonly number[] = [];
+
+export class RecordIndex {
+  readonly #blocks: (Int32Array | null)[] = [];
+  #blockBytes = 0;
+  #buckets = new Int32Array(fewRecords).fill(none);
+  /** The ids by position, from `#oldest` to `#end`. Equal positions are in the order of arrival. */
+  #order = new Int32Array(fewRecords);
+  #oldest = 0;
+  #end = 0;
+
+  get size(): number {
+    return this.#end - this.#oldest;
+  }
+
+  get heldBytes(): number {
+    return this.#blockBytes + this.#buckets.byteLength + this.#order.byteLength;
+  }
+
+  /** By position. Valid until the next change. */
+  get ids(): Int32Array {
+    return this.#order.subarray(this.#oldest, this.#end);
+  }
+
+  /** The index must not be empty. */
+  get oldest(): number {
+    return this.#order[this.#oldest]!;
+  }
+
+  addBlock(records: number): number {
+    const vacant = this.#blocks.indexOf(null);
+    const block = vacant < 0 ? this.#blocks.length : vacant;
+    this.#setBlock(block, new Int32Array(records * words).fill(removed));
+    return block;
+  }
+
+  /** Releases the room beyond these records, and with 0 the block itself. */
+  trimBlock(block: number, records: number): void {
+    this.#setBlock(block, records === 0 ? null : this.#blocks[block]!.slice(0, records * words));
+  }
+
+  /** Writes the words of a record, which is not in the index before `add`. */
+  set(id: number, { key, fingerprint, position, checksum }: RecordKey): void {
+    const block = this.#blockOf(id);
+    const at = offsetOf(id);
+    block.set(digestOf(key), at);
+    block[at + tenantAt] = tenantNumber(key);
+    block[at + fingerprintAt] = parseInt(fingerprint.slice(0, 8), 16);
+    block[at + fingerprintAt + 1] = parseInt(fingerprint.slice(8), 16);
+    block[at + majorAt] = position.major >>> 0;
+    block[at + majorAt + 1] = Math.floor(position.major / 2 ** 32);
+    block[at + restAt] = position.group << 8 | position.minor;
+    block[at + checksumAt] = checksum;
+  }
+
+  /** Adds a record that has been set. */
+  add(id: number): void {
+    if (this.#end === this.#order.length) this.#resize();
+    const major = this.major(id);
+    const rest = this.#word(id, restAt) + 1;
+    const isLast = this.size === 0 || this.#isBefore(this.#order[this.#end - 1]!, major, rest);
+    const at = isLast ? this.#end : this.#search(major, rest);
+    if (!isLast) this.#order.copyWithin(at + 1, at, this.#end);
+    this.#order[at] = id;
+    this.#end++;
+    this.#link(id);
+  }
+
+  removeOldest(): void {
+    this.#unlink(this.#order[this.#oldest++]!);
+    if (this.#order.length > 8 * this.size + fewRecords) this.#resize();
+  }
+
+  removeBlocks(blocks: ReadonlySet<number>): void {
+    const { ids } = this;
+    this.#end = this.#oldest;
+    for (const id of ids) {
+      if (blocks.has(Math.floor(id / blockRecords))) this.#unlink(id);
+      else this.#order[this.#end++] = id;
+    }
+  }
+
+  /** The records with this plain key, of all tenants. Their order depends only on the records. */
+  find(key: string): readonly number[] {
+    if (this.size === 0) return noIds;
+    const digest = digestOf(key);
+    let found: number[] | undefined;
+    for (
+      let id = this.#buckets[digest[0]! & this.#buckets.length - 1]!;
+      id !== none;
+      id = this.#word(id, nextAt)
+    ) {
+      if (
+        this.#word(id, 0) === digest[0] && this.#word(id, 1) === digest[1] && this.#word(id, 2) === digest[2]
+      ) {
+        (found ??= []).push(id);
+      }
+    }
+    return found?.sort((a, b) =>
+      this.major(a) - this.major(b) || this.#word(a, restAt) - this.#word(b, restAt) ||
+      this.checksum(a) - this.checksum(b)
+    ) ?? noIds;
+  }
+
+  /** The number of records before the position. */
+  countBefore({ major, group, minor }: Position): number {
+    return this.#search(major, group << 8 | minor) - this.#oldest;
+  }
+
+  has(id: number): boolean {
+    return this.#word(id, nextAt) !== removed;
+  }
+
+  major(id: number): number {
+    return this.#word(id, majorAt + 1) * 2 ** 32 + (this.#word(id, majorAt) >>> 0);
+  }
+
+  position(id: number): Position {
+    const rest = this.#word(id, restAt);
+    return { major: this.major(id), group: rest >>> 8, minor: rest & 0xff };
+  }
+
+  fingerprint(id: number): string {
+    return hex(this.#word(id, fingerprintAt)) + hex(this.#word(id, fingerprintAt + 1));
+  }
+
+  /** See `tenantNumber`. */
+  tenant(id: number): number {
+    return this.#word(id, tenantAt);
+  }
+
+  checksum(id: number): number {
+    return this.#word(id, checksumAt) >>> 0;
+  }
+
+  addTo(hash: Hash): void {
+    for (const id of this.ids) {
+      for (let word = 0; word < nextAt; word++) hash.number(this.#word(id, word) >>> 0);
+    }
+  }
+
+  #blockOf(id: number): Int32Array {
+    return this.#blocks[id / blockRecords | 0]!;
+  }
+
+  #setBlock(number: number, block: Int32Array | null): void {
+    this.#blockBytes += (block?.byteLength ?? 0) - (this.#blocks[number]?.byteLength ?? 0);
+    this.#blocks[number] = block;
+  }
+
+  #word(id: number, word: number): number {
+    return this.#blockOf(id)[offsetOf(id) + word]!;
+  }
+
+  #setNext(id: number, next: number): void {
+    this.#blockOf(id)[offsetOf(id) + nextAt] = next;
+  }
+
+  #isBefore(id: number, major: number, rest: number): boolean {
+    return (this.major(id) - major || this.#word(id, restAt) - rest) < 0;
+  }
+
+  #search(major: number, rest: number): number {
+    let [low, high] = [this.#oldest, this.#end];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (this.#isBefore(this.#order[middle]!, major, rest)) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+
+  #link(id: number): void {
+    const bucket = this.#word(id, 0) & this.#buckets.length - 1;
+    this.#setNext(id, this.#buckets[bucket]!);
+    this.#buckets[bucket] = id;
+  }
+
+  #unlink(id: number): void {
+    const bucket = this.#word(id, 0) & this.#buckets.length - 1;
+    let before = this.#buckets[bucket]!;
+    if (before === id) this.#buckets[bucket] = this.#word(id, nextAt);
+    else {
+      while (this.#word(before, nextAt) !== id) before = this.#word(before, nextAt);
+      this.#setNext(before, this.#word(id, nextAt));
+    }
+    this.#setNext(id, removed);
+  }
+
+  #resize(): void {
+    const { ids } = this;
+    this.#order = new Int32Array(ids.length + (ids.length >>> 2) + fewRecords);
+    this.#order.set(ids);
+    [this.#oldest, this.#end] = [0, ids.length];
+    const buckets = 2 ** (32 - Math.clz32(this.#order.length - 1));
+    if (buckets === this.#buckets.length) return;
+    this.#buckets = new Int32Array(buckets).fill(none);
+    for (const id of ids) this.#link(id);
+  }
+}
+
+function offsetOf(id: number): number {
+  return id % blockRecords * words;
+}
+
+function hex(word: number): string {
+  return (word >>> 0).toString(16).padStart(8, "0");
+}
+
+/** A command looks its key up several times. */
+const last = { key: "", digest: new Int32Array(tenantAt) };
+
+/** Valid until the next call. */
+export function digestOf(key: string): Int32Array {
+  if (key !== last.key) {
+    const digest = blake2s(plainKey(last.key = key));
+    for (let word = 0; word < tenantAt; word++) last.digest[word] = digest[word]!;
+  }
+  return last.digest;
+}
