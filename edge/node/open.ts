@@ -25,12 +25,11 @@ import { checkMayFound } from "./founding.ts";
 import { OwnIdentity } from "./identity.ts";
 import { LocalNode } from "./node.ts";
 import type { NodeOptions } from "./options.ts";
+import { readyAlone } from "./ready_alone.ts";
 import { distances, linkAddress, resolveOptions } from "./resolve.ts";
 import type { ServedCertificate } from "./served_certificate.ts";
 import { type RunningNode, startNode, type StartNodeOptions } from "./start_node.ts";
 import { Traces } from "./traces.ts";
-
-const aloneReadyWithinMs = 15_000;
 
 /** What is no option for programs: an invitation, and what a simulator sets or observes. */
 export interface Internals extends Pick<StartNodeOptions, "limits" | "segmentBytes"> {
@@ -162,8 +161,11 @@ export async function openNode(
       },
       access(),
     );
-    const readyWithinMs = options.readyWithinMs ?? (topology.nodes.length === 1 ? aloneReadyWithinMs : 0);
-    if (readyWithinMs > 0) await local.ready(readyWithinMs);
+    const { readyWithinMs = null } = options;
+    if (readyWithinMs === null && topology.nodes.length === 1) {
+      const commands = (): number => services.replicas.reduce((sum, { commands }) => sum + commands, 0);
+      await readyAlone((ms) => local.ready(ms), commands, (message) => options.onNotice?.(message));
+    } else if (readyWithinMs !== null && readyWithinMs > 0) await local.ready(readyWithinMs);
     return local;
   } catch (error) {
     // The inner node closes last, so that nothing is written to a directory whose lock has been released.

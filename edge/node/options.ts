@@ -64,7 +64,7 @@ export interface NodeOptions {
   readonly credentials?: readonly TokenCredential[];
   /** Simulated one-way milliseconds by pair of regions (`fra-iad`), in either order. */
   readonly delays?: ReadonlyMap<string, number>;
-  /** How long to wait for readiness. Default: 15 000 for a standalone node, and 0 (do not wait) for one with peers. */
+  /** How long to wait for readiness. By default, a standalone node waits while it makes progress, and one with peers does not wait (0). */
   readonly readyWithinMs?: number;
   /**
    * When checkpoints are written, and how fast they are fetched from peers. Defaults are in

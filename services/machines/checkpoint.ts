@@ -249,7 +249,7 @@ export class CheckpointLoader implements Loader {
     if (length !== count) throw corrupt(`a data file has ${length} items, not ${count}`);
     const file = this.#files.adopt(table);
     for (let from = 0; from < count;) {
-      if (from > 0) yield;
+      if (from > 0 || count > itemsPerStep / 10) yield;
       from = this.#takeItems(file, needed, table, from, Math.min(from + itemsPerStep, count));
     }
   }

@@ -34,6 +34,18 @@ for (const { version, commit, level: held, size } of upgrades) {
         await client.log("steps").append(key);
         written.push(key);
       };
+      /** Fills runs of idempotency records, which have large scopes, and data files. */
+      const commitMany = async (): Promise<unknown[]> => {
+        const results: unknown[] = [];
+        for (let n = 0; n < 240; n++) {
+          const txn = client.txn().sum("many/count").put(`many/${n}`, new Uint8Array(72_000), {
+            ttlMs: 600_000,
+          });
+          for (let key = 0; n % 60 === 0 && key < 100; key++) txn.sum(`many/${key}-${"x".repeat(200)}`);
+          results.push({ ...await txn.commit({ idempotencyKey: `many ${n}` }), replayed: true });
+        }
+        return results;
+      };
       const check = async (level: number): Promise<void> => {
         for (const node of nodes) {
           await reachesLevel(node, level);
@@ -57,6 +69,7 @@ for (const { version, commit, level: held, size } of upgrades) {
         await until(`${node.name} holds`, async () => (await statusAt(node))?.heldLevel === held);
       }
       await write("held");
+      const committed = await commitMany();
       if (held >= 4) await useLevel4(client, "tenant/");
       if (size > 1) {
         await stop(first);
@@ -88,6 +101,8 @@ for (const { version, commit, level: held, size } of upgrades) {
         await write(`back at ${node.name}`);
       }
       await check(held);
+      expect(await commitMany()).toEqual(committed);
+      expect((await client.kv.get("many/0"))?.expiresAtMs).toBeNumber();
       expect(nodes.map(({ output }) => output).join()).not.toMatch(/damaged|diverged/);
 
       for (const node of nodes) await restart([node]);

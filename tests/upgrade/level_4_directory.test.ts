@@ -3,7 +3,8 @@
  * a log, kept a TTL and sent a message, both before its checkpoints ("early") and after them ("late"). It purged early/secret/.
  */
 import { expect, test } from "bun:test";
-import { open } from "../../mod.ts";
+import { runtime } from "#runtime";
+import { openNode } from "../../edge/node/open.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
 import written from "../data/1c42a026.json";
 import { Scratch } from "../edge/protocols/facades/etcd/programs.ts";
@@ -18,8 +19,9 @@ test.each([false, true])("everything that 0.3.0 has stored is there (held: %p)",
   using scratch = new Scratch();
   await unpack(written.files, scratch.path);
   if (isHeld) expect(await runProgram(["upgrade", "hold", scratch.path])).toMatchObject({ code: 0 });
-  {
-    await using node = await open({ data: scratch.path, http: false });
+  // The second start reads the checkpoints of this release.
+  for (const isFirst of [true, false]) {
+    await using node = await openNode({ data: scratch.path, http: false }, runtime);
     const { kv } = node;
     for (const when of ["early", "late"] as const) {
       expect((await kv.get(`${when}/cart`, { at: written.past[when] }))?.text()).toBe("old");
@@ -29,7 +31,10 @@ test.each([false, true])("everything that 0.3.0 has stored is there (held: %p)",
       const log = node.log(`${when}-jobs`);
       await log.appendAll(["one", "two"], { idempotencyKey: `append ${when}` });
       const { jobs } = await log.consumer("worker").take({ limit: 10 });
-      expect([(await log.info()).group, jobs.map((job) => job.text())]).toEqual(["asia", ["two"]]);
+      expect([(await log.info()).group, jobs.map((job) => job.text())]).toEqual([
+        "asia",
+        isFirst ? ["two"] : [],
+      ]);
     }
     const { entries } = await kv.scan();
     expect<unknown>(entries.map((one) => [one.key, one.version, one.text(), one.expiresAtMs ?? null]))
@@ -42,6 +47,7 @@ test.each([false, true])("everything that 0.3.0 has stored is there (held: %p)",
       if (one.kind === "message" && messages.push(one.text()) === 2) break;
     }
     expect(messages).toEqual(["early", "late"]);
+    await node.components.checkpoints.makeAll();
   }
   const { stdout } = await runProgram(["journal", "inspect", scratch.path, "--json"]);
   expect(JSON.parse(stdout).format).toBe(isHeld ? 6 : currentLevel + 2);

@@ -21,7 +21,7 @@ export function dockerfile(plan: Pick<Plan, "image" | "isTls">, extra: readonly 
     `# Healthy means ready for clients. The image has no curl, so ${
       plan.isTls ? "carillon" : "bash"
     } makes the request.`,
-    "HEALTHCHECK --interval=10s --timeout=5s --start-period=60s \\",
+    "HEALTHCHECK --interval=10s --timeout=5s --start-period=24h \\",
     `  CMD ${JSON.stringify(["bash", "-c", plan.isTls ? readyOverTls : ready])}`,
     ...extra,
     "",

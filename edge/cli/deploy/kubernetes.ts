@@ -288,11 +288,11 @@ ${failureDomains(plan, set)}${url}          ports:
             - { name: link, containerPort: ${ports.link} }
             - { name: link-udp, containerPort: ${ports.link}, protocol: UDP }
 ${etcd === null ? "" : `            - { name: etcd, containerPort: ${etcd} }\n`}\
-          # A node replays its journal before it responds. Allow ten minutes for a very large one.
+          # A node loads its data before it responds. It exits if that fails, and a restart would only begin again.
           startupProbe:
             httpGet: { path: /livez, port: http${probe} }
             periodSeconds: 5
-            failureThreshold: 120
+            failureThreshold: 1000000
           # Fails only if the node itself has failed, not if its peers are down: a restart would not bring them back.
           livenessProbe:
             httpGet: { path: /livez, port: http${probe} }

@@ -36,7 +36,10 @@ export function isDue(
   const { filled, newest } = tracked.replica.files;
   const isFilling = filled > tracked.filled;
   const isCheap = newest.liveBytes <= cheapBytes;
-  if (isFilling && isCheap && keepsUp) return true;
+  // What a checkpoint has besides the open file is written whole each time, so a large one waits for more files.
+  const isSpaced = tracked.otherBytes <= cheapBytes ||
+    journalBytes - tracked.bytesBefore >= 2 * tracked.otherBytes;
+  if (isFilling && isCheap && keepsUp && isSpaced) return true;
   // While files are filling, wait for the next cheap moment. Otherwise most values would be written twice.
   const graceBytes = isFilling && !isCheap && !isQuiet ? limits.everyBytes : 0;
   return journalBytes - tracked.bytesBefore >= dueBytes(limits, tracked.fileBytes, rested) + graceBytes ||

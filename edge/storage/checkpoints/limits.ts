@@ -35,6 +35,8 @@ export interface CheckpointLimits {
   readonly answerMs: Millis;
   /** Delay before retrying a failed checkpoint installation. */
   readonly retryMs: Millis;
+  /** With this many items in its data files, a starting node avoids building an index twice. */
+  readonly largeItems: number;
   /** Time after a move or a purge before its values are erased from the files. */
   readonly eraseAfterMs: Millis;
   /** Interval between scrubs, which read every file to detect damage before it is needed. */
@@ -60,6 +62,7 @@ export const defaultCheckpointLimits: CheckpointLimits = {
   windowBytes: 16 << 20,
   answerMs: 2_000,
   retryMs: 1_000,
+  largeItems: 100_000,
   eraseAfterMs: 300_000,
   scrubEveryMs: 86_400_000,
   stateCheckMs: 300_000,

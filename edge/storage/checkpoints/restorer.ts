@@ -18,6 +18,7 @@ import type { Head } from "./blocks.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import type { Exchange } from "./exchange.ts";
 import { leastEnds, safeEnds, type TrackedReplica } from "./tracked.ts";
+import { LargeStart } from "./large_start.ts";
 import type { CheckpointLimits } from "./limits.ts";
 import type { Found } from "./puller.ts";
 import { type CheckpointStore, resumeOf, type Stored } from "./store.ts";
@@ -39,6 +40,7 @@ export interface RestorerOptions {
 }
 
 const progressMs: Millis = 1_000;
+const loadingMs: Millis = 5_000;
 const tablesPerBatch = 16;
 /** How often a transfer tries again to fetch a file that only the history needs. */
 const historyRetries = 3;
@@ -52,11 +54,14 @@ export class Restorer {
   readonly #waits = new Set<() => void>();
   /** The invalidation for which each replica was last set aside, so that retries make no further copies. */
   readonly #setAsideAt = new WeakMap<TrackedReplica, number>();
+  readonly #unwritable = new WeakSet<ReplicaRestore>();
+  readonly #largeStart: LargeStart;
   #started = false;
   #closed = false;
 
   constructor(options: RestorerOptions) {
     this.#options = options;
+    this.#largeStart = new LargeStart(options);
   }
 
   /** Restores every replica from its newest readable checkpoint, before the replicas are started. */
@@ -75,7 +80,7 @@ export class Restorer {
         MARK: mark?.("checkpoint transfer: interrupted by a restart", isPartial);
         if (tracked.head !== null) tracked.before ??= await store.head(stored).catch(() => null);
         else if (!isPartial) {
-          await this.#restore(tracked, stored).catch((error) => lacking.set(stored, error));
+          await this.#startFrom(tracked, stored).catch((error) => lacking.set(stored, error));
         }
       }
       for (const [stored, error] of tracked.isInvalid ? [] : lacking) {
@@ -88,11 +93,30 @@ export class Restorer {
     this.#resume();
     node.submit({ kind: "checkpointed", groups: safeEnds(all) });
     this.#started = true;
+    this.#largeStart.end();
+  }
+
+  /** Restores the replica from its own checkpoint, unless it turns out meanwhile that it needs a peer's anyway. */
+  async #startFrom(tracked: TrackedReplica, stored: Stored): Promise<void> {
+    const own = { head: null as Head | null, isOvertaken: false };
+    await this.#restore(tracked, stored, true, (head, restore) => {
+      const isOvertaken = this.#largeStart.watch(tracked, own.head = head, restore);
+      return () => own.isOvertaken = isOvertaken();
+    });
+    if (!own.isOvertaken) return;
+    // The core compares the peer's history with this one, as it does after a restore.
+    tracked.head = own.head;
+    this.#resume();
+    // The next attempt, after the start, reports a failure.
+    if (await this.#tryToTake(tracked).catch(() => false)) return;
+    tracked.head = null;
+    if (!tracked.isInvalid) await this.#restore(tracked, stored);
   }
 
   /** Resolves when no installation is in progress. */
   async close(): Promise<void> {
     this.#closed = true;
+    this.#largeStart.close();
     for (const end of this.#waits) end();
     await Promise.allSettled(this.#taking);
   }
@@ -103,7 +127,7 @@ export class Restorer {
     // Invalidate only once, because a peer's checkpoint may already be in transit and must not be deleted.
     if (isInvalid) { for (const tracked of affected) if (!tracked.isInvalid) this.#invalidate(tracked); }
     // The checkpoints are unknown before startup completes. The core repeats this event.
-    if (!this.#started) return;
+    if (!this.#started) return void this.#largeStart.behind.add(group);
     for (const tracked of affected) this.take(tracked);
     if (affected.length === 0) this.#takeSnapshotMetadata(group);
   }
@@ -254,10 +278,15 @@ export class Restorer {
   /**
    * Returns false if the replica cannot resume from this checkpoint. A damaged checkpoint is deleted. One that only
    * lacks a data file is kept, because a peer or an operator may still have that file; on a standalone node, this
-   * case throws.
+   * case throws. The function that `watch` returns can end the restore after any step.
    */
-  async #restore(tracked: TrackedReplica, stored: Stored, own = true): Promise<boolean> {
-    const { node, store, data, limits } = this.#options;
+  async #restore(
+    tracked: TrackedReplica,
+    stored: Stored,
+    own = true,
+    watch?: (head: Head, restore: ReplicaRestore) => () => boolean,
+  ): Promise<boolean> {
+    const { node, store, data } = this.#options;
     const { replica, invalidations } = tracked;
     const release = data.hold(stored.files);
     const progress = this.#progress(stored);
@@ -280,12 +309,23 @@ export class Restorer {
       }, async (content) => {
         read.restore?.add(content);
         progress(content.byteLength);
-        // The contents of an old-format checkpoint are migrated to data files as fast as the disk allows.
-        while (data.unwrittenBytes > limits.unwrittenBytes && !this.#closed) await this.#pause();
+        await this.#untilWritten(read.restore);
       });
       if (read.restore === null) return false;
       const { needed } = read.restore;
       const patience = { retries: own ? 0 : historyRetries };
+      const isOver = watch?.(read.head!, read.restore);
+      const report = this.#reporter(loadingMs);
+      const run = async (steps: Iterable<void>, state: string): Promise<boolean> => {
+        for (const _ of steps) {
+          await this.#pause();
+          await this.#untilWritten(read.restore);
+          report(`Loading replica "${replica.name}": ${state}`);
+          if (isOver?.()) return false;
+        }
+        report(`Loading replica "${replica.name}": ${state}`);
+        return !isOver?.();
+      };
       let next = this.#tables(tracked, needed, 0, patience);
       for (let at = 0; at < needed.length; at += tablesPerBatch) {
         lacksFile = true;
@@ -293,15 +333,15 @@ export class Restorer {
         lacksFile = false;
         // Prefetch the next tables.
         next = this.#tables(tracked, needed, at + tablesPerBatch, patience);
-        for (const _ of read.restore.take(tables)) await this.#pause();
+        if (!await run(read.restore.take(tables), `${at} of ${needed.length} data files`)) return false;
       }
-      for (const _ of read.restore.takeOwn()) await this.#pause();
+      if (!await run(read.restore.takeOwn(), "building its indexes")) return false;
       if (!own && tracked.invalidations !== invalidations) await this.#setAside(tracked);
       if (own && tracked.invalidations !== invalidations || this.#isGivenUp(tracked)) {
         return false;
       }
       // The core runs while checkpoints are read at startup, and a journal may have lost what they cover.
-      if (!this.#started && tracked.members.length > 1 && read.head!.groups.some(node.contradicts)) {
+      if (own && !this.#started && tracked.members.length > 1 && read.head!.groups.some(node.contradicts)) {
         await this.#setAside(tracked);
         this.#options.log(
           `Checkpoint "${stored.file}" is deleted: it has writes that the journals have lost, and its group has continued without them`,
@@ -329,6 +369,7 @@ export class Restorer {
       else await store.dropDamaged(stored, error);
       return false;
     } finally {
+      if (replica.files !== read.restore?.files) read.restore?.files.abandon();
       unpinState();
       release();
     }
@@ -347,19 +388,30 @@ export class Restorer {
 
   /** Logs progress, because migrating an old-format checkpoint rewrites all of it and can take a while. */
   #progress({ replica, bytes, isOld }: Stored): (read: number) => void {
-    const { clock, log } = this.#options;
+    const report = this.#reporter(isOld ? progressMs : loadingMs);
+    const what = isOld ? "Migrating the data of an older version for" : "Reading the checkpoint of";
     let done = 0;
-    let logAt = clock.now().mono + progressMs;
-    return (read) => {
-      done += read;
-      if (!isOld || clock.now().mono < logAt) return;
-      logAt += progressMs;
-      log(
-        `Migrating the data of an older version for replica "${replica}": ${
-          Math.floor(done / bytes * 100)
-        } %`,
-      );
+    return (read) => report(`${what} replica "${replica}": ${Math.floor((done += read) / bytes * 100)} %`);
+  }
+
+  /** Logs at most one message in each interval, and none in the first. */
+  #reporter(everyMs: Millis): (message: string) => void {
+    const { clock, log } = this.#options;
+    let logAt = clock.now().mono + everyMs;
+    return (message) => {
+      if (clock.now().mono < logAt) return;
+      logAt = clock.now().mono + everyMs;
+      log(message);
     };
+  }
+
+  /** What an older checkpoint has whole goes to data files as fast as the disk allows. A full disk must not prevent the start. */
+  async #untilWritten(restore: ReplicaRestore | null): Promise<void> {
+    const { data, limits } = this.#options;
+    if (restore === null || data.unwrittenBytes <= limits.unwrittenBytes || this.#unwritable.has(restore)) {
+      return;
+    }
+    await data.written(restore.files.full).catch(() => this.#unwritable.add(restore));
   }
 
   /** Reads the tables of the next few data files. Failures are ignored if the restore ends before it needs them. */
