@@ -86,6 +86,7 @@ export type {
   RestoringOptions,
   RevokeOptions,
   ShardPressure,
+  StopAnswer,
   TokenCredential,
   TokenTerms,
   UnmetGoal,

@@ -81,6 +81,16 @@ export type UnmetKind =
   | "upgrade-held"
   | "erasure-overdue";
 
+export type StopKind =
+  | "needed"
+  | "quorum-at-risk"
+  | "replica-at-risk"
+  | "roles-changing"
+  | "no-coordinator"
+  | "holds-lease"
+  | "others-drained"
+  | "outdated";
+
 export type NotReadyKind =
   | "no-coordinator"
   | "lagging"

@@ -11,6 +11,7 @@ import type { CredentialsTypes } from "../edge/admin/types/credentials.ts";
 import type { ResultsTypes } from "../edge/admin/types/results.ts";
 import * as report from "../edge/cluster/check/report.ts";
 import * as config from "../edge/cluster/document/config_view.ts";
+import * as stop from "../edge/cluster/stop/report.ts";
 import * as balance from "../edge/cluster/regions/balance/report.ts";
 import * as regions from "../edge/cluster/regions/arguments.ts";
 import { joinPath, readTextNow } from "../edge/runtime/system.ts";
@@ -29,6 +30,7 @@ const modules: readonly (readonly [source: string, exports: object, file: string
   ["edge/cluster/document/config_view.ts", config, "config"],
   ["edge/admin/results.ts", results, "results"],
   ["edge/cluster/check/report.ts", report, "results"],
+  ["edge/cluster/stop/report.ts", stop, "results"],
   ["edge/cluster/regions/balance/report.ts", balance, "results"],
   ["edge/security/credentials/audit_record.ts", audit, "credentials"],
   ["edge/security/credentials/grants.ts", grants, "credentials"],
@@ -43,6 +45,7 @@ type Schemas =
   & typeof config
   & typeof results
   & typeof report
+  & typeof stop
   & typeof balance
   & typeof audit
   & typeof issuer

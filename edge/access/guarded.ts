@@ -219,6 +219,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
   return {
     config: guard("config", toObserve),
     recoveryStatus: guard("recoveryStatus", toObserve),
+    mayStop: guard("mayStop", toObserve),
     check: guard("check", toObserve),
     checkBackups: guard("checkBackups", toBackUp),
     links: guard("links", toObserve),

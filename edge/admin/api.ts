@@ -49,6 +49,7 @@ import type {
   RecoveryResult,
   RecoveryStatus,
   RepairReport,
+  StopAnswer,
   UsageReport,
   WriteReport,
 } from "./types/results.ts";
@@ -68,11 +69,11 @@ export type { Credential, Grant, IssuerCredential, TokenCredential } from "../se
 export interface AdminChanges {
   /** Inviting a name again invalidates its earlier invitation. */
   inviteNode(name: string, options?: InviteOptions): Promise<InviteResult>;
-  /** Removes a node permanently. An unknown name is not an error. */
+  /** Removes a node, or all nodes of a host, permanently. An unknown name is not an error. */
   removeNode(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
   /** Transfers the node's votes and replicas to the node `by`, and removes it. */
   replaceNode(name: string, by: string, options?: ChangeOptions): Promise<ClusterConfig>;
-  /** The node hands over the groups that it coordinates, and reports itself as not ready. */
+  /** The node hands over the groups that it coordinates, and reports itself as not ready. `name` is as for `mayStop`. */
   drainNode(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
   undrainNode(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
   /**
@@ -162,6 +163,11 @@ export interface AdminService extends AdminChanges, CredentialChanges {
   audit(options?: AuditOptions): Promise<AuditPage>;
   config(options?: AdminOptions): Promise<ClusterConfig>;
   recoveryStatus(options?: AdminOptions): Promise<RecoveryStatus>;
+  /**
+   * Whether every group continues if these nodes stop together, by fresh reports of all nodes. `name`: a node, a host or a
+   * zone, or several, separated by commas. Drain them first if others may stop nodes at the same time.
+   */
+  mayStop(name: string, options?: AdminOptions): Promise<StopAnswer>;
   /** Compares all groups with each other, the configuration and the catalog. A group without a quorum is `unchecked`. */
   check(options?: AdminOptions): Promise<CheckReport>;
   /** Writes, lists, reads and deletes a small file at this node's destination of scheduled backups. */

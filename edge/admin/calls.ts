@@ -76,6 +76,7 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   }),
   drainNode: change("PUT /v1/nodes/{node}/drain", { name }),
   undrainNode: change("DELETE /v1/nodes/{node}/drain", { name }),
+  mayStop: call("GET /v1/nodes/{node}/may-stop", { name }),
   addRegion: change("POST /v1/regions", {
     name: about(name, "The region's name.", "local"),
     region: NewRegion,

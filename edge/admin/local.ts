@@ -106,6 +106,7 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     replaceNode: (name, by, options) => change(replaceNode(name, by), options),
     drainNode: (name, options) => change(drainNode(name, true), options),
     undrainNode: (name, options) => change(drainNode(name, false), options),
+    mayStop: async (name) => await control().mayStop(name),
     addRegion: async (name, region, options) =>
       await control(options).addRegion(name, region, isDry(options)),
     setRegion: (name, update, options) => change(setRegion(name, update), options),

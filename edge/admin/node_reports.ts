@@ -22,13 +22,17 @@ export function reportOf(status: ClusterStatus): NodeReport {
   };
 }
 
+export async function relayedReport(...asking: Parameters<typeof relayedStatus>): Promise<NodeReport | null> {
+  return await relayedStatus(...asking).then((status) => status && reportOf(status)).catch(() => null);
+}
+
 /** Has the node behind `send` ask a peer over their link. Null if that fails. */
-export async function relayedReport(
+export async function relayedStatus(
   send: (request: Request) => Response | Promise<Response>,
   node: string,
   timeoutMs: number,
   token?: string,
-): Promise<NodeReport | null> {
+): Promise<ClusterStatus | null> {
   const headers = {
     ...fewRanges,
     "carillon-timeout": `${timeoutMs}ms`,
@@ -39,7 +43,7 @@ export async function relayedReport(
       new Request(`http://localhost/v1/cluster?${new URLSearchParams({ node })}`, { headers }),
     );
     const status = await response.json() as ClusterStatus;
-    return response.ok && status.node === node ? reportOf(status) : null;
+    return response.ok && status.node === node ? status : null;
   } catch {
     // Also for a body that breaks off, or is a proxy's page.
     return null;

@@ -44,6 +44,7 @@ import type { PublicKeys } from "./options.ts";
 import { PeerReports, type Reporter } from "./peer_reports.ts";
 import { removed, type ResolvedOptions } from "./resolve.ts";
 import type { RunningNode } from "./start_node.ts";
+import { StopInquiry } from "./stop_inquiry.ts";
 import { Unmet } from "./unmet.ts";
 
 /** How long an invitation is valid. */
@@ -202,6 +203,7 @@ export class ClusterAgent {
       self,
       commandLevel: () => services.commandLevel(),
       reports: new PeerReports(services.context, node, options.reporter),
+      mayStop: new StopInquiry({ ...options, configStore: this.#configStore }).mayStop,
       restores: new RestoreSteps(services, view),
       finishUpgrade: async (lost, options) => {
         const level = await services.context.upgraded.finish(lost, options);

@@ -8,7 +8,10 @@ const types = sources.find(({ path }) => path === "core/reason_kinds.ts")!;
 const page = pages.find(({ path }) => path === "docs/reference/reasons.md")!;
 const product = sources.filter(({ path }) => /^(services|edge)\/(?!.*older_)/.test(path));
 
-test.each([["Errors", "ErrorKind"], ["Pending changes", "PendingKind"], ["Readiness", "NotReadyKind"]])(
+test.each([["Errors", "ErrorKind"], ["Pending changes", "PendingKind"], ["Stopping nodes", "StopKind"], [
+  "Readiness",
+  "NotReadyKind",
+]])(
   "the section %s lists every %s, and each is in use",
   (title, type) => {
     const kinds = [...types.text.split(`type ${type} =`)[1]!.split(";")[0]!.match(/[\w-]+/g)!];

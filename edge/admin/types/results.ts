@@ -375,6 +375,27 @@ export interface RecoveryResult {
   }[];
 }
 
+/** Whether some nodes may stop together. */
+export interface StopAnswer {
+  /**
+   * `pause`: some group cannot work without these nodes, waiting does not change that, and nothing else is in the
+   * way.
+   */
+  readonly answer: "yes" | "not-yet" | "pause";
+  /** The nodes that the name stands for. */
+  readonly nodes: readonly string[];
+  /** Empty for `yes`. The subject of most is a group. */
+  readonly reasons: readonly {
+    /** A stable name. Later releases add kinds. */
+    readonly kind: string;
+    /** The node, group or region that it is about. */
+    readonly subject?: string;
+    readonly text: string;
+    /** The command to run next. */
+    readonly next?: string;
+  }[];
+}
+
 /** Each share is from 0 to 1, and is that of the shard's busiest node in its region. */
 export interface ShardPressure {
   readonly group: string;
@@ -419,6 +440,7 @@ export interface ResultsTypes {
   CheckReport: CheckReport;
   RepairReport: RepairReport;
   RecoveryResult: RecoveryResult;
+  StopAnswer: StopAnswer;
   ShardPressure: ShardPressure;
   BalanceReport: BalanceReport;
 }

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, CarillonWithAdmin, ChangeOptions, ClusterConfig, GroupUpdate } from "../../admin/api.ts";
 import { pendingReasonsOf } from "../../admin/older_reasons.ts";
+import { nodesCalled } from "../../cluster/document/selection.ts";
 import { pendingMoves } from "../../cluster/status/move_status.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
@@ -13,10 +14,9 @@ import {
   groupRemoved,
   groupSet,
   moveFailed,
-  nodeDrained,
   nodeRemoved,
   nodeReplaced,
-  nodeUndrained,
+  nodesText,
   type Outcome,
 } from "./cluster_outcomes.ts";
 import { warnOfShardRemoval } from "./shard_removal.ts";
@@ -77,14 +77,41 @@ function whoOf({ nodes }: ClusterConfig, names: readonly string[]): string {
 }
 
 export async function remove(call: Call): Promise<number> {
-  const [name] = call.operands as [string];
-  await warnOfAbsent(call, name);
-  const done = await goneOr(call, name, `Removed node ${name}`);
-  return await change(call, (admin, options) => admin.removeNode(name, options), nodeRemoved(name, done));
+  const { nodes, all } = await selectionOf(call, ["host"]);
+  await warnOfAbsent(call, nodes);
+  return await change(
+    call,
+    (admin, options) => admin.removeNode(call.operands.join(), options),
+    (now, asked) => {
+      // The name of a node that has left never stands for a host.
+      const removed = nodes.filter((name) =>
+        !asked.nodes.some((node) => node.name === name && node.state !== "leaving")
+      );
+      const done = removed.length > 0
+        ? `Removed ${nodesText(removed)}`
+        : `The cluster has no node ${call.operands.join(", ")}; it has ${all.join(", ")}`;
+      return nodeRemoved(removed, done)(now, asked);
+    },
+  );
+}
+
+/** The nodes that the operands stand for. `isOlder`: the node that responds knows only single names. */
+export async function selectionOf(
+  call: Call,
+  domains?: readonly "host"[],
+): Promise<
+  { readonly nodes: readonly string[]; readonly all: readonly string[]; readonly isOlder: boolean }
+> {
+  const config = await withFewRanges(call, ({ admin }) => admin.config(timeoutOf(call)));
+  const names = call.operands.join().split(",");
+  const isOlder = config.pendingReasons === undefined;
+  if (isOlder && names.length > 1) call.fail("nodes before 0.4.0 take one name at a time");
+  const nodes = new Set(names.flatMap((name) => nodesCalled(config.nodes, name, isOlder ? [] : domains)));
+  return { nodes: [...nodes].map(({ name }) => name), all: config.nodes.map(({ name }) => name), isOlder };
 }
 
 /** An operator who removes a healthy node while another is down may have confused the two. */
-async function warnOfAbsent(call: Call, leaving: string): Promise<void> {
+async function warnOfAbsent(call: Call, named: readonly string[]): Promise<void> {
   const [config, status] = await withFewRanges(
     call,
     (node) =>
@@ -96,7 +123,8 @@ async function warnOfAbsent(call: Call, leaving: string): Promise<void> {
   const down = members.filter((name) =>
     status?.nodes.find((node) => node.name === name)?.connected === false
   );
-  if (down.length === 0 || down.includes(leaving) || !members.includes(leaving)) return;
+  const leaving = named.find((name) => members.includes(name) && !down.includes(name));
+  if (leaving === undefined || down.every((name) => named.includes(name))) return;
   await call.output.note(
     `warning: ${leaving} is up, but ${
       down.join(", ")
@@ -116,25 +144,12 @@ export async function replace(call: Call): Promise<number> {
   const [name] = call.operands as [string];
   const by = call.text("by");
   if (by === undefined) call.fail("specify the replacement: --by NODE");
-  await warnOfAbsent(call, name);
+  await warnOfAbsent(call, [name]);
   return await change(
     call,
     (admin, options) => admin.replaceNode(name, by, options),
     nodeReplaced(name, by, await goneOr(call, name, `Replaced node ${name} with ${by}`)),
   );
-}
-
-export function drain(call: Call): Promise<number> {
-  const [name] = call.operands as [string];
-  if (call.on("undo")) {
-    return change(call, (admin, options) => admin.undrainNode(name, options), nodeUndrained(name));
-  }
-  return change(call, (admin, options) => admin.drainNode(name, options), async (now) => {
-    // The drain is complete whether or not the node still responds.
-    const status = await withNode(call, (carillon) => carillon.status()).catch(() => null);
-    const led = status?.groups.filter(({ coordinator }) => coordinator === name) ?? [];
-    return nodeDrained(now, name, led.map((group) => group.name));
-  });
 }
 
 export function setGroup(call: Call): Promise<number> {

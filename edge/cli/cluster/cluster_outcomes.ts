@@ -30,10 +30,10 @@ type Group = ClusterConfig["groups"][number];
 export type GroupField = "acceptors" | "learners" | "q1" | "q2" | "shape";
 
 /** `done`: what to print on success. */
-export function nodeRemoved(name: string, done: string): Judge {
+export function nodeRemoved(names: readonly string[], done: string): Judge {
   return (now, asked) =>
-    now.nodes.some(({ id }) => id === nodeIn(asked, name)?.id)
-      ? overwritten(`node ${name}`, "nodes")
+    now.nodes.some(({ id }) => names.some((name) => id === nodeIn(asked, name)?.id))
+      ? overwritten(nodesText(names), "nodes")
       : { done };
 }
 
@@ -47,32 +47,39 @@ export function nodeReplaced(name: string, by: string, done: string): Judge {
       )
     );
     return lost === undefined
-      ? nodeRemoved(name, done)(now, asked)
+      ? nodeRemoved([name], done)(now, asked)
       : overwritten(`group ${lost.name}`, "groups");
   };
 }
 
-/** `coordinated`: the groups that the node still coordinates. */
-export function nodeDrained(now: ClusterConfig, name: string, coordinated: readonly string[]): Outcome {
-  const state = nodeIn(now, name)?.state;
-  if (state === undefined || state === "member") return overwritten(`node ${name}`, "nodes");
-  const undo = `to undo: carillon nodes drain ${name} --undo`;
+/** `coordinated`: the groups that the nodes still coordinate. */
+export function nodeDrained(
+  now: ClusterConfig,
+  names: readonly string[],
+  coordinated: readonly string[],
+): Outcome {
+  if (names.some((name) => [undefined, "member"].includes(nodeIn(now, name)?.state))) {
+    return overwritten(nodesText(names), "nodes");
+  }
+  const rest = coordinated.length === 0
+    ? ""
+    : `, but ${names.length === 1 ? "it" : "one"} still coordinates ${
+      coordinated.join(", ")
+    }, where no other acceptor can take over`;
   return {
-    done: coordinated.length === 0
-      ? `Drained node ${name}; ${undo}`
-      : `Drained node ${name}, but it still coordinates ${
-        coordinated.join(", ")
-      }, where no other acceptor can take over; ${undo}`,
+    done: `Drained ${nodesText(names)}${rest}; to undo: carillon nodes drain ${names.join(" ")} --undo`,
   };
 }
 
-export function nodeUndrained(name: string): Judge {
-  return (now) => {
-    const state = nodeIn(now, name)?.state;
-    return state === undefined || state === "drained"
-      ? overwritten(`node ${name}`, "nodes")
-      : { done: `Undrained node ${name}` };
-  };
+export function nodeUndrained(names: readonly string[]): Judge {
+  return (now) =>
+    names.some((name) => [undefined, "drained"].includes(nodeIn(now, name)?.state))
+      ? overwritten(nodesText(names), "nodes")
+      : { done: `Undrained ${nodesText(names)}` };
+}
+
+export function nodesText(names: readonly string[]): string {
+  return `node${names.length === 1 ? "" : "s"} ${names.join(", ")}`;
 }
 
 /** `fields`: those that the command has set. Commands that set different ones do not conflict. */

@@ -45,6 +45,7 @@ const policy: readonly Flag[] = [
 const notes = [
   "The command reports what it is waiting for. It is safe to interrupt and repeat: the cluster continues the change.",
 ];
+const hostNote = "If a node has the same name as a host, write host:NAME for the host.";
 
 const noPin: Flag = { name: "no-pin", help: "let the balancer move them out of the named shard again" };
 const oneLog = { name: "LOG", help: "one log, with its dead-letter log LOG-failed", optional: true };
@@ -111,21 +112,36 @@ export const clusterCommands: readonly Command[] = [
   },
   {
     words: ["nodes", "drain"],
-    summary: "take a node out of service: it stops coordinating and reports not ready",
-    operands: [node],
-    flags: [{ name: "undo", help: "return the node to service" }, dryRun],
+    summary: "take nodes or a machine out of service, or ask whether they may stop",
+    operands: [{ name: "NODE", help: "names of nodes, hosts or zones", many: true }],
+    flags: [
+      { name: "check", help: "only ask whether they may stop together; change nothing" },
+      { name: "wait", value: "TIME", help: "ask again for up to this long while the answer is not yet" },
+      { name: "undo", help: "return them to service" },
+      dryRun,
+    ],
     client: true,
-    examples: ["nodes drain fra-2", "nodes drain fra-2 --undo"],
-    run: async (call) => (await import("../cluster/cluster.ts")).drain(call),
+    examples: [
+      "nodes drain fra-2",
+      "nodes drain fra-2 --undo",
+      "nodes drain db2 --check",
+      "nodes drain db2 --wait 10m  # exits with 0 when the machine may stop",
+    ],
+    notes: [
+      "A drained node stops coordinating and reports not ready. It keeps its data and its votes.",
+      "With --check or --wait, the exit code is the answer: 0 for yes, 5 for not yet, and 4 if a group pauses without them.",
+      hostNote,
+    ],
+    run: async (call) => (await import("../cluster/drain.ts")).drain(call),
   },
   {
     words: ["nodes", "remove"],
-    summary: "remove a node from the cluster permanently",
-    operands: [node],
+    summary: "remove nodes or a machine from the cluster permanently",
+    operands: [{ name: "NODE", help: "names of nodes or hosts", many: true }],
     flags: [dryRun],
     client: true,
-    examples: ["nodes remove fra-2 --dry-run", "nodes remove fra-2"],
-    notes,
+    examples: ["nodes remove fra-2 --dry-run", "nodes remove fra-2", "nodes remove host:db2"],
+    notes: [hostNote, ...notes],
     run: async (call) => (await import("../cluster/cluster.ts")).remove(call),
   },
   {

@@ -1,48 +1,48 @@
-/** Decides whether the cluster can spare a node. Only nodes that have reported themselves ready count. */
+/** Asks the cluster whether it can spare a node. */
+import type { StopAnswer } from "../../admin/api.ts";
 import type { ClusterConfig } from "../../cluster/document/config_view.ts";
 import { groupsOf, quorumOf } from "../../cluster/recovery/evidence.ts";
-import { pendingButMoves } from "../cluster/cluster.ts";
-import { reaches, type Survey, troubleOf } from "./survey.ts";
+import { exits } from "../command.ts";
+import type { Driver } from "./driver.ts";
+import { obstacleInSurvey } from "./older_quorum.ts";
+import { documentIn, type Survey, troubleOf } from "./survey.ts";
+import { complaintOf, quote } from "./workspace.ts";
+
+/** A rollout accepts a pause. A node may stay drained for days, and still votes during a restart. */
+const accepted: readonly string[] = ["needed", "others-drained"];
 
 /** Why the node must not stop now; null if it may. */
-export function obstacleTo(node: string, { seen, config }: Survey): string | null {
-  if (config === null) return "no node reports the cluster's members";
-  const isWell = (name: string): boolean => troubleOf(seen.get(name)) === null;
-  const blame = (names: readonly string[]): string =>
-    names.filter((name) => !isWell(name)).map((name) => `${name} ${troubleOf(seen.get(name))}`).join(", ") ||
-    `${names.join(", ")} are not connected to each other`;
-  const others = (names: readonly string[]): string[] => names.filter((name) => name !== node);
-
-  // During a change, the votes may still be with other nodes than the configuration lists.
-  const members = others(config.nodes.filter(({ state }) => state !== "invited").map(({ name }) => name));
-  const [change] = pendingButMoves(config);
-  if (change !== undefined && !members.every(isWell)) {
-    return `the cluster is changing (${change}), and ${blame(members)}`;
+export async function obstacleTo(
+  node: string,
+  found: Survey,
+  driver: Pick<Driver, "exec">,
+): Promise<string | null> {
+  const via = found.responding.find(({ name }) => {
+    const sighting = found.seen.get(name);
+    return sighting?.kind === "responds" && sighting.status.notReadyReasons !== undefined &&
+      troubleOf(sighting) === null;
+  });
+  if (via === undefined) return obstacleInSurvey(node, found);
+  const ran = await driver.exec(via, `carillon nodes drain ${quote(node)} --check --ndjson`);
+  // A rollback has installed an older executable already, or the node is no longer a member.
+  if (ran.code === exits.usage) return obstacleInSurvey(node, found);
+  const said = documentIn(ran) as Partial<StopAnswer & { error: { message: string } }> | null;
+  if (said?.reasons === undefined) {
+    return `${via.name} gives no answer (${said?.error?.message ?? complaintOf(ran)})`;
   }
-  for (const group of groupsOf(config)) {
-    const [voters, replicas] = [others(group.acceptors), others(group.learners)];
-    if (group.acceptors.includes(node)) {
-      // A group that needs every acceptor pauses in any case. The pause must not be longer than the restart.
-      const needed = Math.min(quorumOf(group), voters.length);
-      const well = voters.filter(isWell);
-      const reach = well.map((name) => well.filter((peer) => reaches(seen.get(name), peer)).length);
-      if (Math.max(0, ...reach) < needed) {
-        return `group ${group.name} would lose its quorum: ${blame(voters)}`;
-      }
-    }
-    if (group.learners.includes(node) && replicas.length > 0 && !replicas.some(isWell)) {
-      return `group ${group.name} would have no replica: ${blame(replicas)}`;
-    }
-  }
-  return null;
+  return said.reasons.find(({ kind }) => !accepted.includes(kind))?.text ?? null;
 }
 
 /**
  * Why the node must not lose its data now; null if it may. An acceptor without its vote reports ready if the group is
  * not its region's and cannot give the vote back, so only a coordinator shows that the others suffice.
  */
-export function obstacleToEmptying(node: string, found: Survey): string | null {
-  const obstacle = obstacleTo(node, found);
+export async function obstacleToEmptying(
+  node: string,
+  found: Survey,
+  driver: Pick<Driver, "exec">,
+): Promise<string | null> {
+  const obstacle = await obstacleTo(node, found, driver);
   if (obstacle !== null) return obstacle;
   for (const [name, sighting] of found.seen) {
     if (name === node || sighting.kind !== "responds" || troubleOf(sighting) !== null) continue;

@@ -235,7 +235,7 @@ export class Rollout {
       await this.#hold(this.#locked);
       const found = await this.look(needed);
       const isLocked = found.responding.every((one) => this.#locked.includes(one));
-      return obstacle(node.name, isLocked ? found : await this.lookAlone(needed));
+      return obstacle(node.name, isLocked ? found : await this.lookAlone(needed), this.driver);
     });
   }
 

@@ -168,7 +168,7 @@ class Up {
     // Running nodes reload some files. If a chosen node is unwell, the quorums may need those files first.
     if (
       outdated.length > 0 && members.every(({ name }) => troubleOf(found.seen.get(name)) === null) &&
-      obstacleTo(outdated[0]!.name, found) !== null
+      await obstacleTo(outdated[0]!.name, found, this.#rollout.driver) !== null
     ) {
       await this.#rollout.untilSpared(outdated[0]!, this.#members);
     }

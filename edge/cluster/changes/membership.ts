@@ -37,6 +37,7 @@ import {
 } from "../document/refusals.ts";
 import { votersAfterChange } from "../document/placement.ts";
 import type { Domains } from "../document/domains.ts";
+import { nodesToRemove, selectedNodes } from "../document/selection.ts";
 import { policyOf } from "../document/policy.ts";
 import { groupsOfShards, placedAround } from "./regions/roles.ts";
 import { quorumsOf, withVoters } from "../document/voters.ts";
@@ -199,44 +200,47 @@ export function setGroup(name: string, { acceptors, learners, q1, q2, shape }: G
   };
 }
 
-/** Removes a node permanently. It leaves once its groups have switched to their remaining acceptors. */
-export function removeNode(name: string): Change {
+/** Removes nodes or hosts permanently; see selection.ts. They leave once their groups have switched to the remaining acceptors. */
+export function removeNode(names: string): Change {
   return (document, down) => {
-    const node = document.nodes.find((one) => one.name === name);
-    // The node has already been removed.
-    if (node === undefined || node.isLeaving) return document;
-    if (document.nodes.length === 1) {
-      refuse(`${name} is the only node, and has all data`, `nodes invite ${freeName(document.nodes)}`, {
-        kind: "still-needed",
-        subject: name,
-      });
+    const nodes = nodesToRemove(document, names);
+    if (nodes.length === 0) return document;
+    const ids = nodes.map(({ id }) => id);
+    const only = (role: string): string =>
+      `${nodes.map(({ name }) => name).join(", ")} ${
+        nodes.length === 1 ? `is the only ${role}` : `are the only ${role}s`
+      }`;
+    const about = { kind: "still-needed", subject: nodes[0]!.name } as const;
+    const invitation = `nodes invite ${freeName(document.nodes)}`;
+    if (document.nodes.length === nodes.length) {
+      refuse(`${only("node")}, and ${nodes.length === 1 ? "has" : "have"} all data`, invitation, about);
     }
-    checkNotLastAtHome(document, node);
-    const leaving = {
+    // All are marked first, so that none gets the roles of another.
+    const leaving: ClusterDocument = {
       ...document,
-      nodes: document.nodes.map((one) => one === node ? { ...one, isLeaving: true as const } : one),
-      departures: withDepartures(document, [node], null),
+      nodes: document.nodes.map((one) => nodes.includes(one) ? { ...one, isLeaving: true } : one),
+      departures: withDepartures(document, nodes, null),
     };
+    for (const node of nodes) checkNotLastAtHome(leaving, node);
+    const others = leaving.nodes.filter(canVote).map(({ name }) => name);
+    const refuseLast = ({ name }: GroupSpec, role: string, kept: readonly NodeId[]): never =>
+      refuse(
+        `${only(role)} of group ${quote(name)}, which needs another one first`,
+        others.length === 0
+          ? invitation
+          : `groups set ${name} --${role}s ${[...others, ...namesOf(document, kept)]}`,
+        about,
+      );
     const without = (given: GroupSpec): GroupSpec => {
-      const group = withoutNext(document, given, node);
-      const left = group.acceptors.filter((id) => id !== node.id);
+      if (learnersOf(given).every((id) => ids.includes(id))) refuseLast(given, "learner", learnersOf(given));
+      const group = nodes.reduce((group, node) => withoutNext(document, group, node), given);
+      const left = group.acceptors.filter((id) => !ids.includes(id));
       if (left.length === group.acceptors.length) return group;
-      if (left.length === 0) {
-        const others = document.nodes.filter((one) => one !== node && canVote(one)).map((one) => one.name);
-        refuse(
-          `${name} is the only acceptor of group ${quote(group.name)}, which needs another one first`,
-          others.length === 0
-            ? `nodes invite ${freeName(document.nodes)}`
-            : `groups set ${group.name} --acceptors ${others.join()}`,
-          { kind: "still-needed", subject: name },
-        );
-      }
+      if (left.length === 0) refuseLast(group, "acceptor", []);
       return withVoters(group, quorumsOf(group, left, {}));
     };
-    return withMetaVoters(
-      { ...leaving, groups: placedAround(leaving, node, down).groups.map(without) },
-      down,
-    );
+    const placed = nodes.reduce((next, node) => placedAround(next, node, down), leaving);
+    return withMetaVoters({ ...leaving, groups: placed.groups.map(without) }, down);
   };
 }
 
@@ -346,18 +350,22 @@ export function dismiss(gone: readonly NodeId[]): Change {
  * coordinator of its groups, and stays so after the drain until `groups set` reorders the acceptors. In the
  * group of a region, the policy decides instead.
  */
-export function drainNode(name: string, isDrained: boolean): Change {
+export function drainNode(names: string, isDrained: boolean): Change {
   return (document, down) => {
-    const node = nodeNamed(document, name);
-    if ((node.isDrained ?? false) === isDrained) return document;
-    const { isDrained: _, ...rest } = node;
-    const nodes = document.nodes.map((one) => one === node ? isDrained ? { ...rest, isDrained } : rest : one);
-    const placed = placedAround({ ...document, nodes }, node, down);
+    const chosen = selectedNodes(document, names).filter((node) => (node.isDrained ?? false) !== isDrained);
+    if (chosen.length === 0) return document;
+    const marked = ({ isDrained: _, ...rest }: ClusterNode): ClusterNode =>
+      isDrained ? { ...rest, isDrained } : rest;
+    const nodes = document.nodes.map((one) => chosen.includes(one) ? marked(one) : one);
+    const placed = chosen.reduce<ClusterDocument>((next, node) => placedAround(next, node, down), {
+      ...document,
+      nodes,
+    });
     if (!isDrained) return placed;
+    const isChosen = (node: NodeId): boolean => chosen.some(({ id }) => id === node);
     const last = (group: GroupSpec): GroupSpec => {
-      if (policyOf(document, group.id) !== undefined) return group;
-      if (group.acceptors[0] !== node.id || group.acceptors.length === 1) return group;
-      const acceptors = [...group.acceptors.slice(1), node.id];
+      if (policyOf(document, group.id) !== undefined || !isChosen(group.acceptors[0]!)) return group;
+      const acceptors = group.acceptors.toSorted((a, b) => Number(isChosen(a)) - Number(isChosen(b)));
       return withVoters(group, quorumsOf(group, acceptors, {}));
     };
     return { ...placed, groups: placed.groups.map(last), meta: last(document.meta) };

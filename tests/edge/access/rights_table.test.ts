@@ -139,7 +139,16 @@ test("every operation has a row", () => {
 });
 
 test("administration needs the right admin, except for observing and asking who one is", async () => {
-  const observing = ["config", "recoveryStatus", "check", "links", "balance", "events", "followEvents"];
+  const observing = [
+    "config",
+    "recoveryStatus",
+    "mayStop",
+    "check",
+    "links",
+    "balance",
+    "events",
+    "followEvents",
+  ];
   const admin = service.admin as unknown as Record<string, () => unknown>;
   const methods = Object.keys(admin).filter((method) => method !== "whoami");
   expect(methods).toEqual(expect.arrayContaining([...observing, "removeNode", "revokeCredential"]));

@@ -33,7 +33,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   },
   "DELETE /v1/nodes/{node}": {
     id: "removeNode",
-    summary: "Remove a node permanently",
+    summary: "Remove a node or a host permanently",
     details:
       "Its groups are first reconfigured without it. Removing a node that is already removed succeeds.",
     ...changes,
@@ -41,7 +41,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   },
   "PUT /v1/nodes/{node}/drain": {
     id: "drainNode",
-    summary: "Drain a node",
+    summary: "Drain a node, a host or a zone",
     details: "A drained node coordinates no groups, and its `/readyz` fails, so load balancers avoid it.",
     ...changes,
     curl: 'curl -X PUT "localhost:4100/v1/nodes/n1/drain?dry-run"',
@@ -51,6 +51,14 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     summary: "Return a drained node to service",
     ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/nodes/n1/drain?dry-run"',
+  },
+  "GET /v1/nodes/{node}/may-stop": {
+    id: "mayStop",
+    summary: "Ask whether a node, a host or a zone may stop",
+    details: "Several names are separated by commas. Every answer has the status 200.",
+    answers: { 200: { description: "`yes`, `not-yet` or `pause`, and why.", body: { json: "StopAnswer" } } },
+    errors: guarded,
+    curl: "curl localhost:4100/v1/nodes/n1/may-stop",
   },
   "PUT /v1/nodes/{node}/successor": {
     id: "replaceNode",

@@ -20,6 +20,7 @@ import {
   reason,
   UnmetList,
 } from "../../../cluster/document/config_view.ts";
+import { StopAnswer } from "../../../cluster/stop/report.ts";
 import { BalanceReport } from "../../../cluster/regions/balance/report.ts";
 import {
   about,
@@ -123,6 +124,7 @@ export const clusterSchemas = {
   BackupCheck,
   Writes: WriteReport,
   Usage: UsageReport,
+  StopAnswer,
   Balance: object({ regions: list(BalanceReport) }),
   Unmet: UnmetList,
   Losses: RecoveryStatus,

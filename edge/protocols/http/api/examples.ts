@@ -149,6 +149,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Config: config,
   Invitation: { ...config, invitation: "ci1_…" },
   Writes: { node: "n1", prefixes: [{ prefix: "tenant/42/", group: "main", writes: 5_120, samples: 640 }] },
+  StopAnswer: { answer: "yes", nodes: ["n1"], reasons: [] },
   Unmet: {
     unmet: [{
       kind: "node-leaving",

@@ -100,6 +100,7 @@ const table: readonly Row[] = [
   [400, "bad-request", "DELETE", "/v1/regions/local?keep-group=perhaps"],
   [400, "bad-request", "GET", "/v1/writes?limit=1"],
   [400, "bad-request", "GET", "/v1/usage?limit=1"],
+  [400, "bad-request", "GET", "/v1/nodes/nobody/may-stop"],
   [400, "bad-request", "GET", "/v1/balance?limit=1"],
   [400, "bad-request", "GET", "/v1/unmet?limit=1"],
   [400, "bad-request", "GET", "/v1/backup/check?limit=1"],

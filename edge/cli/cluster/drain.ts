@@ -1,0 +1,92 @@
+/** carillon nodes drain: takes nodes out of service, and asks whether they may stop. */
+import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
+import type { Admin, StopAnswer } from "../../admin/api.ts";
+import { sleep } from "../../util/timer.ts";
+import { type Call, exits } from "../command.ts";
+import { timeoutOf, withFewRanges, withNode } from "../connect.ts";
+import { interruptible } from "../io/interruptible.ts";
+import { change, selectionOf } from "./cluster.ts";
+import { nodeDrained, nodeUndrained } from "./cluster_outcomes.ts";
+
+const exitCodes = { "yes": exits.fine, "not-yet": exits.unavailable, "pause": exits.precondition } as const;
+const phrases = {
+  "yes": "may stop",
+  "not-yet": "may not stop yet",
+  "pause": "may stop only with a pause",
+} as const;
+const pollMs = 1_000;
+/** The other nodes learn of a drain's last step a moment after the one that is asked. */
+const settleMs = 1_000;
+
+export async function drain(call: Call): Promise<number> {
+  const { output } = call;
+  const waitMs = call.duration("wait");
+  const asks = call.on("check") || waitMs !== undefined;
+  if (asks && (call.on("undo") || call.on("dry-run"))) {
+    call.fail("--check and --wait cannot be combined with --undo or --dry-run");
+  }
+  const name = call.operands.join();
+  if (call.on("check")) {
+    const found = await answerWithin(call, name, waitMs ?? 0);
+    await (output.format === "text" ? output.line(textOf(found)) : output.json(found));
+    return exitCodes[found.answer];
+  }
+  const { nodes, isOlder } = await selectionOf(call);
+  if (isOlder && asks) throw unsupported();
+  if (call.on("undo")) {
+    return await change(call, (admin, options) => admin.undrainNode(name, options), nodeUndrained(nodes));
+  }
+  const code = await change(call, (admin, options) => admin.drainNode(name, options), async (now) => {
+    // The drain is complete whether or not the node still responds.
+    const status = await withFewRanges(call, (carillon) => carillon.status()).catch(() => null);
+    const led = status?.groups.filter(({ coordinator }) => nodes.includes(coordinator!)) ?? [];
+    return nodeDrained(now, nodes, led.map((group) => group.name));
+  });
+  if (code !== exits.fine || isOlder) return code;
+  // Without --wait, scripts take the exit code for that of the drain alone.
+  const found = await answerWithin(call, name, waitMs ?? settleMs).catch((error) => {
+    if (asks || !(error instanceof CarillonError)) throw error;
+    return null;
+  });
+  if (found !== null && (asks || output.human || found.answer !== "yes")) await output.note(textOf(found));
+  return asks ? exitCodes[found!.answer] : code;
+}
+
+/** Asks again while the answer is `not-yet`, or no node responds. */
+function answerWithin(call: Call, name: string, waitMs: number): Promise<StopAnswer> {
+  const end = call.clock.mono() + waitMs;
+  const poll = async (admin: Admin): Promise<StopAnswer> => {
+    for (let told = "";; await sleep(call.clock, pollMs)) {
+      const found = await admin.mayStop(name, timeoutOf(call)).catch((error: CarillonError) => {
+        if (error.code === "not-found") throw unsupported();
+        if (!error.retryable || call.clock.mono() >= end) throw error;
+        return null;
+      });
+      if (found !== null && (found.answer !== "not-yet" || call.clock.mono() >= end)) return found;
+      const state = found?.reasons.find(({ kind }) => kind !== "needed")?.text ?? "no node responds";
+      if (state !== told && waitMs > settleMs && call.output.format === "text") {
+        await call.output.note(`… ${state}`);
+      }
+      told = state;
+    }
+  };
+  return withNode(call, ({ admin }) => interruptible(call, "waiting", () => poll(admin)));
+}
+
+function textOf({ answer, nodes, reasons }: StopAnswer): string {
+  return [
+    `${nodes.join(", ")} ${phrases[answer]}`,
+    ...reasons.map(({ text }) => `  ${text}`),
+    ...new Set(reasons.flatMap(({ next }) => next === undefined ? [] : `  → ${next}`)),
+  ].join("\n");
+}
+
+function unsupported(): CarillonError {
+  return errorFrom("config", {
+    action: "tell whether nodes may stop",
+    text: "the node that was asked runs a release before 0.4.0",
+    remark: ". Nothing was changed",
+    next: "carillon doctor",
+  });
+}

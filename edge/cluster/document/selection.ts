@@ -1,0 +1,56 @@
+/**
+ * The nodes that an operator means: names of nodes, hosts or zones, separated by commas. A node's name takes precedence,
+ * so `host:NAME` and `zone:NAME` say which is meant, and `host:REGION:NAME` in which region.
+ */
+import type { ClusterDocument, ClusterNode } from "./document.ts";
+import { located } from "./domains.ts";
+import { nodeNamed, quote, refuse } from "./refusals.ts";
+
+type Named = Pick<ClusterNode, "name" | "region" | "host" | "zone">;
+
+/** Throws for a name that matches nothing. */
+export function selectedNodes(document: ClusterDocument, names: string): readonly ClusterNode[] {
+  const all = names.split(",").flatMap((name) => {
+    const nodes = nodesCalled(document.nodes, name);
+    return nodes.length > 0 ? nodes : nodeNamed(document, name);
+  });
+  return [...new Set(all)];
+}
+
+/** Ignores unknown names. The repetition of a node's removal must not remove a host that has the same name. */
+export function nodesToRemove(
+  { nodes, departures = [] }: ClusterDocument,
+  names: string,
+): readonly ClusterNode[] {
+  const all = names.split(",").flatMap((name) =>
+    nodesCalled(nodes, name, departures.some((one) => one.name === name) ? [] : ["host"])
+  );
+  return [...new Set(all)].filter(({ isLeaving }) => !isLeaving);
+}
+
+/** For one name. Throws if it matches in several regions. */
+export function nodesCalled<Node extends Named>(
+  nodes: readonly Node[],
+  name: string,
+  domains: readonly ("host" | "zone")[] = ["host", "zone"],
+): readonly Node[] {
+  const node = nodes.find((one) => one.name === name);
+  if (node !== undefined) return [node];
+  const places = located(nodes);
+  for (const domain of domains) {
+    const matches = nodes.filter(({ region, [domain]: own }) =>
+      own !== undefined && [own, `${domain}:${own}`, `${domain}:${region}:${own}`].includes(name)
+    );
+    const regions = new Set(matches.map((one) => `${domain}:${one.region}:${one[domain]}`));
+    if (regions.size > 1) {
+      refuse(
+        `several regions have the ${domain} ${quote(name)}; name ${[...regions].join(" or ")}`,
+        "nodes ls",
+      );
+    }
+    // A node without a zone is in that of its host.
+    const found = new Set(matches.map((one) => places[nodes.indexOf(one)]![domain]));
+    if (found.size > 0) return nodes.filter((_, at) => found.has(places[at]![domain]));
+  }
+  return [];
+}

@@ -1,0 +1,234 @@
+/** Decides from the nodes' reports whether some of them may stop together. It is pure (docs/design/placement.md#may-it-stop). */
+import type { NodeId } from "../../../core/ids.ts";
+import type { StopKind } from "../../../core/reason_kinds.ts";
+import type { Reason } from "../../../core/reasons.ts";
+import { allGroups, type GroupSpec, hasRole, metaId } from "../../../core/topology.ts";
+import { learnersOf } from "../changes/learners.ts";
+import { setMetaVoters } from "../changes/membership.ts";
+import { placed } from "../changes/regions/roles.ts";
+import { type ClusterDocument, withGroupReplaced } from "../document/document.ts";
+import { betterVoters } from "../document/placement.ts";
+import { policyOf } from "../document/policy.ts";
+import { canVote, namesOf } from "../document/refusals.ts";
+import { survivalOf } from "../document/survival.ts";
+import { quorumsOf } from "../document/voters.ts";
+import { awaitingStore } from "../regions/sharding.ts";
+import type { Fitness, GroupFitness, StopAnswer } from "./report.ts";
+
+export interface Question {
+  readonly document: ClusterDocument;
+  readonly stopping: readonly NodeId[];
+  /** Of the nodes that have responded. */
+  readonly reports: ReadonlyMap<NodeId, Fitness>;
+  readonly isDiskless: boolean;
+}
+
+type StopReason = Reason & { readonly kind: StopKind };
+
+/** The reports are not simultaneous, so a busy group's members always differ by some entries. */
+const behindEntriesMax = 10_000;
+/** A planner copies a replica, then moves the vote, and then drops the old replica. */
+const placementSteps = 3;
+
+export function answerTo(question: Question): StopAnswer {
+  const { document, stopping } = question;
+  const reasons: StopReason[] = isOutdated(question)
+    ? [{ kind: "outdated", text: "the node that was asked lacks the latest change of the cluster" }]
+    : allGroups(document).flatMap((group) => new Remainder(question, group).reasons());
+  return {
+    answer: reasons.length === 0
+      ? "yes"
+      : reasons.every(({ kind }) => kind === "needed")
+      ? "pause"
+      : "not-yet",
+    nodes: namesOf(document, stopping),
+    reasons,
+  };
+}
+
+export function isOutdated({ document, reports }: Pick<Question, "document" | "reports">): boolean {
+  return [...reports.values()].some(({ version = 0 }) => version > document.version);
+}
+
+/** What is left of one group without the stopping nodes. */
+class Remainder {
+  readonly #question: Question;
+  readonly #group: GroupSpec;
+  readonly #seen = new Map<NodeId, GroupFitness>();
+  /** The latest epoch that a node has entered, and the group with its acceptors. */
+  readonly #epoch: number;
+  readonly #present: GroupSpec;
+  /** A member that has decided less is far behind, or needs a checkpoint. */
+  readonly #decidedMin: number;
+
+  constructor(question: Question, group: GroupSpec) {
+    this.#question = question;
+    this.#group = group;
+    for (const [node, { groups }] of question.reports) {
+      const seen = groups.find(({ id }) => id === group.id);
+      if (seen !== undefined) this.#seen.set(node, seen);
+    }
+    const all = [...this.#seen.values()];
+    const [latest] = all.flatMap(({ epoch }) => epoch ?? []).sort((a, b) => b.number - a.number);
+    const wanted = group.epoch?.number ?? 0;
+    this.#epoch = latest?.number ?? wanted;
+    this.#present = this.#epoch === wanted ? group : {
+      ...group,
+      ...this.#epoch === 0 && group.founders || quorumsOf(group, latest!.acceptors, {}),
+    };
+    this.#decidedMin = Math.max(
+      ...all.map(({ decided, trimmed = 0 }) => Math.max(trimmed, decided - behindEntriesMax)),
+    );
+  }
+
+  reasons(): StopReason[] {
+    const { document, stopping, isDiskless } = this.#question;
+    const group = this.#group;
+    const about = (reason: StopReason): StopReason => ({
+      ...reason,
+      subject: group.name,
+      text: `group ${group.name} ${reason.text}`,
+    });
+    const isHandingOver = this.#isUnsettled && stopping.some((node) => this.#seen.has(node));
+    const members = stopping.filter((node) => hasRole(group, node) || this.#present.acceptors.includes(node));
+    if (members.length === 0 && !isHandingOver) return [];
+    const need = this.#needOf(group) ?? this.#needOf(this.#present);
+    const pauses = need !== null && this.#needOf(eventual(document, group)) !== null;
+    const changing: StopReason = { kind: "roles-changing", text: "is moving its votes or replicas" };
+    const obstacle = this.#shortage([]) ?? (isHandingOver || need !== null && !pauses ? changing : null) ??
+      (pauses ? null : this.#delay()) ?? this.#drainedPeers();
+    const loss = isDiskless ? ", and can lose its data, which is only in memory" : "";
+    return [
+      ...obstacle === null ? [] : [about(obstacle)],
+      ...pauses
+        ? [about({ kind: "needed", text: `has no ${need} without ${this.#names(members)}${loss}` })]
+        : [],
+    ];
+  }
+
+  /** Until the new acceptors have decided an entry, they may need any of the old ones. */
+  get #isUnsettled(): boolean {
+    const entered = [...this.#seen.values()].filter(({ epoch }) => epoch?.number === this.#epoch);
+    return entered.length > 0 && !entered.some(({ epoch }) => epoch!.isSettled);
+  }
+
+  /** What the group lacks even if all other nodes are well. */
+  #needOf(group: GroupSpec): "quorum" | "replica" | null {
+    const { document, stopping } = this.#question;
+    if (
+      this.#isStopping(group.acceptors) &&
+      survivalOf(document, { ...group, learners: [] }, stopping).nodes < 0
+    ) return "quorum";
+    const isLast = (learners: readonly NodeId[]): boolean =>
+      this.#isStopping(learners) && this.#replicasAmong(learners).length === 0;
+    return isLast(group.learners) || isLast(learnersOf(group)) ? "replica" : null;
+  }
+
+  /** A change may take effect at any time, so the old and the new roles must both suffice. `gone`: further nodes that stop. */
+  #shortage(gone: readonly NodeId[]): StopReason | null {
+    const { stopping, reports } = this.#question;
+    const reaches = (from: NodeId, to: NodeId): boolean => reports.get(from)!.reaches.includes(to);
+    for (const { acceptors, q1, q2 } of [this.#present, this.#group]) {
+      if (!this.#isStopping(acceptors)) continue;
+      const voters = acceptors.filter((node) => !stopping.includes(node));
+      const able = voters.filter((node) => !gone.includes(node) && this.#troubleOf(node, true) === null);
+      const reach = able.map((node) =>
+        able.filter((peer) => reaches(node, peer) && reaches(peer, node)).length
+      );
+      // A group that pauses in any case must resume as soon as the nodes return.
+      if (Math.max(0, ...reach) >= Math.min(Math.max(q1, q2), voters.length)) continue;
+      const why = this.#blame(voters, true) || `${this.#names(voters)} are not connected to each other`;
+      return { kind: "quorum-at-risk", text: `would lose its quorum: ${why}` };
+    }
+    for (const learners of [this.#group.learners, learnersOf(this.#group)]) {
+      const replicas = this.#isStopping(learners) ? this.#replicasAmong(learners) : [];
+      if (
+        replicas.length > 0 && replicas.every((node) => gone.includes(node) || this.#troubleOf(node, false))
+      ) {
+        return { kind: "replica-at-risk", text: `would have no replica: ${this.#blame(replicas, false)}` };
+      }
+    }
+    return null;
+  }
+
+  /** What ends within moments, unless the nodes stop first. */
+  #delay(): StopReason | null {
+    const { document, stopping } = this.#question;
+    const { acceptors } = this.#present;
+    if (this.#isStopping(acceptors) && !acceptors.some((node) => this.#seen.get(node)?.hasCoordinator)) {
+      return { kind: "no-coordinator", text: "has no coordinator" };
+    }
+    const holders = [...this.#seen.values()].flatMap(({ leaseHolders = [] }) => leaseHolders);
+    const holder = document.nodes.find(({ id, isDrained }) =>
+      isDrained && stopping.includes(id) && holders.includes(id)
+    );
+    return holder === undefined
+      ? null
+      : { kind: "holds-lease", text: `has yet to end the read lease of ${holder.name}` };
+  }
+
+  /** A drained node may have been told that it may stop. */
+  #drainedPeers(): StopReason | null {
+    const { document, stopping } = this.#question;
+    const drained = document.nodes.filter(({ id, isDrained }) => isDrained && !stopping.includes(id)).map((
+      { id },
+    ) => id);
+    if (this.#shortage(drained) === null) return null;
+    return {
+      kind: "others-drained",
+      text: `would depend on drained nodes, which may be about to stop: ${this.#names(drained)}`,
+      next: `carillon nodes drain ${namesOf(document, drained).join(" ")} --undo`,
+    };
+  }
+
+  #troubleOf(node: NodeId, votes: boolean): string | null {
+    const [report, seen] = [this.#question.reports.get(node), this.#seen.get(node)];
+    if (report === undefined) return "does not respond";
+    if (report.trouble !== null) return report.trouble;
+    if (seen === undefined || seen.isBehind || seen.decided < this.#decidedMin) return "has yet to catch up";
+    if (!votes || !this.#present.acceptors.includes(node)) return null;
+    return seen.voting === false || (seen.epoch?.number ?? this.#epoch) < this.#epoch
+      ? "does not vote yet"
+      : null;
+  }
+
+  #blame(nodes: readonly NodeId[], votes: boolean): string {
+    return nodes.flatMap((node) => {
+      const trouble = this.#troubleOf(node, votes);
+      return trouble === null ? [] : `${this.#names([node])} ${trouble}`;
+    }).join(", ");
+  }
+
+  /** A node that is leaving exits without asking, but not while the group's replicas change. */
+  #replicasAmong(learners: readonly NodeId[]): NodeId[] {
+    const { document, stopping } = this.#question;
+    return document.nodes.filter((node) => canVote(node) || node.isLeaving && this.#group.next !== undefined)
+      .map(({ id }) => id).filter((id) => learners.includes(id) && !stopping.includes(id));
+  }
+
+  #isStopping(nodes: readonly NodeId[]): boolean {
+    return nodes.some((node) => this.#question.stopping.includes(node));
+  }
+
+  #names(nodes: readonly NodeId[]): string {
+    return nodes.map((node) => this.#question.document.nodes.find(({ id }) => id === node)?.name ?? node)
+      .join(", ");
+  }
+}
+
+/** The roles that the group gets without an operator, once all nodes are up. */
+function eventual(document: ClusterDocument, group: GroupSpec): GroupSpec {
+  // No controller runs before the configuration is stored.
+  if (document.version === 0 && awaitingStore(document).length === 0) return group;
+  if (group.id === metaId) return setMetaVoters(document, betterVoters(document, []) ?? group.acceptors).meta;
+  const policy = policyOf(document, group.id);
+  const copied = ({ next, ...rest }: GroupSpec): GroupSpec => ({
+    ...rest,
+    learners: next?.learners ?? rest.learners,
+  });
+  let final = copied(group);
+  for (let step = 0; policy !== undefined && step < placementSteps; step++) {
+    final = copied(placed(withGroupReplaced(document, final), policy, [], false, group.id));
+  }
+  return final;
+}

@@ -1,0 +1,45 @@
+/** What a node reports when another asks whether some nodes may stop, and the answer. */
+import type { GroupId, Instance, NodeId } from "../../../core/ids.ts";
+import { about, list, object, one, type Static, texts } from "../../util/schema.ts";
+import { reason } from "../document/config_view.ts";
+import type { Domains } from "../document/domains.ts";
+
+export type StopAnswer = Static<typeof StopAnswer>;
+export const StopAnswer = object({
+  answer: about(
+    one("yes", "not-yet", "pause"),
+    "`pause`: some group cannot work without these nodes, waiting does not change that, and nothing else is in the way.",
+  ),
+  nodes: about(texts, "The nodes that the name stands for."),
+  reasons: list(reason, "Empty for `yes`. The subject of most is a group."),
+}, "Whether some nodes may stop together.");
+
+/** Releases before 0.4.0 omit the optional fields. */
+export interface Fitness {
+  /** Of the newest configuration that it knows. */
+  readonly version?: number;
+  /** A cluster that runs from its files has not stored them. */
+  readonly domains?: Domains;
+  /** Why no group can rely on it. It follows the node's name in a sentence. */
+  readonly trouble: string | null;
+  /** Includes the node itself. */
+  readonly reaches: readonly NodeId[];
+  readonly groups: readonly GroupFitness[];
+}
+
+export interface GroupFitness {
+  readonly id: GroupId;
+  readonly hasCoordinator: boolean;
+  readonly decided: Instance;
+  readonly isBehind: boolean;
+  readonly trimmed?: Instance;
+  readonly voting?: boolean;
+  /** The acceptors that are in effect at the node, which may not be the configured ones yet. */
+  readonly epoch?: {
+    readonly number: number;
+    readonly acceptors: readonly NodeId[];
+    readonly isSettled: boolean;
+  };
+  /** Only from the coordinator. */
+  readonly leaseHolders?: readonly NodeId[];
+}

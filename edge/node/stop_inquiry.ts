@@ -1,0 +1,155 @@
+/** Asks all peers how fit they are, to answer whether some nodes may stop. It needs links, but no quorum. */
+import { CarillonError } from "../../core/errors.ts";
+import type { Millis, NodeId } from "../../core/ids.ts";
+import { reworded } from "../../core/reasons.ts";
+import type { GroupView } from "../../core/view.ts";
+import type { ClusterStatus } from "../../services/api.ts";
+import type { Context } from "../../services/call/context.ts";
+import { peerCall } from "../../services/call/peers/operations.ts";
+import type { Services } from "../../services/services.ts";
+import { relayedStatus } from "../admin/node_reports.ts";
+import { notReadyReasonsOf } from "../admin/older_reasons.ts";
+import { type ClusterDocument, initialDocument } from "../cluster/document/document.ts";
+import { silentIn } from "../cluster/document/placement.ts";
+import { selectedNodes } from "../cluster/document/selection.ts";
+import { answerTo, isOutdated } from "../cluster/stop/answer.ts";
+import type { Fitness, GroupFitness, StopAnswer } from "../cluster/stop/report.ts";
+import type { ConfigStore } from "../cluster/store/config_store.ts";
+import type { Runtime } from "../runtime.ts";
+import { sleep } from "../util/timer.ts";
+import type { Reporter } from "./peer_reports.ts";
+import type { ResolvedOptions } from "./resolve.ts";
+import type { RunningNode } from "./start_node.ts";
+
+export interface StopInquiryOptions {
+  readonly runtime: Runtime;
+  readonly resolved: Pick<ResolvedOptions, "topology" | "self" | "durability" | "advertised">;
+  readonly node: RunningNode;
+  readonly services: Services;
+  readonly reporter: Reporter;
+  readonly configStore: Pick<ConfigStore, "newest"> | null;
+}
+
+/** Enough for a new link to a far region. */
+const timeoutMs: Millis = 2_000;
+const behindMsMax: Millis = 1_000;
+/** What an older node may lack. It does not report for how long. */
+const olderLagEntriesMax = 1_000;
+/** How long this node waits for a configuration that a peer has. */
+const adoptMs: Millis = 1_000;
+const pollMs: Millis = 50;
+
+const inquiries = new WeakMap<Context, StopInquiry>();
+
+const fitnessCall = peerCall(
+  "stop.fitness",
+  (context, _: null) => Promise.resolve(inquiries.get(context)?.own() ?? null),
+);
+
+export class StopInquiry {
+  readonly #options: StopInquiryOptions;
+
+  constructor(options: StopInquiryOptions) {
+    this.#options = options;
+    inquiries.set(options.services.context, this);
+  }
+
+  /** `names`: as in selection.ts. */
+  readonly mayStop = async (names: string): Promise<StopAnswer> => {
+    const { runtime: { clock }, resolved: { self, durability }, node } = this.#options;
+    const silent = silentIn(node.wholeView());
+    const reports = new Map<NodeId, Fitness>();
+    await Promise.all(
+      this.#document.nodes.filter(({ id }) => !silent.includes(id)).map(async ({ id, name }) => {
+        const report = id === self ? this.own() : await this.#ask(id, name);
+        if (report !== null) reports.set(id, report);
+      }),
+    );
+    for (let ms = 0; ms < adoptMs && isOutdated({ document: this.#document, reports }); ms += pollMs) {
+      await sleep(clock, pollMs);
+    }
+    const known = this.#document;
+    const document = {
+      ...known,
+      nodes: known.nodes.map((one) => ({ ...one, ...reports.get(one.id)?.domains })),
+    };
+    return answerTo({
+      document,
+      stopping: idsOf(document, names),
+      reports,
+      isDiskless: durability === "memory",
+    });
+  };
+
+  own(): Fitness {
+    const { node, reporter, resolved: { advertised: { domains } } } = this.#options;
+    const { trouble, reaches } = fitnessIn(reporter.status());
+    return {
+      version: this.#document.version,
+      ...domains && { domains },
+      trouble: node.orderer.full ? "has a full disk" : trouble,
+      reaches,
+      groups: node.wholeView().groups.map((group) => this.#inGroup(group)),
+    };
+  }
+
+  /** Readiness does not tell this: it ignores the groups of other regions, and the configuration group. */
+  #inGroup(view: GroupView): GroupFitness {
+    const { group: id, decided, trimmed, voting, acceptors, leaseHolders } = view;
+    const { replicas, context: { orderer } } = this.#options.services;
+    return {
+      id,
+      hasCoordinator: view.coordinator !== 0,
+      decided,
+      trimmed,
+      voting,
+      isBehind: view.toReplay > 0 || view.isDiverged || (view.behind?.ms ?? 0) > behindMsMax ||
+        orderer.laggingGroups()?.has(id) === true ||
+        replicas.some(({ home, isLost }) => home === id && isLost),
+      epoch: { number: view.epoch, acceptors, isSettled: !view.isUnsettled },
+      ...view.coordinates !== 0 && leaseHolders && { leaseHolders },
+    };
+  }
+
+  async #ask(node: NodeId, name: string): Promise<Fitness | null> {
+    const { services: { context: { peers } }, reporter: { api, token } } = this.#options;
+    try {
+      return await peers.call(fitnessCall, [], null, {
+        what: () => "ask a peer",
+        options: { timeoutMs },
+        node,
+      });
+    } catch (error) {
+      if (!(error instanceof CarillonError)) throw error;
+      if (error.code !== "joining") return null;
+    }
+    // Releases before 0.4.0 lack the call, but serve their status over the link.
+    const status = await relayedStatus(api.fetch, name, timeoutMs, token());
+    return status && fitnessIn(status);
+  }
+
+  get #document(): ClusterDocument {
+    const { configStore, resolved: { topology } } = this.#options;
+    return configStore?.newest ?? initialDocument(topology, {});
+  }
+}
+
+function fitnessIn(status: ClusterStatus): Fitness {
+  const reason = notReadyReasonsOf(status).find(({ kind }) => kind !== "drained");
+  return {
+    trouble: reason === undefined ? null : `is not ready (${reason.text})`,
+    reaches: status.nodes.filter(({ connected }) => connected).map(({ id }) => id),
+    groups: status.groups.concat(status.configurationGroup ?? []).map(({ id, coordinator, decided, lag }) => (
+      { id, hasCoordinator: coordinator !== null, decided, isBehind: lag > olderLagEntriesMax }
+    )),
+  };
+}
+
+function idsOf(document: ClusterDocument, names: string): NodeId[] {
+  try {
+    return selectedNodes(document, names).map(({ id }) => id);
+  } catch (error) {
+    if (!(error instanceof CarillonError)) throw error;
+    throw reworded(error, { action: "tell whether nodes may stop", remark: undefined });
+  }
+}
