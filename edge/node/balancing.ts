@@ -12,7 +12,7 @@ import type { NodeMemory } from "./memory.ts";
 import type { RunningNode } from "./start_node.ts";
 
 export interface BalancingOptions
-  extends Pick<BalancerOptions, "configStore" | "self" | "after" | "log" | "tuning"> {
+  extends Pick<BalancerOptions, "configStore" | "self" | "after" | "log" | "report" | "tuning"> {
   readonly runtime: Runtime;
   readonly node: RunningNode;
   readonly services: Services;

@@ -154,6 +154,7 @@ export class ClusterAgent {
     });
     this.balancing = this.#configStore === null ? undefined : new Balancing({
       ...options.balancing,
+      report: this.unmet.reporter(),
       runtime,
       self,
       node,

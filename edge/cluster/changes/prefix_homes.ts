@@ -17,6 +17,7 @@ import { prefixRange } from "../document/prefixes.ts";
 import { overlap } from "../document/ranges.ts";
 import { quote, quoted, refuse } from "../document/refusals.ts";
 import { intoRegion, withPinsReleased } from "./regions/targets.ts";
+import { withPlacedPrefix } from "../regions/placed.ts";
 import { isGlobal, policyOf } from "../document/policy.ts";
 
 export interface Wish {
@@ -70,11 +71,13 @@ export function planPlacement(
   return { request, placed: { prefix, ...homeOf(document, target), from, endsHistory } };
 }
 
-/** Starts the job of a planned placement, if it needs one. */
+/** Starts the job of a planned placement, if it needs one, and tells the balancer of the prefix. */
 export function withPlacement(document: ClusterDocument, request: MoveRequest): ClusterDocument {
   const next = queueJob(request)(document);
   const target = document.groups.find(({ name }) => name === request.target)!;
-  return next === document ? next : withPinsReleased(next, request, target.id);
+  if (next !== document) return withPlacedPrefix(withPinsReleased(next, request, target.id), request.from);
+  // Without shards, a prefix that is in place costs no write.
+  return request.keepsShards && document.version > 0 ? withPlacedPrefix(next, request.from) : next;
 }
 
 /** The unfinished job of an earlier request. `id` is 0 if its response was lost. The job of another prefix is never returned. */

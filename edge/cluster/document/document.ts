@@ -126,6 +126,8 @@ export interface ClusterDocument extends RegionalTopology {
   readonly failedMoves?: readonly FailedMove[];
   /** By group: its last loss of history after which a check has passed; see unchecked.ts. Earlier releases copy it unchanged. */
   readonly checkedLosses?: Readonly<Record<GroupId, number>>;
+  /** What `place` has been given; see regions/placed.ts. Earlier releases copy it unchanged. */
+  readonly placedPrefixes?: readonly string[];
   /** The latest departures, oldest first. They distinguish a repeated `nodes replace` from a conflicting one. */
   readonly departures?: readonly Departure[];
   /** The id of the next node. Ids are never reused, because peers remember a node's promises by its id. */

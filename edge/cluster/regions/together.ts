@@ -5,7 +5,10 @@ import { defaultFailures } from "../../../services/log/names.ts";
 import { etcdKeys } from "../../../services/machines/kv/etcd_layout.ts";
 import type { RegionPolicy } from "../document/policy.ts";
 
-type Rules = Pick<RegionPolicy, "together" | "pinned">;
+export interface Rules extends Pick<RegionPolicy, "together" | "pinned"> {
+  /** Those of a key's placed prefixes that fit one shard. Only a planner knows that. */
+  readonly placed?: (key: string) => readonly string[];
+}
 
 const lockSuffix = lockPrefix("");
 const failuresSuffix = defaultFailures("");
@@ -16,6 +19,7 @@ export function mayCut(policy: Rules, key: string): boolean {
   // Such a boundary lies between the names of a queue and its dead-letter log.
   const dash = key.lastIndexOf(failuresSuffix[0]!);
   if (dash > 0 && failuresSuffix.startsWith(key.slice(dash))) return false;
+  if (policy.placed?.(key).some((prefix) => prefix !== key)) return false;
   return (unitOf(policy, key) ?? key) === key;
 }
 

@@ -34,6 +34,7 @@ import {
   withPolicyReplaced,
 } from "../../document/policy.ts";
 import { rolesOfNewShard, withRoles } from "./roles.ts";
+import { placedIn } from "../../regions/placed.ts";
 import { type Contents, planSpread } from "../../regions/spread.ts";
 
 export const shrinkDelayMs = 60_000;
@@ -237,7 +238,7 @@ function emptied(
   );
   // Only the balancer would take the logs to the parts afterwards.
   const spread = attempt === undefined && policy.balance !== false
-    ? planSpread(policy, shard, staying, contents)
+    ? planSpread({ ...policy, placed: placedIn(document, policy) }, shard, staying, contents)
     : null;
   const logs = { prefix: "", homes: [shard.id] };
   let next: ClusterDocument;

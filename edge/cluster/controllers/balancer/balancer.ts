@@ -6,7 +6,7 @@ import { CarillonError } from "../../../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../../../core/ids.ts";
 import { differenceOf, overlapsAny } from "../../../../core/key_ranges.ts";
 import { mark } from "../../../../core/mark.ts";
-import { groupName, type GroupSpec } from "../../../../core/topology.ts";
+import { groupName } from "../../../../core/topology.ts";
 import type { NodeView } from "../../../../core/view.ts";
 import { type Homed, plainName } from "../../../../services/machines/log/command.ts";
 import { failureLog } from "../../../util/failure_log.ts";
@@ -17,7 +17,8 @@ import { canMoveLogs, startLogMoves } from "../../changes/log_moves.ts";
 import { startJob } from "../../changes/move_jobs.ts";
 import { allWithin } from "../../document/ranges.ts";
 import { isInvited } from "../../document/refusals.ts";
-import type { RegionPolicy } from "../../document/policy.ts";
+import type { ReportUnmet } from "../../document/unmet.ts";
+import { CutTenants, type Region, type Usage } from "./cut_tenants.ts";
 import { groupsOfShards } from "../../changes/regions/roles.ts";
 import type { Contents } from "../../regions/spread.ts";
 import { pressuresOf, restingVerdict, retryVerdict, stuckVerdict } from "./explain.ts";
@@ -31,6 +32,7 @@ import {
   planFill,
   type PlannedMove,
   planRelief,
+  type Shard,
 } from "../../regions/balance/planner.ts";
 import type { BalanceReport } from "../../regions/balance/report.ts";
 import {
@@ -84,19 +86,14 @@ export interface BalancerOptions {
   readonly mono: () => Millis;
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly log: (sentence: string) => void;
+  readonly report: ReportUnmet;
   readonly tuning?: Partial<BalanceTuning> | undefined;
-}
-
-/** The region as one document has it. */
-interface Region {
-  readonly document: ClusterDocument;
-  readonly policy: RegionPolicy;
-  readonly groups: readonly GroupSpec[];
 }
 
 /** What a node remembers while it runs the balancer. */
 class Memory {
   readonly windows = new Windows();
+  readonly tenants = new CutTenants();
   /** The last regular survey. */
   polled:
     | { readonly atMs: Millis; readonly survey: Survey; readonly cpu: ReadonlyMap<NodeId, number> }
@@ -183,14 +180,16 @@ export class Balancer {
   #actWithin(ms: Millis): void {
     const { configStore, mono, after } = this.#options;
     const region = this.#region(configStore.document);
-    if (this.#isClosed || region === null || region.groups.length < 2 || region.policy.balance === false) {
-      if (this.#memory.polled !== null) this.#memory = new Memory();
-      return;
-    }
+    if (this.#isClosed || region === null || region.groups.length < 2) return this.#forget();
     const atMs = mono() + ms;
     if (this.#timer !== null && this.#timer.atMs <= atMs) return;
     this.#timer?.cancel();
     this.#timer = { atMs, cancel: after(ms, () => void this.#run()) };
+  }
+
+  #forget(): void {
+    this.#memory = new Memory();
+    this.#options.report([]);
   }
 
   async #run(): Promise<void> {
@@ -208,15 +207,32 @@ export class Balancer {
 
   /** Returns the time until it has to be called again. */
   async #act(): Promise<Millis> {
-    const { configStore, mono } = this.#options;
+    const { configStore, mono, after, report } = this.#options;
     const { pollMs, quickPollMs } = this.#tuning;
     const region = this.#region(configStore.newest);
-    if (region === null || region.groups.length < 2 || region.policy.balance === false) return pollMs;
-    const hasEmpty = hasEmptyShard(region);
+    if (region === null || region.groups.length < 2) return pollMs;
+    const isOn = region.policy.balance !== false;
     if (!this.#runsHere(region)) {
-      this.#memory = new Memory();
-      return hasEmpty ? quickPollMs : pollMs;
+      this.#forget();
+      return isOn && hasEmptyShard(region) ? quickPollMs : pollMs;
     }
+    if (!isOn && this.#memory.polled !== null) this.#memory = new Memory();
+    const memory = this.#memory;
+    await memory.tenants.find(region, () => new Promise((resolve) => after(0, resolve)));
+    try {
+      return isOn ? await this.#advance(region) : pollMs;
+    } finally {
+      const pause = mono() < memory.retryAtMs ? retryVerdict(memory.retryAtMs - mono()) : null;
+      const silence = memory.polled && silenceIn(region, memory.polled.survey);
+      report(memory.tenants.unmet(region, this.#obstacle(region) ?? pause ?? silence));
+    }
+  }
+
+  /** Starts at most one plan. Returns the time until the next attempt. */
+  async #advance(region: Region): Promise<Millis> {
+    const { mono } = this.#options;
+    const { pollMs, quickPollMs } = this.#tuning;
+    const hasEmpty = hasEmptyShard(region);
     const memory = this.#memory;
     const isDue = mono() >= (memory.polled?.atMs ?? -Infinity) + pollMs;
     if (isDue) await this.#poll(region);
@@ -227,9 +243,34 @@ export class Balancer {
     this.#review(region);
     if (mono() < memory.retryAtMs) return Math.min(untilPollMs, memory.retryAtMs - mono());
     if (await this.#moveLogs(region)) return quickPollMs;
-    if (hasEmpty) return Math.min(untilPollMs, await this.#fillEmpty(region));
-    if (isDue) await this.#balance(region);
-    return untilPollMs;
+    const waitMs = hasEmpty ? await this.#fillEmpty(region) : untilPollMs;
+    if (isDue && !hasEmpty) await this.#balance(region);
+    // It comes last, so that a join that keeps failing prevents no relief.
+    if (memory.started === null && memory.tenants.mayJoin(region)) await this.#join(region);
+    return Math.min(untilPollMs, waitMs);
+  }
+
+  async #join(region: Region): Promise<void> {
+    const { tenants, polled } = this.#memory;
+    const survey = await this.#survey(region, { withKeys: true });
+    if (silenceIn(region, survey) !== null) return;
+    const cpu = polled!.cpu.size > 0 ? polled!.cpu : cpuBetween(polled!.survey, survey);
+    const isMeasured = polled!.cpu.size > 0 ||
+      this.#options.mono() >= polled!.atMs + this.#tuning.quickPollMs;
+    const moves = tenants.plan(
+      region,
+      this.#usage(shardsIn(survey, region.policy, region.groups, new Map())),
+      (holders) =>
+        isMeasured && total(holders.map((group) => cpuOf(group, cpu))) < this.#tuning.busyAbove / 2,
+    );
+    MARK: mark?.("balance: joins a tenant", moves.length > 0);
+    if (moves.length > 0) {
+      await this.#carryOut(region, { kind: "move", moves }, total(countsIn(region, survey)));
+    }
+  }
+
+  #usage(shards: readonly Shard[]): Usage {
+    return { shards, windows: this.#memory.windows.closed, busyAbove: this.#tuning.busyAbove };
   }
 
   async #poll(region: Region): Promise<void> {
@@ -301,7 +342,8 @@ export class Balancer {
     if (silenceIn(region, survey) !== null) return;
     // Logs use no key index, so here they count only by their appends.
     const shards = shardsIn(survey, region.policy, region.groups, new Map());
-    const plan = planRelief(region.policy, shards, windows.closed, this.#tuning.busyAbove);
+    const rules = memory.tenants.rules(region, this.#usage(shards));
+    const plan = planRelief(rules, shards, windows.closed, this.#tuning.busyAbove);
     MARK: mark?.("balance: relieves a busy shard", plan.kind === "move");
     await this.#carryOut(region, plan, count);
   }
@@ -314,7 +356,8 @@ export class Balancer {
     if (silenceIn(region, survey) !== null) return false;
     const homes = await this.#logHomes(region);
     memory.tried = count;
-    const plan = planFill(policy, shardsIn(survey, policy, groups, homes), {
+    const shards = shardsIn(survey, policy, groups, homes);
+    const plan = planFill(memory.tenants.rules(region, this.#usage(shards)), shards, {
       latest: loadIn(callsIn(survey), policy, groups, homes),
       samples: samplesIn(survey),
       cpu: total(groups.map((group) => cpuOf(group, memory.polled!.cpu))),
@@ -453,8 +496,8 @@ function total(values: readonly number[]): number {
 }
 
 function isSameLayout(a: Region, b: Region): boolean {
-  const rulesOf = ({ policy, groups }: Region): string =>
-    JSON.stringify([policy.together, policy.pinned, groups.map(({ id }) => id)]);
+  const rulesOf = ({ document, policy, groups }: Region): string =>
+    JSON.stringify([policy.together, policy.pinned, document.placedPrefixes, groups.map(({ id }) => id)]);
   return rulesOf(a) === rulesOf(b) && a.groups.every(({ keys }, at) => {
     const { added, removed } = differenceOf(keys, b.groups[at]!.keys);
     return added.length + removed.length === 0;

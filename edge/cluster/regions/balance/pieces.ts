@@ -5,10 +5,9 @@
 import { compareKeys, indexFrom, rangeAt } from "../../../../core/key_ranges.ts";
 import type { KeyRange } from "../../../../core/topology.ts";
 import { allWithin } from "../../document/ranges.ts";
-import type { RegionPolicy } from "../../document/policy.ts";
-import { mayCut } from "../together.ts";
+import { mayCut, type Rules } from "../together.ts";
 
-export type Rules = Pick<RegionPolicy, "together" | "pinned">;
+export type { Rules };
 
 /** A sampled key, and how much it stands for. */
 export interface Point {

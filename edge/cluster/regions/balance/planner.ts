@@ -249,7 +249,7 @@ function distanceOf(contents: readonly Point[], points: readonly Point[], calls:
 }
 
 /** The target after this part of the source's keys has arrived. */
-function receiving(target: Shard, source: Shard, part: number): Shard {
+export function receiving(target: Shard, source: Shard, part: number): Shard {
   const plus = (own: Space, { keyBytes }: Space): Space => ({
     ...own,
     share: own.share + part * keyBytes / own.bytesMax,
@@ -257,7 +257,7 @@ function receiving(target: Shard, source: Shard, part: number): Shard {
   return { ...target, index: plus(target.index, source.index), disk: plus(target.disk, source.disk) };
 }
 
-function spaceOf({ index, disk }: Shard): number {
+export function spaceOf({ index, disk }: Shard): number {
   return Math.max(index.share, disk.share);
 }
 
