@@ -22,6 +22,7 @@ import { Acknowledged } from "./check/durable.ts";
 import { Errors } from "./check/errors.ts";
 import { checkIndependence } from "./check/independence.ts";
 import { checkCleanedUp, checkLogsCleanedUp } from "./check/leftovers.ts";
+import { checkHostLoss, checkMaintenance } from "./check/maintenance.ts";
 import { Promises } from "./check/promises.ts";
 import { Residency } from "./check/residency.ts";
 import { Retention } from "./check/retention.ts";
@@ -223,6 +224,11 @@ export class World {
       await this.wipes.complete(2 * convergeMsMax);
     }
     this.closing = true;
+    for (
+      const [name, check] of [["host-maintenance", checkMaintenance], ["host-loss", checkHostLoss]] as const
+    ) {
+      if (has(this.plan, name)) await this.#complete(name, () => check(this, begin), 10 * convergeMsMax);
+    }
     if (this.disaster !== null) await this.disaster.complete(convergeMsMax);
     if (this.plan.sharding !== undefined) {
       await this.#complete("the settling of the shards", () => checkSettling(this, begin), 5 * convergeMsMax);

@@ -47,6 +47,9 @@ const rows: readonly Row[] = [
   [1, large(["deployed-hosts", "shards", "default-timers"], unchanged)],
   // Machines that fail for long, or together.
   [1, { only: ["deployed-hosts", "host-outages", "registers"] }],
+  [1, { only: ["deployed-hosts", "host-maintenance"], seconds: 1 }],
+  [1, { only: ["hosts", "host-maintenance"], seconds: 1 }],
+  [1, { only: ["deployed-hosts", "host-loss"], seconds: 1 }],
   [1, large(["host-outages"], [...unchanged, "repairs"])],
   [1, { with: ["one-region", "rolling-restart", "join"], without: [...otherChanges, "bootstrap"] }],
   [1, { with: ["rolling-restart"], without: [...otherChanges, "join"] }],

@@ -61,7 +61,9 @@ export const shards: readonly Feature[] = [
       const { topology, founding, safetyMs } = plan;
       const home = homeOf(plan);
       const isDeployed = has(plan, "deployed-hosts");
-      const hosts = isDeployed ? 3 : prng.pick([has(plan, "host-outages") ? 3 : 0, 3, 3, 4]);
+      const hosts = isDeployed
+        ? 3
+        : prng.pick([has(plan, "host-outages", "host-maintenance", "host-loss") ? 3 : 0, 3, 3, 4]);
       const domains = home.slice(0, hosts && home.length).map((id, at) =>
         [id, { host: `h${at % hosts}`, ...!isDeployed && { zone: `z${at % hosts % 2}` } }] as const
       );
@@ -186,6 +188,23 @@ export const shards: readonly Feature[] = [
     leastMs: 12_000,
     apply: (plan, prng) => withFaults(plan, hostOutages(plan, prng)),
   },
+  // These follow the other faults. See check/maintenance.ts.
+  ...["host-maintenance", "host-loss"].map((name): Feature => ({
+    name,
+    chance: 0,
+    ...ofShards,
+    excludes: {
+      "its oracle is for synced disks": ["async", "diskless"],
+      "it needs all machines of three hosts": [
+        "permanent-fault",
+        "dead-node",
+        "departure",
+        "shard-shrinking",
+        "region-loss",
+      ],
+    },
+    apply: () => ({}),
+  })),
   {
     // A silence before the configuration is stored causes no repair, so these begin at a step.
     name: "repairs",
