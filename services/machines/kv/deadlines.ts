@@ -1,177 +1,180 @@
 /**
- * The expiry index of entries with a TTL. A deadline is the timestamp of the command that set it plus the TTL. Keys
- * without a TTL cost nothing here.
+ * The deadlines of entries with a TTL. A deadline is the timestamp of the command that set it plus the TTL. In memory, it is part
+ * of the key's entry in the index. In the data files, it is an item of its own, so that a renewal need not read or write the value.
+ *
+ *   item: head length u16 · tag u8 · deadline u53 · key
  */
+import { assert } from "../../../core/assert.ts";
 import type { Micros } from "../../../core/ids.ts";
-import { type Position, start } from "../../../core/position.ts";
-import { binaryBytes } from "../../memory/bytes.ts";
+import type { Position } from "../../../core/position.ts";
+import { binaryBytes, type Reader, writeU53 } from "../../memory/bytes.ts";
+import { copyPart } from "../../memory/copy.ts";
 import { Tree } from "../../memory/tree.ts";
-import { indexBytesOf, KeyIndex } from "../store/key_index.ts";
+import type { KeyRange } from "../keys.ts";
+import type { DataFiles } from "../store/data_files.ts";
+import type { KeyIndex } from "../store/key_index.ts";
+import { deadlinesTag } from "../store/metadata.ts";
+import { ttlBytes } from "./command.ts";
 
 /** A key with its deadline. */
 export type Deadline = readonly [key: string, at: Micros];
 
-const timeBytes = 7;
+/** What a deadline adds to `heldBytes`: its fields in the index, and its item's end and checksum. */
+export const deadlineIndexBytes = 28;
 
+/** Methods that take a key look it up in the index, which changes the entry found. */
 export class Deadlines {
-  /** Stores each key's deadline in the version field, and the millisecond of its last renewal as the address. */
-  readonly #byKey = new KeyIndex();
-  /** Keyed by the big-endian deadline followed by the entry's key. */
-  readonly #byTime = new KeyIndex();
-  #first: Micros | null = null;
-  /** The earliest deadline was deleted, and `#first` has not been recomputed. */
-  #isStale = false;
-  readonly #views = new Set<Tree>();
-  /** Called when a new deadline is earlier than all others. */
+  /** Called when a deadline may be earlier than the last result of `firstExcept`. */
   onFirst: () => void = () => {};
   onSet: (key: string) => void = () => {};
-  /** Whether a move keeps the key from expiring. */
-  #isSuspended: (key: string) => boolean = () => false;
-  /** All earlier keys of `#byTime` are suspended. There may be millions, so they are passed only once. */
-  #suspendedUpTo = "";
+  readonly #index: KeyIndex;
+  readonly #files: DataFiles;
+  readonly #views = new Set<Tree>();
+  /** A deadline from here on is no reason to call `onFirst`. */
+  #reported: Micros = Infinity;
+  /** The range around a key that a move keeps from expiring. */
+  #suspendedAround: (key: string) => KeyRange | null = () => null;
+
+  constructor(index: KeyIndex, files: DataFiles) {
+    this.#index = index;
+    this.#files = files;
+  }
 
   get size(): number {
-    return this.#byKey.size;
+    return this.#index.expiring;
   }
 
   get heldBytes(): number {
-    return this.#byKey.heldBytes + this.#byTime.heldBytes;
-  }
-
-  /** The earliest deadline that is not suspended; null if there is none. */
-  get first(): Micros | null {
-    if (this.#isStale) {
-      this.#isStale = false;
-      this.#first = this.firstExcept(() => false);
-    }
-    return this.#first;
+    return this.size * deadlineIndexBytes;
   }
 
   /** The earliest deadline among the keys that are neither suspended nor held. */
   firstExcept(isHeld: (key: string) => boolean): Micros | null {
-    let first: Micros | null = null;
-    let areAllSuspended = true;
-    this.#byTime.walk(this.#suspendedUpTo, null, false, () => {
-      const timed = this.#byTime.key;
-      const key = timed.slice(timeBytes);
-      if (!this.#isSuspended(key)) {
-        areAllSuspended = false;
-        if (!isHeld(key)) first = timeOf(timed);
-      } else if (areAllSuspended) this.#suspendedUpTo = timed;
-      return first === null;
-    });
+    const first = this.#earliest(Number.MAX_SAFE_INTEGER, 1, isHeld)[0]?.[1] ?? null;
+    this.#reported = first ?? Infinity;
     return first;
   }
 
+  /** Up to `limit` such keys that have expired at `now`, by deadline and then by key. All replicas must agree on that order. */
+  due(now: Micros, limit: number, isHeld: (key: string) => boolean = () => false): readonly string[] {
+    return this.#earliest(now, limit, isHeld).map(([key]) => key);
+  }
+
+  #earliest(until: Micros, limit: number, isHeld: (key: string) => boolean): readonly Deadline[] {
+    const found: Deadline[] = [];
+    if (this.size === 0) return found;
+    for (const order = this.#index.byDeadline(); order.deadline <= until && found.length < limit;) {
+      const { deadline } = order;
+      const key = order.take();
+      const suspended = this.#suspendedAround(key);
+      if (suspended !== null) order.skip(suspended.from, suspended.to);
+      else if (!isHeld(key)) found.push([key, deadline]);
+    }
+    return found;
+  }
+
   /** Call it again whenever the suspended keys change. */
-  suspend(isSuspended: (key: string) => boolean): void {
-    this.#isSuspended = isSuspended;
-    this.#suspendedUpTo = "";
-    this.#isStale = true;
+  suspend(around: (key: string) => KeyRange | null): void {
+    this.#suspendedAround = around;
+    this.#reported = Infinity;
     this.onFirst();
   }
 
   /** Null for a key without a TTL. */
   of(key: string): Micros | null {
-    return this.size > 0 && this.#byKey.find(key) ? this.#byKey.version.major : null;
+    return this.size > 0 && this.#index.find(key) ? this.#index.deadline : null;
   }
 
   /** The first key of a range that has a TTL. */
   firstKey(from: string, to: string | null): string | null {
     let first: string | null = null;
-    this.#byKey.walk(from, to, false, () => {
-      first = this.#byKey.key;
+    this.#index.walkExpiring(from, to, (key) => {
+      first = key;
       return false;
     });
     return first;
   }
 
-  /** Like `of`, for the key in the `length` bytes at `from`; 0 if it has no TTL. */
-  ofBytes(bytes: Uint8Array, from: number, length: number): Micros {
-    return this.size > 0 && this.#byKey.findBytes(bytes, from, length) ? this.#byKey.version.major : 0;
+  set(key: string, at: Micros): void {
+    const exists = this.#index.find(key);
+    assert(exists, "Cannot set a deadline: its key has no entry");
+    this.onSet(key);
+    this.setFound(at, binaryBytes(key), 0, key.length);
   }
 
-  set(key: string, at: Micros): void {
-    this.onSet(key);
-    this.#keep(key, this.#forget(key));
-    this.#byKey.find(key);
-    this.#byKey.set({ ...start, major: at }, 0);
-    const { first } = this;
-    const timed = timeText(at) + key;
-    this.#byTime.find(timed);
-    this.#byTime.set(start, 0);
-    if (this.#isSuspended(key)) return;
-    if (timed < this.#suspendedUpTo) this.#suspendedUpTo = timed;
-    if (first !== null && at >= first) return;
-    this.#first = at;
+  /** Like `set`, for the entry that the index has found, whose key is in the `length` bytes at `from`. Does not call `onSet`. */
+  setFound(at: Micros, key: Uint8Array, from: number, length: number): void {
+    this.#release();
+    this.#index.setDeadline(at, this.store(at, key, from, length));
+    if (at >= this.#reported) return;
+    if (this.#suspendedAround(this.#index.key) !== null) return;
+    this.#reported = at;
     this.onFirst();
   }
 
-  /** Call for a key with a TTL. Not replicated state: a checkpoint omits it. */
+  /** Removes the deadline of the entry that the index has found, if it has one. */
+  deleteFound(): void {
+    if (this.#index.deadline === null) return;
+    this.#release();
+    this.#index.clearDeadline();
+  }
+
+  /** Adds a deadline's item, and returns its address. */
+  store(at: Micros, key: Uint8Array, from: number, length: number): number {
+    const files = this.#files;
+    const address = files.addMetadata(deadlinesTag, ttlBytes + length);
+    writeU53(files.bytes, files.at, at);
+    copyPart(key, from, from + length, files.bytes, files.at + ttlBytes);
+    return address;
+  }
+
+  /** See `State.metadataMoved`. */
+  moved(head: Reader, from: number, to: number): boolean {
+    const index = this.#index;
+    head.skip(ttlBytes);
+    const isCurrent = index.findBytes(head.bytes, head.at, head.left) && index.deadline !== null &&
+      index.deadlineAddress === from;
+    if (isCurrent) index.deadlineAddress = to;
+    return isCurrent;
+  }
+
+  /** Not replicated state: a checkpoint omits it. */
   noteRenewal(key: string, at: Micros): void {
-    if (this.#byKey.find(key)) this.#byKey.move(Math.ceil(at / 1_000));
+    if (this.of(key) !== null) this.#index.renewedAtMs = Math.ceil(at / 1_000);
   }
 
   /** 0 if no renewal has been noted since the deadline was set. */
   renewedAt(key: string): Micros {
-    return this.#byKey.find(key) ? this.#byKey.address * 1_000 : 0;
-  }
-
-  delete(key: string): void {
-    const before = this.#forget(key);
-    if (before !== 0) this.#keep(key, before);
-  }
-
-  /** As `delete`, for a key that is `length` bytes from `from` on. */
-  deleteBytes(bytes: Uint8Array, from: number, length: number): void {
-    if (this.#byKey.findBytes(bytes, from, length)) this.delete(this.#byKey.key);
-  }
-
-  /** Up to `limit` keys that have expired at `now`, earliest first. Skips held keys. */
-  due(now: Micros, limit: number, isHeld: (key: string) => boolean = () => false): readonly string[] {
-    const keys: string[] = [];
-    this.#byTime.walk("", timeText(now + 1), false, () => {
-      const key = this.#byTime.key.slice(timeBytes);
-      if (!isHeld(key)) keys.push(key);
-      return keys.length < limit;
-    });
-    return keys;
+    return this.of(key) === null ? 0 : this.#index.renewedAtMs * 1_000;
   }
 
   /** A stable view of the current deadlines. */
   view(): DeadlinesView {
     const changed = new Tree();
     this.#views.add(changed);
-    return new DeadlinesView(this, this.#byKey, changed, () => this.#views.delete(changed));
+    return new DeadlinesView(this, this.#index, changed, () => this.#views.delete(changed));
   }
 
-  /** Returns the deadline that the key had, 0 for none. */
-  #forget(key: string): Micros {
-    if (!this.#byKey.find(key)) return 0;
-    const at = this.#byKey.version.major;
-    this.#byKey.remove();
-    this.#byTime.find(timeText(at) + key);
-    this.#byTime.remove();
-    if (at === this.#first) this.#isStale = true;
-    return at;
-  }
-
-  /** Saves a key's previous deadline for the open views. */
-  #keep(key: string, before: Micros): void {
-    for (const changed of this.#views) if (changed.get(key) === -1) changed.set(key, before);
+  /** Frees the item of the deadline that is about to change, and saves that for the open views. */
+  #release(): void {
+    const { deadline } = this.#index;
+    if (deadline !== null) this.#files.free(this.#index.deadlineAddress);
+    if (this.#views.size === 0) return;
+    const { key } = this.#index;
+    for (const changed of this.#views) if (changed.get(key) === -1) changed.set(key, deadline ?? 0);
   }
 }
 
 export class DeadlinesView {
   readonly #now: Deadlines;
-  readonly #byKey: KeyIndex;
+  readonly #index: KeyIndex;
   /** The previous deadline (0 for none) of each key that has changed since the view was opened. */
   readonly #changed: Tree;
   readonly close: () => void;
 
-  constructor(now: Deadlines, byKey: KeyIndex, changed: Tree, close: () => void) {
+  constructor(now: Deadlines, index: KeyIndex, changed: Tree, close: () => void) {
     this.#now = now;
-    this.#byKey = byKey;
+    this.#index = index;
     this.#changed = changed;
     this.close = close;
   }
@@ -189,10 +192,9 @@ export class DeadlinesView {
     const found: Deadline[] = [];
     let next: string | null = null;
     let seen = 0;
-    this.#byKey.walk(from, null, false, () => {
-      const { key, version } = this.#byKey;
+    this.#index.walkExpiring(from, null, (key, at) => {
       if (seen++ === limit) next = key;
-      else if (this.#changed.get(key) === -1) found.push([key, version.major]);
+      else if (this.#changed.get(key) === -1) found.push([key, at]);
       return next === null;
     });
     seen = 0;
@@ -221,22 +223,9 @@ export class DeadlinesView {
   }
 }
 
-/** What a deadline of a key of this length adds to `heldBytes`. */
-export function deadlineIndexBytes(keyLength: number): number {
-  return indexBytesOf(keyLength) + indexBytesOf(timeBytes + keyLength);
-}
-
-/** Big-endian, so that the binary strings sort like the numbers. */
-function timeText(at: Micros): string {
-  let text = "";
-  for (let byte = timeBytes - 1; byte >= 0; byte--) {
-    text += String.fromCharCode(Math.floor(at / 2 ** (8 * byte)) % 256);
-  }
-  return text;
-}
-
-function timeOf(text: string): Micros {
-  return binaryBytes(text.slice(0, timeBytes)).reduce((at, byte) => at * 256 + byte, 0);
+/** What a deadline of a key of this length takes in a data file: its item, and that again in the table. */
+export function deadlineDataBytes(keyLength: number): number {
+  return 2 * (3 + ttlBytes + keyLength) + 8;
 }
 
 /** The deadline for a TTL that is set by the command at this position. */

@@ -1,11 +1,11 @@
 /**
- * The entries of one group: an in-memory index of all keys, the values in data files, and the expiry index. An
+ * The entries of one group: an in-memory index of all keys, the values in data files, and their deadlines. An
  * entry's version is the position of its last write.
  *
  *   item: head length u16 · service u8 · version 10 bytes · key · type · value
  */
 import type { Micros } from "../../../core/ids.ts";
-import type { Position } from "../../../core/position.ts";
+import { comparePositions, type Position } from "../../../core/position.ts";
 import { positionBytes, Reader, writePosition } from "../../memory/bytes.ts";
 import { readType } from "../../memory/content.ts";
 import type { Hash } from "../../memory/hash.ts";
@@ -41,7 +41,7 @@ export const keyAt = versionAt + positionBytes;
 
 export class Entries {
   readonly index = new KeyIndex();
-  readonly deadlines = new Deadlines();
+  readonly deadlines: Deadlines;
   readonly files: DataFiles;
   readonly digests: RangeDigests = new RangeDigests(this);
   /** Total size of all keys and values. */
@@ -52,6 +52,7 @@ export class Entries {
 
   constructor(files: DataFiles) {
     this.files = files;
+    this.deadlines = new Deadlines(this.index, files);
     this.deadlines.onSet = (key) => this.digests.touch(key);
   }
 
@@ -81,25 +82,31 @@ export class Entries {
     entry.copy(left, bytes, at + keyAt);
     this.index.set(position, address);
     if (!this.digests.isEmpty) this.digests.touch(this.index.key);
-    if (deadline !== null) this.deadlines.set(this.index.key, deadline);
-    else if (this.deadlines.size > 0) this.deadlines.deleteBytes(bytes, at + keyAt, keyLength);
+    if (deadline !== null) this.deadlines.setFound(deadline, bytes, at + keyAt, keyLength);
+    else if (exists) this.deadlines.deleteFound();
     return address;
   }
 
   /** Deletes the entry that the index has found. */
   delete(): void {
     if (!this.digests.isEmpty) this.digests.touch(this.index.key);
-    if (this.deadlines.size > 0) this.deadlines.delete(this.index.key);
+    this.deadlines.deleteFound();
     this.#subtract();
     this.index.remove();
   }
 
-  /** Indexes an item of a data file. `head` is positioned at its key. Returns false if the key is already indexed. */
-  adopt(head: Reader, version: number, address: number, size: number): boolean {
-    if (this.index.findBytes(head.bytes, head.at, head.left)) return false;
-    this.index.copy(head.bytes, version, address);
+  /** Counts a restored item of this size. */
+  adopt(size: number): void {
     this.bytes += size - keyAt;
     this.largestBytes = Math.max(this.largestBytes, size - keyAt);
+  }
+
+  /** See `State.moved`. */
+  moved(head: Reader, from: number, to: number): boolean {
+    const { index } = this;
+    head.skip(positionBytes);
+    if (!index.findBytes(head.bytes, head.at, head.left) || index.address !== from) return false;
+    index.move(to);
     return true;
   }
 
@@ -126,7 +133,7 @@ export class Entries {
       }
       const { key, version, address } = index;
       const entry = range.keysOnly
-        ? { key, version, type: "", bytes: noBytes, ...this.#expiry(key) }
+        ? { key, version, type: "", bytes: noBytes, ...expiryOf(index.deadline) }
         : this.read(key, version, address);
       bytes += range.keysOnly ? key.length : this.files.size(address) - keyAt;
       if (entry instanceof Promise) allHere = false;
@@ -146,6 +153,18 @@ export class Entries {
       return true;
     });
     return { entries, bytes };
+  }
+
+  /** The latest version in a range; null if it is empty. */
+  newestIn({ from, to }: KeyRange): Position | null {
+    const { index } = this;
+    let newest: Position | null = null;
+    index.walk(from, to, false, () => {
+      const { version } = index;
+      if (newest === null || comparePositions(version, newest) > 0) newest = version;
+      return true;
+    });
+    return newest;
   }
 
   /** Up to `limit` keys of a range, in order, each with the bytes of its stored type and value. Loads nothing. */
@@ -170,7 +189,7 @@ export class Entries {
     const { index } = this;
     index.walk("", null, false, () => {
       hash.text(index.key).number(this.files.checksum(index.address));
-      const at = this.deadlines.of(index.key);
+      const at = index.deadline;
       if (at !== null) hash.number(at);
       return true;
     });
@@ -181,12 +200,12 @@ export class Entries {
     this.bytes -= this.files.size(this.index.address) - keyAt;
   }
 
-  /** Reads the entry stored at `address`. */
+  /** Reads the entry stored at `address`. By default, it has the expiry of the entry that the index has found. */
   read(
     key: string,
     version: Position,
     address: number,
-    expiry: Expiry = this.#expiry(key),
+    expiry: Expiry = expiryOf(this.index.deadline),
   ): Stored | Promise<Stored> {
     const { files } = this;
     if (files.locate(address)) {
@@ -211,10 +230,6 @@ export class Entries {
     const stored = { key, version, type, bytes: reader.slice(reader.left) };
     // Even an empty spread is a measurable part of a scan.
     return expiry === none ? stored : { ...stored, ...expiry };
-  }
-
-  #expiry(key: string): Expiry {
-    return expiryOf(this.deadlines.of(key));
   }
 }
 

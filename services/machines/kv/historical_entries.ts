@@ -120,7 +120,7 @@ export class HistoricalEntries {
 
   /** The current entries that already existed at the position. */
   #present(range: Bounds, reverse: boolean, enough: number): Found[] {
-    const { index, deadlines } = this.#entries;
+    const { index } = this.#entries;
     const seenMax = Math.max(enough, stretchKeys);
     const found: Found[] = [];
     let seen = 0;
@@ -131,7 +131,7 @@ export class HistoricalEntries {
       }
       const { key, version, address } = index;
       if (comparePositions(version, this.#at) > 0) return true;
-      found.push({ key, version, deadline: deadlines.of(key), value: address });
+      found.push({ key, version, deadline: index.deadline, value: address });
       return true;
     });
     return found;

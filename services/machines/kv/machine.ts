@@ -4,7 +4,7 @@
 import type { Micros, Millis } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
 import { defaultServiceLimits } from "../../limits.ts";
-import { binaryBytes, binaryString, positionBytes, Reader, Writer } from "../../memory/bytes.ts";
+import { binaryBytes, binaryString, Reader, Writer } from "../../memory/bytes.ts";
 import { readType, skipType, typeBytes, writeType } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
 import { type Claim, keysOf } from "../parking/claims.ts";
@@ -14,6 +14,7 @@ import { badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { ItemLoader, Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import { DataFiles } from "../store/data_files.ts";
+import { deadlinesTag } from "../store/metadata.ts";
 import {
   always,
   ifAbsent,
@@ -69,6 +70,7 @@ const scratch = new Uint8Array(4 << 10);
 
 export class KvMachine implements Machine {
   readonly outcomes: Outcomes = kvOutcomes;
+  readonly tags: readonly number[] = [deadlinesTag];
   /** Not part of the replicated state: replicas may retain different amounts of history. */
   readonly history: History;
   /** The key ranges that have moved in or out. */
@@ -80,7 +82,7 @@ export class KvMachine implements Machine {
     write: (position, value) => this.#store(position, counterKey, "", value, null),
   });
   readonly #steps: MoveSteps;
-  /** Called when `deadlines.first` may be earlier than before. */
+  /** Called when `firstDeadline` may be earlier than before. */
   onDeadline: () => void = () => {};
   /** Whether a parked command touches the key. Such a key does not expire, since commit votes may depend on it. */
   isHeld: (key: string) => boolean = () => false;
@@ -192,10 +194,8 @@ export class KvMachine implements Machine {
 
   /** The earliest deadline among the keys that can expire now. */
   get firstDeadline(): Micros | null {
-    return this.deadlines.size === 0 ? null : this.deadlines.firstExcept(this.isHeld);
+    return this.deadlines.firstExcept(this.isHeld);
   }
-
-  readonly #cannotExpire = (key: string): boolean => this.isHeld(key) || this.moves.isSuspended(key);
 
   /** The version that a key has now; null if there is no such entry. */
   versionOf(key: string): Position | null {
@@ -361,7 +361,7 @@ export class KvMachine implements Machine {
     reader.skip(1);
     const until = reader.left >= ttlBytes ? reader.u53() : Infinity;
     const { deadlines, index } = this.#entries;
-    const keys = deadlines.due(Math.min(position.major, until), expiredPerCommand, this.#cannotExpire);
+    const keys = deadlines.due(Math.min(position.major, until), expiredPerCommand, this.isHeld);
     for (const key of keys) {
       // In a move below command level 3, a copy of another group's entry expires silently.
       if (!this.moves.isForeign(key)) this.erase(position, key);
@@ -413,15 +413,8 @@ export class KvMachine implements Machine {
   }
 
   /** The latest version in a range; null if it is empty. */
-  newestIn({ from, to }: KeyRange): Position | null {
-    const { index } = this.#entries;
-    let newest: Position | null = null;
-    index.walk(from, to, false, () => {
-      const { version } = index;
-      if (newest === null || comparePositions(version, newest) > 0) newest = version;
-      return true;
-    });
-    return newest;
+  newestIn(range: KeyRange): Position | null {
+    return this.#entries.newestIn(range);
   }
 
   /** Whether a command after this position may have changed the range, or is parked and may change it. */
@@ -484,7 +477,7 @@ export class KvMachine implements Machine {
     return this.#entries.measure(range);
   }
 
-  /** The estimated memory of the key index and the expiry index. */
+  /** The estimated memory of the key index, with the deadlines. */
   get keyBytes(): number {
     return this.#entries.index.heldBytes + this.deadlines.heldBytes;
   }
@@ -536,12 +529,12 @@ export class KvMachine implements Machine {
       this.losses.all.length === 0;
   }
 
-  snapshot(): KvItems {
+  snapshot(_position?: Position, hasMetadata = false): KvItems {
     const { index, bytes, deadlines } = this.#entries;
     return new KvItems(
       { newest: this.#newest, entries: index.size, bytes },
       this.moves.isEmpty ? null : this.moves.write(),
-      deadlines.size === 0 ? null : deadlines.view(),
+      deadlines.size === 0 ? null : hasMetadata ? deadlines.size : deadlines.view(),
       this.losses.write(),
     );
   }
@@ -554,8 +547,8 @@ export class KvMachine implements Machine {
     this.history.poll(now, unreadMs);
   }
 
-  restore(position: Position, files: DataFiles): ItemLoader {
-    return new KvLoader(position, new Entries(files), (restored) => this.#replace(position, restored));
+  restore(position: Position, files: DataFiles, hasMetadata = false): ItemLoader {
+    return new KvLoader(position, new Entries(files), hasMetadata, (state) => this.#replace(position, state));
   }
 
   restoreOld(position: Position, files: DataFiles): Loader {
@@ -567,11 +560,11 @@ export class KvMachine implements Machine {
   }
 
   moved(head: Reader, from: number, to: number): boolean {
-    const { index } = this.#entries;
-    head.skip(positionBytes);
-    if (!index.findBytes(head.bytes, head.at, head.left) || index.address !== from) return false;
-    index.move(to);
-    return true;
+    return this.#entries.moved(head, from, to);
+  }
+
+  metadataMoved(_tag: number, head: Reader, from: number, to: number): boolean {
+    return this.deadlines.moved(head, from, to);
   }
 
   get #newest(): Position {

@@ -78,14 +78,13 @@ export class MoveSteps {
       reader,
       entries,
     );
-    // The next search for a deadline passes the suspended entries of all moves again.
     if (changesOwner.includes(op) && entries.keys(move, 1).length > 0) this.suspend(entries);
     return result;
   }
 
   /** Tells the deadlines which entries cannot expire now. */
   suspend({ deadlines }: Entries): void {
-    deadlines.suspend((key) => this.#moves.isSuspended(key));
+    deadlines.suspend((key) => this.#moves.suspendedAround(key));
   }
 
   #apply(op: number, move: Move, position: Position, reader: Reader, entries: Entries): KvResult {

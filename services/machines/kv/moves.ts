@@ -195,9 +195,9 @@ export class Moves {
       this.hasLeft(key);
   }
 
-  /** Whether the key's entry must not expire here, because its owner will report that to the watches. */
-  isSuspended(key: string): boolean {
-    return suspends(this.#away, key) || suspends(this.#incoming, key);
+  /** A range with this key whose entries must not expire here, because their owner will report that to the watches. */
+  suspendedAround(key: string): KeyRange | null {
+    return suspended(this.#away, key) ?? suspended(this.#incoming, key);
   }
 
   /** The source of a move that this group has opened or handed over; null if watches cannot follow that move. */
@@ -418,9 +418,9 @@ export function without<Range extends KeyRange>(range: Range, removed: KeyRange)
   return left;
 }
 
-function suspends(ranges: MovedRanges<MovedRange>, key: string): boolean {
-  return ranges.has(key) &&
-    ranges.find({ from: key, to: `${key}\0` }, ({ range }) => range.source !== undefined) !== undefined;
+function suspended(ranges: MovedRanges<MovedRange>, key: string): KeyRange | null {
+  if (!ranges.has(key)) return null;
+  return ranges.find({ from: key, to: `${key}\0` }, ({ range }) => range.source !== undefined)?.range ?? null;
 }
 
 function unlessEmpty<T>(list: readonly T[]): readonly T[] | undefined {

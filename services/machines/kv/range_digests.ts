@@ -7,7 +7,6 @@ import { contains, type KeyRange } from "../keys.ts";
 import { rangeFrom } from "../sorted_ranges.ts";
 import type { DataFiles } from "../store/data_files.ts";
 import type { KeyIndex } from "../store/key_index.ts";
-import type { Deadlines } from "./deadlines.ts";
 
 /** `hash` is a sum, so it does not depend on where segments end. */
 export interface Digest {
@@ -28,7 +27,6 @@ interface Segment extends KeyRange {
 
 interface Store {
   readonly index: KeyIndex;
-  readonly deadlines: Deadlines;
   readonly files: DataFiles;
 }
 
@@ -94,7 +92,7 @@ export class RangeDigests {
 
   /** Splits off the rest of a segment that is too large. Returns the work done. */
   #hash(segments: Segment[], at: number): number {
-    const { index, deadlines, files } = this.#store;
+    const { index, files } = this.#store;
     const { from, to } = segments[at]!;
     const digest = emptyDigest();
     let [work, end] = [1, to];
@@ -103,8 +101,7 @@ export class RangeDigests {
         end = index.key;
         return false;
       }
-      const { address } = index;
-      const deadline = deadlines.size === 0 ? null : deadlines.of(index.key);
+      const { address, deadline } = index;
       const hash = new Hash().number(files.checksum(address) >>> 0).number(deadline ?? 0).integer();
       add(deadline === null ? digest.permanent : digest.expiring, 1, hash % hashModulus);
       work += 1 + (files.fileOf(address).stored === null ? files.size(address) >>> 10 : 0);

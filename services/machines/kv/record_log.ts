@@ -76,7 +76,7 @@ export class RecordLog {
     replaces: Entries | null,
     deadline: Micros | null,
   ): number {
-    const before = replaces === null ? 0 : replaces.deadlines.ofBytes(key, from, length);
+    const before = replaces?.index.deadline ?? 0;
     if (replaces !== null) flags |= replaces.index.isAt(position) ? hasPrevious | hasChecksum : hasPrevious;
     if (before !== 0) flags |= hadDeadline;
     if (deadline !== null) flags |= hasDeadline;

@@ -18,11 +18,11 @@ export const keepAliveRanges: readonly KeyRange[] = prefixes.map((from) => ({ fr
  * Whether a put without a TTL only gives a lease's empty entry a new version. `entry` is at its key, which the index has
  * just found.
  */
-export function isKeepAlive({ index, files, deadlines }: Entries, entry: Reader, keyLength: number): boolean {
+export function isKeepAlive({ index, files }: Entries, entry: Reader, keyLength: number): boolean {
   const { bytes, at, left } = entry;
   return left === keyLength + 1 &&
     prefixes.some((prefix) => compareBinary(bytes, at, Math.min(keyLength, prefix.length), prefix) === 0) &&
-    files.size(index.address) === itemKeyAt + left && deadlines.ofBytes(bytes, at, keyLength) === 0;
+    files.size(index.address) === itemKeyAt + left && index.deadline === null;
 }
 
 export function mayHaveKeepAlives(range: KeyRange): boolean {

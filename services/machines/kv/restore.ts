@@ -4,12 +4,20 @@ import { isAfter, positionBytes, Reader, readU32, Writer } from "../../memory/by
 import { skipType } from "../../memory/content.ts";
 import { BlobLoader } from "../blob.ts";
 import { corrupt, type ItemLoader, type Loader } from "../restore.ts";
+import { IndexBuilder } from "../store/key_index/builder.ts";
 import { ttlBytes } from "./command.ts";
-import type { Entries } from "./entries.ts";
+import { type Entries, longestKey } from "./entries.ts";
 import type { StoredHistory } from "./history.ts";
 import { KvHistoryLoader } from "./history_snapshot.ts";
 import { type Loss, readLosses } from "./losses.ts";
-import { deadlinesFollow, type KvTotals, lossesFollow, movesFollow, totalsBytes } from "./snapshot.ts";
+import {
+  countBytes,
+  deadlinesFollow,
+  type KvTotals,
+  lossesFollow,
+  movesFollow,
+  totalsBytes,
+} from "./snapshot.ts";
 
 /** The whole state of a KV machine. */
 export interface KvState {
@@ -30,6 +38,8 @@ export class KvLoader implements ItemLoader {
   readonly #put: (restored: KvState) => void;
   readonly #reader = new Reader();
   readonly #blob = new BlobLoader();
+  readonly #builder = new IndexBuilder();
+  readonly #hasMetadata: boolean;
   #totals: KvTotals | null = null;
   #moves: Uint8Array | null = null;
   #losses: readonly Loss[] = [];
@@ -37,12 +47,13 @@ export class KvLoader implements ItemLoader {
   #lossesFollow = false;
   #movesFollow = false;
   #deadlinesFollow = false;
-  #last = "";
+  #deadlines = 0;
 
   /** `entries` must be empty. */
-  constructor(position: Position, entries: Entries, put: (restored: KvState) => void) {
+  constructor(position: Position, entries: Entries, hasMetadata: boolean, put: (restored: KvState) => void) {
     this.#position = position;
     this.#entries = entries;
+    this.#hasMetadata = hasMetadata;
     this.#put = put;
     this.history = new KvHistoryLoader(entries);
   }
@@ -50,6 +61,7 @@ export class KvLoader implements ItemLoader {
   measure(bytes: Uint8Array, at: number, end: number): number {
     if (this.#totals === null) return totalsBytes;
     if (this.#lossesFollow || this.#movesFollow) return this.#blob.measure(bytes, at, end);
+    if (this.#hasMetadata) return countBytes;
     if (end - at < 2) return 2;
     const key = bytes[at]! | bytes[at + 1]! << 8;
     return key === 0 ? 2 : 2 + key + ttlBytes;
@@ -72,12 +84,18 @@ export class KvLoader implements ItemLoader {
     } else if (this.#movesFollow) {
       this.#moves = this.#blob.take(bytes, at, end);
       this.#movesFollow = this.#moves === null;
+    } else if (this.#hasMetadata) {
+      this.#deadlines = reader.u53();
+      return false;
     } else {
-      const key = reader.binary(reader.u16());
-      if (key === "") return false;
-      if (key <= this.#last) throw corrupt("its deadlines are not in order");
-      this.#entries.deadlines.set(key, reader.u53());
-      this.#last = key;
+      const length = reader.u16();
+      if (length === 0) return false;
+      reader.skip(length);
+      const deadline = reader.u53();
+      if (!reader.ok || length > longestKey) throw corrupt("a deadline is invalid");
+      const address = this.#entries.deadlines.store(deadline, bytes, at + 2, length);
+      this.#builder.addDeadline(bytes, at + 2, length, deadline, address);
+      this.#deadlines++;
     }
     return this.#lossesFollow || this.#movesFollow || this.#deadlinesFollow;
   }
@@ -85,10 +103,23 @@ export class KvLoader implements ItemLoader {
   takeItem(head: Reader, address: number, size: number): void {
     const { bytes, at: version } = head;
     head.skip(positionBytes);
-    if (!head.ok || head.left === 0 || isAfter(bytes, version, this.#totals!.newest)) {
+    if (
+      !head.ok || head.left === 0 || head.left > longestKey || isAfter(bytes, version, this.#totals!.newest)
+    ) {
       throw corrupt("an entry is invalid");
     }
-    if (!this.#entries.adopt(head, version, address, size)) throw corrupt("it has two entries for one key");
+    this.#builder.add(bytes, head.at, head.left, address);
+    this.#entries.adopt(size);
+  }
+
+  takeMetadata(_tag: number, head: Reader, address: number): void {
+    const deadline = head.u53();
+    if (!head.ok || head.left > longestKey) throw corrupt("a deadline is invalid");
+    this.#builder.addDeadline(head.bytes, head.at, head.left, deadline, address);
+  }
+
+  complete(): Generator<void, void> {
+    return this.#entries.index.load(this.#builder);
   }
 
   check(): void {
@@ -96,6 +127,9 @@ export class KvLoader implements ItemLoader {
     const { index } = this.#entries;
     if (index.size !== entries || this.#entries.bytes !== bytes) {
       throw corrupt(`it has ${index.size} of ${entries} entries`);
+    }
+    if (index.expiring !== this.#deadlines) {
+      throw corrupt(`it has ${index.expiring} of ${this.#deadlines} deadlines`);
     }
   }
 

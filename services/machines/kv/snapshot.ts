@@ -3,8 +3,9 @@
  * change 10 bytes · entries u53 · bytes of their keys and values u53. The totals prove that nothing is missing.
  *
  * If keys have moved in or out, 2^52 is added to the bytes, and the move state follows: a blob of JSON. If entries
- * have deadlines, 2^51 is added, and the deadlines come last, in key order: key length u16 · key · deadline u53, and
- * 0 u16 at the end. If history was lost, 2^50 is added, and the losses come first: size u32 · see losses.ts.
+ * have deadlines, 2^51 is added, and their number u53 comes last. Without metadata items, the deadlines take its place, in key
+ * order: key length u16 · key · deadline u53, and 0 u16 at the end.
+ * If history was lost, 2^50 is added, and the losses come first: size u32 · see losses.ts.
  * Versions without these features reject such a checkpoint.
  */
 import type { Position } from "../../../core/position.ts";
@@ -21,6 +22,7 @@ export interface KvTotals {
 }
 
 export const totalsBytes = positionBytes + 14;
+export const countBytes = 7;
 export const movesFollow = 2 ** 52;
 export const deadlinesFollow = 2 ** 51;
 export const lossesFollow = 2 ** 50;
@@ -31,7 +33,7 @@ export class KvItems implements Items {
   #totals: KvTotals | null;
   #losses: Uint8Array | null;
   readonly #moves: Items;
-  #deadlines: DeadlinesView | null;
+  #deadlines: DeadlinesView | number | null;
   /** The current page, and the first key after it; `#next` is null after the last page. */
   #page: readonly Deadline[] = [];
   #at = 0;
@@ -41,7 +43,7 @@ export class KvItems implements Items {
   constructor(
     totals: KvTotals,
     moves: Uint8Array | null,
-    deadlines: DeadlinesView | null,
+    deadlines: DeadlinesView | number | null,
     losses: Uint8Array | null,
   ) {
     this.#losses = losses;
@@ -55,6 +57,7 @@ export class KvItems implements Items {
     if (this.#losses !== null) return 4 + this.#losses.byteLength;
     if (this.#moves.next() > 0) return this.#moves.next();
     if (this.#deadlines === null) return 0;
+    if (typeof this.#deadlines === "number") return countBytes;
     while (this.#at === this.#page.length && this.#next !== null) {
       const { deadlines, next } = this.#deadlines.page(this.#next, pageDeadlines);
       this.#page = deadlines;
@@ -77,6 +80,9 @@ export class KvItems implements Items {
       this.#losses = null;
     } else if (this.#moves.next() > 0) {
       this.#moves.write(writer);
+    } else if (typeof this.#deadlines === "number") {
+      writer.u53(this.#deadlines);
+      this.close();
     } else {
       const deadline = this.#page[this.#at++];
       if (deadline !== undefined) writer.u16(deadline[0].length).binary(deadline[0]).u53(deadline[1]);
@@ -91,7 +97,7 @@ export class KvItems implements Items {
     this.#losses = null;
     this.#totals = null;
     this.#moves.close();
-    this.#deadlines?.close();
+    if (typeof this.#deadlines !== "number") this.#deadlines?.close();
     this.#deadlines = null;
   }
 }

@@ -1,37 +1,52 @@
 /**
  * Maps each key to its version and the address of its value. It is a B+ tree whose nodes are byte pages, so that a
- * key costs little more than its own bytes and the garbage collector has nothing to trace.
- *
- *   in a page: key length u16 · version 10 bytes · address 6 bytes · key
- *
- * New keys are appended to their page. The list of entry offsets holds the key order.
+ * key costs little more than its own bytes and the garbage collector has nothing to trace. An entry may also have a deadline.
+ * Each page knows the earliest one below it, so the same tree finds the keys that expire next.
  */
+import type { Micros, Millis } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
+import { binaryBytes, positionBytes, readU53, Writer, writeU53 } from "../../memory/bytes.ts";
+import type { IndexBuilder } from "./key_index/builder.ts";
+import { DeadlineOrder, walkExpiring } from "./key_index/expiring.ts";
 import {
-  binaryBytes,
-  binaryString,
-  positionBytes,
-  readU32,
-  readU53,
-  Writer,
-  writeU32,
-  writeU53,
-} from "../../memory/bytes.ts";
-
-interface Page {
-  bytes: Uint8Array;
-  /** Where each entry begins, in the order of their keys. */
-  starts: Uint16Array;
-  count: number;
-  /** The bytes in use, of which `dead` belong to removed entries. */
-  used: number;
-  dead: number;
-  /**
-   * Null for a leaf. Otherwise there is one more child than keys: each key is at or below everything in the child
-   * after it, and above everything in the child before it. Its version and address are unused.
-   */
-  children: Page[] | null;
-}
+  addKey,
+  addressAt,
+  childFor,
+  deadlineAddressAt,
+  deadlineOf,
+  dropExpiry,
+  expiryBytes,
+  fewKeys,
+  hasExpiry,
+  isEarliest,
+  isFull,
+  join,
+  joins,
+  keyAt,
+  keyBytes,
+  keyEnd,
+  keyOf,
+  middleOf,
+  newPage,
+  type Page,
+  pageBytesMax,
+  parentOf,
+  part,
+  readU48,
+  refresh,
+  removeAt,
+  renewedAt,
+  replace,
+  roomFor,
+  search,
+  spanOf,
+  stale,
+  versionAt,
+  widthLow,
+  widthMax,
+  writeExpiry,
+  writeU48,
+} from "./key_index/page.ts";
 
 /** Where an entry was. Another one may be there now. */
 interface Place {
@@ -39,18 +54,6 @@ interface Place {
   at: number;
 }
 
-const versionAt = 2;
-const addressAt = versionAt + positionBytes;
-const keyAt = addressAt + 6;
-
-const widthMax = 128;
-/** A page with fewer keys tries to merge with a neighbour. The merged page must have room to grow. */
-const widthLow = 32;
-const widthJoined = 96;
-/** Entry offsets have 16 bits. */
-const pageBytesMax = 1 << 16;
-const growthMin = 512;
-const fewKeys = 16;
 /** A search for a key up to this length allocates nothing. */
 const scratchBytes = 256;
 /** For each key: its offset, its share of the page's objects, and its item's end and checksum in the data file. */
@@ -64,6 +67,7 @@ export function indexBytesOf(keyLength: number): number {
 export class KeyIndex {
   #root: Page = newPage(0, fewKeys);
   #size = 0;
+  #expiring = 0;
   /** The total length of the keys. */
   #keyBytes = 0;
   /** The path from the root to the leaf that was searched last, and the child index taken at each page. */
@@ -90,9 +94,22 @@ export class KeyIndex {
     return this.#size;
   }
 
+  /** The number of entries with a deadline. */
+  get expiring(): number {
+    return this.#expiring;
+  }
+
+  /** Takes the builder's entries, yielding between short steps. The index must be empty. */
+  *load(builder: IndexBuilder): Generator<void, void> {
+    this.#root = yield* builder.build();
+    this.#size = builder.size;
+    this.#expiring = builder.expiring;
+    this.#keyBytes = builder.keyBytes;
+  }
+
   /**
-   * An estimate from the keys alone, so that it is equal on all replicas and falls with each removal. Pages are two
-   * thirds full on average.
+   * An estimate from the keys alone, so that it is equal on all replicas and falls with each removal. It allows for pages
+   * that are two thirds full, and excludes the deadlines.
    */
   get heldBytes(): number {
     return Math.ceil(1.5 * (this.#keyBytes + keyAt * this.#size)) + overheadBytes * this.#size;
@@ -135,7 +152,7 @@ export class KeyIndex {
   #descend(key: Uint8Array, from: number, length: number): boolean {
     const { count } = this.#leaf;
     if (this.#isLast && count > 0 && search(this.#leaf, key, from, length, count - 1) === ~count) {
-      // Fast path for a key after all others, whose path is unchanged. Startup often loads ascending keys.
+      // Fast path for a key after all others, whose path is unchanged.
       this.#at = count;
       return this.#found = false;
     }
@@ -161,8 +178,7 @@ export class KeyIndex {
   /** The address of the entry's value. */
   get address(): number {
     const { bytes, starts } = this.#leaf;
-    const at = starts[this.#at]! + addressAt;
-    return (bytes[at + 4]! | bytes[at + 5]! << 8) * 2 ** 32 + readU32(bytes, at);
+    return readU48(bytes, starts[this.#at]! + addressAt);
   }
 
   get version(): Position {
@@ -187,9 +203,92 @@ export class KeyIndex {
   }
 
   get key(): string {
+    return keyOf(this.#leaf, this.#at);
+  }
+
+  /** Null for an entry without a TTL. */
+  get deadline(): Micros | null {
     const { bytes, starts } = this.#leaf;
-    const start = starts[this.#at]!;
-    return binaryString(bytes, start + keyAt, start + keyAt + keyBytes(bytes, start));
+    return hasExpiry(bytes, starts[this.#at]!) ? readU53(bytes, this.#expiryAt) : null;
+  }
+
+  /** This and `renewedAtMs` require a deadline. */
+  get deadlineAddress(): number {
+    return readU48(this.#leaf.bytes, this.#expiryAt + deadlineAddressAt);
+  }
+
+  set deadlineAddress(address: number) {
+    writeU48(this.#leaf.bytes, this.#expiryAt + deadlineAddressAt, address);
+  }
+
+  /** `setDeadline` resets it to 0. */
+  get renewedAtMs(): Millis {
+    return readU48(this.#leaf.bytes, this.#expiryAt + renewedAt);
+  }
+
+  set renewedAtMs(ms: Millis) {
+    writeU48(this.#leaf.bytes, this.#expiryAt + renewedAt, ms);
+  }
+
+  get #expiryAt(): number {
+    return keyEnd(this.#leaf.bytes, this.#leaf.starts[this.#at]!);
+  }
+
+  /** Gives the entry found a deadline, which is stored at `address`. */
+  setDeadline(deadline: Micros, address: number): void {
+    if (deadlineOf(this.#leaf, this.#at) === Infinity) this.#extend();
+    const leaf = this.#leaf;
+    const wasEarliest = isEarliest(leaf, this.#at);
+    writeExpiry(leaf.bytes, leaf.starts[this.#at]!, deadline, address);
+    if (deadline < leaf.earliest) leaf.earliest = deadline;
+    else if (wasEarliest) refresh(leaf);
+    else return;
+    this.#markPathStale();
+  }
+
+  /** The entry found must have a deadline. */
+  clearDeadline(): void {
+    const wasEarliest = isEarliest(this.#leaf, this.#at);
+    dropExpiry(this.#leaf, this.#at);
+    this.#expiring--;
+    if (!wasEarliest) return;
+    refresh(this.#leaf);
+    this.#markPathStale();
+  }
+
+  /** Makes room for an expiry. Only the newest entry of a page can grow, so any other is inserted again. */
+  #extend(): void {
+    const { bytes, starts, used } = this.#leaf;
+    if (this.#expiryAt !== used || used + expiryBytes > bytes.byteLength) {
+      const entry = bytes.slice(starts[this.#at]!, this.#expiryAt);
+      const { version, address } = this;
+      this.remove();
+      this.findBytes(entry, keyAt, entry.byteLength - keyAt);
+      this.set(version, address);
+    }
+    this.#leaf.used += expiryBytes;
+    this.#expiring++;
+  }
+
+  #markPathStale(): void {
+    this.#findPath();
+    for (const page of this.#path) page.earliest = stale;
+  }
+
+  #findPath(): void {
+    if (this.#hasPath) return;
+    const { bytes, starts } = this.#leaf;
+    this.#descend(bytes, starts[this.#at]! + keyAt, keyBytes(bytes, starts[this.#at]!));
+  }
+
+  /** Valid until the next change. Like `walkExpiring`, it does not affect the entry found. */
+  byDeadline(): DeadlineOrder {
+    return new DeadlineOrder(this.#root);
+  }
+
+  /** Visits the keys of a range that have a deadline, in order, until `visit` returns false. */
+  walkExpiring(from: string, to: string | null, visit: (key: string, deadline: Micros) => boolean): void {
+    walkExpiring(this.#root, binaryBytes(from), to === null ? null : binaryBytes(to), visit);
   }
 
   /** Writes the entry that was searched, whether it was there or not. */
@@ -204,23 +303,10 @@ export class KeyIndex {
     this.move(address);
   }
 
-  /** Like `set`, with the serialized version at `at` in `bytes`. */
-  copy(bytes: Uint8Array, at: number, address: number): void {
-    if (!this.#found) this.#insert();
-    const { bytes: to, starts } = this.#leaf;
-    const toAt = starts[this.#at]! + versionAt;
-    for (let i = 0; i < positionBytes; i++) to[toAt + i] = bytes[at + i]!;
-    this.move(address);
-  }
-
   /** Updates the address of the entry found. */
   move(address: number): void {
     const { bytes, starts } = this.#leaf;
-    const at = starts[this.#at]! + addressAt;
-    const high = Math.floor(address / 2 ** 32);
-    writeU32(bytes, at, address >>> 0);
-    bytes[at + 4] = high;
-    bytes[at + 5] = high >>> 8;
+    writeU48(bytes, starts[this.#at]! + addressAt, address);
   }
 
   /** Removes the entry found. */
@@ -228,8 +314,9 @@ export class KeyIndex {
     let page = this.#leaf;
     const start = page.starts[this.#at]!;
     const length = keyBytes(page.bytes, start);
+    if (hasExpiry(page.bytes, start)) this.clearDeadline();
     // Only a join needs the path.
-    if (!this.#hasPath && page.count <= widthLow) this.#descend(page.bytes, start + keyAt, length);
+    if (page.count <= widthLow) this.#findPath();
     this.#isLast = false;
     this.#keyBytes -= length;
     removeAt(page, this.#at);
@@ -264,13 +351,10 @@ export class KeyIndex {
     const step = Math.ceil(this.#size / max);
     const keys: string[] = [];
     let next = step >>> 1;
-    const visit = ({ bytes, starts, count, children }: Page): void => {
-      if (children !== null) return children.forEach(visit);
-      for (; next < count; next += step) {
-        const start = starts[next]!;
-        keys.push(binaryString(bytes, start + keyAt, start + keyAt + keyBytes(bytes, start)));
-      }
-      next -= count;
+    const visit = (page: Page): void => {
+      if (page.children !== null) return page.children.forEach(visit);
+      for (; next < page.count; next += step) keys.push(keyOf(page, next));
+      next -= page.count;
     };
     visit(this.#root);
     return keys;
@@ -284,14 +368,8 @@ export class KeyIndex {
     reverse: boolean,
     visit: () => boolean,
   ): boolean {
-    const { children, count } = page;
-    let first = (children === null ? search : childFor)(page, from, 0, from.byteLength);
-    if (first < 0) first = ~first;
-    let end = count;
-    if (to !== null) end = search(page, to, 0, to.byteLength);
-    if (end < 0) end = ~end;
-    // All keys of the child after a key that is not below `to` are out of the range.
-    if (children !== null) end++;
+    const { children } = page;
+    const { first, end } = spanOf(page, from, to);
     for (let step = 0; step < end - first; step++) {
       const at = reverse ? end - 1 - step : first + step;
       if (children === null) {
@@ -322,19 +400,19 @@ export class KeyIndex {
     this.#isLast = false;
     let page = this.#leaf;
     for (let depth = this.#path.length;; depth--) {
-      const middle = ascending ? page.count - 1 : page.count >>> 1;
+      const middle = ascending ? page.count - 1 : middleOf(page);
       // The key between the two parts goes up.
       const { bytes } = page;
       const up = page.starts[middle]!;
       const length = keyBytes(bytes, up);
       // Both halves get room to grow. With ascending keys, the left page stays full and the right one gets its size.
-      const room = ascending ? 2 * roomFor(page) : roomFor(page);
+      const room = ascending ? roomFor(page, widthMax) : roomFor(page);
       const right = part(page, page.children === null ? middle : middle + 1, page.count, room);
       if (ascending && page.children === null) removeAt(page, middle);
       else replace(page, part(page, 0, middle, ascending ? 0 : room));
       if (depth === 0) {
-        this.#root = newPage(0, fewKeys);
-        this.#root.children = [page, right];
+        this.#root = parentOf(page);
+        this.#root.children!.push(right);
         addKey(this.#root, 0, bytes, up + keyAt, length);
         return;
       }
@@ -364,36 +442,6 @@ function countIn(page: Page, from: Uint8Array | null, to: Uint8Array | null): nu
   return count;
 }
 
-function newPage(bytes: number, entries: number): Page {
-  return {
-    bytes: new Uint8Array(bytes),
-    starts: new Uint16Array(entries),
-    count: 0,
-    used: 0,
-    dead: 0,
-    children: null,
-  };
-}
-
-/** After `Object.assign`, the compiler would have to check every access to a page. */
-function replace(page: Page, { bytes, starts, count, used, dead, children }: Page): void {
-  page.bytes = bytes;
-  page.starts = starts;
-  page.count = count;
-  page.used = used;
-  page.dead = dead;
-  page.children = children;
-}
-
-/** Length of the key of the entry at `start`. */
-function keyBytes(bytes: Uint8Array, start: number): number {
-  return bytes[start]! | bytes[start + 1]! << 8;
-}
-
-function entryBytes({ bytes, starts }: Page, at: number): number {
-  return keyAt + keyBytes(bytes, starts[at]!);
-}
-
 /** Compares from the end, where neighbouring keys differ. */
 function holds({ leaf, at }: Place, key: Uint8Array, from: number, length: number): boolean {
   if (at >= leaf.count) return false;
@@ -402,126 +450,4 @@ function holds({ leaf, at }: Place, key: Uint8Array, from: number, length: numbe
   if (keyBytes(bytes, start) !== length) return false;
   for (let i = length - 1; i >= 0; i--) if (bytes[start + keyAt + i] !== key[from + i]) return false;
   return true;
-}
-
-/** Which child has the key. */
-function childFor(page: Page, key: Uint8Array, from: number, length: number): number {
-  const at = search(page, key, from, length);
-  return at < 0 ? ~at : at + 1;
-}
-
-/** The index of the key, from `low` on; if it is not there, `~` the index that it would have. */
-function search(
-  { bytes, starts, count }: Page,
-  key: Uint8Array,
-  from: number,
-  length: number,
-  low = 0,
-): number {
-  let high = count;
-  // A prefix that the key shares with both bounds is also shared with every entry between them.
-  let sharedLow = 0;
-  let sharedHigh = 0;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    const start = starts[middle]!;
-    const other = keyBytes(bytes, start);
-    const both = Math.min(other, length);
-    const at = start + keyAt;
-    let shared = Math.min(sharedLow, sharedHigh);
-    while (shared < both && bytes[at + shared] === key[from + shared]) shared++;
-    if (shared === both && other === length) return middle;
-    if (shared === both ? other < length : bytes[at + shared]! < key[from + shared]!) {
-      low = middle + 1;
-      sharedLow = shared;
-    } else {
-      high = middle;
-      sharedHigh = shared;
-    }
-  }
-  return ~low;
-}
-
-function isFull({ count, used, dead }: Page, keyLength: number): boolean {
-  return count >= widthMax || used - dead + keyAt + keyLength > pageBytesMax;
-}
-
-/** Adds a key, without version and address. */
-function addKey(page: Page, at: number, key: Uint8Array, from: number, length: number): void {
-  const size = keyAt + length;
-  if (page.used + size > page.bytes.byteLength || page.count === page.starts.length) {
-    const { children } = page;
-    replace(page, part(page, 0, page.count, Math.max(size, roomFor(page))));
-    page.children = children;
-  }
-  const { bytes, starts, used } = page;
-  if (at < page.count) starts.copyWithin(at + 1, at, page.count);
-  starts[at] = used;
-  bytes[used] = length;
-  bytes[used + 1] = length >>> 8;
-  for (let i = 0; i < length; i++) bytes[used + keyAt + i] = key[from + i]!;
-  page.used += size;
-  page.count++;
-}
-
-/** How much a page should grow: a little at first, then directly to its expected full size. */
-function roomFor({ count, used, dead }: Page): number {
-  if (count < fewKeys) return growthMin;
-  return Math.ceil((used - dead) / count * (count < widthMax ? widthMax - count : widthMax / 2));
-}
-
-function removeAt(page: Page, at: number): void {
-  page.dead += entryBytes(page, at);
-  page.starts.copyWithin(at, at + 1, page.count);
-  page.count--;
-}
-
-/** A new page with the entries `from ≤ at < to`, the children around them, and room for more. */
-function part(page: Page, from: number, to: number, roomBytes = 0): Page {
-  let size = 0;
-  for (let at = from; at < to; at++) size += entryBytes(page, at);
-  const copy = newPage(
-    Math.min(size + roomBytes, pageBytesMax),
-    to - from < fewKeys && roomBytes <= growthMin ? 2 * fewKeys : Math.max(to - from, widthMax) + 1,
-  );
-  for (let at = from; at < to; at++) addEntry(copy, page, at);
-  copy.children = page.children?.slice(from, to + 1) ?? null;
-  return copy;
-}
-
-function addEntry(to: Page, from: Page, at: number): void {
-  const start = from.starts[at]!;
-  const end = start + entryBytes(from, at);
-  to.starts[to.count++] = to.used;
-  for (let i = start; i < end; i++) to.bytes[to.used++] = from.bytes[i]!;
-}
-
-/** An empty page always joins: its neighbour has room for one more key. */
-function joins(left: Page, right: Page): boolean {
-  // Inner pages also get the key between them, and must have room for another one.
-  if (left.count === 0 || right.count === 0) {
-    return left.children === null || left.count + right.count + 1 < widthMax;
-  }
-  return left.count + right.count <= widthJoined &&
-    left.used - left.dead + right.used - right.dead <= pageBytesMax / 2;
-}
-
-/** Moves the child after the key at `at` into the one before it. */
-function join(parent: Page, at: number): void {
-  const left = parent.children![at]!;
-  const right = parent.children![at + 1]!;
-  const joined = part(left, 0, left.count, right.used - right.dead + entryBytes(parent, at));
-  const starts = new Uint16Array(Math.max(left.count + right.count, widthMax) + 1);
-  starts.set(joined.starts.subarray(0, joined.count));
-  joined.starts = starts;
-  if (left.children !== null) {
-    addEntry(joined, parent, at);
-    joined.children!.push(...right.children!);
-  }
-  for (let i = 0; i < right.count; i++) addEntry(joined, right, i);
-  replace(left, joined);
-  // A `Place` may still refer to it.
-  right.count = 0;
-  removeAt(parent, at);
-  parent.children!.splice(at + 1, 1);
 }

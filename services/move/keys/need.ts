@@ -5,7 +5,7 @@ import { checkNotCancelled, pause } from "../../call/move_steps.ts";
 import { peerCall } from "../../call/peers/operations.ts";
 import { type Need, nothing, plus } from "../../call/room.ts";
 import type { KeyRange } from "../../machines/keys.ts";
-import { deadlineIndexBytes } from "../../machines/kv/deadlines.ts";
+import { deadlineDataBytes, deadlineIndexBytes } from "../../machines/kv/deadlines.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";
 import { indexBytesOf } from "../../machines/store/key_index.ts";
 
@@ -40,9 +40,9 @@ export async function needLeft(
 export function needOf({ deadlines }: KvMachine, sizes: readonly (readonly [string, number])[]): Need {
   let [indexBytes, dataBytes] = [0, 0];
   for (const [key, size] of sizes) {
-    indexBytes += indexBytesOf(key.length) +
-      (deadlines.of(key) === null ? 0 : deadlineIndexBytes(key.length));
-    dataBytes += 2 * key.length + size + itemBytes;
+    const expires = deadlines.of(key) !== null;
+    indexBytes += indexBytesOf(key.length) + (expires ? deadlineIndexBytes : 0);
+    dataBytes += 2 * key.length + size + itemBytes + (expires ? deadlineDataBytes(key.length) : 0);
   }
   return { indexBytes, dataBytes };
 }

@@ -250,8 +250,8 @@ test("copies do not hide the deadlines of a group's own entries, and are not exa
   const apply = (command: Uint8Array): unknown =>
     machine.apply({ major: major++, group: us, minor: 0 }, new Reader().reset(command, headerBytes), true);
   machine.onDeadline = () => timer = machine.firstDeadline;
-  const isSuspended = machine.moves.isSuspended.bind(machine.moves);
-  machine.moves.isSuspended = (key) => ++examined > 0 && isSuspended(key);
+  const suspendedAround = machine.moves.suspendedAround.bind(machine.moves);
+  machine.moves.suspendedAround = (key) => (examined++, suspendedAround(key));
   const move = { from: "g", to: "i", number: 1, attempt: 7 };
   const content = { type: "", bytes: new Uint8Array() };
   apply(encodeConcurrentStep(opOpen, move, 0, eu));

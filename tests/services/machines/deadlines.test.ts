@@ -2,6 +2,14 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { type Deadline, Deadlines, type DeadlinesView } from "../../../services/machines/kv/deadlines.ts";
+import { DataFiles } from "../../../services/machines/store/data_files.ts";
+import { KeyIndex } from "../../../services/machines/store/key_index.ts";
+
+function indexOf(keys: readonly string[]): KeyIndex {
+  const index = new KeyIndex();
+  for (const key of keys) if (!index.find(key)) index.set({ major: 1, group: 1, minor: 0 }, 0);
+  return index;
+}
 
 const step = fc.record({
   key: fc.integer({ min: 0, max: 40 }).map((n) => `k${n}`),
@@ -12,7 +20,9 @@ const step = fc.record({
 test("the earliest deadline is known, due keys come in order, and a view is unaffected by later changes", () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 150 }), fc.integer({ min: 1, max: 12 }), (steps, limit) => {
-      const deadlines = new Deadlines();
+      const index = indexOf(steps.map(({ key }) => key));
+      const deadlines = new Deadlines(index, new DataFiles());
+      const earliest = () => deadlines.firstExcept(() => false);
       const model = new Map<string, number>();
       let firsts = 0;
       deadlines.onFirst = () => firsts++;
@@ -29,14 +39,15 @@ test("the earliest deadline is known, due keys come in order, and a view is unaf
         one.next = page.next;
       };
       for (const { key, at, looks } of steps) {
-        const [first, heard] = [deadlines.first, firsts];
-        if (at === null) deadlines.delete(key);
+        const [first, heard] = [earliest(), firsts];
+        index.find(key);
+        if (at === null) deadlines.deleteFound();
         else deadlines.set(key, at);
         if (at === null) model.delete(key);
         else model.set(key, at);
         const times = [...model.values()].sort((a, b) => a - b);
-        expect(deadlines.first).toBe(times[0] ?? null);
-        if (deadlines.first !== null && (first === null || deadlines.first < first)) {
+        expect(earliest()).toBe(times[0] ?? null);
+        if (earliest() !== null && (first === null || earliest()! < first)) {
           expect(firsts).toBeGreaterThan(heard);
         }
         expect([deadlines.size, deadlines.of(key)]).toEqual([model.size, at]);
@@ -60,7 +71,7 @@ test("the earliest deadline is known, due keys come in order, and a view is unaf
 });
 
 test("a key that a parked command holds is not due, and delays no other", () => {
-  const deadlines = new Deadlines();
+  const deadlines = new Deadlines(indexOf(["held", "free"]), new DataFiles());
   deadlines.set("held", 1);
   deadlines.set("free", 2);
   expect(deadlines.due(5, 1, (key) => key === "held")).toEqual(["free"]);

@@ -80,7 +80,7 @@ test("an expiry concerns the keys that have a TTL, or may have one by then", () 
   const brief = ofKv(encodePutFor("marked", "text/plain", value, "always", 1));
   const { kv, parked, awaited } = holder(brief, expire);
   expect(awaited(rangeClaim({ from: "n", to: null }))).toBe(0);
-  kv.deadlines.set("stored", 1);
+  kv.write({ major: 1, group: 1, minor: 0 }, "stored", "", value, 1);
   parked.push(keyClaim("parked").from);
   expect(["stored", "marked", "parked", "other"].map((key) => awaited(keyClaim(key)))).toEqual([2, 2, 2, 0]);
   expect([awaited(rangeClaim({ from: "n", to: null })), awaited(logClaim("a"))]).toEqual([2, 0]);

@@ -1,0 +1,203 @@
+/**
+ * Builds a key index from entries and deadlines in any order. Inserting a random key into a large tree misses the CPU's cache
+ * dozens of times. So batches that fit into the cache are sorted into runs, and one merge of all runs fills the leaves. The blocks
+ * that the merge has read become the next leaves, so the keys are in memory only once.
+ */
+import type { Micros } from "../../../../core/ids.ts";
+import { positionBytes } from "../../../memory/bytes.ts";
+import { corrupt } from "../../restore.ts";
+import { Block, slackBytes } from "./block.ts";
+import {
+  addKey,
+  addressAt,
+  fewKeys,
+  hasExpiry,
+  keyAt,
+  keyBytes,
+  newPage,
+  type Page,
+  pageBytesMax,
+  parentOf,
+  readU48,
+  refresh,
+  sizeAt,
+  versionAt,
+  widthMax,
+  writeU48,
+} from "./page.ts";
+import { Tournament } from "./tournament.ts";
+
+/** Batches start small, since most groups are. The first has room for the longest key. */
+const batchBytesMin = 32 << 10;
+const batchBytesMax = 512 << 10;
+/** The bytes of records that are merged between two yields. */
+export const mergedBytesPerStep: number = 512 << 10;
+/** About a hundred usual entries. */
+const blockBytes = 6 << 10;
+/** The first insertions need not split a page. */
+const widthBuilt = widthMax - 8;
+
+/** Its methods throw CarillonError `corrupt` if a key has two entries, two deadlines, or only a deadline. */
+export class IndexBuilder {
+  size = 0;
+  expiring = 0;
+  keyBytes = 0;
+  #batch = new Block(0);
+  #sorter = new Tournament(0);
+  /** The first block of each run. */
+  readonly #runs: Block[] = [];
+  readonly #spare: Block[] = [];
+  /** The block that takes sorted records. */
+  #output: Block | null = null;
+  /** The last page of each level, from the leaves up. */
+  readonly #spine: Page[] = [];
+
+  /** The key is in the `length` bytes at `from`, and a valid version directly precedes it. */
+  add(source: Uint8Array, from: number, length: number, address: number): void {
+    const at = this.#stage(source, from, length, address) + versionAt;
+    const { bytes } = this.#batch;
+    for (let i = 0; i < positionBytes; i++) bytes[at + i] = source[from - positionBytes + i]!;
+    this.size++;
+    this.keyBytes += length;
+  }
+
+  addDeadline(source: Uint8Array, from: number, length: number, deadline: Micros, address: number): void {
+    this.expiring++;
+    // A deadline that was never renewed directly follows its entry, and need not be sorted.
+    if (awaitsExpiry(this.#batch) && endsWith(this.#batch, source, from, length)) {
+      return this.#batch.addExpiry(deadline, address);
+    }
+    const start = this.#stage(source, from, length, address);
+    this.#batch.writeDeadline(start, deadline);
+  }
+
+  /** Returns the root. Call it once. */
+  *build(): Generator<void, Page> {
+    this.#sortBatch();
+    const merge = new Tournament(this.#runs.length);
+    merge.begin(this.#runs.length);
+    this.#runs.splice(0).forEach((block, run) => merge.enter(run, block, 0));
+    while (this.#mergeSome(merge)) yield;
+    if (this.#output !== null) this.#addLeaf(this.#output);
+    return this.#spine.at(-1) ?? newPage(0, fewKeys);
+  }
+
+  #stage(source: Uint8Array, from: number, length: number, address: number): number {
+    if (!this.#batch.fits(keyAt + length)) this.#nextBatch();
+    const start = this.#batch.add(keyAt + length);
+    const { bytes } = this.#batch;
+    bytes[start] = length;
+    bytes[start + 1] = length >>> 8;
+    writeU48(bytes, start + addressAt, address);
+    for (let i = 0; i < length; i++) bytes[start + keyAt + i] = source[from + i]!;
+    return start;
+  }
+
+  #nextBatch(): void {
+    this.#sortBatch();
+    const size = Math.max(2 * this.#batch.bytes.length, batchBytesMin);
+    if (size > batchBytesMax) return;
+    this.#batch = new Block(size);
+    this.#sorter = new Tournament(Math.ceil(size / keyAt));
+  }
+
+  /** Each record enters as a sequence of its own. */
+  #sortBatch(): void {
+    const batch = this.#batch;
+    const sorter = this.#sorter;
+    sorter.begin(batch.count);
+    for (let record = 0, start = 0; record < batch.count; record++, start += sizeAt(batch.bytes, start)) {
+      sorter.enter(record, batch, start);
+    }
+    for (; !sorter.isOver; sorter.retire()) this.#emit(sorter, false);
+    this.#output = null;
+    batch.clear();
+  }
+
+  /** Returns whether there is more. A separate function, because runtimes optimize a loop with a `yield` less well. */
+  #mergeSome(merge: Tournament): boolean {
+    for (let merged = 0; merged < mergedBytesPerStep && !merge.isOver;) {
+      const { block, start } = merge;
+      const size = this.#emit(merge, true);
+      merged += size;
+      if (start !== block.last) {
+        merge.advance(block, start + size);
+        continue;
+      }
+      if (block.next === null) merge.retire();
+      else merge.advance(block.next, 0);
+      this.#spare.push(block.clear());
+    }
+    return !merge.isOver;
+  }
+
+  /** Appends the winner to the current run, or to the leaves. Returns its size. */
+  #emit({ block, start, isRepeat }: Tournament, isFinal: boolean): number {
+    const size = sizeAt(block.bytes, start);
+    let output = this.#output;
+    if (isRepeat) {
+      if (!block.isDeadline(start)) throw corrupt("it has two entries for one key");
+      if (!awaitsExpiry(output!)) throw corrupt("it has two deadlines for one key");
+      output!.addExpiry(block.readDeadline(start), readU48(block.bytes, start + addressAt));
+      return size;
+    }
+    if (isFinal && block.isDeadline(start)) throw corrupt("it has a deadline without an entry");
+    if (output === null || !output.fits(size) || isFinal && output.count === widthBuilt) {
+      output = this.#nextOutput(size, isFinal);
+    }
+    output.addCopy(block, start, size);
+    return size;
+  }
+
+  #nextOutput(size: number, isFinal: boolean): Block {
+    const full = this.#output;
+    if (isFinal && full !== null) this.#addLeaf(full);
+    const spare = this.#spare.pop();
+    const block = spare?.fits(size)
+      ? spare
+      : new Block(Math.min(Math.max(blockBytes, 8 * size + slackBytes), pageBytesMax));
+    if (!isFinal) {
+      if (full === null) this.#runs.push(block);
+      else full.next = block;
+    }
+    return this.#output = block;
+  }
+
+  #addLeaf(block: Block): void {
+    const { bytes, used, count } = block;
+    const isSparse = used < 0.7 * bytes.length;
+    const leaf = newPage(isSparse ? bytes.slice(0, used) : bytes, widthMax + 1);
+    if (isSparse) this.#spare.push(block.clear());
+    for (let at = 0, start = 0; at < count; at++, start += sizeAt(bytes, start)) leaf.starts[at] = start;
+    leaf.count = count;
+    leaf.used = used;
+    if (this.expiring > 0) refresh(leaf);
+    this.#append(leaf, 0, leaf.bytes);
+  }
+
+  /** Makes the page the last of its level. `first` begins with the first entry below it. */
+  #append(page: Page, level: number, first: Uint8Array): void {
+    const previous = this.#spine[level];
+    this.#spine[level] = page;
+    if (previous === undefined) return;
+    const parent = this.#spine[level + 1] ??= parentOf(previous);
+    const length = keyBytes(first, 0);
+    if (parent.count === widthBuilt || parent.used + keyAt + length >= pageBytesMax / 2) {
+      return this.#append(parentOf(page), level + 1, first);
+    }
+    addKey(parent, parent.count, first, keyAt, length);
+    parent.children!.push(page);
+  }
+}
+
+/** Whether the last record is an entry without an expiry. */
+function awaitsExpiry(block: Block): boolean {
+  return block.count > 0 && !block.isDeadline(block.last) && !hasExpiry(block.bytes, block.last);
+}
+
+/** Whether the last record has this key. */
+function endsWith({ bytes, last }: Block, key: Uint8Array, from: number, length: number): boolean {
+  if (keyBytes(bytes, last) !== length) return false;
+  for (let i = length - 1; i >= 0; i--) if (bytes[last + keyAt + i] !== key[from + i]) return false;
+  return true;
+}
