@@ -215,6 +215,11 @@ function writeSample({ node, kv, apply, put }: ReturnType<typeof open>): void {
 
 test("the stored format of version 4 is read, and is what is written", async () => {
   const written = open(150, 1 << 20);
+  // The fixture has no item for the deadline, which version 4 marks as dead.
+  const data = written.node.replica.files;
+  const free = data.free.bind(data);
+  written.kv.deadlines.store = () => 2 ** 47;
+  data.free = (address) => void (address === 2 ** 47 || free(address));
   writeSample(written);
   const { bytes } = await checkpointOf(written.node, written.store);
   expect([Buffer.from(bytes).toString("base64"), written.node.ids]).toEqual([
