@@ -167,6 +167,7 @@ function drawPlain(prng: Prng): Omit<Plan, "seed" | "features" | "topology" | "s
     checkpoints: {
       ...defaultCheckpointLimits,
       lookMs: 200,
+      largeItems: 100,
       answerMs: prng.pick([200, 2_000]),
       wantedMs: prng.pick([200, 2_000]),
       eraseAfterMs: prng.chance(0.25) ? 200 : defaultCheckpointLimits.eraseAfterMs,
