@@ -60,6 +60,10 @@ export interface DiskSpace {
   /** What this process can still use. */
   readonly freeBytes: number;
   readonly totalBytes: number;
+  /** The same for all directories on one file system of one machine. */
+  readonly volume?: string | undefined;
+  /** Its files do not outlast a reboot, or the container. */
+  readonly isVolatile?: boolean;
 }
 
 export interface DiskFile {
@@ -211,7 +215,17 @@ export interface Cryptography {
 }
 
 /** What the process may use of its machine, and what it does use. */
+/** How the files of `carillon deploy` run a node. */
+export type Deployment = "systemd" | "container";
+
+export interface MachineFacts {
+  /** The same for all processes and containers on one running Linux kernel. */
+  readonly id?: string;
+  readonly deployment?: Deployment;
+}
+
 export interface Resources {
+  readonly machine?: () => MachineFacts;
   /** Infinity if the system does not report it. */
   readonly openFilesMax: number;
   memoryLimit(): MemoryLimit;

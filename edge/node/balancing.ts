@@ -9,6 +9,7 @@ import type { UsageSources } from "../cluster/regions/balance/usage.ts";
 import type { Contents } from "../cluster/regions/spread.ts";
 import type { Runtime } from "../runtime.ts";
 import type { NodeMemory } from "./memory.ts";
+import { sharedDiskOf } from "./shared_disk.ts";
 import type { RunningNode } from "./start_node.ts";
 
 export interface BalancingOptions
@@ -68,7 +69,7 @@ export class Balancing {
 }
 
 function usageSourcesOf(
-  { runtime: { clock, resources }, node, memory, samples }: BalancingOptions,
+  { runtime: { clock, resources }, node, memory, samples, services }: BalancingOptions,
 ): UsageSources {
   const startedMs = clock.mono();
   return {
@@ -80,7 +81,7 @@ function usageSourcesOf(
     },
     // A disk that is at a quota reports space that the node cannot use.
     freeDiskBytes: async () =>
-      node.orderer.full ? 0 : (await node.checkpointing.disk?.space?.())?.freeBytes ?? null,
+      node.orderer.full ? 0 : (await sharedDiskOf(services.context).space())?.shareBytes ?? null,
     calls: (which) => samples.forBalancer(which),
   };
 }

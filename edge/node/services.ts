@@ -9,6 +9,7 @@ import { failureLog } from "../util/failure_log.ts";
 import { warnOnce } from "../util/warnings.ts";
 import { coordinatorsAt, startExpiryTimer } from "./expiry.ts";
 import type { NodeMemory } from "./memory.ts";
+import { SharedDisk } from "./shared_disk.ts";
 import type { RunningNode } from "./start_node.ts";
 
 /** Interval at which retention policies are applied. */
@@ -37,10 +38,10 @@ export function servicesOf(
     keySpace: memory.indexes,
     async freeBytes() {
       const { disk } = node.checkpointing;
-      const space = await disk?.space?.();
+      const space = await sharedDisk.space();
       // A disk that cannot be measured is not checked. One that is at a quota reports space that the node cannot use.
       const isFull = node.orderer.full || node.disks.isTooSmallForCopy;
-      const diskBytes = disk === null ? null : !space ? Infinity : isFull ? 0 : space.freeBytes;
+      const diskBytes = disk === null ? null : !space ? Infinity : isFull ? 0 : space.unclaimedBytes;
       const { keyBytes, keyBytesMax, residentBytes, budgetBytes } = memory.status();
       return { index: keyBytesMax - keyBytes, memory: budgetBytes - residentBytes, disk: diskBytes };
     },
@@ -53,6 +54,7 @@ export function servicesOf(
     },
     warn: warnOnce,
   });
+  const sharedDisk: SharedDisk = new SharedDisk(services.context, node);
   let cancel = () => {};
   let isClosed = false;
   const wait = (): void => {

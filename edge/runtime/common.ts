@@ -7,6 +7,7 @@ import { resolve } from "./addresses.ts";
 import { newClock } from "./clock.ts";
 import { cryptography } from "./cryptography.ts";
 import { openFilesMax } from "./files.ts";
+import { machine } from "./machine.ts";
 import { memoryLimit } from "./memory_limit.ts";
 
 export const common: Pick<
@@ -16,6 +17,7 @@ export const common: Pick<
   clock: newClock(),
   resources: {
     openFilesMax: openFilesMax(),
+    machine,
     memoryLimit,
     residentBytes: () => process.memoryUsage.rss(),
     cpuSeconds: () => secondsOf(process.cpuUsage()),

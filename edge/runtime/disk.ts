@@ -12,6 +12,7 @@ import { withReservedFiles } from "./files.ts";
 import { lockDirectory } from "./lock.ts";
 import { makeDirectoryDurably, syncDirectory } from "./directories.ts";
 import { closeToOthers, ownerOnly } from "./permissions.ts";
+import { isVolatile, volumeOf } from "./machine.ts";
 import { snapshotDirectory } from "./snapshot.ts";
 import { syncData, syncFile } from "./sync.ts";
 import { describeSystemError, fullDisk } from "./system_errors.ts";
@@ -54,6 +55,7 @@ export async function openDisk(directory: string, { flags }: { readonly flags: b
   };
   const open = (file: string): Promise<DiskFile> => openFor(path(file), flags);
   let { fileMode } = ownerOnly;
+  let volume: string | undefined;
   return {
     root,
     list: () => withReservedFiles(() => readdir(root)),
@@ -69,7 +71,12 @@ export async function openDisk(directory: string, { flags }: { readonly flags: b
     async space(): Promise<DiskSpace | null> {
       const found = await statfs(root).catch(() => null);
       return found?.blocks
-        ? { freeBytes: found.bavail * found.bsize, totalBytes: found.blocks * found.bsize }
+        ? {
+          freeBytes: found.bavail * found.bsize,
+          totalBytes: found.blocks * found.bsize,
+          volume: volume ??= await volumeOf(root),
+          isVolatile: isVolatile(found.type),
+        }
         : null;
     },
     async preallocate(file: string, bytes: number, pace?: Pace): Promise<void> {

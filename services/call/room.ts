@@ -56,6 +56,12 @@ export class Room {
     this.#mono = mono;
   }
 
+  /** For the nodes that share this one's disk. */
+  get reservedDiskBytes(): number {
+    const live = [...this.#reserved.values()].filter((one) => one.until >= this.#mono() && !one.isOver());
+    return diskBytesOf(live.reduce((sum, { dataBytes }) => sum + dataBytes, 0));
+  }
+
   /** Replaces the move's reservation with one for what it has yet to bring. If that does not fit, it has none. */
   async reserve(move: string, need: Need, isOver: () => boolean): Promise<Shortage | null> {
     if (this.#free === undefined) return null;
@@ -86,8 +92,12 @@ function bytesOf({ indexBytes, dataBytes }: Need, { disk }: FreeBytes): Record<k
   return {
     index: indexBytes,
     memory: indexBytes + (disk === null ? dataBytes : 0),
-    disk: dataBytes + Math.min(dataBytes, journalBytes),
+    disk: diskBytesOf(dataBytes),
   };
+}
+
+function diskBytesOf(dataBytes: number): number {
+  return dataBytes + Math.min(dataBytes, journalBytes);
 }
 
 /** Completes "Cannot move …: ". */
