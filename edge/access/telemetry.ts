@@ -4,7 +4,7 @@ import type { NodeView } from "../../core/view.ts";
 import type { ServiceStats } from "../../services/services.ts";
 import type { BackupStatus, NodeHealth } from "../health/health.ts";
 import type { LinkCounts, PeerStats, UdpPath } from "../network/link/link.ts";
-import type { DiskSpace } from "../runtime.ts";
+import type { DiskSpace, MachineFacts } from "../runtime.ts";
 import type { HistogramView } from "../util/histogram.ts";
 import type { AdmissionStats } from "./admission.ts";
 import type { LatencySeries } from "./latency.ts";
@@ -98,6 +98,7 @@ export interface MetricsSources {
    * listed in the configuration.
    */
   readonly learnedKey?: (peer: string) => string | null;
+  readonly machine?: () => MachineFacts & { readonly openFilesMax: number };
   readonly process?: () => ProcessStats;
   readonly services?: () => ServiceStats;
   readonly issuers?: () => readonly IssuerStatus[];

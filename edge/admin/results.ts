@@ -214,4 +214,8 @@ export const BackupCheck = object({
   to: orNull(text, "The node's destination. Null if it has none."),
   error: orNull(text, "Why a backup could not be stored there, or not be restored."),
   warnings: about(texts, "About the destination, and the node's latest backup."),
+  sharesDisk: maybe(
+    flag,
+    "True if the destination is on the file system of the node's data, and otherwise absent.",
+  ),
 });

@@ -15,6 +15,7 @@ import { peerUrl, timeoutOf, urlsOf, withFewRanges, withNode } from "./connect.t
 import { backupFindings, backupsIn, storageFindings } from "./doctor/backups.ts";
 import { authorityFindings, caExpiriesIn, certificateFindings } from "./doctor/certificates.ts";
 import { checkFindings } from "./doctor/check.ts";
+import { checklistFindings, storedFindings } from "./doctor/checklist.ts";
 import { configurationFindings } from "./doctor/configuration.ts";
 import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
@@ -26,6 +27,7 @@ import { causesFirst, outageFindings, renewal, withLinksFolded } from "./doctor/
 import { regionFindings } from "./doctor/regions.ts";
 import { restoringFindings } from "./doctor/restoring.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
+import { setupIn } from "./doctor/setup.ts";
 import { shardFindings } from "./doctor/shards.ts";
 import { statesIn } from "./doctor/states.ts";
 import { timeFindings } from "./doctor/time.ts";
@@ -94,6 +96,11 @@ export async function doctor(call: Call): Promise<number> {
       ...shardFindings(cluster, status, balance),
       ...writerFindings(cluster, reports.flatMap(({ writes }) => writes ?? []), sampledTimes(reports)),
     ]),
+    // While nodes are missing, the checklist would only distract.
+    ...evidence !== null ? [] : [
+      ...checklistFindings(reports, cluster),
+      ...await withNode(call, (carillon) => storedFindings(carillon, reports)),
+    ],
   ]);
   const { output } = call;
   if (output.format !== "text") await output.json({ findings, unmet: goals.unmet });
@@ -193,6 +200,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
     ...memory && { memory },
     ...heldLevel !== undefined && { heldLevel },
     ...history && { history },
+    setup: setupIn(metrics),
     states: statesIn(metrics),
     writes: await writesOf(admin, timeLeft()),
     refusalsHaveStopped: await haveRefusalsStopped(call, admin, links.counts?.handshakesRefused ?? 0),

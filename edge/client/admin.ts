@@ -130,6 +130,7 @@ export function remoteAdmin(transport: Transport): Admin {
       to: document.to === null ? null : textOf(document, "to"),
       error: document.error === null ? null : textOf(document, "error"),
       warnings: textsOf(document, "warnings"),
+      ...document.sharesDisk === true && { sharesDisk: true },
     })),
     links: call("links", withLists<LinkReport>("links")),
     writes: call("writes", withLists<WriteReport>("prefixes")),

@@ -47,6 +47,7 @@ export interface BackupStatus {
   readonly lastAtMs: number;
   /** Whether this node's latest attempt has failed. */
   readonly isFailing: boolean;
+  readonly isEncrypted?: boolean;
 }
 
 /** An erasure of moved values that is not complete. */

@@ -8,6 +8,7 @@ import { lossesIn } from "../backups/stored/losses.ts";
 import type { BackupSettings } from "../config/backup.ts";
 import { backupPlanOf } from "../config/backup_values.ts";
 import { type BackupStatus, clusterMs, shiftMs } from "../health/health.ts";
+import { volumeOf } from "../runtime/machine.ts";
 
 export interface NodeBackups {
   start(
@@ -39,8 +40,10 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
   plan.credentials();
   const ca = plan.ca === undefined ? undefined : await loadAuthorities(plan.ca, "backup.ca");
   let schedule: Schedule | null = null;
+  let ownVolume = (): string | undefined => undefined;
   return {
-    start(node, { carillon, now, health, cluster, credentials }) {
+    start(node, { carillon, now, health, cluster, credentials, metrics }) {
+      ownVolume = () => metrics?.space?.()?.volume;
       const nowMs = (): number => clusterMs(now().wall, health) + shiftMs(health);
       const sources = { cluster, credentials: credentials! };
       // The limit on clients' backups does not apply: the schedule takes each part once at a time.
@@ -48,9 +51,16 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
         backupFile((options) => carillon.backup(options), nowMs, sources, options);
       schedule = new Schedule({ ...node, plan, ca, nowMs, shiftMs: () => shiftMs(health), take });
     },
-    status: () => schedule?.status() ?? null,
+    status: () => schedule && { ...schedule.status(), isEncrypted: plan.recipients.length > 0 },
     state: () => schedule?.state() ?? {},
-    check: () => schedule?.check(),
+    check: () =>
+      schedule?.check().then(async (result) => {
+        const { to, error } = result;
+        // After an error, the destination may be a mount that hangs.
+        const isComparable = error === null && to !== null && !to.startsWith("s3://") &&
+          ownVolume() !== undefined;
+        return isComparable && await volumeOf(to) === ownVolume() ? { ...result, sharesDisk: true } : result;
+      }),
     close: async () => await schedule?.close(),
   };
 }

@@ -58,6 +58,7 @@ export function metricsOf(
         null;
       return key === null ? null : keyText(key);
     },
+    machine: () => ({ ...resources.machine?.(), openFilesMax: resources.openFilesMax }),
     process: () => ({
       residentBytes: resources.residentBytes(),
       cpuSeconds: resources.cpuSeconds(),

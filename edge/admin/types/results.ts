@@ -272,6 +272,8 @@ export interface BackupCheck {
   readonly error: string | null;
   /** About the destination, and the node's latest backup. */
   readonly warnings: readonly string[];
+  /** True if the destination is on the file system of the node's data, and otherwise absent. */
+  readonly sharesDisk?: boolean;
 }
 
 export interface CheckReport {

@@ -60,12 +60,18 @@ export async function storageFindings(
   const { checks, unchecked } = await checkDestinations(call, status);
   const { errors, warnings } = problemsOf(checks);
   const tried = checks.filter(({ to }) => to !== null).map(({ node }) => node);
+  const sharing = checks.filter(({ sharesDisk }) => sharesDisk).map(({ node }) => node);
   return [
     ...lossFindings(status, urlFlag),
     ...errors.map((text) =>
       wrong("backups", text, `correct that, then run: carillon backup check${urlFlag}`)
     ),
     ...warnings.map((text) => warning("backups", text, null)),
+    ...sharing.length === 0 ? [] : [warning(
+      "destination",
+      `is on the same disk as the data of ${sharing.join(", ")}, so both would be lost together`,
+      "set backup.to to storage that outlasts the machine",
+    )],
     ...unchecked.length === 0 ? [] : [warning(
       "destination",
       `was not tried from ${unchecked.map(({ node }) => node).join(", ")}: ${unchecked[0]!.reason}`,

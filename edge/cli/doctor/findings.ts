@@ -11,6 +11,7 @@ import { shellWord } from "../../util/escape.ts";
 import { span } from "../../util/units.ts";
 import { causeAndSteps } from "./older_releases.ts";
 import type { Quantiles } from "./samples.ts";
+import type { Setup } from "./setup.ts";
 import { ofStates, type States } from "./states.ts";
 
 export interface Report {
@@ -41,6 +42,7 @@ export interface Report {
   readonly blocked?: readonly Blocked[];
   readonly issuers?: readonly IssuerStatus[];
   readonly backups?: BackupStatus | null;
+  readonly setup?: Setup;
   readonly states?: States;
   /** Absent for an older release. */
   readonly memory?: MemoryStatus;

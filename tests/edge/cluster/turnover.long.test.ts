@@ -28,7 +28,7 @@ async function watchedBy(node: RealNode): Promise<string[]> {
 /** Without what depends on the load of this machine. */
 async function alarms(): Promise<Finding[]> {
   const { findings } = JSON.parse((await carillon(n1, "doctor --json")).stdout) as { findings: Finding[] };
-  return findings.filter(({ level, what }) => level !== "fine" && !/^(disk|clock|udp)/.test(what));
+  return findings.filter(({ level, what }) => level !== "fine" && !/^(disk|clock|udp|checklist)/.test(what));
 }
 
 test("with node.whenRemoved = wait, a removed node stays alive and serves nothing, also after a restart", async () => {

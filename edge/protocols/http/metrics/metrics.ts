@@ -12,11 +12,13 @@ import type { RequestSeries } from "../context.ts";
 import { type Availability, writeAvailability } from "./availability.ts";
 import { writeLinks } from "./links.ts";
 import { Page, seconds } from "./page.ts";
+import { writeSetup } from "./setup.ts";
 
 export function metricsText(
   telemetry: Telemetry,
   requests: Iterable<RequestSeries>,
   availability: Availability,
+  unscrapedMs?: number,
 ): string {
   const page = new Page();
   const { version, runtime = "", nodeName } = telemetry;
@@ -42,6 +44,7 @@ export function metricsText(
   writeAdmission(page, telemetry);
   writeCredentials(page, telemetry);
   writeMachine(page, telemetry);
+  writeSetup(page, telemetry, unscrapedMs);
   writeHealth(page, telemetry);
   writeMemory(page, telemetry);
   writeHistory(page, telemetry);

@@ -7,6 +7,7 @@ import { guarded, unguarded } from "../api/failures.ts";
 import * as parameter from "../api/parameters.ts";
 import { bearerToken } from "../guard.ts";
 import { metricsText } from "../metrics/metrics.ts";
+import { noteScrape } from "../metrics/setup.ts";
 import { envelope } from "../negotiate.ts";
 import { partOf } from "../params.ts";
 import { problemReply, type Reply } from "../reply.ts";
@@ -61,19 +62,17 @@ export const healthRoutes: Routes = {
     errors: guarded,
     curl: "curl localhost:4100/metrics",
     exempt: true,
-    serve: async ({ server, service }) => ({
-      status: 200,
-      headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" },
-      body: metricsText(
-        await service.telemetry(),
-        server.series(),
-        {
-          isReady: (await server.access.readiness(null)).checks.every(({ ok }) => ok),
-          isDrained: server.access.isDrained,
-          status: await service.status(),
-        },
-      ),
-    }),
+    async serve({ server, service, request }) {
+      const { access } = server;
+      const [telemetry, status] = [await service.telemetry(), await service.status()];
+      const isReady = (await access.readiness(null)).checks.every(({ ok }) => ok);
+      const availability = { isReady, isDrained: access.isDrained, status };
+      return {
+        status: 200,
+        headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" },
+        body: metricsText(telemetry, server.series(), availability, noteScrape(access, request, status.upMs)),
+      };
+    },
   }),
   "GET /problems/{code}": route({
     id: "explainError",
