@@ -97,7 +97,7 @@ export class Expiry {
       this.#busy.add(group);
       try {
         if (postponement?.isOwed) await postponement.renew(leadMicros);
-        while (await this.#expire(group, now));
+        while (!postponement?.isWaiting && await this.#expire(group, now));
       } finally {
         this.#busy.delete(group);
       }

@@ -43,6 +43,8 @@ export class Changes extends RecordLog {
   /** What the retained records and their items take on disk. */
   bytes = 0;
   erased = new Erased();
+  /** Some purged records still have their items. */
+  isPurging = false;
   /** By formatted position. */
   readonly held = new Map<string, Held>();
   /** The changes of released commands, by the number of their placeholder. */
@@ -106,11 +108,21 @@ export class Changes extends RecordLog {
     if (previous !== noAddress) files.free(files.follow(previous));
     run.addresses[2 * record + 1] = noAddress;
     if (run.ownsWritten(record)) files.free(files.follow(written));
-    // The file of a late change that no cursor can reach may be gone.
-    const isCurrent = written !== noAddress && !run.ownsWritten(record) && run.isAfter(record, this.oldest) &&
-      !files.isRetained(files.follow(written));
-    if (!isCurrent) run.dropWritten(record);
+    if (!this.#isCurrent(run, record)) run.dropWritten(record);
     this.bytes += this.#weight(run, record);
+  }
+
+  /** Whether the value of a put has been erased, or is about to be. */
+  lacksValue(run: Run, record: number): boolean {
+    return run.written(record) === noAddress ||
+      this.isPurging && this.isErased(run, record) && !this.#isCurrent(run, record);
+  }
+
+  #isCurrent(run: Run, record: number): boolean {
+    const written = run.written(record);
+    // The file of a late change that no cursor can reach may be gone.
+    return written !== noAddress && !run.ownsWritten(record) && run.isAfter(record, this.oldest) &&
+      !this.files.isRetained(this.files.follow(written));
   }
 
   /** Evicts loaded records that have not been accounted for. */

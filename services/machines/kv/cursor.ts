@@ -4,7 +4,7 @@ import { type KeyRange, overlap } from "../keys.ts";
 import type { Changes, Late } from "./changes.ts";
 import { type Found, hashOfKey } from "./record_log.ts";
 import { mayHaveKeepAlives, type Renewals } from "./renewals.ts";
-import { isLate, keepAliveKind, noAddress, placeholderKind, putKind } from "./run.ts";
+import { isLate, keepAliveKind, placeholderKind, putKind } from "./run.ts";
 
 export class Cursor implements KeyRange {
   readonly from: string;
@@ -114,7 +114,7 @@ export class Cursor implements KeyRange {
   #lacksValue(): boolean {
     const run = this.#changes.runOf(this.next);
     const record = this.next - run.first;
-    return run.kind(record) === putKind && run.written(record) === noAddress;
+    return run.kind(record) === putKind && this.#changes.lacksValue(run, record);
   }
 
   #pass(): void {

@@ -184,10 +184,11 @@ export class DeadlinesView {
     return before === -1 ? this.#now.of(key) : before || null;
   }
 
-  /** About `limit` deadlines in key order, starting at `from`. `next` is null after the last page. */
+  /** About `limit` deadlines up to `until` in key order, starting at `from`. `next` is null after the last page. */
   page(
     from: string,
     limit: number,
+    until: Micros = Number.MAX_SAFE_INTEGER,
   ): { readonly deadlines: readonly Deadline[]; readonly next: string | null } {
     const found: Deadline[] = [];
     let next: string | null = null;
@@ -196,14 +197,14 @@ export class DeadlinesView {
       if (seen++ === limit) next = key;
       else if (this.#changed.get(key) === -1) found.push([key, at]);
       return next === null;
-    });
+    }, until);
     seen = 0;
     this.#changed.walk(from, next, false, (key, before) => {
       if (seen++ === limit) {
         next = key;
         return false;
       }
-      if (before > 0) found.push([key, before]);
+      if (before > 0 && before <= until) found.push([key, before]);
       return true;
     });
     const end = next as string | null;

@@ -30,6 +30,7 @@ import {
   noAddress,
   placeholderKind,
   putKind,
+  recordsMax,
 } from "./run.ts";
 
 export type { Cursor };
@@ -69,6 +70,8 @@ interface Listener extends KeyRange {
 const stepsMax = 32;
 /** A waiting cursor is notified after this many steps even without a change in its range. */
 export const quietSteps = 4;
+/** A purge of a history with more records than these runs hold frees its values during the following polls. */
+export const purgedRunsPerStep = 32;
 
 export class History {
   /** Cursors ignore these: they read only the changes that this group has made. */
@@ -92,6 +95,9 @@ export class History {
   #remindedAt: Position = start;
   /** The bytes that the current command has written. They take room in the history too, if a move clears them. */
   #written = 0;
+  /** The pass that frees purged values, and the keys of later purges, which need another. */
+  #purging: Generator<void, void> | null = null;
+  #unpurged: KeyRange | null = null;
 
   constructor(files: DataFiles, bounds: Retention) {
     this.#changes = this.#attach(new Changes(start, files));
@@ -150,8 +156,13 @@ export class History {
 
   stats(): HistoryStats {
     const { bytes, indexBytes, first, end } = this.#changes;
-    const { evictedBy } = this.#evictor;
-    return { bytes, indexBytes: indexBytes + this.#renewals.indexBytes, changes: end - first, evictedBy };
+    const { evictedBy, owedBytes } = this.#evictor;
+    return {
+      bytes: bytes - owedBytes,
+      indexBytes: indexBytes + this.#renewals.indexBytes,
+      changes: end - first,
+      evictedBy,
+    };
   }
 
   retain(bounds: Partial<Retention>): void {
@@ -163,9 +174,9 @@ export class History {
     return this.#evictor.keep(after);
   }
 
-  /** Evicts the oldest changes, whatever keeps them, until `bytes` are freed. Returns the bytes freed. */
+  /** Evicts the oldest changes, whatever keeps them, until `bytes` are freed. Returns the bytes freed, including those left for later steps. */
   shed(bytes: number): number {
-    const freed = this.#evictor.force("shed", this.#changes.end, bytes);
+    const freed = this.#evictor.shed(bytes);
     this.#remindOfEviction();
     return freed;
   }
@@ -206,15 +217,19 @@ export class History {
 
   /** Frees the old values of these ranges, and of no other key. Readers are refused immediately. Yields after each run. */
   *erase(ranges: readonly ErasedRange[]): Generator<void, void> {
-    for (const _ of this.#erase(ranges)) yield this.publish();
+    if (ranges.length === 0) return;
+    this.#refuse(ranges);
+    for (const _ of this.#strip(hullOf(ranges))) yield this.publish();
   }
 
-  *#erase(ranges: readonly ErasedRange[]): Generator<void, void> {
-    if (ranges.length === 0) return;
+  #refuse(ranges: readonly ErasedRange[]): void {
     const changes = this.#changes;
     changes.erased.trim(changes.oldest);
     for (const range of ranges) if (comparePositions(range.through, start) > 0) changes.erased.add(range);
-    const hull = hullOf(ranges);
+  }
+
+  *#strip(hull: KeyRange): Generator<void, void> {
+    const changes = this.#changes;
     for (const run of [...changes.runs]) {
       if (changes !== this.#changes) return;
       const records = changes.erasedIn(run, hull);
@@ -242,7 +257,11 @@ export class History {
     this.discard(position, purge);
     // With a record, the purge counts towards the bounds. One that was parked has its record already.
     if (this.#late === null) this.#addPlaceholder(position);
-    for (const _ of this.#erase([purge]));
+    this.#refuse([purge]);
+    if (this.#changes.end - this.#changes.first > purgedRunsPerStep * recordsMax) {
+      this.#unpurged = hullOf([purge, this.#unpurged ?? purge]);
+      this.#changes.isPurging = true;
+    } else for (const _ of this.#strip(purge));
     // Open watches must learn a position from which they can resume.
     this.#steps += quietSteps;
     this.#remind();
@@ -260,7 +279,19 @@ export class History {
 
   /** Lets an idle history shrink to its bounds. A large command counts once no cursor has read it for `unreadMs`. */
   poll(now: Millis, unreadMs: Millis): void {
+    const isShedding = this.#evictor.owedBytes > 0;
     this.#evictor.poll(now, unreadMs);
+    if (isShedding) this.#remindOfEviction();
+    if (this.#changes.isPurging) this.#continuePurge();
+  }
+
+  #continuePurge(): void {
+    if (this.#purging === null) [this.#purging, this.#unpurged] = [this.#strip(this.#unpurged!), null];
+    for (let runs = 0; runs < purgedRunsPerStep && this.#purging !== null; runs++) {
+      if (this.#purging.next().done) this.#purging = null;
+    }
+    this.#changes.isPurging = this.#purging !== null || this.#unpurged !== null;
+    this.publish();
   }
 
   /**
@@ -449,6 +480,7 @@ export class History {
     this.#changes = this.#attach(stored?.changes ?? new Changes(newest, files));
     this.#renewals = new Renewals(position);
     this.#touched = newest;
+    this.#purging = this.#unpurged = null;
     this.storesErased ||= (stored?.erased ?? null) !== null;
     this.#evictor.restart(this.#changes, stored?.large ?? null);
     this.arrivals.restore(stored?.arrivals ?? null);
@@ -464,8 +496,7 @@ export class History {
     changes.files.keepers.set(kvService, {
       fill: () => changes.close(),
       leave: (file) => changes.leave(file),
-      lose: (address) =>
-        changes === this.#changes && this.#evictor.force("damage", changes.endOfNeed(address)),
+      lose: (address) => changes === this.#changes && this.#evictor.evictDamaged(changes.endOfNeed(address)),
     });
     return changes;
   }

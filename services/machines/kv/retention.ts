@@ -39,11 +39,19 @@ const renewalsShare = 1 / 8;
 const renewalsBytesMax = 4 << 20;
 /** Eviction frees this part of a bound at a time, but at most 1 MiB. */
 const evictedShare = 1 / 64;
+/** The records evicted in one step, beyond those that make room for its commands. It exceeds what 1 MiB holds. */
+export const evictedPerStep = 65_536;
+/** Half of what the smallest record counts, so that eviction outpaces the commands. */
+const bytesPerEviction = 13;
 
 /** Evicts the oldest changes that exceed the bounds. With equal bounds and commands, replicas evict alike. */
 export class Evictor {
   bounds: Retention;
   evictedBy: EvictedBy | null = null;
+  /** What `shed` has yet to free. */
+  owedBytes = 0;
+  /** How many records may be evicted now. Commands and polls raise it. */
+  #allowance = evictedPerStep;
   #changes: Changes;
   readonly #kept = new Set<{ readonly after: Position }>();
   /** It does not count for a while, since no reader can start on a command before it is complete. */
@@ -72,6 +80,7 @@ export class Evictor {
     this.#changes = changes;
     this.#large = large;
     this.evictedBy = null;
+    this.owedBytes = 0;
     this.#newest = changes.end;
     this.#mark();
   }
@@ -86,13 +95,15 @@ export class Evictor {
   /** To be called after each command. Returns the part of a bound that its changes take. */
   settle(): number {
     const changes = this.#changes;
-    if (changes.end === this.#end) {
-      // A move has cleared entries.
-      if (changes.bytes !== this.#bytes) this.#evict(this.#newest, null);
-      return 0;
-    }
     const bytes = changes.bytes - this.#bytes;
     const indexBytes = changes.indexBytes - this.#indexBytes;
+    this.#allowance = Math.min(this.#allowance, evictedPerStep) +
+      Math.ceil(Math.max(bytes, indexBytes) / bytesPerEviction);
+    if (changes.end === this.#end) {
+      // A move has cleared entries.
+      if (bytes !== 0) this.#evict(this.#newest, null);
+      return 0;
+    }
     const share = Math.max(bytes / this.bounds.bytes, indexBytes / this.bounds.indexBytes);
     const from = this.#newest = this.#end;
     const large = share > 1 / 4 ? { from, to: changes.end, bytes, indexBytes, unreadSince: null } : null;
@@ -113,18 +124,26 @@ export class Evictor {
 
   /** See `History.poll`. */
   poll(now: Millis, unreadMs: Millis): void {
+    this.#allowance = evictedPerStep;
     const large = this.#large;
     if (large !== null && now - (large.unreadSince ??= now) >= unreadMs) this.#large = null;
     this.#evict(this.#large === null ? this.#changes.end : this.#newest, null);
   }
 
-  /** Evicts records up to the number `end`, or until `bytes` are freed. Returns the bytes freed. */
-  force(cause: EvictedBy, end: number, bytes: number = Infinity): number {
+  /** See `History.shed`. */
+  shed(bytes: number): number {
     const changes = this.#changes;
-    const before = changes.bytes;
-    while (changes.first < end && before - changes.bytes < bytes) this.#shift(cause, null);
+    const before = changes.bytes - this.owedBytes;
+    this.owedBytes = Math.min(this.owedBytes + bytes, changes.bytes);
+    this.#evictOwed(changes.end);
     this.#mark();
-    return before - changes.bytes;
+    return before - (changes.bytes - this.owedBytes);
+  }
+
+  /** Evicts the records before the number `end`, the last of which needs an item that cannot be read. */
+  evictDamaged(end: number): void {
+    while (this.#changes.first < end) this.#shift("damage", null);
+    this.#mark();
   }
 
   /** Whether the changes up to this position may be dropped, being kept neither by time nor by `keep`. */
@@ -138,9 +157,10 @@ export class Evictor {
     const { bytes } = this.bounds;
     const indexBytes = this.bounds.indexBytes - this.renewalsBytes;
     const changes = this.#changes;
+    this.#evictOwed(end);
     if (this.#counted("bytes") > bytes) {
       const kept = this.#keptAfter();
-      for (const low = lowOf(bytes); changes.first < end && this.#counted("bytes") > low;) {
+      for (const low = lowOf(bytes); this.#mayShift(end) && this.#counted("bytes") > low;) {
         const run = changes.runs[0]!;
         if (kept !== null && run.isAfter(changes.first - run.first, kept)) break;
         this.#shift("bytes", next);
@@ -148,9 +168,17 @@ export class Evictor {
     }
     if (this.#counted("indexBytes") > indexBytes) {
       const low = lowOf(indexBytes);
-      while (changes.first < end && this.#counted("indexBytes") > low) this.#shift("index", next);
+      while (this.#mayShift(end) && this.#counted("indexBytes") > low) this.#shift("index", next);
     }
     this.#mark();
+  }
+
+  #evictOwed(end: number): void {
+    while (this.owedBytes > 0 && this.#mayShift(end)) this.#shift("shed", null);
+  }
+
+  #mayShift(end: number): boolean {
+    return this.#changes.first < end && this.#allowance > 0;
   }
 
   #counted(what: "bytes" | "indexBytes"): number {
@@ -163,7 +191,10 @@ export class Evictor {
 
   #shift(cause: EvictedBy, next: Large | null): void {
     if (this.#changes.first === this.#large?.from) this.#large = next;
+    const { bytes } = this.#changes;
     this.#changes.shift();
+    this.owedBytes = Math.max(this.owedBytes - (bytes - this.#changes.bytes), 0);
+    this.#allowance--;
     this.evictedBy = cause;
   }
 
@@ -178,6 +209,8 @@ export class Evictor {
 
   #mark(): void {
     const changes = this.#changes;
+    // An erasure frees bytes too.
+    this.owedBytes = Math.min(this.owedBytes, changes.bytes);
     this.#end = changes.end;
     this.#bytes = changes.bytes;
     this.#indexBytes = changes.indexBytes;

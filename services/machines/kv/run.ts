@@ -43,7 +43,7 @@ export const noAddress = -1;
 /** The memory of a record beyond its bytes: two addresses, its offset, its sorted rank, and its share of the filter. */
 export const overheadBytes = 22;
 
-const recordsMax = 1_024;
+export const recordsMax = 1_024;
 /** The head of an item has less than 64 KiB. */
 const bytesMax = 60 << 10;
 const filterWords = 512;

@@ -15,13 +15,15 @@ export interface Job {
  */
 const usual = { wasteMax: 0.25, liveMax: 0.9 };
 const onFullDisk = { wasteMax: 0, liveMax: 0.98 };
+/** What a skipped item takes in the table, and about as much in memory. Renewals leave files that have little else. */
+const skippedItemBytes = 10;
 
 /** Empty files come first, in a job of their own, which needs no disk space. */
 export function planCompaction(files: readonly DataFile[], fileBytes: number, isDiskFull = false): Job[] {
   const { wasteMax, liveMax } = isDiskFull ? onFullDisk : usual;
-  const all = files.reduce((sum, { bytes }) => sum + bytes, 0);
-  let waste = files.reduce((sum, { bytes, liveBytes }) => sum + bytes - liveBytes, 0);
-  const livePart = ({ liveBytes, bytes }: DataFile): number => liveBytes === 0 ? 0 : liveBytes / bytes;
+  const all = files.reduce((sum, file) => sum + bytesOf(file), 0);
+  let waste = files.reduce((sum, file) => sum + bytesOf(file) - file.liveBytes, 0);
+  const livePart = (file: DataFile): number => file.liveBytes === 0 ? 0 : file.liveBytes / bytesOf(file);
   const emptiest = [...files].sort((a, b) => livePart(a) - livePart(b));
   const jobs: Job[] = [];
   let chosen: DataFile[] = [];
@@ -33,12 +35,16 @@ export function planCompaction(files: readonly DataFile[], fileBytes: number, is
   };
   for (const file of emptiest) {
     const isEmpty = file.liveBytes === 0;
-    if (!isEmpty && (waste <= all * wasteMax || file.liveBytes > liveMax * file.bytes)) break;
+    if (!isEmpty && (waste <= all * wasteMax || file.liveBytes > liveMax * bytesOf(file))) break;
     if (live + file.liveBytes > fileBytes || live === 0 && !isEmpty) end();
     chosen.push(file);
     live += file.liveBytes;
-    waste -= file.bytes - file.liveBytes;
+    waste -= bytesOf(file) - file.liveBytes;
   }
   end();
   return jobs;
+}
+
+function bytesOf({ bytes, skippedItems }: DataFile): number {
+  return bytes + skippedItems * skippedItemBytes;
 }

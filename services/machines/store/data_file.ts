@@ -78,6 +78,7 @@ export class DataFile {
   #retained: Uint8Array;
   #metadata: Uint8Array;
   #live = 0;
+  #skippedItems = 0;
   #bytes: number;
 
   /** `stored`: for a file that is already on disk. All its items are dead until `revive`. */
@@ -91,6 +92,7 @@ export class DataFile {
     this.#dead = new Uint8Array(Math.ceil(this.#ends.length / 8));
     this.#retained = new Uint8Array(this.#dead.length);
     this.#metadata = new Uint8Array(this.#dead.length);
+    for (let item = 0; item < this.#count; item++) if (this.size(item) === 0) this.#skippedItems++;
     this.#dead.fill(0xff, 0, this.#count >>> 3);
     if (this.#count % 8 > 0) this.#dead[this.#count >>> 3] = (1 << this.#count % 8) - 1;
   }
@@ -107,6 +109,11 @@ export class DataFile {
   /** Bytes that it takes on the disk; 0 until it is full. */
   get bytes(): number {
     return this.#bytes;
+  }
+
+  /** The number of items that only the table has, since they were dead when the file was sealed. */
+  get skippedItems(): number {
+    return this.#skippedItems;
   }
 
   /** A bitmap of the dead items. */
@@ -204,6 +211,7 @@ export class DataFile {
   /** Makes the file immutable. */
   seal(): void {
     this.skipped = this.dead;
+    for (let item = 0; item < this.#count; item++) if (!this.isLive(item)) this.#skippedItems++;
     this.#bytes = this.#live;
   }
 

@@ -286,9 +286,14 @@ export class KeyIndex {
     return new DeadlineOrder(this.#root);
   }
 
-  /** Visits the keys of a range that have a deadline, in order, until `visit` returns false. */
-  walkExpiring(from: string, to: string | null, visit: (key: string, deadline: Micros) => boolean): void {
-    walkExpiring(this.#root, binaryBytes(from), to === null ? null : binaryBytes(to), visit);
+  /** Visits the keys of a range with a deadline up to `until`, in order, while `visit` returns true. */
+  walkExpiring(
+    from: string,
+    to: string | null,
+    visit: (key: string, deadline: Micros) => boolean,
+    until: Micros = Number.MAX_SAFE_INTEGER,
+  ): void {
+    walkExpiring(this.#root, binaryBytes(from), to === null ? null : binaryBytes(to), visit, until);
   }
 
   /** Writes the entry that was searched, whether it was there or not. */

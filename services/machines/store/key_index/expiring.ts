@@ -71,14 +71,15 @@ export function walkExpiring(
   from: Uint8Array,
   to: Uint8Array | null,
   visit: (key: string, deadline: Micros) => boolean,
+  until: Micros,
 ): boolean {
-  if (earliestOf(page) === Infinity) return true;
+  if (earliestOf(page) > until) return true;
   const { first, end } = spanOf(page, from, to);
   for (let at = first; at < end; at++) {
     if (page.children === null) {
       const deadline = deadlineOf(page, at);
-      if (deadline !== Infinity && !visit(keyOf(page, at), deadline)) return false;
-    } else if (!walkExpiring(page.children[at]!, from, to, visit)) return false;
+      if (deadline <= until && !visit(keyOf(page, at), deadline)) return false;
+    } else if (!walkExpiring(page.children[at]!, from, to, visit, until)) return false;
   }
   return true;
 }

@@ -347,10 +347,17 @@ test.each(sample(6, seeds))("watches and reads equal the model, with seed %d", a
   for (let step = search.next(); !step.done || expect(step.value).toBe(false); step = search.next());
   await trial.restore(trial.node);
   await trial.check();
-  // Without history, only the entries are left.
+  // Without history, only the entries and their deadlines are left.
   const { kv, replica: { files } } = trial.node;
   kv.history.shed(Infinity);
   const live = [...files.full, files.newest].reduce((sum, file) => sum + file.liveBytes, 0);
-  expect([live, kv.history.stats().bytes]).toEqual([kv.stats().bytes + 13 * kv.stats().entries, 0]);
+  const deadlines = kv.deadlines.view().page("", Infinity).deadlines.reduce(
+    (sum, [key]) => sum + 10 + key.length,
+    0,
+  );
+  expect([live - deadlines, kv.history.stats().bytes]).toEqual([
+    kv.stats().bytes + 13 * kv.stats().entries,
+    0,
+  ]);
   await trial.store.close();
 });

@@ -1,0 +1,101 @@
+/** The work of one step does not grow with a KV machine's keys or with its history. */
+import { expect, spyOn, test } from "bun:test";
+import { type Position, start } from "../../../core/position.ts";
+import type { Context } from "../../../services/call/context.ts";
+import { notedPerStep, Postponement } from "../../../services/kv/postponement.ts";
+import { headerBytes } from "../../../services/machines/command.ts";
+import { encodeExpire, encodePurge } from "../../../services/machines/kv/command.ts";
+import { purgedRunsPerStep } from "../../../services/machines/kv/history.ts";
+import { expiredPerCommand, KvMachine } from "../../../services/machines/kv/machine.ts";
+import { encodeConcurrentStep, opHandOver } from "../../../services/machines/kv/moves.ts";
+import { evictedPerStep } from "../../../services/machines/kv/retention.ts";
+import { Reader } from "../../../services/memory/bytes.ts";
+import type { Hosted } from "../../../services/replica/replicas.ts";
+
+const at = (major: number): Position => ({ major, group: 1, minor: 0 });
+const value = new Uint8Array(1);
+
+function open() {
+  const kv = new KvMachine();
+  let major = 0;
+  return {
+    kv,
+    apply: (command: Uint8Array) => kv.apply(at(++major), new Reader().reset(command, headerBytes), true),
+    write(count: number, keyOf: (n: number) => string, deadline: number | null = null): void {
+      for (let n = 0; n < count; n++) {
+        kv.write(at(++major), keyOf(n), "", value, deadline);
+        kv.publish();
+      }
+    },
+  };
+}
+
+test("an expiry examines only the keys that it deletes, however many are due or handed over", () => {
+  const { kv, apply, write } = open();
+  write(3_000, (n) => `a${n}`, 1);
+  write(3_000, (n) => `b${n}`, 2);
+  apply(encodeConcurrentStep(opHandOver, { from: "a", to: "b", number: 1, attempt: 1 }, 0, 1));
+  const own = kv.keys({ from: "b", to: null });
+  using examined = spyOn(kv.moves, "suspendedAround");
+  apply(encodeExpire(2));
+  expect(examined).toHaveBeenCalledTimes(expiredPerCommand + 1);
+  expect(kv.keys({ from: "b", to: null })).toEqual(own.slice(expiredPerCommand));
+});
+
+test.each(["bounded", "shed"])("a long history that is %s shrinks in steps", (how) => {
+  const { kv: { history }, write } = open();
+  write(evictedPerStep + 5_000, () => "k");
+  const { bytes } = history.stats();
+  if (how === "bounded") history.retain({ bytes: 1 });
+  else expect([history.shed(Infinity), history.stats().bytes]).toEqual([bytes, 0]);
+  expect(history.stats().changes).toBeWithin(4_980, 5_001);
+  write(10, () => "k");
+  expect(history.stats().changes).toBeWithin(4_800, 4_980);
+  for (const now of [0, 1]) history.poll(now, 0);
+  expect(history.stats().changes).toBe(how === "shed" ? 10 : 0);
+});
+
+test("a purge of a long history refuses its readers immediately, and frees the values in steps", () => {
+  const { kv, apply, write } = open();
+  const { history } = kv;
+  write((purgedRunsPerStep + 1) * 1_024, (n) => "abc"[n % 3]!);
+  const cursors = ["a", "b"].map((key) => history.open(start, key, `${key}\0`)!);
+  const retainsErased = (): boolean => {
+    for (const search = history.retainsErased({ from: "", to: null });;) {
+      const { done, value } = search.next();
+      if (done) return value;
+    }
+  };
+  apply(encodePurge({ from: "a", to: "b" }));
+  expect(cursors.map((cursor) => history.seek(cursor))).toEqual(["lost", at(2)]);
+  expect(kv.retains(at(5), { from: "a", to: "b" })).toBe(false);
+  history.poll(0, 0);
+  expect(retainsErased()).toBe(true);
+  apply(encodePurge({ from: "c", to: "d" }));
+  for (let polls = 0; polls < 3; polls++) history.poll(0, 0);
+  expect([retainsErased(), history.changes.isPurging, history.seek(cursors[1]!)]).toEqual([
+    false,
+    false,
+    at(2),
+  ]);
+});
+
+test("a leap of the clock notes the deadlines in steps, and expiry waits for the last", () => {
+  const { kv, write } = open();
+  write(2 * notedPerStep + 1, (n) => `a${n}`, 50_000);
+  write(100, (n) => `b${n}`, 500_000);
+  const timers: (() => void)[] = [];
+  const postponement = new Postponement(
+    { now: () => 100_000, after: (_: number, wake: () => void) => timers.push(wake) } as unknown as Context,
+    { machine: kv, replica: { applied: at(100_000) } } as Hosted<KvMachine>,
+  );
+  using examined = spyOn(kv, "versionOf");
+  const seen: unknown[] = [];
+  timers.push(() => postponement.add({ since: 0, from: 10_000, to: 100_000, isInherited: false }, () => {}));
+  for (const wake of timers) {
+    wake();
+    seen.push([examined.mock.calls.length, postponement.isWaiting]);
+  }
+  expect(seen).toEqual([[notedPerStep, true], [2 * notedPerStep, true], [2 * notedPerStep + 1, false]]);
+  expect(postponement.isOwed).toBe(true);
+});
