@@ -80,6 +80,11 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
   };
   const change = async (wanted: Change, options?: ChangeOptions): Promise<ClusterConfig> =>
     await control(options).change(wanted, isDry(options));
+  const changeNodes = async (
+    names: string,
+    wanted: Change,
+    options?: ChangeOptions,
+  ): Promise<ClusterConfig> => await change(await control().stops.withHosts(names, wanted), options);
   return {
     whoami: () => Promise.resolve(caller),
     async credentials({ local = false, signal } = {}) {
@@ -102,11 +107,11 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       );
       return { ...config, invitation };
     },
-    removeNode: (name, options) => change(removeNode(name), options),
+    removeNode: (name, options) => changeNodes(name, removeNode(name), options),
     replaceNode: (name, by, options) => change(replaceNode(name, by), options),
-    drainNode: (name, options) => change(drainNode(name, true), options),
-    undrainNode: (name, options) => change(drainNode(name, false), options),
-    mayStop: async (name) => await control().mayStop(name),
+    drainNode: (name, options) => changeNodes(name, drainNode(name, true), options),
+    undrainNode: (name, options) => changeNodes(name, drainNode(name, false), options),
+    mayStop: async (name) => await control().stops.mayStop(name),
     addRegion: async (name, region, options) =>
       await control(options).addRegion(name, region, isDry(options)),
     setRegion: (name, update, options) => change(setRegion(name, update), options),

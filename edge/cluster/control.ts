@@ -62,7 +62,7 @@ import {
 } from "./recovery/recovery.ts";
 import type { Diagnosis } from "./recovery/diagnosis.ts";
 import { confirmLost, diagnosisAt, type Inquiry, type ReportSource } from "./recovery/inquiry.ts";
-import type { StopAnswer } from "./stop/report.ts";
+import type { Stops } from "./stop/report.ts";
 import type { Actor } from "./rules/rule.ts";
 import { abandonRecovery, contestedSurvivors } from "./recovery/abandon.ts";
 import type { ConfigStore } from "./store/config_store.ts";
@@ -88,7 +88,7 @@ export interface ControlOptions {
   /** Contacts these nodes (default: all), with which this node may exchange no heartbeats otherwise. */
   readonly survey?: (nodes?: readonly NodeId[]) => Promise<void>;
   readonly reports: ReportSource;
-  readonly mayStop: (names: string) => Promise<StopAnswer>;
+  readonly stops: Stops;
   readonly after: (ms: number, callback: () => void) => unknown;
   /** The logs of a group, as far as this node can tell. */
   readonly logsIn: (group: string) => Promise<readonly string[]>;
@@ -521,8 +521,8 @@ export class ClusterControl {
     return config;
   }
 
-  mayStop(names: string): Promise<StopAnswer> {
-    return this.#options.mayStop(names);
+  get stops(): Stops {
+    return this.#options.stops;
   }
 
   check(): Promise<CheckReport> {

@@ -204,7 +204,7 @@ export class ClusterAgent {
       self,
       commandLevel: () => services.commandLevel(),
       reports: new PeerReports(services.context, node, options.reporter),
-      mayStop: new StopInquiry({ ...options, configStore: this.#configStore }).mayStop,
+      stops: new StopInquiry({ ...options, configStore: this.#configStore }),
       restores: new RestoreSteps(services, view),
       finishUpgrade: async (lost, options) => {
         const level = await services.context.upgraded.finish(lost, options);

@@ -29,6 +29,8 @@ export interface ResolvedOptions {
   readonly self: NodeId;
   /** This node's entry in the local configuration, which is published to the cluster. */
   readonly advertised: NodeInfo;
+  /** The entries of the configuration file, which have hosts and zones. */
+  readonly listedNodes: NonNullable<NodeOptions["topology"]>["nodes"];
   readonly durability: Durability;
   /** Origins allowed to use the HTTP API, besides the node's own. */
   readonly origins: readonly string[];
@@ -99,6 +101,7 @@ export function resolveOptions(
     saved,
     self: own.id,
     advertised: { ...advertisedOf(configured, own), domains },
+    listedNodes: options.topology?.nodes ?? [],
     origins,
     serviceLimits: { ...budget.services, ...store },
     budget,

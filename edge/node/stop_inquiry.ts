@@ -10,10 +10,12 @@ import type { Services } from "../../services/services.ts";
 import { relayedStatus } from "../admin/node_reports.ts";
 import { notReadyReasonsOf } from "../admin/older_reasons.ts";
 import { type ClusterDocument, initialDocument } from "../cluster/document/document.ts";
+import type { Change } from "../cluster/document/change.ts";
+import { domainsOf } from "../cluster/document/domains.ts";
 import { silentIn } from "../cluster/document/placement.ts";
 import { selectedNodes } from "../cluster/document/selection.ts";
 import { answerTo, isOutdated } from "../cluster/stop/answer.ts";
-import type { Fitness, GroupFitness, StopAnswer } from "../cluster/stop/report.ts";
+import type { Fitness, GroupFitness, StopAnswer, Stops } from "../cluster/stop/report.ts";
 import type { ConfigStore } from "../cluster/store/config_store.ts";
 import type { Runtime } from "../runtime.ts";
 import { sleep } from "../util/timer.ts";
@@ -23,7 +25,7 @@ import type { RunningNode } from "./start_node.ts";
 
 export interface StopInquiryOptions {
   readonly runtime: Runtime;
-  readonly resolved: Pick<ResolvedOptions, "topology" | "self" | "durability" | "advertised">;
+  readonly resolved: Pick<ResolvedOptions, "topology" | "self" | "durability" | "advertised" | "listedNodes">;
   readonly node: RunningNode;
   readonly services: Services;
   readonly reporter: Reporter;
@@ -46,7 +48,7 @@ const fitnessCall = peerCall(
   (context, _: null) => Promise.resolve(inquiries.get(context)?.own() ?? null),
 );
 
-export class StopInquiry {
+export class StopInquiry implements Stops {
   readonly #options: StopInquiryOptions;
 
   constructor(options: StopInquiryOptions) {
@@ -54,32 +56,33 @@ export class StopInquiry {
     inquiries.set(options.services.context, this);
   }
 
-  /** `names`: as in selection.ts. */
-  readonly mayStop = async (names: string): Promise<StopAnswer> => {
-    const { runtime: { clock }, resolved: { self, durability }, node } = this.#options;
-    const silent = silentIn(node.wholeView());
-    const reports = new Map<NodeId, Fitness>();
-    await Promise.all(
-      this.#document.nodes.filter(({ id }) => !silent.includes(id)).map(async ({ id, name }) => {
-        const report = id === self ? this.own() : await this.#ask(id, name);
-        if (report !== null) reports.set(id, report);
-      }),
-    );
+  async mayStop(names: string): Promise<StopAnswer> {
+    const { runtime: { clock }, resolved: { durability } } = this.#options;
+    const reports = await this.#gather();
     for (let ms = 0; ms < adoptMs && isOutdated({ document: this.#document, reports }); ms += pollMs) {
       await sleep(clock, pollMs);
     }
-    const known = this.#document;
-    const document = {
-      ...known,
-      nodes: known.nodes.map((one) => ({ ...one, ...reports.get(one.id)?.domains })),
-    };
+    const document = this.#located(this.#document, reports);
     return answerTo({
       document,
       stopping: idsOf(document, names),
       reports,
       isDiskless: durability === "memory",
     });
-  };
+  }
+
+  /** A cluster that runs from its files has stored no hosts. So a change that names one stores them first. */
+  async withHosts(names: string, change: Change): Promise<Change> {
+    if (names.split(",").every((name) => this.#document.nodes.some((node) => node.name === name))) {
+      return change;
+    }
+    const reports = await this.#gather();
+    return (document, down) => {
+      const located = this.#options.services.commandLevel() < 4 ? document : this.#located(document, reports);
+      const next = change(located, down);
+      return next === located ? document : next;
+    };
+  }
 
   own(): Fitness {
     const { node, reporter, resolved: { advertised: { domains } } } = this.#options;
@@ -109,6 +112,28 @@ export class StopInquiry {
       epoch: { number: view.epoch, acceptors, isSettled: !view.isUnsettled },
       ...view.coordinates !== 0 && leaseHolders && { leaseHolders },
     };
+  }
+
+  async #gather(): Promise<ReadonlyMap<NodeId, Fitness>> {
+    const { resolved: { self }, node } = this.#options;
+    const silent = silentIn(node.wholeView());
+    const reports = new Map<NodeId, Fitness>();
+    await Promise.all(
+      this.#document.nodes.filter(({ id }) => !silent.includes(id)).map(async ({ id, name }) => {
+        const report = id === self ? this.own() : await this.#ask(id, name);
+        if (report !== null) reports.set(id, report);
+      }),
+    );
+    return reports;
+  }
+
+  /** This node's file tells the host of a node that is down, and has never announced one. */
+  #located(document: ClusterDocument, reports: ReadonlyMap<NodeId, Fitness>): ClusterDocument {
+    const nodes = document.nodes.map((node) => {
+      const listed = this.#options.resolved.listedNodes.find(({ name }) => name === node.name);
+      return { ...node, ...reports.get(node.id)?.domains ?? domainsOf(node, listed) };
+    });
+    return { ...document, nodes };
   }
 
   async #ask(node: NodeId, name: string): Promise<Fitness | null> {

@@ -77,37 +77,38 @@ function whoOf({ nodes }: ClusterConfig, names: readonly string[]): string {
 }
 
 export async function remove(call: Call): Promise<number> {
-  const { nodes, all } = await selectionOf(call, ["host"]);
-  await warnOfAbsent(call, nodes);
+  const before = await configForNames(call);
+  await warnOfAbsent(call, namedIn(call, before, ["host"]));
   return await change(
     call,
     (admin, options) => admin.removeNode(call.operands.join(), options),
     (now, asked) => {
       // The name of a node that has left never stands for a host.
-      const removed = nodes.filter((name) =>
-        !asked.nodes.some((node) => node.name === name && node.state !== "leaving")
-      );
+      const removed = namedIn(call, asked, ["host"])
+        .filter((name) => asked.nodes.some((node) => node.name === name && node.state === "leaving"));
       const done = removed.length > 0
         ? `Removed ${nodesText(removed)}`
-        : `The cluster has no node ${call.operands.join(", ")}; it has ${all.join(", ")}`;
+        : `The cluster has no node ${call.operands.join(", ")}; it has ${
+          now.nodes.map(({ name }) => name).join(", ")
+        }`;
       return nodeRemoved(removed, done)(now, asked);
     },
   );
 }
 
-/** The nodes that the operands stand for. `isOlder`: the node that responds knows only single names. */
-export async function selectionOf(
-  call: Call,
-  domains?: readonly "host"[],
-): Promise<
-  { readonly nodes: readonly string[]; readonly all: readonly string[]; readonly isOlder: boolean }
-> {
+/** Throws if the node would take several names for that of one unknown node. */
+export async function configForNames(call: Call): Promise<ClusterConfig> {
   const config = await withFewRanges(call, ({ admin }) => admin.config(timeoutOf(call)));
-  const names = call.operands.join().split(",");
-  const isOlder = config.pendingReasons === undefined;
-  if (isOlder && names.length > 1) call.fail("nodes before 0.4.0 take one name at a time");
-  const nodes = new Set(names.flatMap((name) => nodesCalled(config.nodes, name, isOlder ? [] : domains)));
-  return { nodes: [...nodes].map(({ name }) => name), all: config.nodes.map(({ name }) => name), isOlder };
+  if (config.pendingReasons === undefined && call.operands.length > 1) {
+    call.fail("nodes before 0.4.0 take one name at a time");
+  }
+  return config;
+}
+
+/** The nodes that the operands stand for. A cluster may list no hosts before its first change. */
+export function namedIn(call: Call, { nodes }: ClusterConfig, domains?: readonly "host"[]): string[] {
+  const named = call.operands.join().split(",").flatMap((name) => nodesCalled(nodes, name, domains));
+  return [...new Set(named)].map(({ name }) => name);
 }
 
 /** An operator who removes a healthy node while another is down may have confused the two. */

@@ -79,7 +79,7 @@ export function nodeUndrained(names: readonly string[]): Judge {
 }
 
 export function nodesText(names: readonly string[]): string {
-  return `node${names.length === 1 ? "" : "s"} ${names.join(", ")}`;
+  return names.length === 0 ? "no node" : `node${names.length === 1 ? "" : "s"} ${names.join(", ")}`;
 }
 
 /** `fields`: those that the command has set. Commands that set different ones do not conflict. */

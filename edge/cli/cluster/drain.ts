@@ -6,7 +6,7 @@ import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withFewRanges, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
-import { change, selectionOf } from "./cluster.ts";
+import { change, configForNames, namedIn } from "./cluster.ts";
 import { nodeDrained, nodeUndrained } from "./cluster_outcomes.ts";
 
 const exitCodes = { "yes": exits.fine, "not-yet": exits.unavailable, "pause": exits.precondition } as const;
@@ -32,12 +32,17 @@ export async function drain(call: Call): Promise<number> {
     await (output.format === "text" ? output.line(textOf(found)) : output.json(found));
     return exitCodes[found.answer];
   }
-  const { nodes, isOlder } = await selectionOf(call);
+  const isOlder = (await configForNames(call)).pendingReasons === undefined;
   if (isOlder && asks) throw unsupported();
   if (call.on("undo")) {
-    return await change(call, (admin, options) => admin.undrainNode(name, options), nodeUndrained(nodes));
+    return await change(
+      call,
+      (admin, options) => admin.undrainNode(name, options),
+      (now, asked) => nodeUndrained(namedIn(call, asked))(now, asked),
+    );
   }
-  const code = await change(call, (admin, options) => admin.drainNode(name, options), async (now) => {
+  const code = await change(call, (admin, options) => admin.drainNode(name, options), async (now, asked) => {
+    const nodes = namedIn(call, asked);
     // The drain is complete whether or not the node still responds.
     const status = await withFewRanges(call, (carillon) => carillon.status()).catch(() => null);
     const led = status?.groups.filter(({ coordinator }) => nodes.includes(coordinator!)) ?? [];

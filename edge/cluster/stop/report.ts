@@ -1,6 +1,7 @@
 /** What a node reports when another asks whether some nodes may stop, and the answer. */
 import type { GroupId, Instance, NodeId } from "../../../core/ids.ts";
 import { about, list, object, one, type Static, texts } from "../../util/schema.ts";
+import type { Change } from "../document/change.ts";
 import { reason } from "../document/config_view.ts";
 import type { Domains } from "../document/domains.ts";
 
@@ -13,6 +14,13 @@ export const StopAnswer = object({
   nodes: about(texts, "The nodes that the name stands for."),
   reasons: list(reason, "Empty for `yes`. The subject of most is a group."),
 }, "Whether some nodes may stop together.");
+
+/** `names`: as in selection.ts. */
+export interface Stops {
+  mayStop(names: string): Promise<StopAnswer>;
+  /** Lets a change find the hosts and zones among the names. */
+  withHosts(names: string, change: Change): Promise<Change>;
+}
 
 /** Releases before 0.4.0 omit the optional fields. */
 export interface Fitness {

@@ -20,19 +20,17 @@ test(
     await region.set({ shards: 2 });
     await region.filled(2);
     const { cluster } = region;
-    const cuts = () =>
-      cluster.ids.flatMap((id) => cluster.node(id).components.agent.unmet.list()).filter(({ kind }) =>
-        kind === "tenant-cut"
-      );
+    const cuts = async () =>
+      (await cluster.node("fra-6").admin.unmet()).unmet.filter(({ kind }) => kind === "tenant-cut");
     await region.set({ together: ["fra/*/"], balance: false });
-    await region.until("it is reported", () => cuts().length > 0);
-    expect(cuts()).toMatchObject([{
-      key: tenant(0),
+    await region.until("it is reported", async () => (await cuts()).length > 0);
+    expect(await cuts()).toMatchObject([{
+      text: expect.stringContaining(tenant(0)),
       needsOperator: true,
       next: `carillon keys move fra.2 --prefix=${tenant(0)}`,
     }]);
     await region.set({ balance: true });
-    await region.until("it is joined", () => cuts().length === 0);
+    await region.until("it is joined", async () => (await cuts()).length === 0);
     expect(Object.values(region.shares(keys))).toEqual([40]);
     expect((await region.node.kv.count({ prefix: tenant(0) })).count).toBe(40);
     expect(cluster.notices).toEqual([]);

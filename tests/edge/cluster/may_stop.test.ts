@@ -20,13 +20,16 @@ import { founded } from "./regional.ts";
 function topologyOf(names: string, learners?: string[]) {
   const nodes = names.split(" ").map((name) => ({ name }));
   const acceptors = names.split(" ").slice(0, 3);
-  const topology = withMeta(
+  return withMeta(
     parseTopology({ nodes, groups: [{ name: "main", keys: [{}], acceptors, ...learners && { learners } }] }),
   );
-  return { ...topology, nodes: topology.nodes.map((node) => ({ ...node, host: node.name[0]! })) };
 }
 
-const documentOf = (...given: Parameters<typeof topologyOf>) => initialDocument(topologyOf(...given), {});
+function documentOf(...given: Parameters<typeof topologyOf>): ClusterDocument {
+  const document = initialDocument(topologyOf(...given), {});
+  return { ...document, nodes: document.nodes.map((node) => ({ ...node, host: node.name[0]! })) };
+}
+
 const four = documentOf("a1 b1 c1 d1");
 
 /** `states`: by node or `all`, how it differs from a healthy one in the first group; null if it is silent. */
@@ -163,6 +166,7 @@ test("an operator and a rollout service hosts in turn, and remove one", async ()
   });
   expect((await run("nodes drain a b --check")).code).toBe(4);
   expect((await run("nodes drain x --check")).code).toBe(2);
+  expect((await run("nodes remove x")).code).toBe(0);
   expect((await cluster.node("c1").admin.config()).version).toBe(0);
 
   expect(await run("nodes drain a --wait 1m")).toMatchObject({

@@ -33,7 +33,7 @@ export async function checkMaintenance(world: World, prng: Prng): Promise<void> 
   const untilYes = async ({ name }: Host): Promise<void> => {
     for (;; await loop.sleep(pollMs)) {
       const { id } = prng.pick([...world.machines.values()].filter(({ incarnation }) => incarnation?.up));
-      const { answer, reasons } = await world.operator.at(id).components.agent.control.mayStop(name);
+      const { answer, reasons } = await world.operator.at(id).components.agent.control.stops.mayStop(name);
       if (answer === "yes") return;
       demand(
         answer === "not-yet" && (away.size > 0 || queue.now < returnedAt + yesWithinMs),
