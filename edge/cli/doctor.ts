@@ -9,7 +9,7 @@ import { quoted } from "../cluster/document/refusals.ts";
 import { type Evidence, nothingMissing } from "../cluster/recovery/evidence.ts";
 import { sleep } from "../util/timer.ts";
 import { balanceOf } from "./cluster/shards.ts";
-import { unmetAt } from "./cluster/unmet.ts";
+import { unmetAt } from "./unmet.ts";
 import { type Call, exits } from "./command.ts";
 import { peerUrl, timeoutOf, urlsOf, withFewRanges, withNode } from "./connect.ts";
 import { backupFindings, backupsIn, storageFindings } from "./doctor/backups.ts";
@@ -17,6 +17,7 @@ import { authorityFindings, caExpiriesIn, certificateFindings } from "./doctor/c
 import { checkFindings } from "./doctor/check.ts";
 import { checklistFindings, storedFindings } from "./doctor/checklist.ts";
 import { configurationFindings } from "./doctor/configuration.ts";
+import { forDeployment } from "./doctor/deployed.ts";
 import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
 import { historyFindings } from "./doctor/history.ts";
@@ -27,7 +28,7 @@ import { causesFirst, outageFindings, renewal, withLinksFolded } from "./doctor/
 import { regionFindings } from "./doctor/regions.ts";
 import { restoringFindings } from "./doctor/restoring.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
-import { setupIn } from "./doctor/setup.ts";
+import { deploymentOf, setupIn } from "./doctor/setup.ts";
 import { shardFindings } from "./doctor/shards.ts";
 import { statesIn } from "./doctor/states.ts";
 import { timeFindings } from "./doctor/time.ts";
@@ -71,6 +72,7 @@ export async function doctor(call: Call): Promise<number> {
   ]);
   const goals = listed ?? inferredList(cluster, reports);
   const evidence = cluster && await evidenceOf(call, cluster, status, reports);
+  const deployment = deploymentOf(reports);
   const findings = causesFirst([
     ...evidence === null ? [] : outageFindings(evidence, urlFlag),
     // The survivor of a contested recovery would only exit again, so it gets no advice to start.
@@ -90,7 +92,7 @@ export async function doctor(call: Call): Promise<number> {
     ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), call.clock.unixMs()),
     ...(cluster === null ? [] : [
       ...restoringFindings(cluster, urlFlag),
-      ...membershipFindings(cluster),
+      ...membershipFindings(cluster, deployment),
       ...configurationFindings(cluster, status, reports),
       ...regionFindings(cluster, status),
       ...shardFindings(cluster, status, balance),
@@ -101,7 +103,7 @@ export async function doctor(call: Call): Promise<number> {
       ...checklistFindings(reports, cluster),
       ...await withNode(call, (carillon) => storedFindings(carillon, reports)),
     ],
-  ]);
+  ]).map((finding) => forDeployment(finding, deployment));
   const { output } = call;
   if (output.format !== "text") await output.json({ findings, unmet: goals.unmet });
   else await show(call, output.human ? withLinksFolded(findings) : findings);

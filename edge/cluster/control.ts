@@ -17,6 +17,7 @@ import { currentLevel } from "../../services/call/command_levels.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
 import { partitionsOf } from "../../services/call/partitions.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
+import { withoutInvitation } from "./document/deployed_refusal.ts";
 import type { Change } from "./document/change.ts";
 import { invite, type Invited } from "./changes/membership.ts";
 import type { ClusterCheck } from "./check/check.ts";
@@ -88,6 +89,8 @@ export interface ControlOptions {
   /** Contacts these nodes (default: all), with which this node may exchange no heartbeats otherwise. */
   readonly survey?: (nodes?: readonly NodeId[]) => Promise<void>;
   readonly reports: ReportSource;
+  /** Whether this node belongs to a generated deployment. */
+  readonly isDeployed?: () => boolean;
   readonly stops: Stops;
   readonly after: (ms: number, callback: () => void) => unknown;
   /** The logs of a group, as far as this node can tell. */
@@ -152,7 +155,9 @@ export class ClusterControl {
 
   /** Resolves when the change is committed; `pending` lists what it still waits for. */
   async change(change: Change, dryRun: boolean, actor: Actor = "operator"): Promise<ClusterConfig> {
-    const document = await this.#configStore.change(change, { actor, dryRun });
+    const document = await this.#configStore.change(change, { actor, dryRun }).catch((error) =>
+      Promise.reject(this.#options.isDeployed?.() ? withoutInvitation(error) : error)
+    );
     return this.#configOf(document);
   }
 

@@ -127,7 +127,7 @@ export function notReady(sources: NotReadySources): NotReadyReason[] {
         {
           kind: "removed" as const,
           text:
-            "the cluster has removed this node while it was offline; to add this machine as a new node, move its data directory away and run carillon nodes invite on a member",
+            "the cluster has removed this node while it was offline; to add this machine as a new node, move its data directory away and run carillon rollout up --add MACHINE, or without a deployment directory, carillon nodes invite on a member",
         },
       ]
       : []),

@@ -205,6 +205,7 @@ export class ClusterAgent {
       commandLevel: () => services.commandLevel(),
       reports: new PeerReports(services.context, node, options.reporter),
       stops: new StopInquiry({ ...options, configStore: this.#configStore }),
+      isDeployed: () => runtime.resources.machine?.().deployment !== undefined,
       restores: new RestoreSteps(services, view),
       finishUpgrade: async (lost, options) => {
         const level = await services.context.upgraded.finish(lost, options);

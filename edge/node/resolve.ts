@@ -122,7 +122,7 @@ export function removed(name: string, data = "its data directory"): CarillonErro
   return new CarillonError(
     "config",
     `Cannot run node "${name}": the cluster has removed it, and continues without its data. To make this machine a ` +
-      `new node, move ${data} away and run "carillon nodes invite NAME" on another node`,
+      `new node, move ${data} away and run "carillon rollout up --add MACHINE", or without a deployment directory, "carillon nodes invite NAME" on another node`,
     { facts: { removed: true } },
   );
 }

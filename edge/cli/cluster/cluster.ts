@@ -7,6 +7,7 @@ import { pendingMoves } from "../../cluster/status/move_status.ts";
 import { sleep } from "../../util/timer.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, wholeConfig, withFewRanges, withNode } from "../connect.ts";
+import { adviceAt } from "../doctor/deployed.ts";
 import { unmetPolicies } from "../doctor/regions.ts";
 import { interruptible } from "../io/interruptible.ts";
 import {
@@ -278,14 +279,16 @@ export function change(
 
 /** Reports the policies that do not hold; with `before`, only what has changed since. */
 export async function warnOfPolicies(
-  { output }: Call,
+  call: Call,
   config: ClusterConfig,
   before?: ClusterConfig,
 ): Promise<void> {
+  const { output } = call;
   const known = before === undefined ? [] : unmetPolicies(before);
   for (const { what, text, remedy } of unmetPolicies(config)) {
     if (known.some((one) => one.what === what && one.text === text)) continue;
-    await output.note(`${output.paint("yellow", "!", "stderr")} ${what} ${text}\n  → ${remedy}`);
+    const advice = remedy && await adviceAt(call, remedy);
+    await output.note(`${output.paint("yellow", "!", "stderr")} ${what} ${text}\n  → ${advice}`);
   }
 }
 

@@ -4,17 +4,19 @@ import { quoted } from "../../cluster/document/refusals.ts";
 import { shardNames } from "../../cluster/regions/owner.ts";
 import { shardsWanted } from "../../cluster/document/policy.ts";
 import type { Call } from "../command.ts";
+import { adviceAt } from "../doctor/deployed.ts";
 import { missingShards } from "../doctor/shards.ts";
 
 /** With `before`, only what has changed since. */
 export async function warnOfShardRemoval(
-  { output }: Call,
+  call: Call,
   config: ClusterConfig,
   before?: ClusterConfig,
 ): Promise<void> {
+  const { output } = call;
   const known = before === undefined ? [] : warnings(before);
   for (const text of warnings(config).filter((one) => !known.includes(one))) {
-    await output.note(`${output.paint("yellow", "!", "stderr")} ${text}`);
+    await output.note(`${output.paint("yellow", "!", "stderr")} ${await adviceAt(call, text)}`);
   }
 }
 

@@ -11,7 +11,7 @@ import { countOf } from "../../cluster/document/range_lists.ts";
 import { keysText } from "../../cluster/regions/text.ts";
 import { type Call, exits } from "../command.ts";
 import { peerUrl, timeoutOf, withFewRanges, withNode } from "../connect.ts";
-import { folded, goalText, unmetAt } from "./unmet.ts";
+import { folded, goalText, unmetAt } from "../unmet.ts";
 
 /** Timeout for each of the other nodes, so that an unresponsive one does not delay the output. */
 const othersMs = 1_000;

@@ -9,9 +9,10 @@ import type { BackupStatus } from "../../health/health.ts";
 import { exactBytes } from "../../network/link/udp/mtu.ts";
 import { shellWord } from "../../util/escape.ts";
 import { span } from "../../util/units.ts";
+import { startCommand } from "./deployed.ts";
 import { causeAndSteps } from "./older_releases.ts";
 import type { Quantiles } from "./samples.ts";
-import type { Setup } from "./setup.ts";
+import { deploymentOf, type Setup } from "./setup.ts";
 import { ofStates, type States } from "./states.ts";
 
 export interface Report {
@@ -104,7 +105,7 @@ function ofNodes(reports: readonly Report[], answering: readonly Report[]): Find
         wrong(
           what,
           `does not respond at ${url}: ${trouble}`,
-          remedy ?? `if it is not running, start it: carillon start`,
+          remedy ?? `if it is not running, start it: ${startCommand(name, deploymentOf(reports))}`,
         ),
       ];
     }

@@ -1,17 +1,20 @@
 /** Findings about membership: groups without fault tolerance, and nodes that are absent on purpose. */
 import type { ClusterConfig } from "../../cluster/control.ts";
 import { isPlaced } from "../../cluster/regions/owner.ts";
+import type { Deployment } from "../../runtime.ts";
 import { type Finding, type Report, warning } from "./findings.ts";
 
 type Group = ClusterConfig["groups"][number];
 
-export function membershipFindings(cluster: ClusterConfig): Finding[] {
+export function membershipFindings(cluster: ClusterConfig, deployment?: Deployment): Finding[] {
   return [
     ...invitedIn(cluster).map((name) =>
       warning(
         `node ${name}`,
         "was invited but has not joined yet",
-        `run the printed command on its machine, or withdraw the invitation: carillon nodes remove ${name}`,
+        deployment !== undefined
+          ? `install and start it: carillon rollout up ${name}`
+          : `run the printed command on its machine, or withdraw the invitation: carillon nodes remove ${name}`,
       )
     ),
     ...namesIn(cluster, "drained").map((name) =>

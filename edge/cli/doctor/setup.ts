@@ -33,3 +33,8 @@ export function setupIn(metrics: string): Setup {
     unscrapedSeconds: value("carillon_unscraped_seconds"),
   };
 }
+
+/** A node that is down cannot tell, so any other speaks for it. */
+export function deploymentOf(reports: readonly { readonly setup?: Setup }[]): Deployment | undefined {
+  return reports.find(({ setup }) => setup?.deployment)?.setup?.deployment;
+}

@@ -3,7 +3,7 @@ import type { ClusterConfig, UnmetGoal, UnmetList } from "../../admin/api.ts";
 import { heldUpgrade } from "../../cluster/status/goals.ts";
 import { blockedMoves } from "../../cluster/status/move_status.ts";
 import { published } from "../../cluster/status/unmet_list.ts";
-import { folded, goalText } from "../cluster/unmet.ts";
+import { folded, goalText } from "../unmet.ts";
 import { type Finding, fine, type Report, warning } from "./findings.ts";
 
 /** A change in progress is normal for this long. */
@@ -17,6 +17,11 @@ const topics: Readonly<Record<string, string>> = {
   "move-failing": "keys",
   "upgrade-held": "upgrade",
   "erasure-overdue": "erasure",
+};
+
+/** For entries without a command. */
+const remedies: Readonly<Record<string, string>> = {
+  "repair-blocked": "bring that node back; if another is needed: carillon nodes invite --help",
 };
 
 export function unmetFindings({ unmet, omitted, unasked }: UnmetList, isBrief: boolean): Finding[] {
@@ -40,7 +45,7 @@ export function inferredList(cluster: ClusterConfig | null, reports: readonly Re
 }
 
 function findingOf(goal: UnmetGoal): Finding {
-  const { kind, node, isPending, needsOperator, ageMs, next = null } = goal;
+  const { kind, node, isPending, needsOperator, ageMs, next = remedies[kind] ?? null } = goal;
   const what = isPending ? "change" : topics[kind] ?? (node === undefined ? "goals" : `node ${node}`);
   const isNormal = isPending && !needsOperator && ageMs < slowChangeMs;
   return isNormal ? fine(what, goalText(goal)) : warning(what, goalText(goal), next);

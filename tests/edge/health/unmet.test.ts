@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { folded } from "../../../edge/cli/cluster/unmet.ts";
+import { folded } from "../../../edge/cli/unmet.ts";
 import type { Report } from "../../../edge/cli/doctor/findings.ts";
 import { inferredList } from "../../../edge/cli/doctor/unmet.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";

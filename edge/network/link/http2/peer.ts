@@ -139,7 +139,7 @@ export class Peer {
     const refused = isRemoved || status === 401 || status === 403;
     if (isRemoved) this.#options.onRemoved();
     const hint = isRemoved
-      ? " (the cluster has removed this node; to add this machine as a new node, see: carillon nodes invite --help)"
+      ? " (the cluster has removed this node; to add this machine as a new node, see: carillon rollout up --help, or without a deployment directory: carillon nodes invite --help)"
       : refused
       ? " (this node's key is not listed there, its key is not listed here, or it belongs to another cluster)"
       : "";

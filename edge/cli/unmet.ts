@@ -1,8 +1,8 @@
 /** Fetches the list of unmet goals, and words it for `status` and `doctor`. */
-import { CarillonError } from "../../../core/errors.ts";
-import { groupedBy } from "../../../services/memory/grouped.ts";
-import type { Admin, UnmetGoal, UnmetList } from "../../admin/api.ts";
-import { count, span } from "../../util/units.ts";
+import { CarillonError } from "../../core/errors.ts";
+import { groupedBy } from "../../services/memory/grouped.ts";
+import type { Admin, UnmetGoal, UnmetList } from "../admin/api.ts";
+import { count, span } from "../util/units.ts";
 
 const timeoutMs = 4_000;
 /** More goals than this that differ only in their subject share a line. */
