@@ -23,11 +23,11 @@ const work = new Int32Array(16);
 
 /** The digest of a binary string, as little-endian words. It is valid until the next call. */
 export function blake2s(text: string): Int32Array {
-  state.set(initial);
+  for (let i = 0; i < 8; i++) state[i] = initial[i]!;
   state[0]! ^= 0x01010020;
   for (let from = 0; from === 0 || from < text.length; from += blockBytes) {
     const to = Math.min(from + blockBytes, text.length);
-    block.fill(0);
+    for (let i = 0; i < 16; i++) block[i] = 0;
     for (let at = from; at < to; at++) block[(at - from) >>> 2]! |= text.charCodeAt(at) << 8 * (at & 3);
     compress(to, to === text.length);
   }
@@ -35,8 +35,10 @@ export function blake2s(text: string): Int32Array {
 }
 
 function compress(bytes: number, isLast: boolean): void {
-  work.set(state);
-  work.set(initial, 8);
+  for (let i = 0; i < 8; i++) {
+    work[i] = state[i]!;
+    work[8 + i] = initial[i]!;
+  }
   work[12]! ^= bytes;
   if (isLast) work[14]! ^= -1;
   for (let at = 0; at < schedule.length; at += 16) {

@@ -69,10 +69,11 @@ export class RecordIndex {
   set(id: number, { key, fingerprint, position, checksum }: RecordKey): void {
     const block = this.#blockOf(id);
     const at = offsetOf(id);
-    block.set(digestOf(key), at);
+    const digest = digestOf(key);
+    for (let word = 0; word < tenantAt; word++) block[at + word] = digest[word]!;
     block[at + tenantAt] = tenantNumber(key);
-    block[at + fingerprintAt] = parseInt(fingerprint.slice(0, 8), 16);
-    block[at + fingerprintAt + 1] = parseInt(fingerprint.slice(8), 16);
+    block[at + fingerprintAt] = hexWord(fingerprint, 0);
+    block[at + fingerprintAt + 1] = hexWord(fingerprint, 8);
     block[at + majorAt] = position.major >>> 0;
     block[at + majorAt + 1] = Math.floor(position.major / 2 ** 32);
     block[at + restAt] = position.group << 8 | position.minor;
@@ -227,6 +228,16 @@ export class RecordIndex {
 
 function offsetOf(id: number): number {
   return id % blockRecords * words;
+}
+
+/** Faster than `parseInt` of a slice. */
+function hexWord(text: string, from: number): number {
+  let word = 0;
+  for (let at = from; at < from + 8; at++) {
+    const code = text.charCodeAt(at);
+    word = word << 4 | (code & 15) + 9 * (code >>> 6);
+  }
+  return word;
 }
 
 function hex(word: number): string {

@@ -15,6 +15,7 @@ export const runRecordsMax = 224;
 export const runHeadBytes: number = 3 + positionBytes;
 /** Where the content of both kinds of items begins. */
 export const contentAt: number = 3 + runHeadBytes;
+const firstBytes = 16 << 10;
 
 /** What the index needs of a record. */
 export interface RecordKey extends Keyed {
@@ -58,7 +59,7 @@ export class Content {
   }
 
   #room(bytes: number): Writer {
-    const writer = this.#writer ??= new Writer(bytes);
+    const writer = this.#writer ??= new Writer(firstBytes);
     if (writer.at + bytes <= writer.out.byteLength) return writer;
     return this.#writer = new Writer(2 * writer.at + bytes).bytes(this.bytes!);
   }
