@@ -63,7 +63,7 @@ function missingReplicas(
         ? "nothing can replace it while the group has no quorum"
         : stored?.isDrained
         ? "it keeps its place, because it is drained"
-        : "no replacement is planned, and it catches up when it returns",
+        : "no replacement is announced, and it catches up when it returns",
       needsOperator: lost.has(group.id) || !stored?.isDrained,
       ...Number.isFinite(lastSeenAt) && !isIndirect && { ageMs: now - lastSeenAt },
     }));
