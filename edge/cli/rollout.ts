@@ -41,6 +41,7 @@ export async function up(call: Call): Promise<number> {
   const nodes = [...new Set(call.operands.flatMap((name) => nodesCalled(call, directory, name)))];
   const options = {
     ...nodes.length > 0 && { nodes, mayWait: true },
+    appliesEdits: true,
     holds: call.on("hold"),
     restartsAll: call.on("restart"),
   };

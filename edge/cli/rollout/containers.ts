@@ -67,12 +67,12 @@ abstract class ContainerDriver implements Driver {
     return !/^empty$/m.test((await this.#docker(node, [...this.shellArguments(node), "-c", script])).stdout);
   }
 
-  async isCurrent(node: DeployNode): Promise<boolean> {
+  async isCurrent(node: DeployNode, config?: Uint8Array): Promise<boolean> {
     const said = outputOf(
       `check ${node.name}`,
       await this.exec(node, `cat ${startedPath} 2>/dev/null || true`),
     );
-    return said.trim() === await this.workspace.digestOf(sources);
+    return said.trim() === await this.workspace.digestOf(sources, config);
   }
 
   async filesOf(node: DeployNode): Promise<NodeFiles> {

@@ -21,8 +21,8 @@ export interface Driver {
   isEnabled?(node: DeployNode): Promise<boolean>;
   /** For a node that does not respond. False only if its data is known to be gone. */
   mayHaveData(node: DeployNode): Promise<boolean>;
-  /** Whether the running node was started from the directory's present files. Its certificate does not count. */
-  isCurrent(node: DeployNode): Promise<boolean>;
+  /** Whether the running node was started from the directory's present files. Its certificate does not count. `config` stands in for `carillon.toml`. */
+  isCurrent(node: DeployNode, config?: Uint8Array): Promise<boolean>;
   /** The files that the node has, as far as they can be read in its state. */
   filesOf(node: DeployNode): Promise<NodeFiles>;
   /** Stores a text for `filesOf` on a running node. */
@@ -53,6 +53,8 @@ export interface Driver {
   exec(node: DeployNode, script: string, options?: ExecOptions): Promise<Ran>;
   /** Stops the node permanently, and takes its data away, so that the next `install` and `restart` give an empty node. */
   retire(node: DeployNode): Promise<void>;
+  /** Deletes what the platform has created again for a retired node, once the files no longer list it. */
+  discard?(node: DeployNode): Promise<void>;
   /** What `carillon --version` prints in the image, which runs apart from the node. Null if it cannot be run. */
   versionOf?(node: DeployNode, image: string): Promise<string | null>;
   /** What the operator should know about where the nodes run. */

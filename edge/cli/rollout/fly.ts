@@ -15,7 +15,7 @@ const variable = "DEPLOYED_FILES";
 
 export function flyDriver(workspace: Workspace): Driver {
   const apps = new FlyApps(workspace);
-  const digestOf = ({ name }: DeployNode): Promise<string> =>
+  const digestOf = ({ name }: DeployNode, config?: Uint8Array): Promise<string> =>
     workspace.digestOf([
       `${name}.toml`,
       "Dockerfile",
@@ -23,7 +23,7 @@ export function flyDriver(workspace: Workspace): Driver {
       configFile,
       startFile,
       secretPaths.tokenEnv,
-    ]);
+    ], config);
   const deploy = (
     node: DeployNode,
     ...flags: readonly string[]
@@ -57,7 +57,8 @@ export function flyDriver(workspace: Workspace): Driver {
       return machine.state === "started" && machine.host_status !== "unreachable" ? "running" : "stopped";
     },
     mayHaveData: (node) => apps.hasVolume(node),
-    isCurrent: async (node) => (await apps.machineOf(node))?.config?.env?.[variable] === await digestOf(node),
+    isCurrent: async (node, config) =>
+      (await apps.machineOf(node))?.config?.env?.[variable] === await digestOf(node, config),
     async filesOf(node) {
       const files = filesIn(node, await workspace.run(ssh(node, readScript(node, inContainer(tlsInVolume)))));
       const ca = files.get(secretPaths.ca);

@@ -15,7 +15,7 @@ import { clusterIdIn, withoutClusterId } from "./cluster_id_line.ts";
 import type { Driver } from "./driver.ts";
 import { filesIn, inContainer, readScript, receiptName, receiptScript } from "./node_files.ts";
 import { documentIn } from "./survey.ts";
-import { bytesOf, kustomizationFile } from "./versions.ts";
+import { bytesOf, kustomizationFile, textOf } from "./versions.ts";
 import { commandMs, jsonOf, logIn, quote, type Workspace } from "./workspace.ts";
 
 interface Metadata {
@@ -108,11 +108,14 @@ export function kubernetesDriver(workspace: Workspace): Driver {
   }
 
   /** The template names the image and the configuration. That name changes with `cluster.id`, so the content stands in for it. */
-  async function digestOf({ spec }: Manifest): Promise<string> {
+  async function digestOf({ spec }: Manifest, config?: Uint8Array): Promise<string> {
     let template = JSON.stringify(spec?.template);
     for (const { metadata: { name }, data } of await manifests()) {
       if (data?.[configFile] === undefined) continue;
-      const content = JSON.stringify({ ...data, [configFile]: withoutClusterId(data[configFile]) });
+      const content = JSON.stringify({
+        ...data,
+        [configFile]: withoutClusterId(config ? textOf(config) : data[configFile]),
+      });
       template = template.replaceAll(JSON.stringify(name), () => content);
     }
     return hashOf(JSON.stringify([template, await workspace.digestOf([])]));
@@ -123,12 +126,12 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     return hashOf(JSON.stringify([spec?.template, await workspace.digestOf([])]));
   }
 
-  async function isMadeFromFiles(node: DeployNode, pod: Pod | null): Promise<boolean> {
+  async function isMadeFromFiles(node: DeployNode, pod: Pod | null, config?: Uint8Array): Promise<boolean> {
     const set = (await manifests()).find((one) => isSet(one) && one.metadata.name === setOf(node, label));
     if (set === undefined) {
       refuse(`nodes.yaml: it has no StatefulSet for ${node.name}; ${regenerate(workspace)}`);
     }
-    return [await digestOf(set), await olderDigestOf(set)].includes(
+    return [await digestOf(set, config), await olderDigestOf(set)].includes(
       pod?.metadata.annotations?.[annotation] ?? "",
     );
   }
@@ -201,6 +204,11 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     );
   }
 
+  async function deleteClaim({ name }: DeployNode): Promise<void> {
+    const words = await command("delete", "pvc", `data-${name}`, "--ignore-not-found", "--wait=false");
+    await workspace.must(`delete the volume of ${name}`, words);
+  }
+
   const driver: Driver = {
     async stateOf(node) {
       const pod = await podOf(node);
@@ -217,7 +225,7 @@ export function kubernetesDriver(workspace: Workspace): Driver {
       const key = (await podOf(node))?.status?.initContainerStatuses?.find(({ name }) => name === "key");
       return (key?.state?.terminated ?? key?.lastState?.terminated)?.exitCode !== 1;
     },
-    isCurrent: async (node) => await isMadeFromFiles(node, await podOf(node)),
+    isCurrent: async (node, config) => await isMadeFromFiles(node, await podOf(node), config),
     async filesOf(node) {
       const pod = await podOf(node);
       const files = containerOf(pod)?.state?.running
@@ -295,7 +303,9 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     async sendClusterId(nodes, id) {
       if (appliedId === id) return;
       // Other changes of the directory wait for their own rollout.
-      if ((await Promise.all(nodes.map(driver.isCurrent))).every(Boolean)) await driver.prepare!(nodes);
+      if ((await Promise.all(nodes.map((node) => driver.isCurrent(node)))).every(Boolean)) {
+        await driver.prepare!(nodes);
+      }
     },
     install: () => Promise.resolve(),
     async restart(node) {
@@ -329,10 +339,10 @@ export function kubernetesDriver(workspace: Workspace): Driver {
         );
       }
       // The claim goes when its pod has gone, and the StatefulSet then creates both anew.
-      const claim = await command("delete", "pvc", `data-${node.name}`, "--ignore-not-found", "--wait=false");
-      await workspace.must(`delete the volume of ${node.name}`, claim);
+      await deleteClaim(node);
       await deletePod(node);
     },
+    discard: deleteClaim,
     async versionOf(node, image) {
       const set = (await manifests()).find((one) => isSet(one) && one.metadata.name === setOf(node, label));
       // A private registry and a restricted namespace need the settings of the nodes' pods.

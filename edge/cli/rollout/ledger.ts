@@ -7,12 +7,14 @@ import { hostName, joinPath, readBytes, removeTree, temporaryDirectory } from ".
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { factsOf } from "../../runtime/x509.ts";
 import { printable } from "../../util/escape.ts";
+import { decodeText } from "../../util/text.ts";
 import { addedFile, configFile, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { unitFile } from "../deploy/systemd.ts";
 import { word } from "../failure.ts";
 import { changesBetween } from "./changes.ts";
 import type { Driver } from "./driver.ts";
+import { differInPoliciesOnly, layoutIn, type LayoutTexts } from "./file_layout.ts";
 import { levelOf } from "./levels.ts";
 import { allOf } from "./lock.ts";
 import { releaseIn } from "../deploy/release.ts";
@@ -49,6 +51,8 @@ export interface LedgerOptions {
   driverIn(directory: string): Promise<Driver>;
 }
 
+type Layouts = ReturnType<NonNullable<Ledger["layouts"]>>;
+
 /** Those that have the executable, or name its image. */
 const releaseFiles = [executableFile, "Dockerfile", kustomizationFile];
 
@@ -62,6 +66,7 @@ export class DirectoryLedger implements Ledger {
   #members: readonly DeployNode[] = [];
   #installed: readonly Installed[] = [];
   #receipt: Receipt | null = null;
+  #layouts: Layouts = null;
 
   constructor(workspace: Workspace, options: LedgerOptions) {
     this.#workspace = workspace;
@@ -92,9 +97,16 @@ export class DirectoryLedger implements Ledger {
         next: `carillon rollout fetch --dir ${word(this.#workspace.directory)}`,
       });
     }
+    const applied = lastApplied(this.#installed, this.#own);
+    const [before, file] = [applied && layoutIn(applied), layoutIn(textsOf(this.#own))];
+    this.#layouts = before && file &&
+      { before, file, isEdited: JSON.stringify(before) !== JSON.stringify(file) };
     if (rollout.isDryRun) return;
     const origin = { by: hostName(), at: new Date().toISOString(), commit: await seen.commit() };
-    this.#receipt = receiptFor(this.#own, this.#installed, origin);
+    this.#receipt = {
+      ...receiptFor(this.#own, this.#installed, origin),
+      ...this.#layouts?.isEdited && { applied: applied! },
+    };
     await this.#remember(rollout, this.#installed.flatMap(({ recorded, versions }) => [recorded, versions]));
   }
 
@@ -116,16 +128,41 @@ export class DirectoryLedger implements Ledger {
     if (this.#members.every((node) => this.#recorded.has(node))) await this.#remember(rollout, [], true);
   }
 
+  layouts(): Layouts {
+    return this.#layouts;
+  }
+
+  async markApplied(rollout: Rollout): Promise<void> {
+    if (this.#receipt?.applied === undefined) return;
+    this.#receipt = { ...this.#receipt, serial: this.#receipt.serial + 1, applied: undefined };
+    const nodes = [...this.#recorded];
+    this.#recorded.clear();
+    await this.record(rollout, nodes);
+  }
+
   isAltered(node: DeployNode): boolean {
-    const { files, versions } = this.#on(node) ?? {};
+    return this.#altered(node).length > 0;
+  }
+
+  equivalentConfigs(node: DeployNode): readonly Uint8Array[] {
+    const { files, recorded } = this.#on(node) ?? {};
+    const isEquivalent = (content: Uint8Array | undefined): content is Uint8Array =>
+      content !== undefined &&
+      differInPoliciesOnly(textOf(content), textOf(this.#own.get(configFile)?.content));
+    if (this.#altered(node).some((path) => path !== configFile || !isEquivalent(files!.get(path)))) return [];
+    // Another node of its machine may have been given the new file already.
+    return [files?.get(configFile), recorded?.get(configFile)?.content].filter(isEquivalent);
+  }
+
+  #altered(node: DeployNode): string[] {
     // Kubernetes gives running pods their token.
     const needsRestart = (path: string): boolean =>
       path === configFile || path.startsWith(`${secretPaths.node}/`) ||
       path === secretPaths.token && this.#own.has(unitFile);
-    return versions !== undefined &&
-      differing(versions, this.#own).some((path) =>
-        files!.has(path) && this.#own.has(path) && needsRestart(path)
-      );
+    return [...this.#on(node)?.files ?? []].filter(([path, content]) =>
+      needsRestart(path) && this.#own.has(path) &&
+      versionOf(content, path).digest !== this.#own.get(path)!.digest
+    ).map(([path]) => path);
   }
 
   async previousOf(rollout: Rollout, node: DeployNode): Promise<Previous | null> {
@@ -285,7 +322,7 @@ export async function readNodes(rollout: Rollout, found: Survey, own: Versions):
       if (sighting.kind === "absent" || isUnreachable(sighting)) return [];
       try {
         const filesOf = (): Promise<Installed["files"]> => rollout.driver.filesOf(node);
-        return [installedOn(node, await filesOf().catch(filesOf), own)];
+        return [withRecordedPolicies(installedOn(node, await filesOf().catch(filesOf), own))];
       } catch (error) {
         if (sighting.kind === "responds" || !(error instanceof CarillonError)) throw error;
         rollout.say(`the files of ${node.name} are not compared: ${error.message}`);
@@ -294,6 +331,30 @@ export async function readNodes(rollout: Rollout, found: Survey, own: Versions):
     }),
   );
   return read.flat();
+}
+
+/** A container keeps its earlier configuration file until its next restart, if a rollout has changed only policies. */
+function withRecordedPolicies(installed: Installed): Installed {
+  const [real, recorded] = [installed.versions.get(configFile), installed.recorded.get(configFile)];
+  return recorded !== undefined && wasReplaced(configFile, real, installed.receipt) &&
+      differInPoliciesOnly(textOf(real!.content), textOf(recorded.content))
+    ? { ...installed, versions: new Map([...installed.versions, [configFile, recorded]]) }
+    : installed;
+}
+
+function lastApplied(installed: readonly Installed[], own: Versions): LayoutTexts | null {
+  const newest = newestOf(installed);
+  if (newest?.receipt) return newest.receipt.applied ?? textsOf(newest.recorded);
+  // After a rollout of 0.2.0, only the nodes' configuration file is known.
+  return newest?.versions.has(configFile) ? textsOf(new Map([...own, ...newest.versions])) : null;
+}
+
+function textsOf(versions: Versions): LayoutTexts {
+  const read = (path: string): string => {
+    const decoded = decodeText(versions.get(path)?.content ?? new Uint8Array());
+    return "text" in decoded ? decoded.text : "";
+  };
+  return { config: read(configFile), added: read(addedFile) };
 }
 
 function membersIn({ records }: Rollout, { config }: Survey): DeployNode[] {
@@ -319,8 +380,18 @@ export async function hasLaterCertificate(
   try {
     const { validFromMs } = factsOf(textOf(files.get(path)));
     return workspace.plan.shipsCertificates && own[0] !== null &&
-      own.every((one) => one === null || validFromMs > factsOf(one).validFromMs);
+      own.every((one) => one === null || validFromMs > factsOf(one).validFromMs) &&
+      !await isOfFormerNode(textOf(files.get(path)), workspace);
   } catch {
     return false;
   }
+}
+
+/** A machine still serves the certificate of a node that has been removed from it. */
+async function isOfFormerNode(certificate: string, workspace: Workspace): Promise<boolean> {
+  for (const file of await namesIn(joinPath(workspace.directory, secretPaths.tls))) {
+    if (!file.endsWith(".crt") || workspace.plan.nodes.some(({ name }) => file === `${name}.crt`)) continue;
+    if ((await workspace.read(`${secretPaths.tls}/${file}`))?.trim() === certificate.trim()) return true;
+  }
+  return false;
 }

@@ -16,6 +16,7 @@ import {
   restoreLine,
   unrestoredRegions,
 } from "./loss.ts";
+import { lagOf } from "./policies.ts";
 import { dependingOn, obstacleToEmptying } from "./quorum.ts";
 import { rolesToKeep } from "./roles.ts";
 import type { Rollout } from "./rollout.ts";
@@ -100,9 +101,10 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
 
 /** The names of the other nodes that run on the directory's present files. */
 export async function currentBeside(rollout: Rollout, node: DeployNode): Promise<string[]> {
-  const others = (await rollout.look()).responding.filter(({ name }) => name !== node.name);
-  const current = await allOf(others.map((other) => rollout.driver.isCurrent(other)));
-  return others.filter((_, index) => current[index]).map(({ name }) => name);
+  const { responding, config } = await rollout.look();
+  const others = responding.filter(({ name }) => name !== node.name);
+  const lags = await allOf(others.map((other) => lagOf(rollout, other, Boolean(config?.version))));
+  return others.filter((_, index) => lags[index] !== "files").map(({ name }) => name);
 }
 
 /**

@@ -4,6 +4,7 @@ import { sleep, type Timers } from "../../util/timer.ts";
 import { span } from "../../util/units.ts";
 import type { DeployNode, Plan } from "../deploy/platform.ts";
 import type { Driver } from "./driver.ts";
+import type { FileLayout } from "./file_layout.ts";
 import { Interruption } from "./interruption.ts";
 import { Lock, type Owner } from "./lock.ts";
 import { obstacleTo } from "./quorum.ts";
@@ -54,6 +55,12 @@ export interface Ledger {
   review(rollout: Rollout, found: Survey, options?: { readonly isQuiet?: boolean }): Promise<void>;
   /** Whether the node's configuration or secrets differed, whichever files it was started from. */
   isAltered(node: DeployNode): boolean;
+  /** The configuration files from which the node may have been started, if its files differ in nothing but policies. */
+  equivalentConfigs?(node: DeployNode): readonly Uint8Array[];
+  /** The layout that was last applied, and the directory's. Null for a new cluster. */
+  layouts?(): { readonly before: FileLayout; readonly file: FileLayout; readonly isEdited: boolean } | null;
+  /** Records that no edit of the layout is outstanding, on the nodes that `record` was given. */
+  markApplied?(rollout: Rollout): Promise<void>;
   /** Must precede the node's installation. Null if it had no other files. */
   previousOf(rollout: Rollout, node: DeployNode): Promise<Previous | null>;
   /** Records that the nodes work with the directory's files. */

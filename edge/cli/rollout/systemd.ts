@@ -28,6 +28,7 @@ const programs = "/usr/local/bin";
 const tls = tlsFilesIn(tlsDirectory);
 /** For each node, what its process was started with: NODE.digest of the files, NODE.own of its drop-in, and NODE.url and NODE.ca, which a new file may change. */
 const startedPath = `${dataPath}/.started`;
+const dropInFile = "10-machine.conf";
 const shared = ["carillon", configFile, unitFile, secretPaths.token];
 /** Checks run concurrently, so nothing may prompt. */
 const ssh = ["ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=10"];
@@ -67,14 +68,14 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
     return !/^empty$/m.test(await this.#must(node, "check", script));
   }
 
-  async isCurrent(node: DeployNode): Promise<boolean> {
+  async isCurrent(node: DeployNode, config?: Uint8Array): Promise<boolean> {
     const said = await this.#must(
       node,
       "check",
       `cat ${startedPath}/${node.name}.digest 2>/dev/null || true
 echo "own:$(cat ${startedPath}/${node.name}.own 2>/dev/null):"`,
     );
-    return said.includes(await this.#workspace.digestOf(shared)) &&
+    return said.includes(await this.#workspace.digestOf(shared, config)) &&
       said.includes(`own:${this.#ownLines(node).join(" ")}:`);
   }
 
@@ -223,7 +224,7 @@ ca=$(cat ${startedPath}/${node.name}.ca 2>/dev/null) || ca=${
 if [ -f /etc/systemd/system/${unitFile} ]; then systemctl stop ${unit}; systemctl disable ${unit}; fi
 rm -f ${["digest", "own", "url", "ca"].map((kind) => `${startedPath}/${node.name}.${kind}`).join(" ")} ${
       receiptOf(node)
-    }
+    } /etc/systemd/system/${unit}.service.d/${dropInFile}
 if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
     await this.#must(node, "retire", script);
   }
@@ -257,7 +258,7 @@ if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
 
   #putDropIn(node: DeployNode): string[] {
     const directory = `/etc/systemd/system/${unitOf(node)}.service.d`;
-    const [path, lines] = [`${directory}/10-machine.conf`, this.#ownLines(node)];
+    const [path, lines] = [`${directory}/${dropInFile}`, this.#ownLines(node)];
     if (lines.length === 0) return [`rm -f ${path}`];
     const text = [
       "# Written by each rollout. A file with a higher number overrides it.",

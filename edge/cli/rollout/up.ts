@@ -23,6 +23,7 @@ import {
   unrestored,
   unrestoredRegions,
 } from "./loss.ts";
+import { applyEdits, applyFirstEdits, checkEdits, deferEdits, lagOf } from "./policies.ts";
 import { dependingOn, obstacleTo } from "./quorum.ts";
 import { setSavedRoles } from "./roles.ts";
 import type { Previous, Rollout } from "./rollout.ts";
@@ -36,6 +37,8 @@ export interface UpOptions {
   readonly mayWait?: boolean;
   /** Keep the command level, so that the upgrade can be rolled back. */
   readonly holds?: boolean;
+  /** Give the cluster the policies that were edited since the last rollout. */
+  readonly appliesEdits?: boolean;
   /** Also restart nodes that are current. */
   readonly restartsAll?: boolean;
   /** A region that must get its group, and whose nodes are invited even if the cluster has removed them all. */
@@ -62,6 +65,8 @@ class Up {
   readonly #checked = new Set<DeployNode>();
   /** The earlier files of the nodes that were started together. */
   readonly #previous = new Map<DeployNode, Previous | null>();
+  /** The nodes start from the stored configuration. */
+  #isStored = false;
 
   constructor(rollout: Rollout, options: UpOptions) {
     this.#rollout = rollout;
@@ -84,6 +89,11 @@ class Up {
     const release = await checkRelease(rollout, found);
     announceRelease(rollout, found, release, this.#options.holds === true);
     await adoptClusterId(rollout, found);
+    const { appliesEdits = false } = this.#options;
+    if (appliesEdits) checkEdits(rollout, found);
+    const hasChanged = appliesEdits && await applyFirstEdits(rollout, found);
+    if (hasChanged) found = await rollout.look(this.#members);
+    this.#isStored = hasChanged || Boolean(found.config?.version);
     if (!rollout.isDryRun) await this.#checkAll(found);
     const held = this.#options.holds ? await hold(rollout, found, release) : null;
     // A cluster with shards stores its configuration at once, so a repetition could not tell that these are outdated.
@@ -107,6 +117,7 @@ class Up {
     await this.#recordOthers(found, newcomers);
     await this.#addRegions(found, newcomers);
     if (found.config !== null) await setSavedRoles(rollout);
+    await (appliesEdits ? applyEdits(rollout, found) : deferEdits(rollout));
     await shareClusterId(rollout, [...members, ...newcomers]);
     if (!rollout.isDryRun) await tryBackups(rollout);
     reportHold(rollout, this.#started.size === 0 ? found : await rollout.look(), held);
@@ -180,14 +191,17 @@ class Up {
     for (const node of due) this.#checked.add(node);
   }
 
-  async #outdated(running: readonly DeployNode[]): Promise<DeployNode[]> {
-    const { driver, ledger } = this.#rollout;
-    const current = await allOf(
-      running.map(async (node) =>
-        !this.#options.restartsAll && !ledger.isAltered(node) && await driver.isCurrent(node)
-      ),
-    );
-    return running.filter((_, index) => !current[index]);
+  /** `amends`: those that need no restart get the edited policies, for the day that they start without data. */
+  async #outdated(running: readonly DeployNode[], amends: boolean = false): Promise<DeployNode[]> {
+    const rollout = this.#rollout;
+    if (this.#options.restartsAll) return [...running];
+    const lags = await allOf(running.map((node) => lagOf(rollout, node, this.#isStored)));
+    if (amends && !rollout.isDryRun && rollout.driver.amend !== undefined) {
+      const due = running.filter((_, index) => lags[index] === "policies");
+      await this.#check(due);
+      await allOf(due.map((node) => rollout.driver.amend!(node)));
+    }
+    return running.filter((_, index) => lags[index] === "files");
   }
 
   /** A copy of the directory that does not list the new nodes can learn of them only from the others. */
@@ -305,7 +319,7 @@ class Up {
   async #restartOutdated(members: readonly DeployNode[], found: Survey): Promise<void> {
     const rollout = this.#rollout;
     const { driver } = rollout;
-    const outdated = await this.#outdated(members.filter((node) => !this.#started.has(node)));
+    const outdated = await this.#outdated(members.filter((node) => !this.#started.has(node)), true);
     if (outdated.length > 0 && await this.#isStalled(found)) {
       rollout.say("no node is ready, so there is no quorum to keep");
       return await this.#start(outdated);
@@ -440,7 +454,13 @@ class Up {
         if (isWanted) rollout.say(`region ${name} has its group ${known.policy.group}`);
       } else if (isWanted || own.length > 0 && own.every((node) => newcomers.includes(node))) {
         if (rollout.begins(`adding region ${name}`, `add region ${name}`)) {
-          await rollout.command(["regions", "add", name, ...policyFlags({ ...defaultPolicy, ...region })]);
+          const [first, ...more] = region.prefixes ?? [];
+          const flags = [
+            ...policyFlags({ ...defaultPolicy, ...region }),
+            ...first ? ["--prefix", first] : [],
+          ];
+          await rollout.command(["regions", "add", name, ...flags]);
+          for (const prefix of more) await rollout.command(["place", prefix, name]);
         }
       } else if (known !== undefined && this.#options.nodes === undefined) {
         rollout.say(`region ${name} has no group; to give it one: carillon rollout add-region ${name}`);

@@ -34,6 +34,8 @@ export interface Receipt {
   /** The directory's commit, if it is in git. */
   readonly commit?: string | undefined;
   readonly files: Readonly<Record<string, { readonly digest: string; readonly text?: string }>>;
+  /** The earlier files whose layout was last applied, while edits in `files` have yet to be. */
+  readonly applied?: { readonly config: string; readonly added: string } | undefined;
   /** By path, the digests that rollouts have replaced. */
   readonly replaced: Readonly<Record<string, readonly string[]>>;
 }

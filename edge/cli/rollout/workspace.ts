@@ -75,12 +75,12 @@ export class Workspace {
     return namesIn(joinPath(this.directory, secretPaths.node));
   }
 
-  /** A word that changes with any of these files that exist, with the CA, and with the files in `secrets/node`. */
-  async digestOf(paths: readonly string[]): Promise<string> {
+  /** A word that changes with any of these files that exist, with the CA, and with the files in `secrets/node`. `config` stands in for that file. */
+  async digestOf(paths: readonly string[], config?: Uint8Array): Promise<string> {
     const shared = (await this.nodeSecrets()).map((name) => `${secretPaths.node}/${name}`);
     const lines = (await this.present([...paths, secretPaths.ca, ...shared])).map(async (path) => {
       if (path === configFile) {
-        return `${path} ${configDigest(await readBytes(joinPath(this.directory, path)))}`;
+        return `${path} ${configDigest(config ?? await readBytes(joinPath(this.directory, path)))}`;
       }
       if (!this.#digests.has(path)) this.#digests.set(path, fileDigest(joinPath(this.directory, path)));
       return `${path} ${await this.#digests.get(path)}`;

@@ -1,0 +1,341 @@
+/**
+ * Compares three layouts: the one that was last rolled out, that of the files, and the cluster's. Only what differs between
+ * the first two is an edit, so a change at runtime is never undone (docs/design/releases.md).
+ */
+import { covers, type KeyRange, normalized, withoutRange } from "../../../core/key_ranges.ts";
+import { formatDuration } from "../../../services/call/duration.ts";
+import type { ClusterConfig, GroupConfig } from "../../cluster/document/config_view.ts";
+import { globalPolicy, isGlobal, type RegionPolicy } from "../../cluster/document/policy.ts";
+import { prefixOf } from "../../cluster/document/prefixes.ts";
+import { allWithin } from "../../cluster/document/ranges.ts";
+import { policyFlags } from "../../cluster/regions/flags.ts";
+import { shardNames } from "../../cluster/regions/owner.ts";
+import type { FileLayout, Owner } from "./file_layout.ts";
+
+type Words = readonly string[];
+type Value = string | number | boolean | Words | undefined;
+type Fields = Readonly<Record<string, Value>>;
+
+/** The values are formatted for messages. */
+export interface Difference {
+  readonly key: string;
+  readonly before: string;
+  readonly file: string;
+  readonly cluster: string;
+}
+
+/** What the files ask of one table, and the cluster does not have yet. */
+export interface Edit {
+  readonly differences: readonly Difference[];
+  /** The `carillon` commands that apply it. */
+  readonly commands: readonly Words[];
+  /** Why a rollout does not apply it. */
+  readonly obstacle?: string;
+  /** Restarts apply it too, until the cluster stores its configuration. `preferred`: that keeps the file in charge. */
+  readonly byRestart?: "possible" | "preferred";
+}
+
+const none = "none";
+const fixed = "it cannot change once the cluster stores its configuration";
+const deletion = "a rollout removes nothing because its table is missing";
+
+/** In the order in which they must be applied. */
+export function editsOf(before: FileLayout, file: FileLayout, config: ClusterConfig): Edit[] {
+  const { cluster: name, merge, turn, skipRate, skipIntervalMs } = config;
+  const settings = differencesOf("cluster", before.settings, file.settings, {
+    name,
+    merge,
+    turn,
+    skipRate,
+    skipIntervalMs,
+  });
+  const strangers = file.founders.filter((name) =>
+    !before.nodes.includes(name) && named(config.nodes, name) === undefined
+  );
+  return [
+    { differences: settings, commands: [], obstacle: fixed },
+    {
+      differences: strangers.map((name) => listing(`nodes.${name}`, false)),
+      commands: [],
+      obstacle: 'a running cluster gets further nodes from "carillon rollout up --add"',
+    },
+    ...regionEdits(before, file, config),
+    ...groupEdits(before, file, config),
+    ...keyEdits(before, file, config),
+  ].filter(({ differences }) => differences.length > 0);
+}
+
+/** The policies of regions that differ from the files, although those were not edited. */
+export function driftOf(before: FileLayout, file: FileLayout, config: ClusterConfig): Edit[] {
+  return file.regions.flatMap(({ name, policy }) => {
+    const [old, now] = [named(before.regions, name)?.policy, named(config.regions, name)?.policy];
+    if (!old || !now) return [];
+    const [was, wanted, has] = [old, policy, now].map((one) => policyFields(name, one)) as [
+      Fields,
+      Fields,
+      Fields,
+    ];
+    const kept = pick(wanted, (field) => shown(was[field]) === shown(wanted[field]));
+    const edit = regionEdit(name, has, kept, has);
+    return edit.differences.length === 0 ? [] : [edit];
+  });
+}
+
+function regionEdits(before: FileLayout, file: FileLayout, config: ClusterConfig): Edit[] {
+  const edited = file.regions.flatMap(({ name, policy, input, isAdded }): Edit[] => {
+    const [old, region] = [named(before.regions, name), named(config.regions, name)];
+    const [was, wanted] = [
+      old === undefined ? {} : policyFields(name, old.policy),
+      policyFields(name, policy),
+    ];
+    if (region?.policy) {
+      const { group } = region.policy;
+      const identity = differencesOf(
+        `regions.${name}`,
+        { group: old?.input.group ?? name, id: old?.input.id },
+        { group: input.group ?? name, ...input.id !== undefined && { id: input.id } },
+        { group, id: named(config.groups, group)?.id },
+      );
+      return [
+        { differences: identity, commands: [], obstacle: fixed },
+        regionEdit(name, was, wanted, policyFields(name, region.policy)),
+      ];
+    }
+    // It gets its policy when its nodes have joined.
+    if (isAdded) return [];
+    const flags = [
+      ...policyFlags(input),
+      ...input.group === undefined ? [] : ["--group", input.group],
+      ...input.prefixes?.[0] === undefined ? [] : ["--prefix", input.prefixes[0]],
+    ];
+    return [{
+      differences: old === undefined
+        ? [listing(`regions.${name}`, false)]
+        : differencesOf(`regions.${name}`, was, wanted, {}),
+      commands: [["regions", "add", name, ...flags]],
+    }];
+  });
+  const deleted = before.regions.filter(({ name }) =>
+    !named(file.regions, name) && named(config.regions, name)?.policy
+  );
+  return [...edited, ...deleted.map(({ name }) => deletionOf("regions", name))];
+}
+
+/** One command for all fields, because some are valid only together. */
+function regionEdit(name: string, was: Fields, wanted: Fields, has: Fields): Edit {
+  const due = dueIn(was, wanted, has);
+  // Without --replicas, "--local-reads all" would replace a runtime value unnoticed.
+  const implied = due.localReads === "all" && has.replicas !== "all" ? { replicas: "all" } : {};
+  const spares = due.shards !== undefined && due.shards !== "auto" && has.spares ? { spares: 0 } : {};
+  const fields = { ...due, ...implied, ...spares };
+  return {
+    differences: described(`regions.${name}`, was, fields, has),
+    commands: [["regions", "set", name, ...flagsOf(fields)]],
+    ...["survive", "replicas", "localReads"].every((field) => !(field in due)) && { byRestart: "possible" },
+  };
+}
+
+function groupEdits(before: FileLayout, file: FileLayout, config: ClusterConfig): Edit[] {
+  const edited = file.groups.flatMap(({ name, group, input }): Edit[] => {
+    const [old, now] = [named(before.groups, name), named(config.groups, name)];
+    // Defaults follow from other fields and from the nodes, in the cluster as in the file.
+    const wanted = pick(groupFields(group), (field) => shown(input[field]) !== shown(old?.input[field]));
+    const isSettable = (field: string): boolean =>
+      ["acceptors", "learners", "q1", "q2", "shape"].includes(field);
+    const [settable, others] = [pick(wanted, isSettable), pick(wanted, (field) => !isSettable(field))];
+    const [was, has] = [
+      old === undefined ? {} : groupFields(old.group),
+      now === undefined ? {} : groupFields(now),
+    ];
+    const refused = {
+      differences: differencesOf(`groups.${name}`, was, others, has),
+      commands: [],
+      obstacle: fixed,
+    };
+    if (old === undefined && now === undefined) {
+      const { acceptors: _, learners, ...rest } = settable;
+      const commands = [
+        ["groups", "add", name, ...flagsOf({ acceptors: group.acceptors, ...learners && { learners } })],
+        ...Object.keys(rest).length === 0 ? [] : [["groups", "set", name, ...flagsOf(rest)]],
+      ];
+      return [refused, { differences: [listing(`groups.${name}`, false)], commands, byRestart: "preferred" }];
+    }
+    const due = dueIn(was, settable, has);
+    const keepsVotes = !("q2" in due) &&
+      shown(group.acceptors.toSorted()) === shown(now?.acceptors.toSorted());
+    return [refused, {
+      differences: described(`groups.${name}`, was, due, has),
+      commands: [["groups", "set", name, ...flagsOf(due)]],
+      ...keepsVotes && { byRestart: "preferred" },
+    }];
+  });
+  const deleted = before.groups.filter(({ name, input }) =>
+    input.name !== undefined && named(config.groups, name) && file.owners.every(({ group }) =>
+      group !== name
+    ) &&
+    !config.regions?.some((region) => shardNames(region).includes(name))
+  );
+  return [...edited, ...deleted.map(({ name }) => deletionOf("groups", name))];
+}
+
+/** A move for each range that has another owner in the files. */
+function keyEdits(before: FileLayout, file: FileLayout, config: ClusterConfig): Edit[] {
+  const groupsOf = (owner: Owner): readonly string[] => {
+    const region = named(config.regions, owner.name);
+    return isGlobal(owner)
+      ? [config.global?.group ?? owner.group]
+      : region?.policy
+      ? shardNames(region)
+      : [owner.group];
+  };
+  const keysOf = (...owners: Owner[]): readonly KeyRange[] =>
+    normalized(owners.flatMap(groupsOf).flatMap((name) => named(config.groups, name)?.keys ?? []));
+  // An added region gets its prefix with its policy.
+  const targets = file.owners.filter(({ name }) =>
+    !named(file.regions, name)?.isAdded || named(before.regions, name) && named(config.regions, name)?.policy
+  );
+  const sources = before.owners.filter((one) => isGlobal(one) || named(file.owners, one.name));
+  const isReordered = before.regions.length > 0 && before.regions[0]!.name !== file.regions[0]?.name;
+  return targets.flatMap((target) => {
+    const owned = keysOf(target);
+    return sources.filter(({ name }) => name !== target.name).flatMap((source) =>
+      target.keys.flatMap((range) => allWithin(source.keys, range)).filter((range) => !covers(owned, range))
+        .map((range): Edit => {
+          const foreign = allWithin(keysOf(source, target), range).reduce(withoutRange, [range]);
+          const holders = config.groups.filter(({ keys }) =>
+            foreign.some((part) => allWithin(keys, part).length > 0)
+          );
+          const prefix = prefixOf(range);
+          const what = prefix === null
+            ? `${shown(range.from)} up to ${range.to === null ? "the end" : shown(range.to)}`
+            : shown(prefix);
+          return {
+            differences: [{
+              key: `the home of ${what}`,
+              before: titleOf(source),
+              file: titleOf(target),
+              cluster: holders.map(({ name }) => name).join(" and ") || titleOf(source),
+            }],
+            commands: [moveOf(range, source, target)],
+            ...isReordered && prefix === null &&
+              {
+                obstacle:
+                  "the first region owns all keys without a prefix, and another order of the tables does not move them",
+              },
+          };
+        })
+    );
+  });
+}
+
+function moveOf(range: KeyRange, source: Owner, target: Owner): Words {
+  const prefix = prefixOf(range);
+  if (!prefix) {
+    const bounds = [
+      ...range.from === "" ? [] : ["--from", range.from],
+      ...range.to === null ? [] : ["--before", range.to],
+    ];
+    return ["keys", "move", isGlobal(target) ? target.group : target.name, ...bounds];
+  }
+  if (isGlobal(target)) return ["global", "add", prefix];
+  return isGlobal(source)
+    ? ["global", "remove", prefix, "--to", target.name]
+    : ["place", prefix, target.name];
+}
+
+function titleOf({ name }: Owner): string {
+  return name === globalPolicy.name ? "global" : name;
+}
+
+function deletionOf(table: "regions" | "groups", name: string): Edit {
+  return {
+    differences: [listing(`${table}.${name}`, true)],
+    commands: [[table, "remove", name]],
+    obstacle: deletion,
+  };
+}
+
+function listing(key: string, wasListed: boolean): Difference {
+  const [before, file] = wasListed ? ["listed", none] : [none, "listed"];
+  return { key, before, file, cluster: before };
+}
+
+/** Equal policies give equal fields, however they are spelled. */
+function policyFields(
+  home: string,
+  policy: Omit<RegionPolicy, "name" | "group" | "balance" | "emptying"> & { readonly balance?: boolean },
+): Fields {
+  const {
+    survive,
+    replicas,
+    localReads = "none",
+    shards = "off",
+    spares = 0,
+    together = [],
+    balance = true,
+  } = policy;
+  const { replaceAfterMs: wait = "default" } = policy;
+  const others = typeof replicas === "string"
+    ? replicas
+    : [...new Set(replicas)].filter((name) => name !== home).sort();
+  const replaceAfter = typeof wait === "number" ? formatDuration(wait) : wait;
+  return {
+    survive,
+    replicas: others.length === 0 ? "home" : others,
+    localReads,
+    shards,
+    spares,
+    together,
+    replaceAfter,
+    balance,
+  };
+}
+
+function groupFields(
+  { id, acceptors, learners, proposers, ring, q1, q2, shape, leadMs, spans }: GroupConfig,
+): Fields {
+  const sets = { learners: learners.toSorted(), proposers: proposers.toSorted(), spans: spans.toSorted() };
+  return { id, acceptors, ...sets, ring, q1, q2, shape, leadMs };
+}
+
+function flagsOf(fields: Fields): string[] {
+  return Object.entries(fields).flatMap(([field, value]) => {
+    const flag = `--${field.replace(/[A-Z]/g, "-$&").toLowerCase()}`;
+    if (field === "together") {
+      return ((value as Words).length === 0 ? ["none"] : value as Words).flatMap((one) => [flag, one]);
+    }
+    return [flag, typeof value === "boolean" ? value ? "on" : "off" : String(value)];
+  });
+}
+
+function differencesOf(table: string, was: Fields, wanted: Fields, has: Fields): Difference[] {
+  return described(table, was, dueIn(was, wanted, has), has);
+}
+
+function dueIn(was: Fields, wanted: Fields, has: Fields): Fields {
+  return pick(wanted, (field) => ![shown(was[field]), shown(has[field])].includes(shown(wanted[field])));
+}
+
+function described(table: string, was: Fields, due: Fields, has: Fields): Difference[] {
+  return Object.keys(due).map((field) => ({
+    key: `${table}.${field}`,
+    before: shown(was[field]),
+    file: shown(due[field]),
+    cluster: shown(has[field]),
+  }));
+}
+
+function pick(fields: Fields, isKept: (field: string) => boolean): Fields {
+  return Object.fromEntries(Object.entries(fields).filter(([field]) => isKept(field)));
+}
+
+function shown(value: unknown): string {
+  return JSON.stringify(value) ?? none;
+}
+
+function named<T extends { readonly name: string }>(
+  list: readonly T[] | undefined,
+  name: string,
+): T | undefined {
+  return list?.find((one) => one.name === name);
+}

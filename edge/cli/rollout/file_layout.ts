@@ -1,0 +1,149 @@
+/** The parts of a deployment's files that nodes read only until the cluster stores its configuration. */
+import { CarillonError } from "../../../core/errors.ts";
+import { type KeyRange, normalized, withoutRange } from "../../../core/key_ranges.ts";
+import type { GroupConfig } from "../../cluster/document/config_view.ts";
+import { defaultPrefix, policyOf, type RegionPolicy } from "../../cluster/document/policy.ts";
+import { prefixOf, prefixRange } from "../../cluster/document/prefixes.ts";
+import { contains } from "../../cluster/document/ranges.ts";
+import { parseCluster, type RegionInput } from "../../cluster/regions/input.ts";
+import { withSharding } from "../../cluster/regions/sharding.ts";
+import { readNodes, readRegions } from "../../config/tables.ts";
+import { parseToml } from "../../config/toml.ts";
+import { loadAsNode } from "../deploy/cluster.ts";
+import { addedFile, configFile } from "../deploy/files.ts";
+
+/** The texts of `carillon.toml` and `added.toml`. */
+export interface LayoutTexts {
+  readonly config: string;
+  readonly added: string;
+}
+
+/** A region, global data, or a group without a policy. */
+export interface Owner {
+  readonly name: string;
+  readonly group: string;
+  readonly keys: readonly KeyRange[];
+}
+
+export interface FileLayout {
+  /** Those of `[cluster]`. */
+  readonly settings: Readonly<Record<string, string | number | undefined>>;
+  /** The nodes of both files, and those of `carillon.toml`. */
+  readonly nodes: readonly string[];
+  readonly founders: readonly string[];
+  readonly regions: readonly {
+    readonly name: string;
+    readonly input: RegionInput;
+    readonly policy: Omit<RegionPolicy, "group">;
+    /** All its nodes join by invitation. */
+    readonly isAdded: boolean;
+  }[];
+  /** Those without a policy. `input` is empty for the default group. */
+  readonly groups: readonly {
+    readonly name: string;
+    readonly input: Readonly<Record<string, unknown>>;
+    readonly group: GroupConfig;
+  }[];
+  readonly owners: readonly Owner[];
+}
+
+/** Null if the files are invalid. */
+export function layoutIn(texts: LayoutTexts): FileLayout | null {
+  return unlessInvalid(() => parseLayout(texts));
+}
+
+/** Whether two configuration files differ in `[regions]`, `[global]` or `[groups]`, and in no setting that a node reads at every start. */
+export function differInPoliciesOnly(one: string, other: string): boolean {
+  const [a, b] = [one, other].map((text) =>
+    unlessInvalid(() => {
+      const { regions, global, groups, cluster, ...rest } = parseToml({ path: configFile, text });
+      const { id: _, ...settings } = (cluster ?? {}) as Record<string, unknown>;
+      return { policies: JSON.stringify([regions, global, groups]), rest: JSON.stringify([settings, rest]) };
+    })
+  );
+  return Boolean(a && b && a.rest === b.rest && a.policies !== b.policies);
+}
+
+function parseLayout({ config, added }: LayoutTexts): FileLayout {
+  const input = loadAsNode({ path: configFile, text: config }).topology;
+  const topology = parseCluster(input);
+  const table = parseToml({ path: addedFile, text: added });
+  const first = input.regions ?? [];
+  const later = readRegions(table.regions ?? []).filter(({ name }) =>
+    first.every((one) => one.name !== name)
+  );
+  const names = (
+    ids: readonly number[],
+    among: readonly { id: number; name: string }[] = topology.nodes,
+  ): string[] => ids.map((id) => among.find((one) => one.id === id)!.name);
+  const founders = input.nodes.map(({ name }) => name);
+  const { cluster: name, merge, turn, skipRate, skipIntervalMs } = input;
+  return {
+    settings: { name, merge, turn, skipRate, skipIntervalMs },
+    founders,
+    nodes: [...founders, ...readNodes(table.nodes ?? []).map(({ name }) => name)],
+    regions: [...first, ...later].map((region) => ({
+      name: region.name,
+      input: region,
+      policy: policyFrom(region),
+      isAdded: topology.nodes.every((node) => node.region !== region.name),
+    })),
+    groups: topology.groups.filter(({ id }) => policyOf(topology, id) === undefined).map((spec) => {
+      const { name, id, q1, q2, shape, leadMs, keys } = spec;
+      const roles = {
+        acceptors: names(spec.acceptors),
+        learners: names(spec.learners),
+        proposers: names(spec.proposers),
+        ring: names(spec.members),
+      };
+      return {
+        name,
+        input: { ...input.groups?.find((one) => one.name === name) },
+        group: { name, id, ...roles, q1, q2, shape, leadMs, keys, spans: names(spec.spans, topology.groups) },
+      };
+    }),
+    owners: later.reduce(
+      withAddedOwner,
+      topology.groups.map(({ id, name, keys }) => ({
+        name: policyOf(topology, id)?.name ?? name,
+        group: name,
+        keys,
+      })),
+    ),
+  };
+}
+
+function policyFrom(region: RegionInput): Omit<RegionPolicy, "group"> {
+  const { name, survive = "node", localReads = "none", replicas = localReads === "all" ? "all" : "home" } =
+    region;
+  const policy: Omit<RegionPolicy, "group"> = {
+    name,
+    survive,
+    replicas,
+    ...localReads !== "none" && { localReads },
+  };
+  return withSharding(policy, region);
+}
+
+/** As in one file, a longer prefix of another owner takes precedence. */
+function withAddedOwner(owners: readonly Owner[], region: RegionInput): readonly Owner[] {
+  const { name, group = name, prefixes = [defaultPrefix(name)], keys: ranges = [] } = region;
+  const claims = [...prefixes.map(prefixRange), ...ranges.map(({ from = "", to = null }) => ({ from, to }))];
+  const nested = owners.flatMap(({ keys }) => keys)
+    .filter((range) => prefixOf(range) !== null && claims.some((claim) => contains(claim, range)));
+  const keys = nested.reduce(withoutRange, normalized(claims));
+  return [...owners.map((one) => ({ ...one, keys: keys.reduce(withoutRange, one.keys) })), {
+    name,
+    group,
+    keys,
+  }];
+}
+
+function unlessInvalid<T>(parse: () => T): T | null {
+  try {
+    return parse();
+  } catch (error) {
+    if (error instanceof CarillonError) return null;
+    throw error;
+  }
+}

@@ -1,0 +1,143 @@
+/** Applies the operator's edits of `[regions]`, `[global]` and `[groups]` by commands, since running nodes do not read those tables. */
+import { CarillonError } from "../../../core/errors.ts";
+import { errorFrom } from "../../../core/reasons.ts";
+import { printable } from "../../util/escape.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+import { carryOut, preview } from "./cluster_change.ts";
+import { driftOf, type Edit, editsOf } from "./edits.ts";
+import { type Rollout, rolloutLine } from "./rollout.ts";
+import { type Survey, troubleOf } from "./survey.ts";
+import { quote } from "./workspace.ts";
+
+/** Throws if an edit cannot take effect, or would undo a runtime change. */
+export function checkEdits(rollout: Rollout, found: Survey): void {
+  if (found.config?.version) refuseHarm(rollout, outstanding(rollout, found), "No node was changed");
+}
+
+/**
+ * Precedes all restarts. Nodes still read the tables of a cluster that has never changed, and would refuse other acceptors or
+ * look for keys in the wrong group. Returns whether it has applied the edits, which stores the configuration.
+ */
+export async function applyFirstEdits(rollout: Rollout, found: Survey): Promise<boolean> {
+  const [edits, [via]] = [outstanding(rollout, found), found.responding];
+  if (found.config?.version !== 0 || via === undefined || troubleOf(found.seen.get(via.name)) !== null) {
+    return false;
+  }
+  if (edits.some(({ obstacle }) => obstacle) || edits.every(({ byRestart }) => byRestart === "preferred")) {
+    return false;
+  }
+  const away = found.config.nodes.find(({ name }) => found.seen.get(name)?.kind !== "responds");
+  if (edits.every(({ byRestart }) => byRestart)) {
+    // The nodes may need this rollout's release for them.
+    const isAccepted = away === undefined &&
+      await rollout.command([...edits[0]!.commands[0]!, "--dry-run"], via).then(
+        () => true,
+        (error: unknown) => {
+          if (error instanceof CarillonError && error.code !== "cancelled") return false;
+          throw error;
+        },
+      );
+    if (!isAccepted) return false;
+  } else if (away !== undefined) {
+    throw errorFrom("check-failed", {
+      action: `apply the edit of ${edits[0]!.differences[0]!.key}`,
+      text: `${away.name} ${troubleOf(found.seen.get(away.name))}, and could not start with the edited file`,
+      remark: ". No node was changed. Roll out without the edit first",
+    });
+  }
+  await apply(rollout, edits, via);
+  return true;
+}
+
+/** Follows the restarts and invitations, because a policy may need the new release, the new nodes, or a quorum. */
+export async function applyEdits(rollout: Rollout, first: Survey): Promise<void> {
+  const layouts = rollout.ledger.layouts?.();
+  if (!layouts) return;
+  const found = layouts.isEdited ? await rollout.look() : first;
+  if (found.config === null) return;
+  const edits = outstanding(rollout, found);
+  if (found.config.version > 0) {
+    refuseHarm(rollout, edits, "The edit was not applied");
+    for (const drift of driftOf(layouts.before, layouts.file, found.config)) {
+      const values = drift.differences.map(({ key, file, cluster }) =>
+        `${key} = ${cluster} (the file has ${file})`
+      );
+      rollout.say(
+        printable(`keeping the cluster's ${values.join(", ")}. To use the file's: ${lineOf(rollout, drift)}`),
+      );
+    }
+    await apply(rollout, edits, found.responding[0]!);
+  } else if (edits.length > 0) return;
+  await rollout.ledger.markApplied?.(rollout);
+}
+
+/** For rollouts with another purpose. They leave the edits to the next `up`. */
+export async function deferEdits(rollout: Rollout): Promise<void> {
+  if (!rollout.ledger.layouts?.()?.isEdited) return;
+  const found = await rollout.look();
+  const keys = outstanding(rollout, found).flatMap(({ differences }) => differences.map(({ key }) => key));
+  if (keys.length > 0) {
+    rollout.say(
+      printable(`warning: the edit of ${keys.join(", ")} waits for: ${rolloutLine(rollout.records, "up")}`),
+    );
+  } else if (found.config !== null) await rollout.ledger.markApplied?.(rollout);
+}
+
+/** `policies`: the node runs on the directory's files, except for tables that it ignores because the configuration `isStored`. */
+export async function lagOf(
+  { driver, ledger }: Rollout,
+  node: DeployNode,
+  isStored: boolean,
+): Promise<"none" | "policies" | "files"> {
+  if (!ledger.isAltered(node) && await driver.isCurrent(node)) return "none";
+  for (const config of isStored ? ledger.equivalentConfigs?.(node) ?? [] : []) {
+    if (await driver.isCurrent(node, config)) return "policies";
+  }
+  return "files";
+}
+
+function outstanding({ ledger }: Rollout, { config }: Survey): readonly Edit[] {
+  const layouts = ledger.layouts?.();
+  return !layouts?.isEdited || config === null ? [] : editsOf(layouts.before, layouts.file, config);
+}
+
+async function apply(rollout: Rollout, edits: readonly Edit[], via: DeployNode): Promise<void> {
+  for (const { differences, commands } of edits) {
+    const what = printable(
+      differences.map(({ key, cluster, file }) => `${key} from ${cluster} to ${file}`).join(", "),
+    );
+    rollout.begins(`changing ${what}`, `change ${what}`);
+    for (const words of commands) {
+      // In a dry run, a later command may lack what an earlier one would have added.
+      const isIndependent = words === edits[0]!.commands[0] || words[0] === "regions";
+      if (isIndependent || !rollout.isDryRun) await preview(rollout, words, via);
+      if (!rollout.isDryRun) await carryOut(rollout, words, via);
+    }
+  }
+}
+
+function refuseHarm(rollout: Rollout, edits: readonly Edit[], state: string): void {
+  for (const edit of edits) {
+    const { differences, obstacle, commands } = edit;
+    const named = differences.filter(({ before, cluster }) => obstacle !== undefined || before !== cluster);
+    if (named.length === 0) continue;
+    const values = named.map(({ key, before, file, cluster }) =>
+      `${key} is ${file} in the file and ${cluster} in the cluster${
+        before === cluster ? "" : `, and was ${before} at the last rollout`
+      }`
+    );
+    const remedy = obstacle === undefined ? "Put the cluster's value into the file" : "Undo the edit";
+    throw errorFrom("check-failed", {
+      action: "apply an edit",
+      text: printable(`${obstacle ?? "it conflicts with a change at runtime"}: ${values.join("; ")}`),
+      remark: `. ${state}. ${remedy}${commands.length === 0 ? "" : ", or change the cluster first"}`,
+      next: commands.length === 0 ? rolloutLine(rollout.records, "up --dry-run") : lineOf(rollout, edit),
+    });
+  }
+}
+
+function lineOf({ records }: Rollout, { commands }: Edit): string {
+  return commands.map((words) => `${rolloutLine(records, "run")} -- ${words.map(quote).join(" ")}`).join(
+    " && ",
+  );
+}
