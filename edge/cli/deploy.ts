@@ -2,6 +2,7 @@
  * carillon deploy …: generates the files that run a cluster on a platform, and prints the commands to run without
  * running them.
  */
+import type { RegionInput } from "../cluster/regions/input.ts";
 import { checkSafety } from "../config.ts";
 import { isDirectory, joinPath, readTextIfThere } from "../runtime/system.ts";
 import { type Call, exits } from "./command.ts";
@@ -42,7 +43,8 @@ type Files = Readonly<Record<string, string>>;
 
 export const platforms: Readonly<Record<string, Platform>> = { systemd, docker, compose, kubernetes, fly };
 
-export async function deploy(call: Call): Promise<number> {
+/** `policies`: those of the running cluster, from which an added region inherits. Default: those of the files. */
+export async function deploy(call: Call, policies?: readonly RegionInput[]): Promise<number> {
   const { command, output } = call;
   const name = command.words[1]!;
   const platform = platforms[name]!;
@@ -52,7 +54,7 @@ export async function deploy(call: Call): Promise<number> {
   const tokens = await tokensOf(listed, platform, directory);
   const configured = { ...listed, nodes: keys.nodes, credentials: tokens.credentials };
   const before = await withAdded(configured, directory);
-  const addition = await additionOf(call, platform, before, directory);
+  const addition = await additionOf(call, platform, before, directory, policies);
   const cluster = addition?.cluster ?? before;
   const isTls = cluster.tls.files !== null;
   // Later runs find the generated configuration, so they need no flags that describe the cluster.
@@ -191,6 +193,8 @@ function laterCommands({ shipsCertificates, regions }: Plan, directory: string):
     "  to upgrade:              run the commands above with the new release",
     ...shipsCertificates ? [`  to renew certificates:   ${rollout("renew")}`] : [],
     `  to replace a machine:    ${rollout("replace NODE")}`,
+    `  to add a machine:        ${rollout("up --add MACHINE")}`,
+    `  to remove a machine:     ${rollout("up --remove MACHINE")}`,
     ...regions.length > 0 ? [`  to add a region:         ${rollout("add-region REGION")}`] : [],
   ];
 }

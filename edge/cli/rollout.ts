@@ -1,6 +1,7 @@
 /** carillon rollout …: applies a directory that `carillon deploy` has generated. The steps are in `rollout/`. */
 import { CarillonError } from "../../core/errors.ts";
 import { partsOf, reworded } from "../../core/reasons.ts";
+import { shardingOf } from "../cluster/regions/flags.ts";
 import { onStopSignals } from "../runtime/program.ts";
 import { isAlive } from "../runtime/subprocess.ts";
 import { hostName, isThere, processId } from "../runtime/system.ts";
@@ -10,7 +11,8 @@ import { type Call, exits } from "./command.ts";
 import { regionFlags } from "./commands/deploy.ts";
 import { urlsOf } from "./connect.ts";
 import { addedFile, configFile } from "./deploy/files.ts";
-import { type DeployNode, hostOf, machineOf } from "./deploy/platform.ts";
+import { type DeployNode, hostOf, machineOf, type Plan } from "./deploy/platform.ts";
+import { nodesNamed } from "./deploy/resizing.ts";
 import { refreshScripts } from "./deploy/scripts.ts";
 import { noNodeRuns } from "./no_response.ts";
 import { word } from "./failure.ts";
@@ -28,23 +30,23 @@ import { announceMove, currentBeside, vacate } from "./rollout/replace.ts";
 import { latestBackup } from "./rollout/restore/destinations.ts";
 import { type Records, Rollout } from "./rollout/rollout.ts";
 import { SystemdDriver } from "./rollout/systemd.ts";
-import { namesOf, up as bringUp } from "./rollout/up.ts";
+import { namesOf, up as bringUp, type UpOptions } from "./rollout/up.ts";
 import { quote, Workspace } from "./rollout/workspace.ts";
 
 /** A node replays its journal before it is ready, which can take minutes. */
 const usualLimitMs = 600_000;
 const fetchesMax = 4;
 
-export async function up(call: Call): Promise<number> {
+export function upOptions(call: Call): UpOptions {
+  return { appliesEdits: true, holds: call.on("hold"), restartsAll: call.on("restart") };
+}
+
+/** Rolls out the directory as it is. */
+export async function upWithFiles(call: Call): Promise<number> {
   const directory = await beforeUp(call, await Directory.of(call));
   await directory.checkBackups();
   const nodes = [...new Set(call.operands.flatMap((name) => nodesCalled(call, directory, name)))];
-  const options = {
-    ...nodes.length > 0 && { nodes, mayWait: true },
-    appliesEdits: true,
-    holds: call.on("hold"),
-    restartsAll: call.on("restart"),
-  };
+  const options = { ...upOptions(call), ...nodes.length > 0 && { nodes, mayWait: true } };
   if (!call.on("dry-run")) await refreshScripts(directory.path);
   if (!call.on("here")) return await running(call, directory, (rollout) => bringUp(rollout, options));
   if (directory.platform !== "systemd" || new Set(nodes.map(machineOf)).size !== 1) {
@@ -90,21 +92,21 @@ export async function renew(call: Call): Promise<number> {
 
 export async function replace(call: Call): Promise<number> {
   const [name] = call.operands as [string];
-  for (const node of nodesCalled(call, await Directory.of(call), name)) {
-    await replaceNode(call, node.name, node.name !== name);
-  }
-  return exits.fine;
-}
-
-/** `isWithOthers`: all nodes of its machine are replaced. */
-async function replaceNode(call: Call, name: string, isWithOthers: boolean): Promise<void> {
   const before = await Directory.of(call);
-  const node = nodeNamed(call, before, name);
   const given = call.text("host");
   const host = given === undefined ? undefined : hostIn(call, before, given);
-  const move = host === undefined || host === hostOf(node)
-    ? null
-    : await before.moving(node, host, isWithOthers);
+  for (const node of nodesCalled(call, before, name, host)) await replaceNode(call, node.name, host);
+  // The first nodes on the new machine have started with too large a share of its memory.
+  const after = await Directory.of(call);
+  const nodes = after.nodes.filter((node) => node.host !== undefined && hostOf(node) === host);
+  if (nodes.length < 2 || call.on("dry-run")) return exits.fine;
+  return await running(call, after, (rollout) => bringUp(rollout, { nodes }));
+}
+
+async function replaceNode(call: Call, name: string, host: string | undefined): Promise<void> {
+  const before = await Directory.of(call);
+  const node = nodeNamed(call, before, name);
+  const move = host === undefined || host === hostOf(node) ? null : await before.moving(node, host);
   let current: readonly string[] = [];
   await running(call, before, async (rollout) => {
     await vacate(rollout, node, move?.node ?? null);
@@ -138,7 +140,9 @@ export async function addRegion(call: Call): Promise<number> {
     );
     return exits.fine;
   }
-  if (!call.on("dry-run")) await before.addRegion(region, given);
+  let policies: Plan["regions"] | undefined;
+  await running(call, before, async (rollout) => void (policies = await policiesIn(rollout)));
+  if (!call.on("dry-run")) await before.addRegion(region, given, policies);
   const directory = await Directory.of(call);
   const nodes = directory.nodes.filter((node) => node.region === region);
   return await running(call, directory, (rollout) => bringUp(rollout, { nodes, region }));
@@ -279,7 +283,9 @@ export async function running(
 /** On empty machines, `up` starts an empty cluster, in which the nodes of the configuration file need no invitation. */
 async function beforeUp(call: Call, directory: Directory): Promise<Directory> {
   const clusterId = await directory.clusterId();
-  if (call.on("here") || !directory.hasBackups && clusterId === undefined && directory.rebuilt.length === 0) {
+  const { nodes, listed = nodes } = directory.source;
+  const hasChanged = directory.rebuilt.length > 0 || listed.length > nodes.length;
+  if (call.on("here") || !directory.hasBackups && clusterId === undefined && !hasChanged) {
     return directory;
   }
   const driver = driverOf(call, directory);
@@ -298,7 +304,9 @@ async function beforeUp(call: Call, directory: Directory): Promise<Directory> {
         `To bring the data back, run this instead: ${restoreLine(directory, [])}`,
     );
   }
-  if (!call.on("dry-run")) await directory.setRebuilt([]);
+  if (call.on("dry-run")) return directory;
+  await directory.setRebuilt([]);
+  await directory.refound();
   return await Directory.of(call);
 }
 
@@ -311,13 +319,13 @@ export function commandLine(call: Call, { path }: Directory): string {
   return ["carillon", ...call.command.words, ...call.operands.map(word), ...flags].join(" ");
 }
 
-export function hostIn(call: Call, { platform }: Directory, text: string): string {
+export function hostIn(call: Call, { platform }: Directory, text: string, flag: string = "host"): string {
   const host = text.toLowerCase().replace(/^\[|\]$/g, "");
   if (!["systemd", "docker"].includes(platform)) {
     call.fail(`--host is for systemd and docker; on ${platform}, the platform chooses the machine`);
   }
   if (!/^(\w[\w.-]*|[\da-f]*:[\da-f]*:[\da-f:.]*)$/.test(host)) {
-    call.fail(`--host must be a host name or an IP address, without a user or a port, not "${host}"`);
+    call.fail(`--${flag} must be a host name or an IP address, without a user or a port, not "${host}"`);
   }
   return host;
 }
@@ -332,13 +340,29 @@ export function nodeNamed(call: Call, { nodes }: Directory, name: string): Deplo
     call.fail(`there is no node ${name}; the directory lists ${namesOf(nodes)}`);
 }
 
-/** The node with this name, or else the nodes with this `host`. */
-export function nodesCalled(call: Call, directory: Directory, name: string): readonly DeployNode[] {
-  const { nodes } = directory;
-  const hosted = nodes.filter((node) => node.host !== undefined && [node.host, hostOf(node)].includes(name));
-  return hosted.length === 0 || nodes.some((node) => node.name === name)
-    ? [nodeNamed(call, directory, name)]
-    : hosted;
+/** The nodes of this machine, or else this node. `movedTo`: where an earlier run of the command may have put some of them. */
+export function nodesCalled(
+  call: Call,
+  directory: Directory,
+  name: string,
+  movedTo?: string,
+): readonly DeployNode[] {
+  const named = nodesNamed(directory.nodes, name);
+  // A move changes a node's host, but not the name that it has from its first machine.
+  const isMoving = (node: DeployNode): boolean =>
+    node.host === name || hostOf(node) === movedTo && node.name.replace(/-[a-z]$/, "") === name;
+  const nodes = directory.nodes.filter((node) =>
+    named.includes(node) || movedTo !== undefined && isMoving(node)
+  );
+  return nodes.length === 0 ? [nodeNamed(call, directory, name)] : nodes;
+}
+
+/** Undefined if no node responds. */
+async function policiesIn(rollout: Rollout): Promise<Plan["regions"] | undefined> {
+  const { config } = await rollout.look();
+  return config?.regions?.flatMap(({ name, policy }) =>
+    policy === null ? [] : [{ name, ...shardingOf(policy) }]
+  );
 }
 
 async function firstRunning(driver: Driver, { nodes, path }: Directory): Promise<DeployNode> {

@@ -80,8 +80,8 @@ async function movedNodes(call: Call, directory: Directory): Promise<DeployNode[
   for (const text of call.all("host").flatMap((text) => text.split(","))) {
     const [, name, given] = /^([^=]+)=(.+)$/.exec(text) ?? call.fail(`--host takes NODE=HOST, not "${text}"`);
     const host = hostIn(call, directory, given!);
-    for (const before of nodesCalled(call, directory, name!).filter((one) => hostOf(one) !== host)) {
-      const { node } = await directory.moving(before, host, before.name !== name);
+    for (const before of nodesCalled(call, directory, name!, host).filter((one) => hostOf(one) !== host)) {
+      const { node } = await directory.moving(before, host);
       if (moved.some((other) => other.name === node.name || other.link === node.link)) {
         call.fail(`--host ${text} repeats a node or an address`);
       }

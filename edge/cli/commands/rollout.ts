@@ -24,7 +24,7 @@ const repeatable = "It is safe to interrupt and repeat. A check that cannot be m
 export const rolloutCommands: readonly Command[] = [
   {
     words: ["rollout", "up"],
-    summary: "install or upgrade the nodes of a deployment, and apply changed settings",
+    summary: "install or upgrade a deployment, apply edits, or add and remove machines",
     operands: [{
       name: "NODE",
       help: "names of nodes, or of hosts with several (default: all)",
@@ -38,14 +38,44 @@ export const rolloutCommands: readonly Command[] = [
         name: "hold",
         help: 'keep the command level until "rollout finish", so that you can roll the upgrade back',
       },
+      {
+        name: "add",
+        value: "MACHINE",
+        many: true,
+        help: "add this machine; on compose, kubernetes and fly, this node",
+      },
+      {
+        name: "remove",
+        value: "MACHINE",
+        many: true,
+        help: "remove this machine or node permanently, after its data has moved",
+      },
+      {
+        name: "nodes-per-machine",
+        value: "N",
+        help: "systemd: add or remove nodes until each machine has N; with --add, only the new machines",
+      },
+      {
+        name: "region",
+        value: "REGION",
+        help: "the region of those machines (default for --add: the one in the machine's name)",
+      },
+      { name: "zone", value: "ZONE", help: "systemd, docker: the zone of the added machines" },
       { name: "here", help: "systemd: install these nodes on this machine, without ssh" },
     ],
-    examples: ["rollout up", "rollout up --dry-run", "rollout up fra-1 --dir deploy/systemd"],
+    examples: [
+      "rollout up",
+      "rollout up --dry-run",
+      "rollout up fra-1 --dir deploy/systemd",
+      "rollout up --add fra-4",
+      "rollout up --nodes-per-machine 4",
+    ],
     notes: [
       "It starts the nodes that are down together. Then it restarts those whose files differ, one at a time, each when every group has a quorum without it.",
+      "Edited policies need no restart. An edit that conflicts with a change at runtime stops it.",
       repeatable,
     ],
-    run: async (call) => (await import("../rollout.ts")).up(call),
+    run: async (call) => (await import("../rollout_up.ts")).up(call),
   },
   {
     words: ["rollout", "finish"],

@@ -69,7 +69,17 @@ export async function certificatesOf(
     const sharing = sharingWith(node, cluster, platform);
     const hosts = [...new Set(sharing.flatMap((one) => hostsOf(one, cluster, platform)))];
     const listed = old.cert === null ? [] : await hostsIn(old.certPath);
-    if (!renews && whole(old) !== null) {
+    const shared = renews || old.cert !== null
+      ? null
+      : await pairFor(hosts, stored[cluster.nodes.indexOf(sharing[0]!)]!);
+    if (shared !== null) {
+      // A newer one would outlast this node on the machine, and look like a colleague's renewal.
+      files.push({ path: old.certPath, text: shared.cert }, {
+        path: old.keyPath,
+        text: shared.key,
+        isRenewed: old.key !== null,
+      });
+    } else if (!renews && whole(old) !== null) {
       files.push({ path: old.certPath, text: null }, { path: old.keyPath, text: null });
       const lacking = hosts.filter((host) => !listed.includes(normalHost(host)));
       if (lacking.length > 0 && authority !== null) {
@@ -114,6 +124,12 @@ function hostsOf(node: Member, { label, settings }: Cluster, platform: Platform)
     ...listed.map((host) => host.trim()).filter((host) => host !== ""),
     ...loopback,
   ];
+}
+
+/** Null unless it lists all these hosts. */
+async function pairFor(hosts: readonly string[], stored: Stored): Promise<PemPair | null> {
+  const listed = stored.cert === null ? [] : await hostsIn(stored.certPath);
+  return hosts.every((host) => listed.includes(normalHost(host))) ? whole(stored) : null;
 }
 
 async function hostsIn(path: string): Promise<string[]> {

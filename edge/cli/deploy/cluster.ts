@@ -59,6 +59,8 @@ export interface Cluster extends Source {
   /** The name reduced to lower-case letters, digits and dashes, which every platform accepts. */
   readonly label: string;
   readonly nodes: readonly Member[];
+  /** With `added.toml`: the entries of both files, including those of removed nodes. */
+  readonly listed?: readonly Member[];
   /** Messages about what differs on the platform. */
   readonly notes: readonly string[];
 }

@@ -1,10 +1,12 @@
 /** Docker Compose: all nodes on one machine, each in a container with a volume of its own. */
+import { refuse } from "../../config/read.ts";
 import { configFile } from "./files.ts";
 import { dockerfile, dockerignore, tlsInVolume, volume, withSecrets } from "./image.ts";
 import {
   asHost,
   type Endpoint,
   etcdPortOf,
+  indexOf,
   openFiles,
   type Plan,
   type Platform,
@@ -22,7 +24,8 @@ export const compose: Platform = {
   token: "env:CARILLON_TOKEN",
   tlsDirectory: tlsInVolume,
   targetOf: (index) => `localhost:${publishedPort(index)}`,
-  urlsOf: (plan) => plan.nodes.map((_, index) => `${schemeOf(plan)}://localhost:${publishedPort(index)}`),
+  urlsOf: (plan) =>
+    plan.nodes.map(({ name }) => `${schemeOf(plan)}://localhost:${publishedPort(indexOf(plan, name))}`),
   // Containers resolve each other by service name.
   place: ({ name }): Endpoint => ({
     name,
@@ -34,6 +37,7 @@ export const compose: Platform = {
     Dockerfile: dockerfile(plan, withSecrets),
     ".dockerignore": dockerignore("carillon", configFile),
   }),
+  resized,
   steps: ({ nodes: [first] }) => [
     "sh up.sh",
     `docker compose exec ${first!.name} carillon kv put hello world`,
@@ -49,27 +53,53 @@ const build = `    # Builds the image that all nodes use.
     build: .
 `;
 
-function composeFile(plan: Plan): string {
-  const { label, nodes } = plan;
-  const etcd = etcdPortOf(plan);
-  const memory = plan.memoryMb === undefined
-    ? ""
-    : `  # node.memoryMb in ${configFile}\n  mem_limit: ${plan.memoryMb}m\n`;
+function serviceOf(node: Endpoint, plan: Plan): string {
+  const [index, etcd] = [indexOf(plan, node.name), etcdPortOf(plan)];
   const toExpose = plan.isTls
     ? "To expose this port, add this machine's name to listen.hosts and renew the certificates."
     : "Put a TLS proxy in front before you expose this port.";
-  const services = nodes.map((node, index) =>
-    `  ${word(node.name)}:
+  return `  ${word(node.name)}:
     <<: *node
-${index === 0 ? build : ""}    environment:
+${node === plan.nodes[0] ? build : ""}    environment:
       CARILLON_NODE_NAME: ${JSON.stringify(node.name)}
     volumes: [{ type: volume, source: ${word(node.name)}, target: ${volume} }]
     # Local clients only. ${toExpose}
     ports: ["127.0.0.1:${publishedPort(index)}:${portOf(node, plan)}"${
-      etcd === null ? "" : `, "127.0.0.1:${etcd + index * 10}:${etcd}"`
-    }]
-`
-  );
+    etcd === null ? "" : `, "127.0.0.1:${etcd + index * 10}:${etcd}"`
+  }]
+`;
+}
+
+function resized(present: string, before: Plan, after: Plan): string {
+  if ([composeFile(before), composeFile(after)].includes(present)) return composeFile(after);
+  let text = present.replaceAll("\r\n", "\n");
+  const heading = (name: string): string => `^  ["']?${name.replaceAll(".", "\\.")}["']?:.*\n`;
+  const insert = (pattern: string, lines: string): void => {
+    if (!new RegExp(pattern, "m").test(text)) {
+      refuse("compose.yaml: it needs its services and volumes as they were generated");
+    }
+    text = text.replace(new RegExp(pattern, "m"), (line) => line + lines);
+  };
+  const entries = (name: string): RegExp => new RegExp(`${heading(name)}(?:\n*   .*\n)*`, "gm");
+  const hasBuild = ({ name }: Endpoint): boolean => /^ +build:/m.test(text.match(entries(name))?.[0] ?? "");
+  const wasBuilt = before.nodes.some(hasBuild);
+  for (const { name } of before.nodes) {
+    if (after.nodes.every((node) => node.name !== name)) text = text.replace(entries(name), "");
+  }
+  for (const node of after.nodes.filter(({ name }) => !entries(name).test(text))) {
+    insert("^services:.*\n", `${serviceOf(node, after).replace(build, "")}\n`);
+    insert("^volumes:.*\n", `  ${word(node.name)}:\n`);
+  }
+  if (wasBuilt && !after.nodes.some(hasBuild)) insert(heading(after.nodes[0]!.name), build);
+  return text;
+}
+
+function composeFile(plan: Plan): string {
+  const { label, nodes } = plan;
+  const memory = plan.memoryMb === undefined
+    ? ""
+    : `  # node.memoryMb in ${configFile}\n  mem_limit: ${plan.memoryMb}m\n`;
+  const services = nodes.map((node) => serviceOf(node, plan));
   return `# Nodes on one machine: the cluster survives a process crash, but not the loss of the machine.
 #
 # Start it with "sh up.sh", also after a change. A plain "docker compose up" restarts all changed nodes together,

@@ -33,8 +33,8 @@ export function configText(
     ...groups.flatMap(({ name, ...group }) => section(`[groups.${JSON.stringify(name)}]`, group)),
     ...regions.length === 0 ? [] : [
       "",
-      "# Each region's group owns the keys REGION/..., and the first one all others. Once the cluster has started, change",
-      '# regions with "carillon regions" and "carillon deploy --add-region", not here.',
+      "# Each region's group owns the keys REGION/..., and the first one all others. Once the cluster has started,",
+      '# "carillon rollout up" applies edited policies, and "carillon rollout add-region" adds a region.',
     ],
     ...regions.flatMap(regionSection).slice(1),
     ...global === undefined ? [] : ["", "[global]", ...lines({ ...global })],

@@ -10,6 +10,7 @@ import {
   setsOf,
   type StatefulSet,
   unplacedNotes,
+  withReplicas,
 } from "./kubernetes_regions.ts";
 import {
   type Endpoint,
@@ -57,6 +58,7 @@ export const kubernetes: Platform = {
       ? { Dockerfile: dockerfile({ image: null, isTls: false }), ".dockerignore": dockerignore("carillon") }
       : {}),
   }),
+  resized: withReplicas,
   steps: (plan) => [
     ...buildImage(plan, "."),
     "sh up.sh",

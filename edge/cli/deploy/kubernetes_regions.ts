@@ -44,6 +44,31 @@ export function setsOf({ label, nodes }: Pick<Plan, "label" | "nodes">): Statefu
   });
 }
 
+/** Sets `replicas` in the text of `nodes.yaml`. Throws CarillonError `config` unless the nodes are the first pods of their sets. */
+export function withReplicas(text: string, before: Plan, after: Plan): string {
+  const documents = text.split(/(?=^---)/m);
+  for (const { name, nodes: old } of setsOf(before)) {
+    const { nodes = [] } = setsOf(after).find((set) => set.name === name) ?? {};
+    const gap = nodes.map((_, ordinal) => `${name}-${ordinal}`).find((pod) =>
+      nodes.every((node) => node.name !== pod)
+    );
+    if (gap !== undefined) {
+      refuse(
+        `--remove ${gap}: a StatefulSet drops only its last pod, ${name}-${
+          old.length - 1
+        }. To move a pod, use "carillon rollout replace ${gap}"`,
+      );
+    }
+    if (nodes.length === old.length) continue;
+    const replicas = /^( +replicas: *)\d+/m;
+    const marks = [/^kind: StatefulSet/m, new RegExp(`^  name: ["']?${name}["']?\\s`, "m"), replicas];
+    const at = documents.findIndex((one) => marks.every((mark) => mark.test(one)));
+    if (at === -1) refuse(`nodes.yaml: it needs the StatefulSet ${name}, with a line for its replicas`);
+    documents[at] = documents[at]!.replace(replicas, (_, key) => `${key}${nodes.length}`);
+  }
+  return documents.join("");
+}
+
 export function labelsOf(label: string, { region }: Pick<StatefulSet, "region">): string {
   return `{ app: ${label}${region === null ? "" : `, carillon/region: ${JSON.stringify(region)}`} }`;
 }

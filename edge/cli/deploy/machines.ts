@@ -7,7 +7,7 @@ import { asHost, type DeployNode, ownPort, type Plan, ports } from "./platform.t
 export const perMachineMax = 26;
 /** The rest is for the system. */
 const nodesMemoryPercent = 90;
-const portStep = 10;
+export const portStep = 10;
 
 export interface Machine {
   readonly name: string;
@@ -22,13 +22,17 @@ export function nodesOn(machines: readonly Machine[], count: number): DeployNode
       (_, slot) =>
         machines.filter((machine) => machine.region === region).map((machine) => ({
           ...machine,
-          name: `${machine.name}-${(10 + slot).toString(36)}`,
+          name: nameInSlot(machine.name, slot),
           host: machine.name,
           link: `${asHost(machine.name)}:${ports.link + slot * portStep}`,
           http: `http://${machine.name}:${ports.http + slot * portStep}`,
         })),
     ).flat()
   );
+}
+
+export function nameInSlot(machine: string, slot: number): string {
+  return `${machine}-${(10 + slot).toString(36)}`;
 }
 
 /** All nodes read one `listen.http`, so one that has a `host` replaces its port with that of its own URL. */

@@ -19,7 +19,7 @@ export interface DeployNode extends Endpoint {
   readonly host?: string;
   /** It was added to the running cluster, so it has an invitation instead of a key. */
   readonly isInvited?: true;
-  /** The configuration file lists it, but a restore has removed that node and invited this one. Only rollouts know this. */
+  /** The configuration file lists it, but that node was removed, and this one invited. Only rollouts know this. */
   readonly isRebuilt?: true;
 }
 
@@ -28,6 +28,8 @@ export interface Plan {
   /** The cluster name in a form that every platform accepts. */
   readonly label: string;
   readonly nodes: readonly DeployNode[];
+  /** The entries of the files, if they may include removed nodes. */
+  readonly listed?: readonly DeployNode[];
   /** The regions that have a group of their own. */
   readonly regions: readonly RegionInput[];
   /** The HTTP listen address of all nodes, if a file sets one. */
@@ -58,6 +60,11 @@ export interface TlsFiles {
 /** The names are those in a Secret of cert-manager. */
 export function tlsFilesIn(directory: string): Required<TlsFiles> {
   return { cert: `${directory}/tls.crt`, key: `${directory}/tls.key`, ca: `${directory}/ca.crt` };
+}
+
+/** It stays the same when other nodes are removed, and so do the ports that follow from it. */
+export function indexOf({ nodes, listed = nodes }: Pick<Plan, "nodes" | "listed">, node: string): number {
+  return listed.findIndex(({ name }) => name === node);
 }
 
 export function schemeOf({ isTls }: Pick<Plan, "isTls">): string {
@@ -100,6 +107,8 @@ export interface Platform {
   dataOf?(name: string): string;
   /** File contents by name. */
   files(plan: Plan): Readonly<Record<string, string>>;
+  /** Updates the file that lists all nodes, and keeps its edits. Throws CarillonError `config` if that is not possible. */
+  resized?(text: string, before: Plan, after: Plan): string;
   /** Shell commands, to be run in the directory of the files. */
   steps(plan: Plan): readonly string[];
   /** With regions, `up.sh` replaces the steps, and these commands precede it. They run outside the directory. */

@@ -2,7 +2,7 @@
 import { alertsFile } from "./alerts.ts";
 import { dashboardFile } from "./dashboard.ts";
 import { secretPaths } from "./files.ts";
-import type { DeployNode, Plan, Platform } from "./platform.ts";
+import { type DeployNode, indexOf, type Plan, type Platform } from "./platform.ts";
 
 export const scrapesName = "prometheus.yml";
 const alertsName = "alerts.yml";
@@ -27,19 +27,18 @@ export function monitoringFiles(
 /** Comments the node's target out, or in again. The rest of the text, which may be edited, stays as it is. */
 export function withTarget(
   text: string,
-  { nodes }: Plan,
+  plan: Plan,
   platform: Platform,
   node: string,
   isScraped: boolean,
 ): string {
-  const index = nodes.findIndex(({ name }) => name === node);
-  const { scraped, removed } = linesOf(nodes[index]!, index, platform);
+  const { scraped, removed } = linesOf(plan.nodes.find(({ name }) => name === node)!, plan, platform);
   return isScraped ? text.replace(removed, () => scraped) : text.replace(scraped, () => removed);
 }
 
 /** Adds the missing targets after the last one that the text has, and keeps its edits. Null if it has none. */
-export function withAllTargets(text: string, { nodes }: Plan, platform: Platform): string | null {
-  const lines = nodes.map((node, index) => linesOf(node, index, platform));
+export function withAllTargets(text: string, plan: Plan, platform: Platform): string | null {
+  const lines = plan.nodes.map((node) => linesOf(node, plan, platform));
   const last = lines.flatMap(({ scraped, removed }) => [scraped, removed]).findLast((one) =>
     text.includes(one)
   );
@@ -48,22 +47,35 @@ export function withAllTargets(text: string, { nodes }: Plan, platform: Platform
   return text.replace(last, () => last + missing.map(({ scraped }) => scraped).join(""));
 }
 
+export function withoutTargets(
+  text: string,
+  plan: Plan,
+  platform: Platform,
+  nodes: readonly DeployNode[],
+): string {
+  return nodes.flatMap((node) => Object.values(linesOf(node, plan, platform))).reduce(
+    (rest, line) => rest.replace(line, ""),
+    text,
+  );
+}
+
 function linesOf(
   { name, http }: DeployNode,
-  index: number,
+  plan: Plan,
   { targetOf }: Platform,
 ): Record<"scraped" | "removed", string> {
   // The name tells a removed node from a successor at the same address.
-  const item = `- ${JSON.stringify(targetOf?.(index) ?? new URL(http).host)} # ${name}`;
+  const item = `- ${JSON.stringify(targetOf?.(indexOf(plan, name)) ?? new URL(http).host)} # ${name}`;
   return { scraped: `          ${item}\n`, removed: `          # ${item}, which the cluster has removed\n` };
 }
 
 function prometheusFile(
-  { label, nodes, shipsCertificates }: Plan,
+  plan: Plan,
   platform: Platform,
   present: string,
 ): string {
-  const targets = nodes.map((node, index) => linesOf(node, index, platform))
+  const { label, nodes, shipsCertificates } = plan;
+  const targets = plan.nodes.map((node) => linesOf(node, plan, platform))
     .map(({ scraped, removed }) => present.includes(removed) ? removed : scraped);
   return `# Scrapes every node. Paths are relative to this file; Prometheus needs no other secret.
 rule_files: [${alertsName}]

@@ -151,7 +151,11 @@ class Reloader {
       this.#node.changeTokens(next.tokens, next.credentials ?? []);
       this.#applied = next;
       this.#tokenFiles = next.tokenFiles;
-      const changed = changesNeedingRestart(this.#config, next);
+      // A restart would not apply the policies either, once the cluster stores its configuration.
+      const ignored = (await this.#node.admin.config()).version > 0
+        ? ["[groups]", "[regions]", "[global]"]
+        : [];
+      const changed = changesNeedingRestart(this.#config, next).filter((name) => !ignored.includes(name));
       if (!changed.includes("tls.ca") && await this.#read(this.#caFiles) !== await this.#ca) {
         changed.push("tls.ca");
       }

@@ -23,6 +23,7 @@ import { type Cluster, clusterOf, loadAsNode } from "../deploy/cluster.ts";
 import { addedFile, configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import { type DeployNode, hostOf, inUrl, machineOf, type Plan } from "../deploy/platform.ts";
 import { scrapesName, withTarget } from "../deploy/prometheus.ts";
+import { refounding } from "../deploy/refounding.ts";
 import { writeSecrets } from "../deploy/secrets.ts";
 import { word } from "../failure.ts";
 import { Output } from "../io/output.ts";
@@ -50,12 +51,13 @@ export class Directory implements Records {
   readonly regions: Plan["regions"];
   /** The cluster's name. */
   readonly cluster: string;
-  /** The nodes that a restore has invited again. */
+  /** The nodes of the configuration file that were invited again. */
   readonly rebuilt: readonly string[];
   readonly restoredFrom: string | undefined;
   readonly hasBackups: boolean;
+  /** All that the files describe. */
+  readonly source: Cluster;
   readonly #call: Call;
-  readonly #cluster: Cluster;
 
   private constructor(
     call: Call,
@@ -73,7 +75,7 @@ export class Directory implements Records {
     this.#call = call;
     this.path = path;
     this.platform = platform;
-    this.#cluster = cluster;
+    this.source = cluster;
     ({ label: this.label, nodes: this.nodes, regions: this.regions } = cluster);
     const { files, certificates } = cluster.tls;
     const tls = { isTls: files !== null, shipsCertificates: certificates !== "elsewhere" };
@@ -156,7 +158,7 @@ export class Directory implements Records {
 
   /** A node that could start from the directory's files alone. */
   async nodeWithKey(): Promise<DeployNode | undefined> {
-    for (const node of this.#cluster.nodes.filter(({ isInvited }) => !isInvited)) {
+    for (const node of this.source.nodes.filter(({ isInvited }) => !isInvited)) {
       if ((await this.keysOf(node.name)).some((key) => node.keys?.includes(key))) return node;
     }
   }
@@ -178,7 +180,7 @@ export class Directory implements Records {
 
   /** Throws if the nodes would lose their backups. The configuration may have been edited since `deploy`. */
   checkBackups(): Promise<void> {
-    return checkBackupDirectories(loadAsNode(this.#cluster.file!), {
+    return checkBackupDirectories(loadAsNode(this.source.file!), {
       platform: this.platform,
       directory: this.path,
     });
@@ -199,7 +201,7 @@ export class Directory implements Records {
   /** Replaces the certificates of these nodes, and of those that share their files. */
   async issue(nodes: readonly DeployNode[] = this.nodes): Promise<void> {
     const members = nodes.map((node) => ({ ...node, keys: [] }));
-    const { files } = await certificatesOf({ ...this.#cluster, nodes: members }, platforms[this.platform]!, {
+    const { files } = await certificatesOf({ ...this.source, nodes: members }, platforms[this.platform]!, {
       directory: this.path,
       renews: true,
       toRenew: `carillon deploy ${this.platform} --out ${word(this.path)} --renew`,
@@ -207,14 +209,10 @@ export class Directory implements Records {
     await writeSecrets(this.path, files);
   }
 
-  /**
-   * The node on another host, and the step that writes its address into every file. Throws if that is not possible.
-   * `isWithOthers`: all nodes of its `host` move, so they keep that name.
-   */
+  /** The node on another host, and the step that writes its address into every file. Throws if that is not possible. */
   async moving(
     node: DeployNode,
     host: string,
-    isWithOthers: boolean = false,
   ): Promise<{ readonly node: DeployNode; apply(): Promise<void> }> {
     const to = inUrl(host);
     const url = new URL(node.http);
@@ -225,6 +223,7 @@ export class Directory implements Records {
     const taken = this.nodes.find((other) => other !== node && other.link === link);
     if (taken !== undefined) this.#call.fail(`${taken.name} has the address ${link}`);
     const file = joinPath(this.path, node.isInvited && !node.isRebuilt ? addedFile : configFile);
+    // A removed node may have had the address. Its entry gets the old one, because no two may be equal.
     const text = await readTextIfThere(file) ?? "";
     const addressed = swapped(swapped(text, node.link, link), node.http, http);
     if (addressed === text) {
@@ -234,9 +233,9 @@ export class Directory implements Records {
       other !== node && machineOf(other) === machineOf({ link })
     );
     // The name of a host cannot have the colons of an IPv6 address.
-    const domain = node.host === undefined ? {} : {
+    const domain = [node, ...neighbours].every((one) => one.host === undefined) ? {} : {
       host: neighbours.find((other) => other.host && hostOf(other) === host)?.host ??
-        (isWithOthers ? node.host : host.replaceAll(":", "-")),
+        host.replaceAll(":", "-"),
     };
     const moved = domain.host === undefined ? addressed : withHost(addressed, link, domain.host);
     if (this.plan.shipsCertificates) await this.checkAuthority();
@@ -250,8 +249,30 @@ export class Directory implements Records {
   }
 
   /** Does what `deploy --add-region` does, without its advice. */
-  async addRegion(region: string, flags: ReadonlyMap<string, string>): Promise<void> {
-    await deploy(deployCall(this.#call, this.platform, this.path, [["add-region", region], ...flags]));
+  async addRegion(
+    region: string,
+    flags: ReadonlyMap<string, string>,
+    policies?: Plan["regions"],
+  ): Promise<void> {
+    await deploy(
+      deployCall(this.#call, this.platform, this.path, [["add-region", region], ...flags]),
+      policies,
+    );
+  }
+
+  /** Before a new cluster starts, takes the removed nodes out of the configuration. Read the directory again afterwards. */
+  async refound(): Promise<void> {
+    const path = joinPath(this.path, configFile);
+    const before = (await readTextIfThere(path))!;
+    const { text, successors } = refounding({ path, text: before }, this.nodes);
+    const keyOf = (name: string): string => joinPath(this.path, secretsDirectory, `${name}.key`);
+    for (const [name, next] of successors) {
+      const key = await readTextIfThere(keyOf(name)) ??
+        refuse(`${keyOf(name)}, which ${next} needs in a new cluster: it is missing`);
+      await replacePrivateText(keyOf(next), key);
+      await this.saveInvitation(next, null);
+    }
+    if (text !== before) await replaceText(path, text);
   }
 }
 
@@ -277,14 +298,18 @@ async function editScrapes(directory: string, edit: (text: string) => string): P
 }
 
 function swapped(text: string, before: string, after: string): string {
-  return text.replaceAll(`"${before}"`, `"${after}"`).replaceAll(`'${before}'`, `'${after}'`);
+  const others = new Map(text.includes(before) ? [[before, after], [after, before]] : []);
+  return text.replace(/(?<=["'])[^"'\s]+(?=["'])/g, (value) => others.get(value) ?? value);
 }
 
 /** Sets `host` in the table of the node with this link. */
 function withHost(text: string, link: string, host: string): string {
+  const line = /^([ \t]*host\s*=\s*)(["']).*?\2/m;
   return text.split(/(?=^\s*\[)/m).map((table) =>
     table.includes(`"${link}"`) || table.includes(`'${link}'`)
-      ? table.replace(/^([ \t]*host\s*=\s*)(["']).*?\2/m, (_, start) => `${start}"${host}"`)
+      ? line.test(table)
+        ? table.replace(line, (_, start) => `${start}"${host}"`)
+        : table.replace(/^(?=[ \t]*link\s*=)/m, `host = "${host}"\n`)
       : table
   ).join("");
 }

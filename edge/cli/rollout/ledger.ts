@@ -344,9 +344,12 @@ function withRecordedPolicies(installed: Installed): Installed {
 
 function lastApplied(installed: readonly Installed[], own: Versions): LayoutTexts | null {
   const newest = newestOf(installed);
-  if (newest?.receipt) return newest.receipt.applied ?? textsOf(newest.recorded);
-  // After a rollout of 0.2.0, only the nodes' configuration file is known.
-  return newest?.versions.has(configFile) ? textsOf(new Map([...own, ...newest.versions])) : null;
+  const texts = newest?.receipt && (newest.receipt.applied ?? textsOf(newest.recorded));
+  if (texts && layoutIn(texts) !== null) return texts;
+  // 0.2.0 leaves no receipt, and a receipt cannot hold UTF-16. Only the nodes' configuration file is known then.
+  return newest?.versions.has(configFile)
+    ? textsOf(new Map([...own, [configFile, newest.versions.get(configFile)!]]))
+    : null;
 }
 
 function textsOf(versions: Versions): LayoutTexts {

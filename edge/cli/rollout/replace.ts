@@ -4,7 +4,6 @@
  * added node created its key on the old machine, so the cluster removes it and invites it again.
  */
 import { errorFrom } from "../../../core/reasons.ts";
-import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { checkRelease } from "./levels.ts";
 import { allOf } from "./lock.ts";
@@ -19,7 +18,7 @@ import {
 import { lagOf } from "./policies.ts";
 import { dependingOn, obstacleToEmptying } from "./quorum.ts";
 import { rolesToKeep } from "./roles.ts";
-import type { Rollout } from "./rollout.ts";
+import { type Rollout, rolloutLine } from "./rollout.ts";
 import { isUnreachable, troubleOf, witnessOf } from "./survey.ts";
 import { up } from "./up.ts";
 
@@ -59,8 +58,8 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   if (!node.isInvited && (state === undefined || state === "leaving")) {
     refuse(
       name,
-      `the cluster has removed it. List a machine under a new name in ${addedFile}`,
-      "carillon rollout up",
+      "the cluster has removed it. Take it out of the directory, and add the machine again with --add",
+      rolloutLine(rollout.records, `up --remove ${name}`),
     );
   }
   if (!moves && old.kind === "responds" && state !== undefined) {

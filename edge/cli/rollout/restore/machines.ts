@@ -126,7 +126,7 @@ export class Machines {
     for (const moved of this.moved.values()) {
       const directory = await this.#read();
       const node = directory.nodes.find(({ name }) => name === moved.name)!;
-      await (await directory.moving(node, hostOf(moved), moved.host === node.host)).apply();
+      await (await directory.moving(node, hostOf(moved))).apply();
     }
   }
 }

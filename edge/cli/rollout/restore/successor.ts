@@ -6,6 +6,7 @@ import { keyFileText, newKeyPair } from "../../../network/link/keys/node_key.ts"
 import { joinPath, readTextIfThere, replacePrivateText } from "../../../runtime/system.ts";
 import { loadAsNode } from "../../deploy/cluster.ts";
 import { configFile, secretsDirectory } from "../../deploy/files.ts";
+import { refounding } from "../../deploy/refounding.ts";
 import { clusterIdOf, withClusterLine, withoutClusterId } from "../cluster_id_line.ts";
 import { type Directory, replaceText } from "../directory.ts";
 import { runtime } from "#runtime";
@@ -15,7 +16,7 @@ const keySetting = /\b(?:keys?|join)\s*=\s*(?:\[[^\]]*\]|"[^"\n]*"|'[^'\n]*')/g;
 /** Returns the step that writes the files. Throws if the configuration cannot be edited. */
 export async function successorOf(directory: Directory, backup: string): Promise<() => Promise<void>> {
   const path = joinPath(directory.path, configFile);
-  const before = (await readTextIfThere(path))!;
+  const { text: before } = refounding({ path, text: (await readTextIfThere(path))! }, directory.nodes);
   const nodes = [...loadAsNode({ path, text: before }).keys].map(([name, old]) => {
     const pair = newKeyPair(runtime.cryptography, () => runtime.entropy());
     return { name, old, pair, key: keyText(pair.publicKey) };

@@ -57,35 +57,37 @@ test("each node of a machine gets its ports, the machine's host and a share of i
   expect(filesIn(cwd)["deploy/compose/carillon.toml"]).not.toContain("host =");
 });
 
-test("a node that moves alone takes the host of its new machine, and all nodes of a host keep theirs", async () => {
+test("a node that moves takes the host of its new machine, and a repeated command still finds it", async () => {
   const cwd = folder();
   await deploy(cwd, `systemd ${fra} --nodes-per-machine 2`);
   const call = { text: () => join(cwd, "d"), system: { isTerminal: () => false } } as unknown as Call;
-  const move = async (name: string, to: string, isWithOthers: boolean): Promise<void> => {
+  const move = async (name: string, to: string): Promise<void> => {
     const directory = await Directory.of(call);
-    await (await directory.moving(directory.nodes.find((node) => node.name === name)!, to, isWithOthers))
+    await (await directory.moving(directory.nodes.find((node) => node.name === name)!, to))
       .apply();
   };
-  for (const name of ["fra-1-a", "fra-1-b"]) await move(name, "new", true);
-  await move("fra-2-a", "other", false);
-  await move("fra-3-b", "other", false);
-  await move("fra-3-a", "fd00::5", false);
+  for (const name of ["fra-1-a", "fra-1-b"]) await move(name, "new");
+  await move("fra-2-a", "other");
+  await move("fra-3-b", "other");
+  await move("fra-3-a", "fd00::5");
   const directory = await Directory.of(call);
   expect(directory.nodes.map(({ host, link }) => `${host} ${link}`)).toEqual(
     [
-      "fra-1 new:4101",
+      "new new:4101",
       "other other:4101",
       "fd00--5 [fd00::5]:4101",
-      "fra-1 new:4111",
+      "new new:4111",
       "fra-2 fra-2:4111",
       "other other:4111",
     ],
   );
-  expect(["fra-1", "new", "fra-1-b"].map((name) => nodesCalled(call, directory, name).length)).toEqual([
-    2,
-    2,
-    1,
-  ]);
+  expect(["fra-1", "new", "fra-1-b"].map((name) => nodesCalled(call, directory, name, "new").length)).toEqual(
+    [
+      2,
+      2,
+      1,
+    ],
+  );
 });
 
 test("machines without a region are in the region local", async () => {

@@ -199,7 +199,8 @@ export class Site implements AsyncDisposable {
         return existsSync(path(node, "data")) ? "stopped" : "absent";
       }),
       mayHaveData: on(null, (node) => existsSync(path(node, "data/superblock"))),
-      isCurrent: on(null, (node) => textOf(path(node, "started")) === digest()),
+      isCurrent: (node, config) =>
+        on(null, () => textOf(path(node, "started")) === (config ? configDigest(config) : digest()))(node),
       install: on("install", async (node) => {
         this.#install(node.name, hostOf(node));
         succeeded(await runProgram(["config", "check", ...this.#settings(node.name, hostOf(node))]));
