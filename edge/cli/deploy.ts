@@ -2,11 +2,10 @@
  * carillon deploy …: generates the files that run a cluster on a platform, and prints the commands to run without
  * running them.
  */
-import type { RegionInput } from "../cluster/regions/input.ts";
 import { checkSafety } from "../config.ts";
 import { isDirectory, joinPath, readTextIfThere } from "../runtime/system.ts";
 import { type Call, exits } from "./command.ts";
-import { type Addition, additionOf, withAdded } from "./deploy/added.ts";
+import { type Addition, additionOf, type LivePolicies, withAdded } from "./deploy/added.ts";
 import { backupDirectoriesOf, checkBackupDirectories } from "./deploy/backup_directories.ts";
 import { withBackups } from "./deploy/backups.ts";
 import { certificatesOf } from "./deploy/certificates.ts";
@@ -43,8 +42,7 @@ type Files = Readonly<Record<string, string>>;
 
 export const platforms: Readonly<Record<string, Platform>> = { systemd, docker, compose, kubernetes, fly };
 
-/** `policies`: those of the running cluster, from which an added region inherits. Default: those of the files. */
-export async function deploy(call: Call, policies?: readonly RegionInput[]): Promise<number> {
+export async function deploy(call: Call, policies?: LivePolicies): Promise<number> {
   const { command, output } = call;
   const name = command.words[1]!;
   const platform = platforms[name]!;

@@ -29,6 +29,7 @@ import { isBlank, restoreLine } from "./rollout/loss.ts";
 import { announceMove, currentBeside, vacate } from "./rollout/replace.ts";
 import { latestBackup } from "./rollout/restore/destinations.ts";
 import { type Records, Rollout } from "./rollout/rollout.ts";
+import { survey } from "./rollout/survey.ts";
 import { SystemdDriver } from "./rollout/systemd.ts";
 import { namesOf, up as bringUp, type UpOptions } from "./rollout/up.ts";
 import { quote, Workspace } from "./rollout/workspace.ts";
@@ -106,10 +107,18 @@ export async function replace(call: Call): Promise<number> {
 async function replaceNode(call: Call, name: string, host: string | undefined): Promise<void> {
   const before = await Directory.of(call);
   const node = nodeNamed(call, before, name);
+  // An empty node accepts only the peers of its file. If all of those were replaced by others, it needs an invitation.
+  const isLastOfFile = before.nodes.length > 1 &&
+    before.nodes.every((one) => (one === node) === !one.isInvited);
   const move = host === undefined || host === hostOf(node) ? null : await before.moving(node, host);
   let current: readonly string[] = [];
   await running(call, before, async (rollout) => {
-    await vacate(rollout, node, move?.node ?? null);
+    await vacate(
+      rollout,
+      node,
+      move?.node ?? null,
+      isLastOfFile ? () => before.setRebuilt([...before.rebuilt, name]) : undefined,
+    );
     if (move !== null) current = await currentBeside(rollout, node);
     const change = `the address of ${node.name} to ${host}`;
     if (move !== null && rollout.begins(`changing ${change}`, `change ${change}`)) await move.apply();
@@ -140,9 +149,7 @@ export async function addRegion(call: Call): Promise<number> {
     );
     return exits.fine;
   }
-  let policies: Plan["regions"] | undefined;
-  await running(call, before, async (rollout) => void (policies = await policiesIn(rollout)));
-  if (!call.on("dry-run")) await before.addRegion(region, given, policies);
+  if (!call.on("dry-run")) await before.addRegion(region, given, () => policiesIn(call, before));
   const directory = await Directory.of(call);
   const nodes = directory.nodes.filter((node) => node.region === region);
   return await running(call, directory, (rollout) => bringUp(rollout, { nodes, region }));
@@ -358,8 +365,8 @@ export function nodesCalled(
 }
 
 /** Undefined if no node responds. */
-async function policiesIn(rollout: Rollout): Promise<Plan["regions"] | undefined> {
-  const { config } = await rollout.look();
+async function policiesIn(call: Call, directory: Directory): Promise<Plan["regions"] | undefined> {
+  const { config } = await survey(driverOf(call, directory), directory.nodes, new Map());
   return config?.regions?.flatMap(({ name, policy }) =>
     policy === null ? [] : [{ name, ...shardingOf(policy) }]
   );

@@ -103,6 +103,9 @@ function withList(
   return after.length === 0 ? rest : `${key} = ${JSON.stringify(after)} # ${lists[key]}\n\n${rest}`;
 }
 
+/** Asks the running cluster. Without a response, an added region inherits the policies of the files. */
+export type LivePolicies = () => Promise<readonly RegionInput[] | undefined>;
+
 export interface Addition {
   readonly region: string;
   readonly cluster: Cluster;
@@ -110,13 +113,13 @@ export interface Addition {
   readonly text: string;
 }
 
-/** Null without `--add-region`. `cluster` includes the regions that were added earlier. `others`: the policies to inherit from. */
+/** Null without `--add-region`. `cluster` includes the regions that were added earlier. */
 export async function additionOf(
   call: Call,
   platform: Platform,
   cluster: Cluster,
   directory: string,
-  others: readonly RegionInput[] = cluster.regions,
+  policies?: LivePolicies,
 ): Promise<Addition | null> {
   const region = call.text("add-region");
   if (region === undefined) return null;
@@ -125,6 +128,7 @@ export async function additionOf(
   }
   const path = joinPath(directory, addedFile);
   const before = await readTextIfThere(path) ?? `${heading}\n`;
+  const others = await policies?.() ?? cluster.regions;
   // A deployment that has no shards may run a release that has none.
   const isSharded = await releaseWithoutShards(call, directory) === null &&
     others.some((other) => other.name !== region && hasShards(other));

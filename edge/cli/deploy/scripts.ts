@@ -6,8 +6,8 @@ import type { Plan } from "./platform.ts";
 
 /** Contents by name. */
 export function scriptsOf({ nodes }: Plan): Record<string, string> {
-  const listed = nodes.flatMap(({ isInvited, region }) => isInvited ? [] : [region]);
-  const added = new Set(nodes.flatMap(({ region }) => listed.includes(region) ? [] : [region!]));
+  const listed = nodes.flatMap(({ isInvited, region = "local" }) => isInvited ? [] : [region]);
+  const added = new Set(nodes.flatMap(({ region = "local" }) => listed.includes(region) ? [] : [region]));
   return {
     "up.sh": script("Installs or upgrades the nodes, without downtime: sh up.sh [NODE...]", "up", '"$@"'),
     [cliFile]: script(

@@ -16,18 +16,19 @@ import { factsOf } from "../../runtime/x509.ts";
 import { Call } from "../command.ts";
 import { deployCommands } from "../commands/deploy.ts";
 import { deploy, platforms } from "../deploy.ts";
-import { rebuiltIn, withAdded, withRebuilt } from "../deploy/added.ts";
+import { type LivePolicies, rebuiltIn, withAdded, withRebuilt } from "../deploy/added.ts";
 import { checkBackupDirectories } from "../deploy/backup_directories.ts";
 import { certificatesOf } from "../deploy/certificates.ts";
 import { type Cluster, clusterOf, loadAsNode } from "../deploy/cluster.ts";
 import { addedFile, configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import { listenOf } from "../deploy/machines.ts";
 import { type DeployNode, hostOf, inUrl, machineOf, type Plan } from "../deploy/platform.ts";
 import { scrapesName, withTarget } from "../deploy/prometheus.ts";
 import { refounding } from "../deploy/refounding.ts";
 import { writeSecrets } from "../deploy/secrets.ts";
 import { word } from "../failure.ts";
 import { Output } from "../io/output.ts";
-import { type AskImage, type Release, releaseIn } from "../deploy/release.ts";
+import { type AskImage, type Release, releaseIn, releaseWithoutShards } from "../deploy/release.ts";
 import { type Roles, rolesFile } from "./roles.ts";
 import type { Records } from "./rollout.ts";
 import { certificateHolder } from "./systemd.ts";
@@ -232,8 +233,12 @@ export class Directory implements Records {
     const neighbours = this.nodes.filter((other) =>
       other !== node && machineOf(other) === machineOf({ link })
     );
+    // 0.2.0 refuses a host. With one, a node also listens on the port of its URL, which may be a proxy's.
+    const mayHaveHost =
+      await releaseWithoutShards(deployCall(this.#call, this.platform, this.path), this.path) === null &&
+      listenOf({ ...node, host }, this.plan)?.port === this.plan.listen?.port;
     // The name of a host cannot have the colons of an IPv6 address.
-    const domain = [node, ...neighbours].every((one) => one.host === undefined) ? {} : {
+    const domain = node.host === undefined && !mayHaveHost ? {} : {
       host: neighbours.find((other) => other.host && hostOf(other) === host)?.host ??
         host.replaceAll(":", "-"),
     };
@@ -252,7 +257,7 @@ export class Directory implements Records {
   async addRegion(
     region: string,
     flags: ReadonlyMap<string, string>,
-    policies?: Plan["regions"],
+    policies?: LivePolicies,
   ): Promise<void> {
     await deploy(
       deployCall(this.#call, this.platform, this.path, [["add-region", region], ...flags]),

@@ -89,7 +89,7 @@ function parseLayout({ config, added }: LayoutTexts): FileLayout {
       isAdded: topology.nodes.every((node) => node.region !== region.name),
     })),
     groups: topology.groups.filter(({ id }) => policyOf(topology, id) === undefined).map((spec) => {
-      const { name, id, q1, q2, shape, leadMs, keys } = spec;
+      const { name, id, q1, q2, shape, leadMicros, keys } = spec;
       const roles = {
         acceptors: names(spec.acceptors),
         learners: names(spec.learners),
@@ -99,7 +99,17 @@ function parseLayout({ config, added }: LayoutTexts): FileLayout {
       return {
         name,
         input: { ...input.groups?.find((one) => one.name === name) },
-        group: { name, id, ...roles, q1, q2, shape, leadMs, keys, spans: names(spec.spans, topology.groups) },
+        group: {
+          name,
+          id,
+          ...roles,
+          q1,
+          q2,
+          shape,
+          leadMs: leadMicros / 1_000,
+          keys,
+          spans: names(spec.spans, topology.groups),
+        },
       };
     }),
     owners: later.reduce(

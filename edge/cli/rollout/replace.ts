@@ -24,10 +24,16 @@ import { up } from "./up.ts";
 
 /**
  * Takes the node off its old machine, after which `up` installs it. `moved` is the node on another host. Without one, a node that
- * responds stays as it is, because it may be the result of an earlier run.
+ * responds stays as it is, because it may be the result of an earlier run. With `markInvited`, a node of the configuration file
+ * is replaced like an added one.
  */
-export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNode | null): Promise<void> {
-  const { name } = node;
+export async function vacate(
+  rollout: Rollout,
+  node: DeployNode,
+  moved: DeployNode | null,
+  markInvited?: () => Promise<void>,
+): Promise<void> {
+  const { name, isInvited = markInvited !== undefined } = node;
   const moves = moved !== null;
   // A mistyped host must not cost the old node.
   if (moves) await rollout.driver.stateOf(moved);
@@ -55,7 +61,7 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   const old = seen.get(name)!;
   if (!moves && old.kind === "failed") throw old.error;
   await refuseEmptied(rollout, found, [node]);
-  if (!node.isInvited && (state === undefined || state === "leaving")) {
+  if (!isInvited && (state === undefined || state === "leaving")) {
     refuse(
       name,
       "the cluster has removed it. Take it out of the directory, and add the machine again with --add",
@@ -65,7 +71,7 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   if (!moves && old.kind === "responds" && state !== undefined) {
     return rollout.say(`${name} responds, so it keeps its data; to empty it, stop it first`);
   }
-  if (!node.isInvited && !(await rollout.records.keysOf(name)).some((key) => keys.includes(key))) {
+  if (!isInvited && !(await rollout.records.keysOf(name)).some((key) => keys.includes(key))) {
     refuse(
       name,
       `secrets/${name}.key is missing, or is not the key that the cluster lists. Copy the node's node.key there`,
@@ -78,16 +84,17 @@ export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNo
   }
   if (!rollout.begins(`retiring the old ${name}`, `retire the old ${name}, and set its data aside`)) return;
   // An added node can be checked only with its next invitation, so a running one checks the shared files.
-  if (node.isInvited) await rollout.driver.check?.([found.responding[0]!]);
+  if (isInvited) await rollout.driver.check?.([found.responding[0]!]);
   else await rollout.driver.check?.([moved ?? node], { isEmpty: true });
   await rollout.untilSpared(node, undefined, obstacleToEmptying);
+  await markInvited?.();
   await retire(rollout, node, isUnreachable(old));
   // On a disk from an earlier time, the node would have forgotten its later votes.
   if (moves && await rollout.driver.stateOf(moved) !== "absent") {
     rollout.say(`retiring an earlier ${name} on the new machine`);
     await rollout.driver.retire(moved);
   }
-  if (!node.isInvited) return;
+  if (!isInvited) return;
   if (state !== undefined && state !== "invited") {
     await rollout.records.saveRoles?.(
       await rolesToKeep(rollout.records, config, { lost: [name], joining: [name] }),

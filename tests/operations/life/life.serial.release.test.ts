@@ -1,6 +1,7 @@
 /**
  * The life of a deployment on hosts with a real sshd and systemd, by the commands that `deploy` prints: install the last release,
- * upgrade, renew, replace a machine, add a region, lose one, and lose everything. One application runs throughout.
+ * upgrade, renew, replace a machine, edit a policy, grow, shrink, add a region, lose one, and lose everything. One application
+ * runs throughout.
  */
 import { expect } from "bun:test";
 import { executableOf, lastRelease } from "../../../bench/compare/builds.ts";
@@ -21,7 +22,14 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
   "a deployment lives its whole life by the printed commands",
   async () => {
     let machines = hostsOf("fra", "sin");
-    await using hosts = await Hosts.make(["operator", "s3", ...machines, "fra-4", ...hostsOf("iad")]);
+    await using hosts = await Hosts.make([
+      "operator",
+      "s3",
+      ...machines,
+      "fra-4",
+      "fra-5",
+      ...hostsOf("iad"),
+    ]);
     await hosts.boot("operator", "s3", ...machines);
     const operator = new Operator(hosts.get("operator"));
     const onEach = (script: string): Promise<string[]> =>
@@ -98,6 +106,38 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
     expect(await operator.type("cat deploy/systemd/prometheus.yml")).toContain("fra-4:4100");
     await application.expectUndisturbed();
 
+    // Edit a policy, beside a change at runtime.
+    const policyOf = async (region: string): Promise<unknown> =>
+      (await operator.json<{ name: string; policy: unknown }[]>("regions ls")).find(({ name }) =>
+        name === region
+      )!.policy;
+    const unedited = await pids();
+    await operator.carillon("regions set fra --together 'tenant/*/'");
+    await operator.type(
+      `sed -i 's/^survive = .*/&\\nreplaceAfter = "30m"/' deploy/systemd/carillon.toml; carillon rollout up`,
+    );
+    const policy = { together: ["tenant/*/"], replaceAfterMs: 1_800_000 };
+    expect(await policyOf("fra")).toMatchObject(policy);
+
+    // Grow by a machine, and by a node on each. Then shrink by those nodes, and by one of the first machines.
+    await hosts.boot("fra-5");
+    await operator.type(printed(told, /carillon rollout up --add/).replace("MACHINE", "fra-5"));
+    expect(await pids()).toEqual(unedited);
+    machines = [...machines, "fra-5"];
+    const counts = async (): Promise<string> => (await onEach("pgrep -cx carillon")).join("");
+    await operator.type("carillon rollout up --nodes-per-machine 2 --region fra");
+    expect(await counts()).toBe("2221112");
+    await application.expectUndisturbed();
+    await operator.type("carillon rollout up --nodes-per-machine 1");
+    await operator.type("carillon rollout run -- nodes drain fra-3 --wait 5m");
+    await operator.type(printed(told, /carillon rollout up --remove/).replace("MACHINE", "fra-3"));
+    expect(await counts()).toBe("1101111");
+    expect(await operator.type("cat deploy/systemd/prometheus.yml")).not.toMatch(/fra-3|:4110/);
+    await hosts.destroy("fra-3");
+    machines = machines.filter((name) => name !== "fra-3");
+    operator.url = operator.url.replace("fra-3", "fra-5");
+    await application.expectUndisturbed();
+
     // Add a region.
     const before = await pids();
     await hosts.boot(...hostsOf("iad"));
@@ -105,6 +145,7 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
     await operator.type("sh deploy/systemd/up.sh");
     expect(await pids()).toEqual(before);
     machines = [...machines, ...hostsOf("iad")];
+    expect(await policyOf("iad")).toMatchObject(policy);
     await operator.carillon("regions set iad --survive region");
     await operator.carillon("global add global/");
     await application.expectUndisturbed();

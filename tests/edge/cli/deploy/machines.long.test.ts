@@ -49,7 +49,7 @@ withMachine(
         "kill -9 $(cat /run/carillon-m2-*.pid); sleep 1; carillon rollout replace m2 --host 127.0.0.4",
       );
       expect(await run("VIA=m2-b sh cli.sh kv get a")).toBe("1");
-      expect(await dropIn("m2-a")).toMatch(/HOST=m2\n.*\nMemoryMax=45%/);
+      expect(await dropIn("m2-a")).toMatch(/HOST=127.0.0.4\n.*\nMemoryMax=45%/);
       expect(restarts(await machine.run("sh up.sh", { directory }))).toEqual([]);
     } finally {
       rmSync(folder, { recursive: true, force: true });

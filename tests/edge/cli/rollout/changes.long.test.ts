@@ -16,6 +16,7 @@ const policyOf = async (site: Site, region: string): Promise<unknown> =>
 
 test("an edit takes effect without a restart, and never undoes a change at runtime", async () => {
   await using site = new Site();
+  site.hasImages = true;
   await site.start({ fra: 3 }, '[regions.fra]\nshards = "auto"');
   await site.at("fra-1", "regions set fra --together fra/t/*/");
   restarts(site);
@@ -29,9 +30,9 @@ test("an edit takes effect without a restart, and never undoes a change at runti
 
   await site.at("fra-1", "regions set fra --replace-after default");
   await site.must("up");
-  edit(site, '"never"', '"1h"');
+  edit(site, '"never"', '"60m"');
   expect(await site.refused("up")).toContain(
-    'is "1h" in the file and "default" in the cluster, and was "never"',
+    'is "60m" in the file and "default" in the cluster, and was "never"',
   );
   await site.at("fra-1", "regions set fra --replace-after never");
 
@@ -40,6 +41,8 @@ test("an edit takes effect without a restart, and never undoes a change at runti
   await site.must("up");
   expect(await policyOf(site, "fra")).toMatchObject({ replaceAfterMs: 3_600_000 });
   expect(restarts(site)).toEqual([]);
+
+  expect(await site.must("up")).not.toContain("changes for");
 
   await site.must("add-region iad --nodes 10.0.0.21");
   expect(await policyOf(site, "iad")).toMatchObject({

@@ -44,6 +44,8 @@ export class Site implements AsyncDisposable {
   /** Runs when the machines check their files, which a restore has them do after its plan. */
   onCheck: () => Promise<void> = () => Promise.resolve();
   keepsRetiredData = true;
+  /** As in a container, a node shows the configuration file that it was started with, and gets no other. */
+  hasImages = false;
   #hasDied = false;
   readonly #hosts = new Map<string, string>();
   readonly #processes = new Map<string, SimulatedProgram>();
@@ -189,7 +191,10 @@ export class Site implements AsyncDisposable {
         return await effect(node);
       };
     const digest = (): string => configDigest(readFileSync(join(this.directory, "carillon.toml")));
-    const record = (node: DeployNode): void => writeFileSync(path(node, "started"), digest());
+    const record = (node: DeployNode): void => {
+      writeFileSync(path(node, "started"), digest());
+      if (this.hasImages) cpSync(join(this.directory, "carillon.toml"), path(node, "image.toml"));
+    };
     return {
       keepsRetiredData: this.keepsRetiredData,
       check: () => this.onCheck(),
@@ -205,7 +210,8 @@ export class Site implements AsyncDisposable {
         this.#install(node.name, hostOf(node));
         succeeded(await runProgram(["config", "check", ...this.#settings(node.name, hostOf(node))]));
       }),
-      amend: on("amend", (node) => (this.#install(node.name, hostOf(node)), record(node))),
+      ...!this.hasImages &&
+        { amend: on("amend", (node) => (this.#install(node.name, hostOf(node)), record(node))) },
       restart: on("restart", (node) => (record(node), this.boot(node.name, hostOf(node)))),
       retire: on("retire", (node) => {
         this.#processes.get(hostOf(node))?.kill("SIGKILL");
@@ -215,8 +221,13 @@ export class Site implements AsyncDisposable {
         }
       }),
       filesOf: on(null, (node) => {
-        const receipt = path(node, "data.receipt");
-        return new Map(existsSync(receipt) ? [[receiptName, readFileSync(receipt)]] : []);
+        const files = Object.entries({
+          [receiptName]: path(node, "data.receipt"),
+          "carillon.toml": path(node, "image.toml"),
+        });
+        return new Map(
+          files.filter(([, file]) => existsSync(file)).map(([name, file]) => [name, readFileSync(file)]),
+        );
       }),
       saveReceipt: (node, text) => Promise.resolve(writeFileSync(path(node, "data.receipt"), text)),
       crashOf: () => Promise.resolve(null),

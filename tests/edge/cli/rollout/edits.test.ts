@@ -1,0 +1,95 @@
+/** Which commands follow from the last layout, the edited one and the cluster's. */
+import { expect, test } from "bun:test";
+import { editsOf } from "../../../../edge/cli/rollout/edits.ts";
+import { differInPoliciesOnly, type FileLayout, layoutIn } from "../../../../edge/cli/rollout/file_layout.ts";
+import type { ClusterConfig } from "../../../../edge/cluster/document/config_view.ts";
+import { keyText } from "../../../../edge/network/link/keys/key.ts";
+
+const entry = (name: string): string =>
+  `\n[[nodes]]\nname = "${name}"\nregion = "${name}"\nlink = "${name}:1"\nkey = "${
+    keyText(new Uint8Array(32).fill(name.charCodeAt(0)))
+  }"\n`;
+const layout = (tables: string): FileLayout =>
+  layoutIn({ config: tables + ["a", "b", "c"].map(entry).join(""), added: "" })!;
+
+function configOf({ settings, nodes, regions, groups, owners }: FileLayout): ClusterConfig {
+  return {
+    ...settings,
+    cluster: settings.name,
+    nodes: nodes.map((name) => ({ name })),
+    groups: owners.map(({ group: name, keys }) => ({
+      ...groups.find((one) => one.name === name)?.group,
+      name,
+      keys,
+    })),
+    regions: regions.map(({ name, policy, input }) => ({
+      name,
+      groups: [name],
+      policy: { ...policy, group: input.group ?? name },
+    })),
+  } as unknown as ClusterConfig;
+}
+
+function outcome(before: string, file: string, cluster: string = before): string {
+  return editsOf(layout(before), layout(file), configOf(layout(cluster))).map(
+    ({ differences, commands, obstacle }) => {
+      const conflict = differences.find((one) => one.before !== one.cluster);
+      if (obstacle !== undefined) return `refused ${differences[0]!.key}`;
+      return conflict
+        ? `conflict ${conflict.file} ${conflict.cluster}`
+        : commands.map((words) => words.join(" ")).join("; ");
+    },
+  ).join("; ");
+}
+
+const two = "[regions.a]\n[regions.b]\n";
+const sharded = `${two}shards = "auto"\n`;
+
+test.each([
+  [
+    `${sharded}together = ["t/*/"]\nbalance = false`,
+    two,
+    "regions set b --shards off --together none --balance on",
+  ],
+  [
+    `${two}replaceAfter = "60s"\nreplicas = ["a", "c"]`,
+    `${two}replaceAfter = "1m"\nreplicas = ["c", "b", "a"]`,
+    "",
+  ],
+  [two, `${two}localReads = "all"`, "regions set b --replicas all --local-reads all"],
+  [two, `${two}prefixes = ["t/"]`, "place b/ a; place t/ b"],
+  [`${two}[global]`, `${two}[global]\nprefixes = ["f/"]`, "global remove global/ --to a; global add f/"],
+  [two, `${two}[regions.c]`, "regions add c; place c/ c"],
+  [two, "[regions.a]", "refused regions.b"],
+  [two, `${two}group = "x"`, "refused regions.b.group"],
+  [two, two + entry("d"), "refused nodes.d"],
+  ["", 'cluster.merge = "rr"', "refused cluster.merge"],
+  ["", '[groups.main]\nshape = "ring"', "groups set main --shape ring"],
+  ["", "[groups.main]\nleadMs = 5", "refused groups.main.leadMs"],
+  [
+    two,
+    `${two}[groups.g]\nacceptors = ["c"]\nkeys = [{ from = "x" }]`,
+    "groups add g --acceptors c; keys move g --from x",
+  ],
+])("from %j to %j", (before, file, expected) => {
+  expect(outcome(before, file)).toBe(expected);
+  expect([outcome(before, file, file), outcome(before, before, file)]).toEqual(["", ""]);
+});
+
+test("an edit conflicts with a runtime change that it would undo, even indirectly", () => {
+  expect(outcome(two, `${two}shards = 2`, sharded)).toBe('conflict 2 "auto"');
+  expect(outcome(sharded, `${two}shards = 2`, `${sharded}spares = 1`)).toBe("conflict 0 1");
+  const homes = (b: string, c: string): string => `${two}prefixes = [${b}]\n[regions.c]\nprefixes = [${c}]`;
+  expect(outcome(homes("", ""), homes('"t/"', ""), homes("", '"t/42/"'))).toBe("conflict b c");
+});
+
+test("another order of the regions moves no data", () => {
+  expect(outcome(two, "[regions.b]\n[regions.a]")).toStartWith("refused");
+});
+
+test("a setting beside a policy still needs a restart", () => {
+  expect([sharded, `node.cacheMb = 1\n${sharded}`].map((text) => differInPoliciesOnly(two, text))).toEqual([
+    true,
+    false,
+  ]);
+});
