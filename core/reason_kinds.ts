@@ -91,6 +91,9 @@ export type StopKind =
   | "others-drained"
   | "outdated";
 
+/** In the response to a change of the cluster. */
+export type WarningKind = "survival-lowered";
+
 export type NotReadyKind =
   | "no-coordinator"
   | "lagging"

@@ -42,6 +42,16 @@ export interface Abandoned {
   readonly commands: number;
 }
 
+/** Another member of a group, as of its last heartbeat. */
+export interface MemberView {
+  readonly node: NodeId;
+  readonly voting: boolean;
+  readonly voted: Instance;
+  readonly decided: Instance;
+  /** It does not receive this node's heartbeats. */
+  readonly isDeaf: boolean;
+}
+
 export interface GroupView {
   readonly group: GroupId;
   readonly voting: boolean;
@@ -52,6 +62,8 @@ export interface GroupView {
   readonly recovering: readonly NodeId[];
   /** Members that this node has never seen in this group. They are down, or older than the group. */
   readonly unseen: readonly NodeId[];
+  /** The members with which this node exchanges heartbeats. */
+  readonly members?: readonly MemberView[];
   /** Counts the changes of the group's acceptors that have been completed here. */
   readonly epoch: number;
   /** The acceptors of this epoch have yet to decide an entry, so they may still need those of the one before. */

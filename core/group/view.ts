@@ -5,7 +5,7 @@ import { type NodeId, originNode } from "../ids.ts";
 import { type Position, slotPosition, start } from "../position.ts";
 import type { GroupReport } from "../message.ts";
 import { metaId, replicates } from "../topology.ts";
-import type { GroupView } from "../view.ts";
+import type { GroupView, MemberView } from "../view.ts";
 import type { Group } from "./group.ts";
 
 /** Some callers take a view after every tick, so expensive fields are computed lazily. */
@@ -22,6 +22,9 @@ export function viewOf(group: Group): GroupView {
       return expected.filter((node) =>
         node !== context.self && group.beatOf(node) === null && !group.node.isKnown(node)
       );
+    },
+    get members() {
+      return membersOf(group);
     },
     epoch: group.epochs.number,
     ...!group.epochs.isSettled && { isUnsettled: true as const },
@@ -71,6 +74,21 @@ export function viewOf(group: Group): GroupView {
     pendingCommands: proposer.pendingCommands + (group.shape.isFollower ? group.node.pendingOutside(id) : 0),
     pendingBytes: proposer.pendingBytes,
   };
+}
+
+function membersOf(group: Group): MemberView[] {
+  const { peers, now } = group.context;
+  return group.spec.members.flatMap((node) => {
+    const beat = peers.has(node) ? group.beatOf(node) : null;
+    if (beat === null) return [];
+    return {
+      node,
+      voting: beat.voting,
+      voted: beat.voted,
+      decided: beat.decided,
+      isDeaf: peers.deaf(node, now),
+    };
+  });
 }
 
 function leasesOf({ log, readLeases, context }: Group): Pick<GroupView, "leaseHolders" | "holdsLease"> {

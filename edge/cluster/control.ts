@@ -67,6 +67,7 @@ import type { Stops } from "./stop/report.ts";
 import type { Actor } from "./rules/rule.ts";
 import { abandonRecovery, contestedSurvivors } from "./recovery/abandon.ts";
 import type { ConfigStore } from "./store/config_store.ts";
+import { survivalsNow, survivalsPlanned, survivalWarnings, withSurvivals } from "./status/survivals.ts";
 
 const announcePollMs = 50;
 const announcePollsMax = 100;
@@ -127,12 +128,12 @@ export class ClusterControl {
     const { configStore, topology, keys } = this.#options;
     const document = configStore?.newest ?? null;
     if (document !== null) return this.#configOf(document);
-    return {
+    return withSurvivals({
       ...configOf(initialDocument(topology, keys())),
       moves: [],
       logMoves: [],
       ...pendingLists(awaitedPolicies(topology)),
-    };
+    }, survivalsNow(topology, this.#options.view()));
   }
 
   /** Undefined if the cluster has no configuration group. */
@@ -155,10 +156,13 @@ export class ClusterControl {
 
   /** Resolves when the change is committed; `pending` lists what it still waits for. */
   async change(change: Change, dryRun: boolean, actor: Actor = "operator"): Promise<ClusterConfig> {
-    const document = await this.#configStore.change(change, { actor, dryRun }).catch((error) =>
+    let before!: ClusterDocument;
+    const noting: Change = (now, down) => change(before = now, down);
+    const document = await this.#configStore.change(noting, { actor, dryRun }).catch((error) =>
       Promise.reject(this.#options.isDeployed?.() ? withoutInvitation(error) : error)
     );
-    return this.#configOf(document);
+    const warnings = survivalWarnings(before, document, this.#options.view());
+    return { ...this.#configOf(document, dryRun), ...warnings.length > 0 && { warnings } };
   }
 
   moveKeys(
@@ -578,8 +582,9 @@ export class ClusterControl {
     );
   }
 
-  #configOf(document: ClusterDocument): ClusterConfig {
+  #configOf(document: ClusterDocument, isDryRun = false): ClusterConfig {
     const view = this.#options.view();
-    return withMoves(configOf(document), document, view);
+    const config = withMoves(configOf(document), document, view);
+    return withSurvivals(config, (isDryRun ? survivalsPlanned : survivalsNow)(document, view));
   }
 }

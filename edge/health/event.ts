@@ -23,6 +23,8 @@ export type Happening =
     readonly silent: readonly string[];
     readonly by: readonly string[];
     readonly silentMs: number;
+    /** Present if the members in `silent` respond, but cannot do their work: such as `disk-full`. */
+    readonly symptom?: string;
   }
   /** `silentMs`: time since the last message from the peer; null if there has been none since this node started. */
   | { readonly kind: "suspected"; readonly peer: string; readonly silentMs: number | null }
@@ -206,7 +208,7 @@ export function describe(event: Happening): string {
     case "replacing":
       return `takes group ${event.group} from ${event.silent.join(" and ")} after ${
         seconds(event.silentMs)
-      } of silence` +
+      } of ${event.symptom === undefined ? "silence" : `sickness (${event.symptom})`}` +
         (event.by.length === 0 ? "" : `, and gives it to ${event.by.join(" and ")}`);
     case "suspected":
       return event.silentMs === null

@@ -19,6 +19,7 @@ import {
   withoutCoordinator,
 } from "./readiness.ts";
 import { version } from "../version.ts";
+import { survivalsNow } from "../cluster/status/survivals.ts";
 
 export interface StatusSources extends NotReadySources {
   readonly position: Version;
@@ -65,9 +66,11 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
       lags.set(group, Math.max(lags.get(group) ?? 0, subscription.lag));
     }
   }
+  const survivals = survivalsNow(topology, sources.wholeView ?? view);
   const groups = topology.groups.map((group) =>
     groupStatus(sources, group, {
       names,
+      survivals,
       seen: seen.get(group.id),
       reported: outside.get(group.id),
       lag: lags.get(group.id) ?? 0,
@@ -102,7 +105,7 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
     position,
     nodes,
     groups,
-    ...configurationGroupOf(sources, names),
+    ...configurationGroupOf(sources, { names, survivals }),
     waits: waitsOf(sources),
     journalBytes,
     upMs: Math.round(upMs),
@@ -193,14 +196,14 @@ function otherClusters(sources: NotReadySources): NotReadyReason[] {
 
 function configurationGroupOf(
   sources: StatusSources,
-  names: GroupSources["names"],
+  shared: Pick<GroupSources, "names" | "survivals">,
 ): Pick<ClusterStatus, "configurationGroup"> {
   const { topology: { meta }, wholeView } = sources;
   const seen = wholeView?.groups.find(({ group }) => group === meta?.id);
   if (meta === undefined || seen === undefined) return {};
   const lag = wholeView!.subscriptions.find(({ groups }) => groups.includes(meta.id))?.lag ?? 0;
   const group = { ...meta, acceptors: seen.acceptors, keys: [] };
-  return { configurationGroup: groupStatus(sources, group, { names, seen, lag }) };
+  return { configurationGroup: groupStatus(sources, group, { ...shared, seen, lag }) };
 }
 
 function waitsOf({ topology, view, now }: StatusSources): Wait[] {
@@ -222,6 +225,7 @@ function waitsOf({ topology, view, now }: StatusSources): Wait[] {
 
 interface GroupSources {
   readonly names: { readonly node: (id: number) => string; readonly group: (id: number) => string };
+  readonly survivals: ReturnType<typeof survivalsNow>;
   readonly seen: GroupView | undefined;
   /** For a group that this node does not host. */
   readonly reported?: OutsideView | undefined;
@@ -231,7 +235,7 @@ interface GroupSources {
 function groupStatus(
   { self, now }: StatusSources,
   group: GroupSpec,
-  { names, seen, reported, lag }: GroupSources,
+  { names, survivals, seen, reported, lag }: GroupSources,
 ): GroupStatus {
   const coordinator = (seen ?? reported)?.coordinator ?? 0;
   const ballot = seen?.logBallot ?? reported?.ballot ?? 0;
@@ -248,6 +252,7 @@ function groupStatus(
     roles: rolesOf(self, group, seen),
     lag: lag + (seen?.behind?.entries ?? 0),
     lagMs: seen === undefined ? null : lagMsOf(group, seen, now),
+    survival: survivals.get(group.id)!,
     ...seen?.leaseHolders && { leaseHolders: seen.leaseHolders.map(names.node) },
   };
 }

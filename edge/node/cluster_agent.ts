@@ -46,6 +46,8 @@ import { removed, type ResolvedOptions } from "./resolve.ts";
 import type { RunningNode } from "./start_node.ts";
 import { StopInquiry } from "./stop_inquiry.ts";
 import { Unmet } from "./unmet.ts";
+import { knownHosts } from "../cluster/controllers/known_hosts.ts";
+import { MemberHealth } from "../cluster/controllers/member_health.ts";
 
 /** How long an invitation is valid. */
 const inviteMs = 3_600_000;
@@ -73,6 +75,7 @@ export class ClusterAgent {
   readonly control: ClusterControl;
   readonly balancing: Balancing | undefined;
   readonly unmet: Unmet;
+  readonly health: MemberHealth;
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
   readonly #reconciler: Reconciler | null;
@@ -96,15 +99,22 @@ export class ClusterAgent {
     this.unmet = new Unmet({
       context: services.context,
       document: () => this.#configStore?.newest ?? null,
-      view: node.wholeView,
+      view: () => this.health.view(),
       erasure: () => checkpoints.erasure(),
       log,
     });
     const { disk } = node.checkpointing;
     this.#file = disk && new ConfigFile(disk, runtime.crc32);
-    const view = node.wholeView;
     const after = (ms: number, callback: () => void): () => void =>
       runtime.clock.wakeAt(runtime.clock.now().mono + ms, callback);
+    this.health = new MemberHealth({
+      self,
+      topology,
+      view: node.wholeView,
+      fullDisks: () => node.disks.nodes,
+      after,
+    });
+    const { view } = this.health;
     const onDropped = (): void => void checkpoints.forgetOthers();
     this.#leftReplicas = new LeftReplicas({ topology, self, services, after, onDropped });
     const logsIn = async (name: string): Promise<string[]> => {
@@ -175,6 +185,13 @@ export class ClusterAgent {
       view,
       survey: (nodes) => node.survey(nodes),
       onRepair: options.onRepair,
+      reportRepairs: this.unmet.reporter(),
+      knowsHosts: knownHosts({
+        context: services.context,
+        self,
+        own: options.resolved.advertised.domains ?? {},
+        commandLevel: () => services.commandLevel(),
+      }),
       handOver: (group, fallbacks) => node.orderer.handover(group, 0, fallbacks),
       services,
       makeCheckpoints: () => checkpoints.makeAll(),
@@ -244,6 +261,7 @@ export class ClusterAgent {
     if (resolved.document !== null) void checkpoints.forgetOthers();
     services.context.onLogPlaced.add((name, home) => void this.#placer?.checkNewLog(name, home));
     services.context.adopters.add(() => this.#catchUp());
+    this.health.start();
     this.#configStore?.start();
     this.#lossChecker?.wake();
     this.#diskRegistry?.start();
@@ -251,6 +269,7 @@ export class ClusterAgent {
   }
 
   async close(): Promise<void> {
+    this.health.close();
     this.#leftReplicas.close();
     this.#reconciler?.close();
     this.balancing?.close();
@@ -373,6 +392,7 @@ export class ClusterAgent {
     services.remap();
     await identity?.change({ ...this.#keys, ...publicKeysOf(document) });
     node.connect();
+    this.health.start();
     try {
       await keep();
     } catch (error) {

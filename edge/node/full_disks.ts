@@ -86,6 +86,11 @@ export class FullDisks {
     this.#poll();
   }
 
+  /** The nodes whose disks are known to be full, including this one. */
+  get nodes(): readonly NodeId[] {
+    return [...this.#own.room === "room" ? [] : [this.#options.self], ...this.#peers.keys()];
+  }
+
   onCopyTooLarge(): void {
     this.#copyFailedAt = this.#options.clock.now().mono;
   }

@@ -479,7 +479,7 @@ export class LocalNode implements LocalCarillon, Placement {
     const status = clusterStatus({
       ...this.#readinessSources(),
       position: this.#services.position(),
-      wholeView: this.#node.wholeView(),
+      wholeView: this.#agent.health.view(),
       now: { mono: this.#clock.mono(), wall: this.#node.orderer.timekeeping.now() },
       journalBytes: this.#node.journalStats().bytes,
       commandLevel: this.#services.commandLevel(),

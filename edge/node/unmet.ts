@@ -124,7 +124,7 @@ export class Unmet {
       ...this.moves.goals(name),
     ]);
     const [document, view] = [this.#options.document(), this.#options.view()];
-    const areAllUp = silentIn(view).length === 0;
+    const areAllUp = silentIn(view).length === 0 && !("sick" in view);
     // Deriving runs the planner for every shard, which an idle node should not do.
     if (!isAsked && areAllUp && document === this.#settled) return;
     const goals = derivedGoals(topology, document, view, this.#mono());

@@ -25,6 +25,17 @@ export interface GroupStatus {
   readonly lagMs: number | null;
   /** The nodes that writes wait for, because they hold read leases. Absent if the responding node knows of none. */
   readonly leaseHolders?: readonly string[];
+  /** The further failures of each kind that it survives now, in the worst case; -1 without a quorum. Absent before 0.4.0. */
+  readonly survival?: {
+    readonly nodes: number;
+    /** Absent if no voter has announced a host, or a zone. */
+    readonly hosts?: number;
+    readonly zones?: number;
+    readonly regions: number;
+    /** The host, or the zone, that can acknowledge a write alone. */
+    readonly quorumHost?: string;
+    readonly quorumZone?: string;
+  };
 }
 
 /** A merge of `groups` on the responding node, which is waiting for the group `on`. */

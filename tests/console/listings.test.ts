@@ -12,7 +12,12 @@ test("global data has a row, but does not count as a region; times are marked as
   const counts = { fra: 1, iad: 1, sin: 1 };
   const regions = Object.keys(counts).map((name) => ({ name }));
   const topology = founded(counts, { regions, global: { prefixes: ["flags/"] } });
-  const options = { configStore: null, topology, keys: () => ({}) } as unknown as ControlOptions;
+  const options = {
+    configStore: null,
+    topology,
+    keys: () => ({}),
+    view: () => ({ groups: [], peers: [] }),
+  } as unknown as ControlOptions;
   const status = { groups: [], nodes: [] } as unknown as ClusterStatus;
   const { rows, count, note } = listingsOf(new ClusterControl(options).config(), status, {
     owners: [],
@@ -58,6 +63,7 @@ test("of many key ranges, the table has the first that match its filter", () => 
     configStore: null,
     topology: withTenants(1_000),
     keys: () => ({}),
+    view: () => ({ groups: [], peers: [] }),
   } as unknown as ControlOptions;
   const config = new ClusterControl(options).config();
   const status = { groups: [], nodes: [] } as unknown as ClusterStatus;

@@ -41,43 +41,4 @@ export const findings: readonly Finding[] = [
       ],
     },
   },
-  {
-    name: "repair-gives-one-host-a-quorum",
-    summary:
-      "While one of three hosts is away, a repair moves its votes to a host that has one already. They move back only some time after its return, so the failure of the next host stops the group.",
-    harm: "transient",
-    oracle: "hosts",
-    message:
-      /^an automatic change lets host \S+ stop .*, to replace a failed voter, with 0 healthy candidates on other hosts$/,
-    counted: ["features: shards"],
-    seen: {
-      commit: "0b254654",
-      target: { simulator: "world", only: ["deployed-hosts", "host-outages"] },
-      seed: 2,
-      message:
-        "an automatic change lets host h1 stop g1: version 11 moves its votes from [1,2,3] to [2,3,5], to replace a failed voter, with 0 healthy candidates on other hosts",
-      plan: [
-        "features: deployed-hosts,routed,shards,host-outages",
-        '1589.8 crash how="power" target=1 downMs=5516.42',
-        '1589.8 crash how="power" target=4 downMs=5516.42',
-      ],
-    },
-  },
-  {
-    name: "votes-move-before-hosts-are-known",
-    summary:
-      "Nodes announce their hosts one by one, and each announcement places votes as if the remaining nodes were alone on theirs. One host can so get a quorum, until its nodes have announced it.",
-    harm: "transient",
-    oracle: "hosts",
-    message: /^an automatic change lets host \S+ stop .*, before \S+ has announced its host$/,
-    counted: ["features: shards"],
-    seen: {
-      commit: "587f237c",
-      target: { simulator: "world", only: ["hosts", "lost-members"], seconds: 1 },
-      seed: 11,
-      message:
-        "an automatic change lets host h1 stop +cluster: version 6 moves its votes from [1,2,3,5,6] to [1,2,5], before n2 has announced its host",
-      plan: ["features: hosts,routed,shards,lost-members,permanent-fault"],
-    },
-  },
 ];

@@ -264,7 +264,6 @@ export class World {
     if (has(this.plan, "placements")) {
       await this.#complete("the search of the disks", () => this.work.checkDisks(), 3 * convergeMsMax);
     }
-    this.shardChanges.checkDeferred();
   }
 
   get #hasFormed(): boolean {

@@ -41,6 +41,22 @@ export interface GroupConfig {
   readonly restoring?: string;
   /** The nodes that should hold a read lease. Absent if there are none. */
   readonly leaseHolders?: readonly string[];
+  /**
+   * The further failures of each kind that it survives now, in the worst case; -1 without a quorum. Absent before
+   * 0.4.0.
+   */
+  readonly survival?: {
+    readonly nodes: number;
+    /** Absent if no voter has announced a host. */
+    readonly hosts?: number;
+    /** Absent if no voter has announced a zone. */
+    readonly zones?: number;
+    readonly regions: number;
+    /** The host that can acknowledge a write alone. */
+    readonly quorumHost?: string;
+    /** The zone that can acknowledge a write alone. */
+    readonly quorumZone?: string;
+  };
 }
 
 /** For several groups, `write` and `survives` describe the worst. They are null for a region without a group. */
@@ -90,11 +106,27 @@ export interface RegionConfig {
     /** 0 within the region, otherwise measured or estimated, and null if unknown. */
     readonly roundTripMs: number | null;
   } | null;
-  /** How many acceptors may fail, and whether any one region may. */
+  /** With all nodes up: how many may fail, and whether any one region may. */
   readonly survives: {
     readonly nodes: number;
     readonly region: boolean;
   } | null;
+  /**
+   * The further failures of each kind that it survives now, in the worst case; -1 without a quorum. Absent before
+   * 0.4.0.
+   */
+  readonly survival?: {
+    readonly nodes: number;
+    /** Absent if no voter has announced a host. */
+    readonly hosts?: number;
+    /** Absent if no voter has announced a zone. */
+    readonly zones?: number;
+    readonly regions: number;
+    /** The host that can acknowledge a write alone. */
+    readonly quorumHost?: string;
+    /** The zone that can acknowledge a write alone. */
+    readonly quorumZone?: string;
+  };
   /** The regions of the acceptors and learners. */
   readonly storedIn: readonly string[];
   /** The regions in which linearizable reads are local. Absent if there are none. */
@@ -119,10 +151,26 @@ export interface GlobalConfig {
     /** 0 within the region, otherwise measured or estimated, and null if unknown. */
     readonly roundTripMs: number | null;
   };
-  /** How many acceptors may fail, and whether any one region may. */
+  /** With all nodes up: how many may fail, and whether any one region may. */
   readonly survives: {
     readonly nodes: number;
     readonly region: boolean;
+  };
+  /**
+   * The further failures of each kind that it survives now, in the worst case; -1 without a quorum. Absent before
+   * 0.4.0.
+   */
+  readonly survival?: {
+    readonly nodes: number;
+    /** Absent if no voter has announced a host. */
+    readonly hosts?: number;
+    /** Absent if no voter has announced a zone. */
+    readonly zones?: number;
+    readonly regions: number;
+    /** The host that can acknowledge a write alone. */
+    readonly quorumHost?: string;
+    /** The zone that can acknowledge a write alone. */
+    readonly quorumZone?: string;
   };
   /** The regions of the acceptors and learners. */
   readonly storedIn: readonly string[];
@@ -241,6 +289,16 @@ export interface ClusterConfig {
   }[];
   /** The backup for which the cluster was bootstrapped. */
   readonly restoredFrom?: string;
+  /** In the response to a change or its dry run: the groups that survive less afterwards. */
+  readonly warnings?: readonly {
+    /** A stable name. Later releases add kinds. */
+    readonly kind: string;
+    /** The node, group or region that it is about. */
+    readonly subject?: string;
+    readonly text: string;
+    /** The command to run next. */
+    readonly next?: string;
+  }[];
   /** One sentence for each change that is committed but not complete. */
   readonly pending: readonly string[];
   /** `pending` as data, in the same order. Absent before 0.4.0. */

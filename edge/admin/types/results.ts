@@ -57,6 +57,16 @@ export interface InviteResult {
   }[];
   /** The backup for which the cluster was bootstrapped. */
   readonly restoredFrom?: string;
+  /** In the response to a change or its dry run: the groups that survive less afterwards. */
+  readonly warnings?: readonly {
+    /** A stable name. Later releases add kinds. */
+    readonly kind: string;
+    /** The node, group or region that it is about. */
+    readonly subject?: string;
+    readonly text: string;
+    /** The command to run next. */
+    readonly next?: string;
+  }[];
   /** One sentence for each change that is committed but not complete. */
   readonly pending: readonly string[];
   /** `pending` as data, in the same order. Absent before 0.4.0. */
@@ -356,6 +366,16 @@ export interface RecoveryResult {
   }[];
   /** The backup for which the cluster was bootstrapped. */
   readonly restoredFrom?: string;
+  /** In the response to a change or its dry run: the groups that survive less afterwards. */
+  readonly warnings?: readonly {
+    /** A stable name. Later releases add kinds. */
+    readonly kind: string;
+    /** The node, group or region that it is about. */
+    readonly subject?: string;
+    readonly text: string;
+    /** The command to run next. */
+    readonly next?: string;
+  }[];
   /** One sentence for each change that is committed but not complete. */
   readonly pending: readonly string[];
   /** `pending` as data, in the same order. Absent before 0.4.0. */

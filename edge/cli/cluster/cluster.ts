@@ -22,6 +22,7 @@ import {
 } from "./cluster_outcomes.ts";
 import { warnOfShardRemoval } from "./shard_removal.ts";
 import { placementColumns, reachability } from "./shards.ts";
+import { survivalCell, survivalHeading, warnedFirst } from "./survival.ts";
 
 /** The poll interval and the timeout while waiting for a change to complete. */
 export const askMs = 300;
@@ -56,10 +57,18 @@ export function groups(call: Call): Promise<number> {
       // Scripts treat each row as a data group.
       const isRow = own !== undefined && call.output.human;
       await call.output.table(
-        ["GROUP", "ACCEPTORS", "Q1", "Q2", "SHAPE", "LEARNERS"],
+        ["GROUP", "ACCEPTORS", "Q1", "Q2", "SHAPE", "LEARNERS", ...survivalHeading(call.output)],
         (isRow ? [...groups, own] : groups).map((
-          { name, acceptors, learners, q1, q2, shape },
-        ) => [name, acceptors.join(" "), q1, q2, shape, whoOf(config, learners)]),
+          { name, acceptors, learners, q1, q2, shape, survival },
+        ) => [
+          name,
+          acceptors.join(" "),
+          q1,
+          q2,
+          shape,
+          whoOf(config, learners),
+          ...survivalCell(call.output, survival),
+        ]),
       );
       if (own !== undefined && !isRow) {
         await call.output.note(
@@ -82,7 +91,7 @@ export async function remove(call: Call): Promise<number> {
   await warnOfAbsent(call, namedIn(call, before, ["host"]));
   return await change(
     call,
-    (admin, options) => admin.removeNode(call.operands.join(), options),
+    warnedFirst(call, (admin, options) => admin.removeNode(call.operands.join(), options)),
     (now, asked) => {
       // The name of a node that has left never stands for a host.
       const removed = namedIn(call, asked, ["host"])
@@ -149,7 +158,7 @@ export async function replace(call: Call): Promise<number> {
   await warnOfAbsent(call, [name]);
   return await change(
     call,
-    (admin, options) => admin.replaceNode(name, by, options),
+    warnedFirst(call, (admin, options) => admin.replaceNode(name, by, options)),
     nodeReplaced(name, by, await goneOr(call, name, `Replaced node ${name} with ${by}`)),
   );
 }
@@ -166,7 +175,7 @@ export function setGroup(call: Call): Promise<number> {
   const given = (Object.keys(update) as GroupField[]).filter((field) => update[field] !== undefined);
   if (given.length === 0) call.fail("specify what to change: --acceptors, --learners, --q1, --q2 or --shape");
   const judge = groupSet(name, given, `Updated group ${name}`);
-  return change(call, (admin, options) => admin.setGroup(name, update, options), judge);
+  return change(call, warnedFirst(call, (admin, options) => admin.setGroup(name, update, options)), judge);
 }
 
 export function addGroup(call: Call): Promise<number> {

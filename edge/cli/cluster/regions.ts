@@ -10,6 +10,7 @@ import {
   ownedText,
   readText,
   storedText,
+  survivesNowText,
   survivesText,
   writeText,
 } from "../../cluster/regions/text.ts";
@@ -22,6 +23,7 @@ import { askMs, change, pendingWithMoves, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
 import { warnOfShardRemoval } from "./shard_removal.ts";
 import { balanceOf, reachability, showShards } from "./shards.ts";
+import { warnedFirst } from "./survival.ts";
 
 type AskingJudge = (...configs: Parameters<Judge>) => Promise<ReturnType<Judge>>;
 
@@ -68,7 +70,7 @@ export async function addRegion(call: Call): Promise<number> {
   };
   return await change(
     call,
-    (admin, options) => admin.addRegion(name, region, options),
+    warnedFirst(call, (admin, options) => admin.addRegion(name, region, options)),
     judge,
     showRegions,
     withMoves(name),
@@ -85,7 +87,7 @@ export function setRegion(call: Call): Promise<number> {
   }
   return change(
     call,
-    (admin, options) => admin.setRegion(name, update, options),
+    warnedFirst(call, (admin, options) => admin.setRegion(name, update, options)),
     policyKept(call, name, "Updated"),
     showRegions,
   );
@@ -187,7 +189,7 @@ async function showRegions({ output }: Call, config: ClusterConfig): Promise<voi
     output.human ? [...before, read, ...after] : [...before, ...after, read];
   const row = (first: readonly Cell[], placed: RegionConfig | GlobalConfig): Cell[] =>
     ordered([...first, writeText(placed)], readText(placed, regions.length), [
-      survivesText(placed),
+      (output.human ? survivesNowText : survivesText)(placed),
       storedText(placed, regions.length),
       output.human
         ? ownedText(config, placed, "home" in placed ? undefined : placed.name)

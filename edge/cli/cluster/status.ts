@@ -12,6 +12,7 @@ import { keysText } from "../../cluster/regions/text.ts";
 import { type Call, exits } from "../command.ts";
 import { peerUrl, timeoutOf, withFewRanges, withNode } from "../connect.ts";
 import { folded, goalText, unmetAt } from "../unmet.ts";
+import { survivalCell, survivalHeading } from "./survival.ts";
 
 /** Timeout for each of the other nodes, so that an unresponsive one does not delay the output. */
 const othersMs = 1_000;
@@ -161,7 +162,7 @@ async function show(
   );
   await output.line();
   await output.table(
-    ["GROUP", "SHAPE", "MEMBERS", "COORD", "DECIDED", "LAG", "KEYS"],
+    ["GROUP", "SHAPE", "MEMBERS", "COORD", "DECIDED", "LAG", "KEYS", ...survivalHeading(output)],
     [...seen.groups, ...own === undefined ? [] : [own]].map((group) => [
       group.name,
       group.shape,
@@ -170,6 +171,7 @@ async function show(
       decidedOf(group, statuses.values()),
       group.lag,
       group === own ? "(configuration)" : keysOf(group, output.human),
+      ...survivalCell(output, group.survival),
     ]),
   );
   if (!output.human) return;

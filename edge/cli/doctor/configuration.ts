@@ -2,7 +2,8 @@
 import { majority } from "../../../core/quorum.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
-import { criticalRegion } from "../../cluster/document/placement.ts";
+import { failingTogether, survivalOf } from "../../cluster/document/survival.ts";
+import { majorityOf } from "../../cluster/document/weakening.ts";
 import { type Finding, fine, quorumRemedy, type Report, warning, wrong } from "./findings.ts";
 
 export function configurationFindings(
@@ -25,15 +26,17 @@ export function configurationFindings(
       quorumRemedy(reports, `start ${lacking} of these nodes`),
     )];
   }
-  const voters = nodes.filter(({ name }) => acceptors.includes(name));
+  const voters = nodes.filter(({ name }) => acceptors.includes(name)).map(({ id }) => id);
   const regions = new Set(
     nodes.filter(({ state }) => state !== "invited" && state !== "leaving").map(({ region }) => region),
   );
-  const critical = criticalRegion(voters);
   const has = `the configuration group has the acceptors ${acceptors.join(", ")}`;
-  if (critical === null) return [fine(what, `${has}, and survives the loss of any region`)];
+  if (survivalOf({ nodes }, majorityOf(voters)).regions !== 0) {
+    return [fine(what, `${has}, and survives the loss of any region`)];
+  }
   if (regions.size === 1) return [fine(what, has)];
-  const count = voters.filter(({ region }) => region === critical).length;
+  const crowd = failingTogether({ nodes }, "regions", voters)[0]!;
+  const [count, critical] = [crowd.length, crowd[0]!.region];
   return [warning(
     what,
     `the configuration group has ${count} of its ${acceptors.length} acceptors in region ${critical}, ` +

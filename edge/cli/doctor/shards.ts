@@ -7,6 +7,8 @@ import { homeReplicas, regionOfGroup, shardNames, shardsText } from "../../clust
 import { nodesPerShard, shardsWanted } from "../../cluster/document/policy.ts";
 import { count } from "../../util/units.ts";
 import { type Finding, fine, warning } from "./findings.ts";
+import { failingTogether } from "../../cluster/document/survival.ts";
+import { configuredSurvival, idsIn } from "../../cluster/regions/view.ts";
 
 type Status = Pick<ClusterStatus, "nodes" | "commandLevel">;
 
@@ -116,15 +118,12 @@ function ofBalancer({ name }: RegionConfig, report: BalanceReport | undefined): 
 }
 
 /** A node without a `host` is alone on one. */
-function ofHosts(cluster: ClusterConfig, { name, acceptors, learners, q1, q2 }: GroupConfig): Finding[] {
+function ofHosts(cluster: ClusterConfig, { name, acceptors, q1, q2 }: GroupConfig): Finding[] {
   const region = regionOfGroup(cluster, name);
-  // In a group on all nodes, only the votes can be kept apart.
-  const holders = region?.policy?.shards === undefined ? acceptors : [...acceptors, ...learners];
-  const nodes = cluster.nodes.filter((node) => holders.includes(node.name));
-  const byHost = groupedBy(nodes, (node) => `${node.region} ${node.host ?? node.name}`);
-  // The configuration group has five acceptors even on three hosts, and then survives the loss of any.
-  const tolerated = name === cluster.configurationGroup?.name ? acceptors.length - Math.max(q1, q2) : 0;
-  return [...byHost.values()].filter(({ length }) => length > Math.max(1, tolerated)).map((sharing) =>
+  const hosts = failingTogether(cluster, "hosts", idsIn(cluster, acceptors));
+  // Five votes on three hosts still survive any of them.
+  if (configuredSurvival(cluster, { acceptors, q1, q2 }).hosts > 0) return [];
+  return hosts.filter(({ length }) => length > 1 && length === hosts[0]!.length).map((sharing) =>
     warning(
       `group ${name}`,
       `has ${sharing.map((node) => node.name).join(" and ")} on one host, ${

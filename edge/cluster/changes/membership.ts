@@ -36,12 +36,13 @@ import {
   refuse,
 } from "../document/refusals.ts";
 import { votersAfterChange } from "../document/placement.ts";
-import type { Domains } from "../document/domains.ts";
+import { type Domains, hasDomains } from "../document/domains.ts";
 import { nodesToRemove, selectedNodes } from "../document/selection.ts";
 import { policyOf } from "../document/policy.ts";
 import { groupsOfShards, placedAround } from "./regions/roles.ts";
 import { quorumsOf, withVoters } from "../document/voters.ts";
 import type { Change } from "../document/change.ts";
+import { weakening } from "../document/weakening.ts";
 
 const nameRule = /^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$/;
 const departuresMax = 64;
@@ -148,16 +149,24 @@ export function announce(id: NodeId, { domains, level = 4, ...facts }: NodeInfo)
     const known = document.nodes.find((node) => node.id === id);
     if (known === undefined) refuse("this node is no longer a member", "nodes ls");
     const { zone, host, ...rest } = known;
-    // Shards prove the level, and must not take a node that has joined before they know its host.
-    const isSupported = level >= 4 || document.regions?.some(({ shards }) => shards !== undefined);
+    const isSupported = canStoreDomains(document, level);
     const isMoved = isSupported && domains !== undefined && (domains.zone !== zone || domains.host !== host);
     const next = isMoved ? { ...rest, ...facts, ...domains } : { ...known, ...facts };
     if (JSON.stringify(next) === JSON.stringify(known)) return document;
-    return withMetaVoters(
-      { ...document, nodes: document.nodes.map((one) => one === known ? next : one) },
-      down,
-    );
+    const announced = { ...document, nodes: document.nodes.map((one) => one === known ? next : one) };
+    const { meta, nodes } = withMetaVoters(announced, down);
+    // A voter without a host may be about to announce one. The coordinator then moves the votes, after it has asked.
+    const isInformed = !nodes.some(hasDomains) ||
+      nodes.every((node) => hasDomains(node) || !meta.acceptors.includes(node.id));
+    return isInformed && weakening(announced, document.meta, meta, down ?? []) === null
+      ? { ...announced, meta }
+      : announced;
   };
+}
+
+/** Shards prove the level, and must not take a node that has joined before they know its host. */
+export function canStoreDomains({ regions = [] }: ClusterDocument, level: number): boolean {
+  return level >= 4 || regions.some(({ shards }) => shards !== undefined);
 }
 
 export interface GroupChange {

@@ -11,6 +11,7 @@ import { learnersOf } from "./learners.ts";
 import { noRoles, situationOf, withRoles } from "./regions/roles.ts";
 import { awaitsRestore, type Incarnations, lastKnown } from "./regions/shards.ts";
 import { withoutGroup } from "./removal.ts";
+import { weakening } from "../document/weakening.ts";
 
 /** Nodes below this command level would use a new group. */
 const newGroupsLevel = 5;
@@ -103,7 +104,9 @@ function onReachable(document: ClusterDocument, group: GroupSpec, incarnations: 
     // Global data is stored in every region anyway.
     return isGlobal(policy) ? `${regions.length} in ${new Set(regions).size}` : regions.sort().join();
   });
-  return before === after ? withRoles(group, roles) : group;
+  if (before !== after) return group;
+  const moved = withRoles(group, roles);
+  return weakening(document, group, moved, down) === null ? moved : group;
 }
 
 /** There is nothing to copy, so pending changes of its roles take effect at once. */

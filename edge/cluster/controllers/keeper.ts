@@ -10,16 +10,22 @@ import { learnersOf } from "../changes/learners.ts";
 import { silentIn } from "../document/placement.ts";
 import { canVote } from "../document/refusals.ts";
 import { hasBegun } from "../document/voters.ts";
-import { endRegion, withPolicy } from "../changes/regions/changes.ts";
+import { endRegion } from "../changes/regions/changes.ts";
 import { betterRoundTrips } from "../regions/distances.ts";
-import { policyOf, type RegionPolicy, type RoundTrip, shardsOf } from "../document/policy.ts";
-import { awaitsTurn, isAdvancing } from "../changes/regions/repair.ts";
+import {
+  policyOf,
+  type RegionPolicy,
+  type RoundTrip,
+  shardsOf,
+  withPolicyReplaced,
+} from "../document/policy.ts";
+import { awaitsTurn, isAdvancing, unfitSpares } from "../changes/regions/repair.ts";
 import { hasRepairs, Repairer, type RepairerOptions } from "./repairer.ts";
 import { groupsOfShards, membersOf, placed, withNodesExchanged } from "../changes/regions/roles.ts";
 import { hasShardStep, incarnationsIn, shardStepDelayMs, stepShards } from "../changes/regions/shards.ts";
 import type { Contents } from "../regions/spread.ts";
 
-export { sampleMs } from "./repairer.ts";
+export { sampleMs } from "./member_health.ts";
 
 /** Roles change only after this many consecutive polls have planned the same ones. */
 const stablePolls = 4;
@@ -71,7 +77,7 @@ export class RegionKeeper {
   }
 
   async poll(document: ClusterDocument): Promise<void> {
-    const { configStore, view } = this.#options;
+    const { configStore, view, knowsHosts } = this.#options;
     for (const { policy: { name, successor, shards, group: first }, group: { id } } of this.#own(document)) {
       if (
         id === first && successor !== undefined && this.#coordinates(id) &&
@@ -83,6 +89,7 @@ export class RegionKeeper {
       if (id === first) await this.#stepShards(document, id);
       const { roles, document: planned } = this.#plan(document, id);
       if (!this.#isStable(`roles ${id}`, roles)) continue;
+      if (await knowsHosts?.(document, planned) === false) continue;
       if (shards !== undefined && !await this.#repairer.hasRoom(document, planned)) continue;
       await configStore.change((current) => {
         const plan = this.#plan(current, id);
@@ -101,13 +108,22 @@ export class RegionKeeper {
     await Promise.all([this.#repairer.sample(document), this.#measure(document)]);
   }
 
+  /** Call this when the samples end. */
+  rest(): void {
+    this.#repairer.rest();
+  }
+
   /** The first shard's coordinator takes the steps that concern several shards, between their repairs. */
   async #stepShards(document: ClusterDocument, first: GroupId): Promise<void> {
-    const { configStore, self, balancer } = this.#options;
+    const { configStore, self, balancer, knowsHosts } = this.#options;
     const step = (current: ClusterDocument, contents?: Contents): ClusterDocument => {
       const [policy, view] = [policyOf(current, first), this.#options.view()];
       if (!policy || !this.#coordinates(first) || isAdvancing(current, policy, view)) return current;
-      const down = [...silentIn(view), ...this.#repairer.onProbation(current)];
+      const down = [
+        ...silentIn(view),
+        ...this.#repairer.onProbation(current),
+        ...unfitSpares(current, policy, view),
+      ];
       const next = stepShards(current, policy, down, incarnationsIn(view, self), contents);
       return next === current ? withNodesExchanged(current, policy, down) : next;
     };
@@ -121,6 +137,7 @@ export class RegionKeeper {
     const next = step(document);
     const plan = planOf(document, next);
     if (!this.#isStable(`shards ${first}`, plan, shardStepDelayMs(policy, next))) return;
+    if (await knowsHosts?.(document, next) === false) return;
     if (!await this.#repairer.hasRoom(document, next)) return;
     const isFirstJob = policy.attempt === undefined && policyOf(next, first)!.attempt !== undefined;
     const contents = isFirstJob ? await balancer?.contents() : undefined;
@@ -172,11 +189,11 @@ export class RegionKeeper {
     this.#leastMs.clear();
     this.#samples = this.#surveys = 0;
     if (betterRoundTrips(policy, measured) === null) return;
-    await configStore.change((current, down = []) => {
+    await configStore.change((current) => {
       const now = this.#atHome(current);
       if (now?.name !== policy.name) return current;
       const roundTrips = betterRoundTrips(now, measured);
-      return roundTrips === null ? current : withPolicy(current, { ...now, roundTrips }, down);
+      return roundTrips === null ? current : withPolicyReplaced(current, { ...now, roundTrips });
     }, { actor: "keeper" });
   }
 

@@ -23,6 +23,7 @@ import { newGroupSets } from "../changes/new_groups.ts";
 import { GroupRemover, type GroupRemoverOptions } from "./group_remover.ts";
 import { GroupStarter } from "./group_starter.ts";
 import { hasSettled } from "../document/voters.ts";
+import { unfitFor } from "../document/sickness.ts";
 
 /** Votes move only after this many consecutive polls have found the same better acceptors. */
 const stablePolls = 8;
@@ -30,7 +31,7 @@ const stablePolls = 8;
 export interface ReconcilerOptions
   extends
     MoveDriverOptions,
-    Pick<KeeperOptions, "survey" | "onRepair">,
+    Pick<KeeperOptions, "survey" | "onRepair" | "knowsHosts" | "reportRepairs">,
     Pick<GroupRemoverOptions, "makeCheckpoints" | "logsIn"> {
   /** Sees each attempt at a step of a move, and settles like it. */
   readonly watchMove?: (step: string, attempt: Promise<void>) => Promise<void>;
@@ -123,9 +124,8 @@ export class Reconciler {
   }
 
   #sampleLater(document: ClusterDocument): void {
-    if (this.#cancelSample !== null || this.#closing.signal.aborted || !this.#keeper.measures(document)) {
-      return;
-    }
+    if (this.#cancelSample !== null || this.#closing.signal.aborted) return;
+    if (!this.#keeper.measures(document)) return this.#keeper.rest();
     const { configStore, after } = this.#options;
     this.#cancelSample = after(sampleMs, () => {
       this.#cancelSample = null;
@@ -154,13 +154,14 @@ export class Reconciler {
       const seen = view();
       const meta = seen.groups.find(({ group }) => group === metaId);
       if (!meta?.coordinates) return null;
-      return betterVoters(current, silentIn(seen), meta.acceptors);
+      return betterVoters(current, [...silentIn(seen), ...unfitFor(seen, current.meta)], meta.acceptors);
     };
     const voters = plan(document);
     const key = voters?.join() ?? "";
     this.#planned = { voters: key, polls: key === this.#planned.voters ? this.#planned.polls + 1 : 1 };
     if (voters === null || this.#planned.polls < stablePolls) return;
     this.#planned.polls = 0;
+    if (await this.#options.knowsHosts?.(document, setMetaVoters(document, voters)) === false) return;
     await configStore.change(
       (current) => plan(current)?.join() === key ? setMetaVoters(current, voters) : current,
       { actor: "keeper" },

@@ -1,11 +1,10 @@
 /**
- * Times the silence of the members of the groups that this node coordinates, and commits their repair. It counts
+ * Replaces the silent and sick members of the groups that this node coordinates, and reports what holds that up. It counts
  * samples, which the monotonic clock spaces. So a wrong wall clock or a pause of this node never shortens the wait.
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { groupName, type GroupSpec, metaId, newcomersOf } from "../../../core/topology.ts";
-import type { NodeView } from "../../../core/view.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { replicaShortage } from "../../../services/call/replica_room.ts";
 import { lackText, type Shortage } from "../../../services/call/room.ts";
@@ -15,10 +14,15 @@ import { type ClusterDocument, withGroupReplaced } from "../document/document.ts
 import { repairedVoters, silentIn } from "../document/placement.ts";
 import { canVote, namesOf } from "../document/refusals.ts";
 import { isGlobal, policyOf, replaceAfterMsOf } from "../document/policy.ts";
-import { awaitsTurn, demoted, repaired } from "../changes/regions/repair.ts";
-import { membersOf } from "../changes/regions/roles.ts";
+import { awaitsTurn, demoted, repaired, withExtraCopy } from "../changes/regions/repair.ts";
+import { groupsOfShards, membersOf } from "../changes/regions/roles.ts";
+import { type HealthView, sicknessOf, type Symptom, unfitFor } from "../document/sickness.ts";
+import { failingTogether } from "../document/survival.ts";
+import type { ReportUnmet, UnmetReason } from "../document/unmet.ts";
+import type { KnowsHosts } from "./known_hosts.ts";
+import { sampleMs } from "./member_health.ts";
+import { type Prospect, reportOf, type Trouble } from "./repair_reports.ts";
 
-export const sampleMs = 2_000;
 /** A copy that never ends holds up the repair of another shard only for this long. */
 const turnMsMax = 3_600_000;
 /** A node that was silent for too long gets a new role once it has been up for this long. */
@@ -26,6 +30,9 @@ const probationMs = 30_000;
 /** A node without room is asked again after this time. One that a copy has filled waits longer, since it may cost another. */
 const askAgainMs = 60_000;
 const copyAgainMs = 3_600_000;
+/** Each replacement that load may have caused multiplies the group's wait for the next, until there is none for a day. */
+const backoffFactor = 4;
+const backoffMs = 86_400_000;
 
 /** A repair that has been committed: the nodes in `by` get the roles of the `silent` ones. */
 export interface Repair {
@@ -33,13 +40,17 @@ export interface Repair {
   readonly silent: readonly string[];
   readonly by: readonly string[];
   readonly silentMs: number;
+  /** Present if they respond, but cannot do their work. */
+  readonly symptom?: Symptom;
 }
 
 export interface RepairerOptions {
   readonly configStore: Pick<ConfigStore, "change">;
-  readonly view: () => NodeView;
+  readonly view: () => HealthView;
   readonly services: { readonly context: Pick<Context, "peers"> };
   readonly onRepair?: (repair: Repair) => void;
+  readonly knowsHosts?: KnowsHosts;
+  readonly reportRepairs?: ReportUnmet;
   readonly log: (sentence: string) => void;
 }
 
@@ -58,6 +69,8 @@ export class Repairer {
   #full: readonly NodeId[] = [];
   /** The nodes whose lack of room has been logged. */
   readonly #reported = new Set<NodeId>();
+  /** By group: the recent replacements that load may have caused. */
+  readonly #backoffs = new Map<GroupId, { readonly count: number; leftMs: number }>();
 
   constructor(options: RepairerOptions) {
     this.#options = options;
@@ -73,7 +86,8 @@ export class Repairer {
   absentFrom(document: ClusterDocument, group: GroupSpec): readonly NodeId[] {
     const full = hasRepairs(document) ? newcomersOf(group).filter((id) => this.#full.includes(id)) : [];
     const avoided = this.onProbation(document).filter((id) => !membersOf(group).includes(id));
-    return [...silentIn(this.#options.view()), ...avoided, ...full];
+    const view = this.#options.view();
+    return [...silentIn(view), ...unfitFor(view, group), ...avoided, ...full];
   }
 
   /**
@@ -104,7 +118,12 @@ export class Repairer {
       else if (!down.includes(id)) this.#probation.set(id, leftMs - sampleMs);
     }
     const silent = view.peers.filter(({ node }) => down.includes(node));
-    const led = silent.length === 0 ? [] : view.groups.filter(({ coordinates }) => coordinates !== 0);
+    for (const [id, backoff] of this.#backoffs) {
+      if ((backoff.leftMs -= sampleMs) <= 0) this.#backoffs.delete(id);
+    }
+    const led = silent.length === 0 && view.sick === undefined
+      ? []
+      : view.groups.filter(({ coordinates }) => coordinates !== 0);
     this.#silences = new Map(led.map(({ group }) => [
       group,
       new Map(silent.map(({ node, lastSeenAt }) => {
@@ -120,10 +139,16 @@ export class Repairer {
         if (ms >= waitMs) this.#avoid(node, Math.min(waitMs, probationMs));
       }
     }
+    this.#options.reportRepairs?.(led.flatMap(({ group }) => this.#reports(document, group)));
     await Promise.all([
       this.#findFull(document, down),
       ...led.map(({ group }) => this.#repair(document, group)),
     ]);
+  }
+
+  rest(): void {
+    this.#silences.clear();
+    this.#options.reportRepairs?.([]);
   }
 
   #avoid(node: NodeId, forMs: number): void {
@@ -168,57 +193,198 @@ export class Repairer {
   }
 
   async #repair(document: ClusterDocument, id: GroupId): Promise<void> {
-    const { configStore, view, onRepair } = this.#options;
+    const { configStore, knowsHosts } = this.#options;
     const planned = this.#plan(document, id);
-    if (planned === document || !await this.hasRoom(document, planned)) return;
+    if (planned === document || await knowsHosts?.(document, planned) === false) return;
+    if (!await this.hasRoom(document, planned)) return;
     const membersIn = (one: ClusterDocument): string => membersOf(groupIn(one, id)!).join();
     let before: ClusterDocument | undefined;
+    let troubles: readonly Trouble[] = [];
     const after = await configStore.change((current) => {
       let next = this.#plan(current, id);
       // The room of other nodes has not been checked.
       if (next !== current && membersIn(next) !== membersIn(planned)) next = current;
       before = next === current ? undefined : current;
+      troubles = this.#troubles(current, id);
       MARK: mark?.("repair: about to replace a member", next !== current && id !== metaId);
       return next;
     }, { actor: "automatic" });
-    if (before === undefined) return;
+    if (before !== undefined) this.#onCommitted(before, groupIn(after, id)!, troubles);
+  }
+
+  #onCommitted(before: ClusterDocument, is: GroupSpec, troubles: readonly Trouble[]): void {
+    const { view, onRepair, log } = this.#options;
+    const [{ id }, was] = [is, groupIn(before, is.id)!];
+    const by = namesOf(before, demoted(is, was));
+    if (id !== metaId && demoted(was, is).length === 0) {
+      return log(
+        `Group ${is.name} gets a replica without a vote on ${by.join(" and ")}, since no vote can move`,
+      );
+    }
     MARK: mark?.("repair: a silent member is being replaced", id !== metaId);
     MARK: mark?.("repair: a silent voter of the configuration is being replaced", id === metaId);
-    const [was, is] = [groupIn(before, id)!, groupIn(after, id)!];
     this.noteChange(before, was, is, silentIn(view()));
-    const silences = this.#silences.get(id);
-    const silent = demoted(was, is).filter((node) => silences?.has(node));
+    const replaced = troubles.filter(({ node }) => demoted(was, is).includes(node));
+    for (const { node } of replaced.filter(mayBeLoad)) {
+      const count = (this.#backoffs.get(id)?.count ?? 0) + 1;
+      this.#backoffs.set(id, { count, leftMs: backoffMs });
+      // Without its role, the node may look healthy.
+      this.#avoid(node, (waitMsOf(before, id, node) ?? 0) * backoffFactor ** count);
+    }
+    const symptom = replaced[0]?.symptom ?? "silent";
     onRepair?.({
       group: is.name,
-      silent: namesOf(before, silent),
-      by: namesOf(after, demoted(is, was)),
-      silentMs: Math.max(0, ...silent.map((node) => silences!.get(node)!.ms)),
+      silent: namesOf(before, replaced.map(({ node }) => node)),
+      by,
+      silentMs: Math.max(0, ...replaced.map(({ ms }) => ms)),
+      ...symptom !== "silent" && { symptom },
+    });
+  }
+
+  /** The silent and sick members of the group, if this node coordinates it. */
+  #troubles(document: ClusterDocument, id: GroupId): Trouble[] {
+    const view = this.#options.view();
+    const [group, seen] = [groupIn(document, id), view.groups.find((one) => one.group === id)];
+    if (group === undefined || !seen?.coordinates) return [];
+    const down = silentIn(view);
+    const members = id === metaId ? [...new Set([...group.acceptors, ...seen.acceptors])] : membersOf(group);
+    return members.flatMap((node): Trouble[] => {
+      const waitMs = waitMsOf(document, id, node) ?? Infinity;
+      const [sickness, silentMs] = [sicknessOf(view, id, node), this.#silences.get(id)?.get(node)?.ms ?? 0];
+      if (down.includes(node) && (sickness === undefined || silentMs >= waitMs)) {
+        return [{ node, symptom: "silent", ms: silentMs, leftMs: waitMs - silentMs }];
+      }
+      if (sickness === undefined) return [];
+      const { symptom, ms } = sickness;
+      const factor = mayBeLoad(sickness) ? backoffFactor ** (this.#backoffs.get(id)?.count ?? 0) : 1;
+      // A node that is up may have had its last outage.
+      const leastMs = symptom === "intermittent" && !down.includes(node) ? sampleMs : -Infinity;
+      return [{ node, symptom, ms, leftMs: Math.max(waitMs * factor - ms, leastMs) }];
     });
   }
 
   /** Returns the same document unless this node should repair the group now. */
   #plan(document: ClusterDocument, id: GroupId): ClusterDocument {
     const view = this.#options.view();
-    const [group, seen] = [groupIn(document, id), view.groups.find((one) => one.group === id)];
-    if (group === undefined || !seen?.coordinates) return document;
-    const down = silentIn(view);
-    const members = id === metaId ? [...group.acceptors, ...seen.acceptors] : membersOf(group);
-    const overdueMs = (node: NodeId): number =>
-      (this.#silences.get(id)?.get(node)?.ms ?? 0) - (waitMsOf(document, id, node) ?? Infinity);
-    const failed = members.filter((node) => down.includes(node) && overdueMs(node) >= 0);
-    if (failed.length === 0) return document;
-    if (id === metaId) {
-      const voters = repairedVoters(document, down, seen.acceptors);
-      return voters === null ? document : setMetaVoters(document, voters);
-    }
-    const policy = policyOf(document, id)!;
-    if (awaitsTurn(document, policy, group, view) && failed.every((node) => overdueMs(node) < turnMsMax)) {
+    const due = this.#troubles(document, id).filter((one) =>
+      one.leftMs <= 0 && !isOverload(document, view, one)
+    );
+    if (due.length === 0) return document;
+    const [group, policy] = [groupIn(document, id)!, policyOf(document, id)];
+    if (
+      policy && awaitsTurn(document, policy, group, view) && due.every(({ leftMs }) => -leftMs < turnMsMax)
+    ) {
       MARK: mark?.("repair: a shard waits for its turn");
       return document;
     }
-    const absent = this.absentFrom(document, group);
-    return withGroupReplaced(document, repaired(document, policy, group, absent, failed));
+    const next = this.#replacing(document, group, due);
+    if (next !== document || policy === undefined) return next;
+    // The extra copy is dropped whenever the member responds.
+    const lost = due.filter(({ node }) => sicknessOf(view, id, node)?.symptom !== "intermittent")
+      .filter(({ symptom }) => symptom === "silent").map(({ node }) => node);
+    return withGroupReplaced(
+      document,
+      withExtraCopy(document, policy, group, this.absentFrom(document, group), lost),
+    );
   }
+
+  /** Replaces all these members, or else one: there may be too few spares, and a sick voter does not hold up a change. */
+  #replacing(
+    document: ClusterDocument,
+    group: GroupSpec,
+    troubles: readonly Trouble[],
+    absent: readonly NodeId[] = this.absentFrom(document, group),
+  ): ClusterDocument {
+    const without = (some: readonly Trouble[]): ClusterDocument => {
+      const failed = some.map(({ node }) => node);
+      if (group.id === metaId) {
+        const { acceptors } = this.#options.view().groups.find((seen) => seen.group === metaId)!;
+        const voters = repairedVoters(document, [...absent, ...failed], acceptors);
+        return voters === null ? document : setMetaVoters(document, voters);
+      }
+      const policy = policyOf(document, group.id)!;
+      // A node that has a shard already would be slower still.
+      const busy = some.every(({ symptom }) => symptom === "slow")
+        ? groupsOfShards(document, policy).flatMap(membersOf).filter((id) => !membersOf(group).includes(id))
+        : [];
+      return withGroupReplaced(
+        document,
+        repaired(document, policy, group, [...absent, ...busy, ...failed], failed),
+      );
+    };
+    const singles = troubles.length > 1 ? troubles : [];
+    return singles.reduce((next, one) => next === document ? without([one]) : next, without(troubles));
+  }
+
+  /** The members that are never replaced follow from the view, and are not reported here. */
+  #reports(document: ClusterDocument, id: GroupId): UnmetReason[] {
+    const troubles = this.#troubles(document, id).filter(({ leftMs }) => leftMs < Infinity);
+    const group = groupIn(document, id)!;
+    // Where every node has a replica, only votes move.
+    const isFixed = (node: NodeId): boolean =>
+      !group.acceptors.includes(node) &&
+      (id === metaId || !document.regions!.some(({ shards }) => shards !== undefined));
+    return troubles.filter(({ node }) => !isFixed(node))
+      .map((trouble) =>
+        reportOf(document, group, trouble, this.#prospect(document, group, trouble, troubles))
+      );
+  }
+
+  /** Runs the planner ahead of time, so that no repair is promised that it would not make. */
+  #prospect(
+    document: ClusterDocument,
+    group: GroupSpec,
+    trouble: Trouble,
+    all: readonly Trouble[],
+  ): Prospect {
+    const [view, policy] = [this.#options.view(), policyOf(document, group.id)];
+    if (view.groups.some((seen) => seen.group === metaId && seen.missing.length > 0)) {
+      return "no-configuration";
+    }
+    if (isOverload(document, view, trouble)) return "overload";
+    const absent = this.absentFrom(document, group);
+    const successors = (
+      without: readonly NodeId[],
+      troubles: readonly Trouble[] = all,
+    ): readonly NodeId[] | null => {
+      const next = groupIn(this.#replacing(document, group, troubles, without), group.id)!;
+      return demoted(group, next).includes(trouble.node) ? demoted(next, group) : null;
+    };
+    // A node without room is asked again from time to time, which is no reason for a promise.
+    const cramped = [...this.#reported].filter((id) => !membersOf(group).includes(id));
+    const by = successors([...absent, ...cramped]);
+    if (by !== null) {
+      return { by, awaitsTurn: policy !== undefined && awaitsTurn(document, policy, group, view) };
+    }
+    if (policy === undefined) return "no-gain";
+    if (successors(absent.filter((id) => !cramped.includes(id))) !== null) return "no-room";
+    if (successors(absent.filter((id) => !group.acceptors.includes(id)), [trouble]) !== null) {
+      return "other-voter";
+    }
+    if (trouble.symptom === "slow") return "no-spare";
+    const { region } = document.nodes.find(({ id }) => id === trouble.node)!;
+    const hasOthers = group.acceptors.includes(trouble.node) &&
+      document.nodes.some((node) =>
+        node.region === region && canVote(node) && !node.isDrained &&
+        ![...absent, ...group.acceptors].includes(node.id)
+      );
+    return hasOthers ? "no-domain" : "no-node";
+  }
+}
+
+/** Whether too much load could have this effect. */
+function mayBeLoad({ symptom }: Pick<Trouble, "symptom">): boolean {
+  return symptom !== "silent" && symptom !== "disk-full";
+}
+
+/** If more than a third of a region's hosts have such symptoms, the cause is load or this node, and not the member. */
+function isOverload(document: ClusterDocument, { sick = [] }: HealthView, trouble: Trouble): boolean {
+  if (!mayBeLoad(trouble)) return false;
+  const { region } = document.nodes.find(({ id }) => id === trouble.node)!;
+  const near = document.nodes.filter((node) => node.region === region).map(({ id }) => id);
+  const affected = near.filter((id) => sick.some((one) => one.node === id && mayBeLoad(one)));
+  const hostsOf = (ids: readonly NodeId[]): number => failingTogether(document, "hosts", ids).length;
+  return hostsOf(affected) > Math.max(1, hostsOf(near) / 3);
 }
 
 function noRoomText(document: ClusterDocument, group: GroupId, node: NodeId, shortage: Shortage): string {

@@ -30,6 +30,20 @@ export const reason = object({
   next: maybe(text, "The command to run next."),
 });
 
+export type SurvivalReport = Static<typeof SurvivalReport>;
+const SurvivalReport = object({
+  nodes: number,
+  hosts: maybe(number, "Absent if no voter has announced a host."),
+  zones: maybe(number, "Absent if no voter has announced a zone."),
+  regions: number,
+  quorumHost: maybe(text, "The host that can acknowledge a write alone."),
+  quorumZone: maybe(text, "The zone that can acknowledge a write alone."),
+});
+export const survival = maybe(
+  SurvivalReport,
+  "The further failures of each kind that it survives now, in the worst case; -1 without a quorum. Absent before 0.4.0.",
+);
+
 export type NodeConfig = Static<typeof NodeConfig>;
 export const NodeConfig = object({
   name: text,
@@ -63,6 +77,7 @@ export const GroupConfig = object({
     "The backup for which this group was closed when it was given up. Absent once it is open.",
   ),
   leaseHolders: maybe(texts, "The nodes that should hold a read lease. Absent if there are none."),
+  survival,
 });
 
 const write = object({
@@ -71,7 +86,7 @@ const write = object({
 }, "The farthest region that a write waits for, and the round trip to it.");
 const survives = object(
   { nodes: count, region: flag },
-  "How many acceptors may fail, and whether any one region may.",
+  "With all nodes up: how many may fail, and whether any one region may.",
 );
 const storedIn = about(texts, "The regions of the acceptors and learners.");
 const localIn = maybe(texts, "The regions in which linearizable reads are local. Absent if there are none.");
@@ -112,6 +127,7 @@ export const RegionConfig = object(
     rangeCount,
     write: orNull(write),
     survives: orNull(survives),
+    survival,
     storedIn,
     localIn,
   },
@@ -127,6 +143,7 @@ export const GlobalConfig = object({
   home: about(text, "The region of the preferred coordinator, from which `write` is measured."),
   write,
   survives,
+  survival,
   storedIn,
   localIn,
 });
@@ -220,6 +237,10 @@ export const ClusterConfig = object({
     "The groups that were given up, oldest first. `isRestored`: a restore has covered it, or an operator has accepted the loss.",
   ),
   restoredFrom: maybe(text, "The backup for which the cluster was bootstrapped."),
+  warnings: maybe(
+    list(reason),
+    "In the response to a change or its dry run: the groups that survive less afterwards.",
+  ),
   pending: about(texts, "One sentence for each change that is committed but not complete."),
   pendingReasons: maybe(list(reason), "`pending` as data, in the same order. Absent before 0.4.0."),
 });

@@ -16,6 +16,10 @@ export function domainsOf(
   return { ...zone !== undefined && { zone }, ...host !== undefined && { host } };
 }
 
+export function hasDomains({ host, zone }: Domains): boolean {
+  return host !== undefined || zone !== undefined;
+}
+
 type Located = Pick<ClusterNode, "name" | "region" | "host" | "zone">;
 
 /** Gives every node a host and a zone that are unique in the cluster. A host is in one zone, even if its nodes disagree. */

@@ -3,14 +3,13 @@
  * move only for a strict improvement, or when an acceptor leaves or has failed, so placement does not oscillate.
  */
 import type { NodeId } from "../../../core/ids.ts";
-import { majority } from "../../../core/quorum.ts";
 import type { NodeView } from "../../../core/view.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import { type ClusterDocument, type ClusterNode, metaAcceptorsMax } from "./document.ts";
 import { canVote } from "./refusals.ts";
-import { chooseApart, compareCosts, countOf, type Domains, located } from "./domains.ts";
-
-type Placed = Pick<ClusterNode, "region"> & Domains;
+import { chooseApart, compareCosts, countOf, located } from "./domains.ts";
+import { survivalOf } from "./survival.ts";
+import { majorityOf, weakening } from "./weakening.ts";
 
 /** Returns the peers that this node cannot reach. */
 export function silentIn({ peers }: NodeView): readonly NodeId[] {
@@ -52,7 +51,9 @@ export function betterVoters(
   const isBetter = isStuck
     ? compare(best, nodesOf(document, present)) >= 0
     : compare(best, nodesOf(document, acceptors)) > 0;
-  return isBetter && best.length > 0 ? inOrder(document, best) : null;
+  if (!isBetter || best.length === 0) return null;
+  const voters = inOrder(document, best);
+  return isSafe(document, isStuck ? present : acceptors, voters, down) ? voters : null;
 }
 
 /**
@@ -66,14 +67,24 @@ export function repairedVoters(
 ): readonly NodeId[] | null {
   const { acceptors } = document.meta;
   const best = bestLive(document, down, present);
-  // Votes that gather in the remaining regions would have to spread again after the outage.
-  if (criticalRegion(best) !== null && criticalRegion(nodesOf(document, acceptors)) === null) return null;
-  const margin = (ids: readonly NodeId[]): number =>
-    ids.filter((id) => !down.includes(id)).length - majority(ids.length);
+  const margin = (ids: readonly NodeId[]): number => survivalOf(document, majorityOf(ids), down).nodes;
   const voters = inOrder(document, best);
   const isStuck = acceptors.join() !== present.join() && acceptors.some((id) => down.includes(id));
   const isBetter = isStuck ? margin(voters) >= margin(present) : margin(voters) > margin(acceptors);
-  return isBetter && voters.length >= 3 ? voters : null;
+  return isBetter && voters.length >= 3 && isSafe(document, isStuck ? present : acceptors, voters, down)
+    ? voters
+    : null;
+}
+
+function isSafe(
+  document: ClusterDocument,
+  before: readonly NodeId[],
+  after: readonly NodeId[],
+  down: readonly NodeId[],
+): boolean {
+  // An operator has accepted the loss of a leaving node's vote.
+  return nodesOf(document, before).length < before.length ||
+    weakening(document, majorityOf(before), majorityOf(after), down) === null;
 }
 
 function bestLive(
@@ -87,16 +98,6 @@ function bestLive(
       !down.includes(id) && (!isDrained || voting.includes(id))
     ),
   );
-}
-
-/** The region without which these acceptors have no majority; null if there is none. */
-export function criticalRegion(acceptors: readonly Placed[]): string | null {
-  return critical("region", acceptors);
-}
-
-function critical(domain: keyof Placed, acceptors: readonly Placed[]): string | null {
-  const { length } = acceptors;
-  return [...countBy(domain, acceptors)].find(([, count]) => length - count < majority(length))?.[0] ?? null;
 }
 
 /** In order of preference: current acceptors, then those of other groups. Nodes that are down or drained come last. */
@@ -144,13 +145,14 @@ function spread(nodes: readonly ClusterNode[], count: number): readonly ClusterN
  * Above 0 if `a` is better: it survives any region, host or zone, or more failed nodes, or has a smaller share in its
  * largest region, or is on more hosts or zones.
  */
-function compare(a: readonly Placed[], b: readonly Placed[]): number {
+function compare(a: readonly ClusterNode[], b: readonly ClusterNode[]): number {
   if (a.length === 0 || b.length === 0) return a.length - b.length;
-  const merits = (some: readonly Placed[]): readonly number[] => [
-    ...(["region", "host", "zone"] as const).map((domain) => critical(domain, some) === null ? 1 : 0),
+  const merits = (some: readonly ClusterNode[]): readonly number[] => [
+    ...survivesOne(some),
     // A fourth acceptor tolerates no further failure. A second does not either, but keeps a second copy.
     some.length === 4 ? 3 : some.length,
-    -Math.max(...countBy("region", some).values()) / some.length,
+    -Math.max(...[...groupedBy(some, ({ region }) => region).values()].map(({ length }) => length)) /
+    some.length,
     countOf("host", some) - some.length,
     countOf("zone", some) - some.length,
   ];
@@ -169,8 +171,8 @@ function nodesOf({ nodes }: ClusterDocument, ids: readonly NodeId[]): ClusterNod
   return ids.flatMap((id) => able.get(id) ?? []);
 }
 
-function countBy(domain: keyof Placed, nodes: readonly Placed[]): ReadonlyMap<string, number> {
-  const counts = new Map<string, number>();
-  for (const { [domain]: name = "" } of nodes) counts.set(name, (counts.get(name) ?? 0) + 1);
-  return counts;
+/** For a region, a host and a zone: 1 if these acceptors survive any, otherwise 0. */
+function survivesOne(nodes: readonly ClusterNode[]): readonly number[] {
+  const { regions, hosts, zones } = survivalOf({ nodes }, majorityOf(nodes.map(({ id }) => id)));
+  return [regions, hosts, zones].map((failures) => Math.min(failures, 1));
 }

@@ -44,6 +44,8 @@ export interface Situation {
   readonly current: Roles;
   /** The current acceptors have not taken over yet, and may be waiting until all are up. */
   readonly isChanging?: boolean;
+  /** The nodes that get no vote, because the group would survive less. */
+  readonly barred?: readonly NodeId[];
 }
 
 type Policy = Omit<RegionPolicy, "group">;
@@ -145,13 +147,15 @@ function remoteCopies(
 }
 
 function planAcceptors(policy: Policy, situation: Situation, keepsAbsent: boolean): readonly NodeId[] {
-  const { nodes, current } = situation;
+  const { nodes, current, barred = [] } = situation;
   const votes = ({ id }: Candidate): boolean => current.acceptors.includes(id);
   // New acceptors may have to wait until all are up, so no vote moves for a better place while one is down.
   const holds = nodes.some((node) => votes(node) && node.isAbsent);
   const byRegion = new Map<string, readonly Candidate[]>();
   for (const [region, near] of groupedBy(nodes, ({ region }) => region)) {
-    const able = near.filter((node) => votes(node) || !node.isAbsent && !node.isDrained);
+    const able = near.filter((node) =>
+      votes(node) || !node.isAbsent && !node.isDrained && !barred.includes(node.id)
+    );
     const chosen = chooseApart(able, nodesPerShard, (node, onHost, inZone) => {
       const rank = claimToVote(policy, situation, node, keepsAbsent);
       const last = isLimited(policy, situation, region) ? effort(node) : [];

@@ -1,9 +1,10 @@
 /** Describes a region, or global data, in a few words. Shared by the CLI and the console. */
 import type { KeyRange } from "../../../core/topology.ts";
 import { textBinary } from "../../../services/memory/text.ts";
-import type { GlobalConfig, RegionConfig } from "../document/config_view.ts";
+import type { GlobalConfig, RegionConfig, SurvivalReport } from "../document/config_view.ts";
 import { prefixOf, prefixRange } from "../document/prefixes.ts";
 import { isAbridged, type Owner } from "../document/range_lists.ts";
+import { count } from "../../util/units.ts";
 
 const rangesShown = 3;
 
@@ -24,10 +25,28 @@ export function readText(placed: Placed, regions: number): string | null {
   return `no round trip in ${localIn.length === regions && regions > 1 ? "any region" : localIn.join(" ")}`;
 }
 
-export function survivesText({ survives }: Placed): string | null {
+/** With all nodes up. Scripts read this text, so it names a host only where it would otherwise mislead. */
+export function survivesText({ survives, survival }: Placed): string | null {
   if (survives === null) return null;
-  const nodes = `${survives.nodes} ${survives.nodes === 1 ? "node" : "nodes"}`;
-  return survives.region ? `any region or ${nodes}` : survives.nodes === 0 ? "no failure" : nodes;
+  const { nodes, region } = survives;
+  return survivalText({ nodes, regions: region ? 1 : 0, ...survival?.quorumHost && { hosts: 0 } });
+}
+
+/** Nodes before 0.4.0 report only what is survived with all nodes up. */
+export function survivesNowText(placed: Placed): string | null {
+  return placed.survival === undefined ? survivesText(placed) : survivalText(placed.survival);
+}
+
+/** Such as "1 zone, 1 host or 2 nodes", or "1 node, but no host". */
+export function survivalText({ nodes, hosts, zones, regions }: SurvivalReport): string {
+  if (nodes < 1) return nodes < 0 ? "no quorum" : "no failure";
+  const wider = [
+    ...regions > 0 ? [regions === 1 ? "any region" : count(regions, "region")] : [],
+    ...zones ? [count(zones, "zone")] : [],
+    ...hosts ? [count(hosts, "host")] : [],
+  ].join(", ");
+  const limit = hosts === 0 ? ", but no host" : zones === 0 ? ", but no zone" : "";
+  return `${wider && `${wider} or `}${count(nodes, "node")}${limit}`;
 }
 
 export function storedText({ storedIn }: Placed, regions: number): string | null {

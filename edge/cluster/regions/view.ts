@@ -9,6 +9,7 @@ import type {
 } from "../document/config_view.ts";
 import { distanceMs, roundTripMs } from "./distances.ts";
 import { isGlobal, type RegionPolicy, shardsOf } from "../document/policy.ts";
+import { type Survival, survivalOf } from "../document/survival.ts";
 
 type Cluster = Pick<ClusterConfig, "nodes" | "groups">;
 
@@ -22,9 +23,10 @@ export interface Layout extends Pick<RegionConfig, "storedIn" | "localIn"> {
 /** `policies` supply measured round trips. */
 export function layoutOf(
   { nodes }: Pick<Cluster, "nodes">,
-  { acceptors, learners, q1, q2, leaseHolders = [] }: GroupConfig,
+  group: GroupConfig,
   policies: readonly RegionPolicy[] = [],
 ): Layout {
+  const { acceptors, learners, q2, leaseHolders = [] } = group;
   const regionsOf = (names: readonly string[]): string[] =>
     names.flatMap((name) => nodes.find((node) => node.name === name)?.region ?? []);
   const voters = regionsOf(acceptors);
@@ -36,17 +38,32 @@ export function layoutOf(
   const localIn = [...new Set(regionsOf(leaseHolders))];
   // A write waits for a quorum, and for every holder.
   const region = nearest([nearest(voters)[q2 - 1] ?? home, ...localIn]).at(-1)!;
-  const spare = acceptors.length - Math.max(q1, q2);
   const stores = regionsOf(learners);
-  const outlasts = (lost: string): boolean =>
-    voters.filter((one) => one === lost).length <= spare && stores.some((one) => one !== lost);
+  const survival = configuredSurvival({ nodes }, group);
   return {
     home,
     write: { region, roundTripMs: roundTripMs(from, region) },
-    survives: { nodes: spare, region: voters.every(outlasts) },
+    survives: { nodes: Math.max(0, survival.nodes), region: survival.regions > 0 },
     storedIn: [...new Set([...voters, ...stores])],
     ...localIn.length > 0 && { localIn },
   };
+}
+
+/** What the group survives with all nodes up. It needs no field that earlier releases lack. */
+export function configuredSurvival(
+  cluster: Pick<Cluster, "nodes">,
+  { acceptors, learners = [], q1, q2 }: Pick<GroupConfig, "acceptors" | "q1" | "q2"> & Partial<GroupConfig>,
+): Survival {
+  return survivalOf(cluster, {
+    acceptors: idsIn(cluster, acceptors),
+    learners: idsIn(cluster, learners),
+    q1,
+    q2,
+  });
+}
+
+export function idsIn({ nodes }: Pick<Cluster, "nodes">, names: readonly string[]): number[] {
+  return nodes.filter(({ name }) => names.includes(name)).map(({ id }) => id);
 }
 
 /** Undefined if no data is global. */

@@ -15,6 +15,10 @@ import { shardingFlags } from "../regions/sharding.ts";
 import { mayCut } from "../regions/together.ts";
 import { newBatches, newJobs, newMoves } from "./moves.ts";
 import type { Facts } from "./rule.ts";
+import { everyGroup } from "../../../core/view.ts";
+import { unavailableIn } from "../document/sickness.ts";
+import { quorumsOf } from "../document/voters.ts";
+import { mustYieldVotes, weakening } from "../document/weakening.ts";
 
 export function assertWithinPolicy(before: ClusterDocument, after: ClusterDocument): void {
   assertMembers(before, after);
@@ -23,16 +27,20 @@ export function assertWithinPolicy(before: ClusterDocument, after: ClusterDocume
   assertMoves(before, after);
 }
 
-export function assertSurvival(before: ClusterDocument, after: ClusterDocument, { down }: Facts): void {
+export function assertSurvival(before: ClusterDocument, after: ClusterDocument, { down, view }: Facts): void {
+  const groups = new Map(allGroups(after).map((group) => [group.id, group]));
   for (const old of allGroups(before)) {
-    const group = allGroups(after).find(({ id }) => id === old.id) ?? old;
+    const [group = old, policy] = [groups.get(old.id), policyOf(after, old.id)];
     // A group that leaves its policy is empty.
-    if (group === old || policyOf(after, old.id) === undefined && policyOf(before, old.id) !== undefined) {
-      continue;
-    }
-    const [was, is] = [survivalOf(before, old, down), survivalOf(after, group, down)];
+    if (group === old || policy === undefined && policyOf(before, old.id) !== undefined) continue;
+    if (weakening(after, old, group, down) === null || mustYieldVotes(after, policy, old)) continue;
+    // A change that waits for a failed node may be withdrawn: the group has never had its votes.
+    const seen = everyGroup(view).find((one) => one.group === old.id);
+    const inOffice = seen?.acceptors.length ? quorumsOf(old, seen.acceptors, {}) : old;
     holds(
-      is.nodes >= was.nodes && (is.region || !was.region),
+      weakening(after, old, group, unavailableIn(view, old.id)) === null ||
+        old === before.meta &&
+          (weakening(after, inOffice, group, down) === null || mustYieldVotes(after, policy, inOffice)),
       `an automatic change of group ${group.name} would lower what it survives`,
     );
   }
@@ -113,20 +121,6 @@ function commonPolicy(document: ClusterDocument, source: GroupId, target: GroupI
     "an automatic move would alter the policy of keys or logs",
   );
   return policy!;
-}
-
-/** How many more acceptors may fail, and whether those of any one region may. */
-function survivalOf(
-  document: ClusterDocument,
-  { acceptors, q1, q2 }: GroupSpec,
-  down: readonly NodeId[],
-): { readonly nodes: number; readonly region: boolean } {
-  const voters = regionsOf(document, acceptors.filter((id) => !down.includes(id)));
-  const nodes = voters.length - Math.max(q1, q2);
-  return {
-    nodes,
-    region: nodes > 0 && voters.every((lost) => voters.filter((one) => one === lost).length <= nodes),
-  };
 }
 
 function regionsOf({ nodes }: ClusterDocument, ids: readonly NodeId[]): string[] {

@@ -35,8 +35,8 @@ export const rules: Readonly<Record<string, Rule>> = {
     exempt: ["recovery"],
   },
   "within-policy": { check: assertWithinPolicy, exempt: asked },
-  // A policy may ask for less than its group has.
-  "survival": { check: assertSurvival, exempt: [...asked, "keeper"] },
+  // The reconciler moves votes when a node has joined.
+  "survival": { check: assertSurvival, exempt: asked.filter((actor) => actor !== "reconciler") },
 };
 
 /** Throws the refusal of the first rule that the change breaks. */

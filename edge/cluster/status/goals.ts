@@ -8,6 +8,7 @@ import { isInvited } from "../document/refusals.ts";
 import type { UnmetReason } from "../document/unmet.ts";
 import { changeGoals, movesIn } from "./move_status.ts";
 import { awaitedPolicies, withOutlook } from "./pending.ts";
+import { concentratedVotes, sickMembers } from "./survivals.ts";
 
 /** `document` is null until the first change. */
 export function derivedGoals(
@@ -18,6 +19,8 @@ export function derivedGoals(
 ): UnmetReason[] {
   return [
     ...missingReplicas(topology, document, view, now),
+    ...sickMembers(document ?? topology, view),
+    ...document === null ? [] : concentratedVotes(document),
     ...document === null
       ? awaitedPolicies(topology).map(withOutlook)
       : changeGoals(document, view, movesIn(document, view)),

@@ -7,14 +7,16 @@ import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { pendingLosses } from "../recovery/give_up.ts";
 import { silentIn } from "../document/placement.ts";
-import { isGlobal, type RegionPolicy, shardsOf, titleOf } from "../document/policy.ts";
-import { placed } from "../changes/regions/roles.ts";
+import { isGlobal, type RegionPolicy, titleOf } from "../document/policy.ts";
+import { groupsOfShards, placed } from "../changes/regions/roles.ts";
 import { emptyingProblem, shardStepDelayMs, stepIfUp } from "../changes/regions/shards.ts";
 import { unacknowledgedBy } from "../changes/removal.ts";
 import { quoted } from "../document/refusals.ts";
 import { hasSettled } from "../document/voters.ts";
 import type { UnmetReason } from "../document/unmet.ts";
 import { awaitingStore } from "../regions/sharding.ts";
+import { unfitFor } from "../document/sickness.ts";
+import { unfitSpares } from "../changes/regions/repair.ts";
 
 /** What happens next, for each kind that `pending` has. */
 const outlooks: Readonly<Record<PendingKind, Pick<UnmetReason, "outlook" | "needsOperator">>> = {
@@ -131,13 +133,13 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): Pendi
         },
       ];
     }
-    const isPlaced = shardsOf(policy).every((id) =>
-      document.groups.includes(placed(document, policy, down, false, id))
+    const isPlaced = groupsOfShards(document, policy).every((group) =>
+      placed(document, policy, [...down, ...unfitFor(view, group)], false, group.id) === group
     );
     const its = policy.moreGroups === undefined ? "its group" : "its shards";
     return [
       ...isPlaced ? [] : [adapting(policy, `${its} to the nodes that have changed`)],
-      ...pendingShards(document, policy, down),
+      ...pendingShards(document, policy, [...down, ...unfitSpares(document, policy, view)]),
     ];
   });
   return [

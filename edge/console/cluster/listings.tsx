@@ -14,7 +14,7 @@ import {
   shardNames,
   sparesOf,
 } from "../../cluster/regions/owner.ts";
-import { ownedText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
+import { ownedText, readText, storedText, survivesNowText, writeText } from "../../cluster/regions/text.ts";
 import { placeOf } from "../../util/places.ts";
 import { isAlive } from "../api/cluster.ts";
 import { holds, type Owner } from "../api/placement.ts";
@@ -102,7 +102,7 @@ function regions(state: State): Listing {
         ownedText(state.config, region, name),
         lost.length > 0 ? "unavailable: no coordinator" : writeText(region),
         lost.length > 0 ? null : readText(region, all.length),
-        survivesText(region),
+        survivesNowText(region),
         storedText(region, all.length),
       ],
     };
@@ -123,7 +123,7 @@ function regions(state: State): Listing {
         ownedText(state.config, global),
         isLost ? "unavailable: no coordinator" : writeText(global),
         isLost ? null : readText(global, all.length),
-        survivesText(global),
+        survivesNowText(global),
         storedText(global, all.length),
       ],
     });

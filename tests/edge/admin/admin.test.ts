@@ -97,6 +97,7 @@ describe.each(["embedded", "over HTTP"])("admin, %s", (kind) => {
       keys: [{ from: "", to: null }],
       write: { region: "local", roundTripMs: 0 },
       survives: { nodes: 0, region: false },
+      survival: { nodes: 0, regions: 0 },
       storedIn: ["local"],
     }]);
     expect((await admin.addRegion("local", { replicas: "all" })).version).toBe(version);

@@ -18,7 +18,14 @@ const regions = Object.keys(three).map((name) => ({ name }));
 const regional = founded(three, { regions });
 
 const controlOf = (topology: ClusterDocument): ClusterControl =>
-  new ClusterControl({ configStore: null, topology, keys: () => ({}) } as unknown as ControlOptions);
+  new ClusterControl(
+    {
+      configStore: null,
+      topology,
+      keys: () => ({}),
+      view: () => ({ groups: [], peers: [] }),
+    } as unknown as ControlOptions,
+  );
 const configOf = (document: ClusterDocument): ClusterConfig => controlOf(document).config();
 const lines = (findings: readonly Finding[]): string[] =>
   findings.map(({ what, text, remedy }) => `${what} ${text} → ${remedy}`);

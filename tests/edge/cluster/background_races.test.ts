@@ -12,7 +12,7 @@ import { Balancer } from "../../../edge/cluster/controllers/balancer/balancer.ts
 import { balanceReports } from "../../../edge/cluster/regions/balance/calls.ts";
 import type { NodeUsage, UsageRequest } from "../../../edge/cluster/regions/balance/usage.ts";
 import { pollMs, RegionKeeper } from "../../../edge/cluster/controllers/keeper.ts";
-import { type Repair, Repairer, sampleMs } from "../../../edge/cluster/controllers/repairer.ts";
+import { type Repair, Repairer } from "../../../edge/cluster/controllers/repairer.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { MoveMismatch } from "../../../services/call/move_steps.ts";
 import { failure } from "../../harness/failure.ts";
@@ -20,6 +20,7 @@ import { fake, platformOn } from "../../harness/fakes.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
 import { after, keyMove, moving, plain, roundRobin, sharded, Store, viewOf } from "./documents.ts";
 import { copied, founded, withFields } from "./regional.ts";
+import { sampleMs } from "../../../edge/cluster/controllers/member_health.ts";
 
 const unreachable = new CarillonError("unreachable", "Cannot call the node");
 const noRoom = { of: "disk", neededBytes: 2, freeBytes: 1 };

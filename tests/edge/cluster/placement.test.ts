@@ -116,6 +116,7 @@ test("the coordinator spreads the votes of an existing cluster, once a node has 
 test("doctor warns if one of several regions has the majority", () => {
   const findings = (regions: string, acceptors: readonly number[]): string[] => {
     const nodes = [...regions].map((region, n) => ({
+      id: n + 1,
       name: `n${n + 1}`,
       region,
       state: "member",

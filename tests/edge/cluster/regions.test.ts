@@ -470,14 +470,17 @@ describe("the coordinator of a region's group", () => {
     expect(voters(state.document, "a")).toBe("a-1 b-1 c-1");
     state.rttMs = { b: 200, c: 60, d: 30 };
     await run("sample", 3);
+    await run("poll", 4);
     expect(voters(state.document, "a")).toBe("a-1 c-1 d-1");
     state.rttMs = { b: 58, c: 60, d: 30 };
     await run("sample", 30);
+    await run("poll", 4);
     for (let sample = 0; sample < 200; sample++) {
       state.rttMs = { b: 50 + sample % 7, c: sample % 10 ? 400 : 65, d: 30 };
       await run("sample", 1);
+      await run("poll", 4);
     }
-    expect([state.changes, voters(state.document, "a")]).toEqual([2, "a-1 c-1 d-1"]);
+    expect([state.changes, voters(state.document, "a")]).toEqual([3, "a-1 c-1 d-1"]);
     expect(surveyed).toEqual(["2,3,4", "2,3,4", "2,3,4"]);
   });
 

@@ -24,7 +24,7 @@ import { type ClusterInput, parseCluster } from "../../../edge/cluster/regions/i
 import { RegionKeeper, sampleMs } from "../../../edge/cluster/controllers/keeper.ts";
 import { withLeaseHolders } from "../../../edge/cluster/changes/regions/leases.ts";
 import { policyOf, type RegionPolicy } from "../../../edge/cluster/document/policy.ts";
-import { repaired } from "../../../edge/cluster/changes/regions/repair.ts";
+import { repaired, withExtraCopy } from "../../../edge/cluster/changes/regions/repair.ts";
 import {
   groupsOfShards,
   membersOf,
@@ -37,6 +37,7 @@ import { resolveOptions } from "../../../edge/node/resolve.ts";
 import { runtime } from "#runtime";
 import { testSeed } from "../../harness/seed.ts";
 import { copied, joined, nodeCalled, withFields, withShard } from "./regional.ts";
+import type { Sickness } from "../../../edge/cluster/document/sickness.ts";
 
 const idsOf = ({ nodes }: ClusterDocument, names: string) =>
   names.split(" ").map((name) => nodes.find((node) => node.name === name)!.id);
@@ -309,7 +310,13 @@ describe("shards", () => {
       ) {
         const free = able.filter(({ name }) => spares(document).split(" ").includes(name));
         const others = own.filter((node) => node !== lent);
-        expect(free.filter((node) => countOf("host", [...others, node]) >= countOf("host", own))).toEqual([]);
+        expect(
+          free.filter((node) =>
+            (["host", "zone"] as const).every((kind) =>
+              countOf(kind, [...others, node]) >= countOf(kind, own)
+            )
+          ),
+        ).toEqual([]);
       }
     }
   }
@@ -331,11 +338,29 @@ describe("a repair", () => {
     expect(replicas(healed(start, idsOf(start, "c1")))).toEqual(["a1 b1 c2", "a2 b2 c2"]);
   });
 
-  test("uses a host twice when one of three is lost, until that returns", () => {
-    const start = sharded("a1 b1 c1 a2 b2 c2");
-    const document = healed(start, idsOf(start, "c1 c2"));
-    expect(replicas(document)).toEqual(["a1 a2 b1", "a1 a2 b2"]);
-    expect(replicas(kept(document)).map((list) => list.replace(/\d/g, ""))).toEqual(["a b c", "a b c"]);
+  test("moves no vote when one of three hosts or zones is lost", () => {
+    for (const names of ["a1 b1 c1 a2 b2 c2", "a1@x b1@y c1@z d1@x e1@y c2@z f1@x"]) {
+      const start = sharded(names);
+      expect(voters(healed(start, idsOf(start, "c1 c2")))).toEqual(voters(start));
+    }
+  });
+
+  test("borrows a node in the member's zone before it takes a spare in another, and keeps it", () => {
+    const start = sharded("a1@x b1@y c1@z d1@x e1@y f1@z g1@x");
+    expect(voters(kept(healed(start, [3]), () => [3]))).toEqual(["a1 b1 f1", "d1 e1 f1"]);
+  });
+
+  test("gives a spare a copy without a vote, which a drain does not turn into one", () => {
+    const start = sharded("a1 b1 c1 a2 b2");
+    const extended = (now: ClusterDocument) =>
+      kept(
+        withGroupReplaced(now, withExtraCopy(now, now.regions![0]!, shards(now)[0]!, [3], [3])),
+        () => [3],
+      );
+    const document = drainNode("a1", true)(extended(extended(start)), [3]);
+    expect([voters(document), replicas(document)]).toEqual([["a1 b1 c1"], ["a1 a2 b1 c1"]]);
+    expect(replicas(kept(extended(start)))).toEqual(["a1 b1 c1"]);
+    expect(replicas(healed(joined(extended(start), "d1"), [3]))).toEqual(["a1 b1 d1"]);
   });
 
   test("ends with every shard in three zones again when a lost one returns", () => {
@@ -372,7 +397,13 @@ describe("a repair", () => {
 describe("a shard's coordinator", () => {
   /** Node 1, which coordinates the first shard. */
   function keeperOf(start: ClusterDocument) {
-    const state = { document: start, coordinates: 1, down: [] as number[], lastSeenAt: 0 };
+    const state = {
+      document: start,
+      coordinates: 1,
+      down: [] as number[],
+      lastSeenAt: 0,
+      sick: [] as Sickness[],
+    };
     const epochOf = (at: number) => state.document.groups[at]?.epoch?.number ?? 0;
     const view = () =>
       ({
@@ -383,6 +414,7 @@ describe("a shard's coordinator", () => {
           acceptors: [1],
           epoch: epochOf(0),
         }],
+        sick: state.sick,
         outside: [{ group: 2, coordinator: 4, acceptors: [4], epoch: epochOf(1) }],
         peers: start.nodes.slice(1).map(({ id }) => (
           { node: id, suspected: state.down.includes(id), lastSeenAt: state.lastSeenAt, incarnation: 1 }
@@ -402,7 +434,7 @@ describe("a shard's coordinator", () => {
     };
     return { state, keeper, after };
   }
-  const four = sharded("a1@x b1@y c1@z d1@x", { replaceAfterMs: 60_000 });
+  const four = sharded("a1@x b1@y c1@z d1@y", { replaceAfterMs: 60_000 });
 
   test("waits again when it has just taken over, or has heard the member", async () => {
     const { state, after } = keeperOf(four);
@@ -418,7 +450,7 @@ describe("a shard's coordinator", () => {
   });
 
   test("takes a member back once it has been up for a while", async () => {
-    const { state, after } = keeperOf(four);
+    const { state, after } = keeperOf(sharded("a1 b1 c1 d1 e1 f1", { replaceAfterMs: 60_000 }));
     state.down = [2];
     expect(await after(100)).toBe("a1 c1 d1");
     [state.document, state.down] = [copied(state.document), []];
@@ -441,6 +473,34 @@ describe("a shard's coordinator", () => {
     state.down = [2];
     expect(await after(3_600)).toBe("a1 b1 c1");
     expect(await after(62)).toBe("a1 c1 h1");
+  });
+
+  const slow = (node: number, ms: number): Sickness => ({ node, symptom: "slow", ms });
+
+  test("replaces no slow member while many hosts are slow, and waits longer after each one", async () => {
+    const { state, after } = keeperOf(sharded("a1 b1 c1 d1 e1", { replaceAfterMs: 60_000 }));
+    state.sick = [slow(2, 60_000), slow(3, 60_000)];
+    expect(await after(2)).toBe("a1 b1 c1");
+    state.sick = [slow(2, 60_000)];
+    expect(await after(2)).toBe("a1 c1 d1");
+    [state.document, state.sick] = [copied(state.document), [slow(4, 238_000)]];
+    expect(await after(2)).toBe("a1 c1 d1");
+    state.sick = [slow(4, 240_000)];
+    expect(await after(2)).toBe("a1 c1 e1");
+  });
+
+  test("borrows a node for a stalled member, but not for a slow one", async () => {
+    const { state, after } = keeperOf(sharded("a1 b1 c1 d1 e1 f1", { replaceAfterMs: 60_000 }));
+    state.sick = [slow(2, 60_000)];
+    expect(await after(2)).toBe("a1 b1 c1");
+    state.sick = [{ node: 2, symptom: "stalled", ms: 60_000 }];
+    expect(await after(2)).toBe("a1 c1 d1");
+  });
+
+  test("replaces one of two full members if there is one spare", async () => {
+    const { state, after } = keeperOf(four);
+    state.sick = [2, 3].map((node) => ({ node, symptom: "disk-full", ms: 60_000 }));
+    expect(await after(2)).toBe("a1 c1 d1");
   });
 
   test("has nothing to do in a region that has not opted in, and a spare never has", () => {
@@ -475,6 +535,11 @@ describe("the configuration group", () => {
     expect(without([2])).toEqual([1, 3, 4, 5, 6]);
     expect(without([2, 6])).toBeNull();
     expect(without([2, 3])).toEqual([1, 4, 5]);
+  });
+
+  test("stays on one of three hosts that is down", () => {
+    const document = setMetaVoters(announced("a1 b1 c1 a2 b2 c2"), [1, 2, 3, 4, 5]);
+    expect(repairedVoters(document, [2, 5], document.meta.acceptors)).toBeNull();
   });
 
   test("stays in a region that is down", () => {

@@ -9,17 +9,13 @@ import type { Snapshot } from "./shards.ts";
 
 type Domains = Sharding["domains"];
 
-/**
- * Throws if the planner knew of a better choice. Returns other violations, which are frequent and must not hide later checks.
- * `failed`: the nodes that had been silent or full by then. They excuse nothing, but tell one defect from another.
- */
+/** `failed`: the nodes that had been silent or full by then. They excuse nothing, but tell one defect from another. */
 export function checkHosts(
   domains: Domains,
   before: Snapshot,
   after: Snapshot,
   failed: ReadonlySet<NodeId>,
-): Violation[] {
-  const deferred: Violation[] = [];
+): void {
   const placed = after.regions!.flatMap(({ group, moreGroups = [] }) => [group, ...moreGroups]);
   const shards = after.regions!.flatMap(({ moreGroups = [] }) => moreGroups);
   for (const group of [...after.groups.filter(({ id }) => placed.includes(id)), after.meta]) {
@@ -28,16 +24,13 @@ export function checkHosts(
     const wasSafe = old === undefined ? shards.includes(group.id) : decisiveHost(domains, old) === undefined;
     if (host === undefined || !wasSafe) continue;
     if (orderedPartOf(before) !== orderedPartOf(after) && excused("ordered-placement")) continue;
-    const { text, hadChoice } = circumstances(domains, after, group, old, failed);
-    const violation = new Violation(
+    const text = circumstances(domains, after, group, old, failed);
+    throw new Violation(
       "hosts",
       `an automatic change lets host ${host} stop ${group.name}: version ${after.version} moves its votes from ` +
         `[${old?.acceptors ?? ""}] to [${group.acceptors}], ${text}`,
     );
-    if (hadChoice) throw violation;
-    deferred.push(violation);
   }
-  return deferred;
 }
 
 /** A host without which the group has no quorum. */
@@ -57,12 +50,12 @@ function circumstances(
   group: GroupSpec,
   old: GroupSpec | undefined,
   failed: ReadonlySet<NodeId>,
-): { readonly text: string; readonly hadChoice: boolean } {
+): string {
   const unknown = nodes.find(({ id, host }) =>
     host === undefined && group.acceptors.includes(id) && domains[id]?.host === decisiveHost(domains, group)
   );
   if (unknown !== undefined) {
-    return { text: `before ${unknown.name} has announced its host`, hadChoice: false };
+    return `before ${unknown.name} has announced its host`;
   }
   const others = nodes.filter((node) =>
     node.id in domains && !group.acceptors.includes(node.id) && !failed.has(node.id) &&
@@ -71,10 +64,7 @@ function circumstances(
   );
   const hasFailed = old?.acceptors.some((node) => failed.has(node) && !group.acceptors.includes(node));
   const why = hasFailed ? "to replace a failed voter" : "although no voter has failed";
-  return {
-    text: `${why}, with ${others.length} healthy candidates on other hosts`,
-    hadChoice: !hasFailed || others.length > 0,
-  };
+  return `${why}, with ${others.length} healthy candidates on other hosts`;
 }
 
 /** What only an operator changes. */

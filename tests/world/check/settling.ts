@@ -2,7 +2,7 @@
  * After healing, a region with shards must reach the shape that its policy asks for, stop moving keys under a steady load,
  * and serve without the configuration group.
  */
-import type { Millis } from "../../../core/ids.ts";
+import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { setRegion } from "../../../edge/cluster/changes/regions/changes.ts";
 import { demand } from "../../sim/oracle/violation.ts";
@@ -17,6 +17,7 @@ import { owedChanges } from "./changes.ts";
 import { decisiveHost } from "./hosts.ts";
 import { ownerOf } from "./residency.ts";
 import { shardsIn } from "./shards.ts";
+import type { GroupSpec } from "../../../core/topology.ts";
 
 const shapeMs: Millis = 30_000;
 /** The balancer judges by six windows. */
@@ -81,7 +82,19 @@ function flawOf(world: World): string | null {
   if (shards === undefined) return groups.length > 1 ? flaw("it still has shards") : null;
   const fitting = Math.max(1, Math.floor(members.length / 3));
   if (groups.length > (shards === "auto" ? fitting : shards)) return flaw("it has too many shards");
-  const unrepaired = groups.flatMap(({ acceptors, learners }) => [...acceptors, ...learners])
+  const { domains } = world.plan.sharding!;
+  // A vote stays if any successor would let one host stop the group.
+  const mustStay = (group: GroupSpec, node: NodeId): boolean =>
+    broken.has(node) && group.acceptors.includes(node) &&
+    home.filter(({ id }) => !group.acceptors.includes(id)).every(({ id }) =>
+      decisiveHost(domains, {
+        ...group,
+        acceptors: group.acceptors.map((one) => one === node ? id : one),
+      }) !== undefined
+    );
+  const unrepaired = groups.flatMap((group) =>
+    [...group.acceptors, ...group.learners].filter((node) => !mustStay(group, node))
+  )
     .find((node) => broken.has(node) && members.some(({ id }) => id === node));
   if (unrepaired !== undefined) return flaw(`n${unrepaired} is not replaced`);
   if (home.some(({ isDrained }) => isDrained)) return null;
@@ -95,7 +108,15 @@ function flawOf(world: World): string | null {
   const canFill = balance !== false && home.length > 0 && pinned === undefined &&
     !has(world.plan, "key-moves");
   if (canFill && groups.some(({ keys }) => keys.length === 0)) return flaw("a shard has no keys");
-  if (replicas.some(({ length }) => length !== Math.min(3, home.length))) {
+  // Only a spare takes the copy of a voter that stays.
+  const isSpareLeft = home.some(({ id }) => !replicas.flat().includes(id));
+  const mayLack = (group: GroupSpec): boolean =>
+    !isSpareLeft && group.acceptors.some((node) => mustStay(group, node));
+  if (
+    replicas.some(({ length }, at) =>
+      length !== Math.min(3, home.length) && !(length === 2 && mayLack(groups[at]!))
+    )
+  ) {
     return flaw("a shard lacks three replicas");
   }
   if (!fit(groups.length)) return null;

@@ -9,7 +9,7 @@ import { silentIn } from "../../../edge/cluster/document/placement.ts";
 import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
 import type { RegionPolicy } from "../../../edge/cluster/document/policy.ts";
 import type { RunningNode } from "../../../edge/node/start_node.ts";
-import { demand, type Violation } from "../../sim/oracle/violation.ts";
+import { demand } from "../../sim/oracle/violation.ts";
 import { has } from "../features/feature.ts";
 import { shardedRegion, tenantsPrefix } from "../features/shards.ts";
 import type { World } from "../world.ts";
@@ -31,7 +31,6 @@ export class ShardChanges {
   readonly #snapshots = new Map<number, Snapshot>();
   /** For each node that has been silent or full, the newest version when that was first seen. */
   readonly #failedAt = new Map<NodeId, number>();
-  readonly #deferred: Violation[] = [];
 
   constructor(world: World) {
     this.#world = world;
@@ -86,18 +85,10 @@ export class ShardChanges {
       this.#checkSurvival(before, after, require);
       this.#count(before, after);
     }
-    // Newest first, or a brief flaw while the nodes announce their hosts would hide a later one.
-    for (const [at, after] of [...all.slice(1).entries()].reverse()) {
+    for (const [at, after] of all.slice(1).entries()) {
       const failed = [...this.#failedAt].flatMap(([node, version]) => version <= after.version ? [node] : []);
-      this.#deferred.push(
-        ...checkHosts(this.#world.plan.sharding!.domains, all[at]!, after, new Set(failed)),
-      );
+      checkHosts(this.#world.plan.sharding!.domains, all[at]!, after, new Set(failed));
     }
-  }
-
-  /** Call this after the other checks. */
-  checkDeferred(): void {
-    if (this.#deferred.length > 0) throw this.#deferred[0];
   }
 
   /** Invariants 1 and 3. */

@@ -1,6 +1,5 @@
 /** Applies the regions' policies to the groups of the stored configuration. */
 import type { GroupId, NodeId } from "../../../../core/ids.ts";
-import { majority } from "../../../../core/quorum.ts";
 import { type GroupSpec, newcomersOf } from "../../../../core/topology.ts";
 import { groupedBy } from "../../../../services/memory/grouped.ts";
 import { type ClusterDocument, type ClusterNode, withGroupReplaced } from "../../document/document.ts";
@@ -10,6 +9,8 @@ import { withVoters } from "../../document/voters.ts";
 import { chooseApart, compareCosts, countOf, located } from "../../document/domains.ts";
 import { type Candidate, planRoles, type Roles, type Situation } from "../../regions/plan.ts";
 import { nodesPerShard, policyOf, type RegionPolicy, shardsOf } from "../../document/policy.ts";
+import { failingTogether } from "../../document/survival.ts";
+import { majorityOf, mustYieldVotes, weakening } from "../../document/weakening.ts";
 
 export const noRoles: Roles = { acceptors: [], learners: [] };
 
@@ -92,8 +93,28 @@ export function placed(
 ): GroupSpec {
   const group = document.groups.find(({ id }) => id === shard)!;
   const situation = situationOf(document, rolesOf(group), down, { policy, group, failed });
-  const roles = planRoles(policy, { ...situation, isChanging });
-  return roles.acceptors.length === 0 ? group : withRoles(group, roles);
+  const plan = (barred: readonly NodeId[]): GroupSpec => {
+    const roles = planRoles(policy, { ...situation, isChanging, barred });
+    return roles.acceptors.length === 0 ? group : withRoles(group, roles);
+  };
+  // The planner ranks single nodes. If its choice would weaken the group, it chooses again without the most crowded one.
+  for (const barred: NodeId[] = [];;) {
+    const next = plan(barred);
+    // Passing a node over must not leave votes where the policy allows none.
+    if (barred.length > 0 && [group, next].every((one) => mustYieldVotes(document, policy, one))) {
+      return plan([]);
+    }
+    // Only a repair may settle for less than the group has with all nodes up.
+    const kind = weakening(document, group, next, down) ??
+      (failed.length > 0 || isChanging ? null : weakening(document, group, next, []));
+    if (kind === null) return next;
+    const crowded = failingTogether(document, kind, next.acceptors).flat().find(({ id }) =>
+      !group.acceptors.includes(id)
+    );
+    if (crowded !== undefined) barred.push(crowded.id);
+    else if (mustYieldVotes(document, policy, group)) return plan([]);
+    else return withLearners(group, [...new Set([...learnersOf(next), ...group.acceptors])]);
+  }
 }
 
 /** Places every shard of the policy. Each sees the nodes that those before it have taken. */
@@ -106,8 +127,7 @@ export function placedAll(
 }
 
 export function withRoles(group: GroupSpec, { acceptors, learners }: Roles): GroupSpec {
-  const quorum = majority(acceptors.length);
-  return withVoters(withLearners(group, learners), { acceptors, q1: quorum, q2: quorum });
+  return withVoters(withLearners(group, learners), majorityOf(acceptors));
 }
 
 /** Applies the policies of the groups in which the node has a role, or that it could join at home. */
@@ -183,7 +203,8 @@ function withNodesFreed(
   if (zones === nodesPerShard) return document;
   for (const { group, node } of movableReplicas(document, policy, down)) {
     const spare = spares.find((spare) =>
-      gainOf(spreadOf, spares, spare, node) > 0 && gainOf(spreadOf, membersOf(group), node, spare) >= 0
+      gainOf(spreadOf, spares, spare, node) > 0 && gainOf(spreadOf, membersOf(group), node, spare) >= 0 &&
+      maySucceed(document, group, node, spare)
     );
     if (spare !== undefined) return withNodesFreed(withSuccessor(document, group, node, spare), policy, down);
   }
@@ -209,7 +230,8 @@ export function withNodesExchanged(
     const zones = membersOf(group).map((id) => zoneOf.get(id));
     const other = movable.find((other) =>
       !zones.includes(zoneOf.get(other.node)) && gainOf(spreadOf, membersOf(group), node, other.node) > 0 &&
-      gainOf(spreadOf, membersOf(other.group), other.node, node) >= 0
+      gainOf(spreadOf, membersOf(other.group), other.node, node) >= 0 &&
+      maySucceed(document, group, node, other.node) && maySucceed(document, other.group, other.node, node)
     );
     if (other === undefined) continue;
     // A shard may be about to take a spare, which costs one copy and not two.
@@ -257,6 +279,16 @@ function spreadIn({ nodes }: ClusterDocument, { name }: RegionPolicy): Spread {
 /** Above 0 if the nodes are spread better with `successor` in place of `old`. */
 function gainOf(spreadOf: Spread, ids: readonly NodeId[], old: NodeId, successor: NodeId): number {
   return compareCosts(spreadOf(ids.map((id) => id === old ? successor : id)), spreadOf(ids));
+}
+
+/** The replicas may be spread as well as before, and the votes among them worse. */
+function maySucceed(document: ClusterDocument, group: GroupSpec, old: NodeId, successor: NodeId): boolean {
+  return weakening(
+    document,
+    group,
+    majorityOf(group.acceptors.map((id) => id === old ? successor : id)),
+    [],
+  ) === null;
 }
 
 function withSuccessor(

@@ -18,6 +18,7 @@ import {
   keyRange,
   rangeCount,
   reason,
+  survival,
   UnmetList,
 } from "../../../cluster/document/config_view.ts";
 import { StopAnswer } from "../../../cluster/stop/report.ts";
@@ -53,6 +54,7 @@ const Group = object({
   lag: about(count, "Entries that this node has not delivered yet."),
   lagMs: orNull(number),
   leaseHolders: maybe(texts, "The nodes that writes wait for, because they hold read leases."),
+  survival,
 });
 const Node = object({
   id: count,
