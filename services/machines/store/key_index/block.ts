@@ -46,6 +46,13 @@ export class Block {
     return this.last;
   }
 
+  write(at: number, source: DataView, from: number, length: number): void {
+    const { view } = this;
+    let i = 0;
+    for (; i + 4 <= length; i += 4) view.setInt32(at + i, source.getInt32(from + i, true), true);
+    for (; i < length; i++) view.setUint8(at + i, source.getUint8(from + i));
+  }
+
   addCopy({ view: source }: Block, start: number, size: number): void {
     const { view } = this;
     const at = this.add(size);

@@ -42,6 +42,9 @@ export class IndexBuilder {
   size = 0;
   expiring = 0;
   keyBytes = 0;
+  /** The array of the last key, which is usually a whole table, for reading four bytes at a time. */
+  #source: Uint8Array | null = null;
+  #sourceView: DataView = new DataView(new ArrayBuffer(0));
   #batch = new Block(0);
   #sorter = new Tournament(0);
   /** The first block of each run. */
@@ -55,8 +58,7 @@ export class IndexBuilder {
   /** The key is in the `length` bytes at `from`, and a valid version directly precedes it. */
   add(source: Uint8Array, from: number, length: number, address: number): void {
     const at = this.#stage(source, from, length, address) + versionAt;
-    const { bytes } = this.#batch;
-    for (let i = 0; i < positionBytes; i++) bytes[at + i] = source[from - positionBytes + i]!;
+    this.#batch.write(at, this.#viewOf(source), from - positionBytes, positionBytes);
     this.size++;
     this.keyBytes += length;
   }
@@ -64,7 +66,7 @@ export class IndexBuilder {
   addDeadline(source: Uint8Array, from: number, length: number, deadline: Micros, address: number): void {
     this.expiring++;
     // A deadline that was never renewed directly follows its entry, and need not be sorted.
-    if (awaitsExpiry(this.#batch) && endsWith(this.#batch, source, from, length)) {
+    if (awaitsExpiry(this.#batch) && endsWith(this.#batch, this.#viewOf(source), from, length)) {
       return this.#batch.addExpiry(deadline, address);
     }
     const start = this.#stage(source, from, length, address);
@@ -89,8 +91,16 @@ export class IndexBuilder {
     bytes[start] = length;
     bytes[start + 1] = length >>> 8;
     writeU48(bytes, start + addressAt, address);
-    for (let i = 0; i < length; i++) bytes[start + keyAt + i] = source[from + i]!;
+    this.#batch.write(start + keyAt, this.#viewOf(source), from, length);
     return start;
+  }
+
+  #viewOf(source: Uint8Array): DataView {
+    if (source !== this.#source) {
+      this.#source = source;
+      this.#sourceView = new DataView(source.buffer, source.byteOffset, source.byteLength);
+    }
+    return this.#sourceView;
   }
 
   #nextBatch(): void {
@@ -166,8 +176,11 @@ export class IndexBuilder {
   #addLeaf(block: Block): void {
     const { bytes, used, count } = block;
     const isSparse = used < 0.7 * bytes.length;
-    const leaf = newPage(isSparse ? bytes.slice(0, used) : bytes, widthMax + 1);
-    if (isSparse) this.#spare.push(block.clear());
+    const leaf = newPage(isSparse ? used : bytes, widthMax + 1);
+    if (isSparse) {
+      leaf.bytes.set(bytes.subarray(0, used));
+      this.#spare.push(block.clear());
+    }
     for (let at = 0, start = 0; at < count; at++, start += sizeAt(bytes, start)) leaf.starts[at] = start;
     leaf.count = count;
     leaf.used = used;
@@ -196,8 +209,12 @@ function awaitsExpiry(block: Block): boolean {
 }
 
 /** Whether the last record has this key. */
-function endsWith({ bytes, last }: Block, key: Uint8Array, from: number, length: number): boolean {
+function endsWith({ bytes, view, last }: Block, key: DataView, from: number, length: number): boolean {
   if (keyBytes(bytes, last) !== length) return false;
-  for (let i = length - 1; i >= 0; i--) if (bytes[last + keyAt + i] !== key[from + i]) return false;
+  let i = 0;
+  for (; i + 4 <= length; i += 4) {
+    if (view.getInt32(last + keyAt + i) !== key.getInt32(from + i)) return false;
+  }
+  for (; i < length; i++) if (bytes[last + keyAt + i] !== key.getUint8(from + i)) return false;
   return true;
 }
