@@ -46,8 +46,9 @@ export interface Backup {
   readonly keys: number;
   /** The approximate size of all keys, values and records. */
   readonly bytes: number;
+  readonly logCount: number;
   /** Sorted by name. */
-  readonly logs: readonly BackedUpLog[];
+  readonly logs: AsyncIterable<BackedUpLog>;
   /** Yields the entries in batches, in no particular order. Each call begins the reading of the backup anew. */
   entries(): AsyncIterable<readonly BackedUpEntry[]>;
   /** Must always be called: until then, obsolete data files cannot be deleted. */

@@ -9,31 +9,25 @@ import type { Replica } from "../replica/replica.ts";
 import type { BackupOptions } from "./backup.ts";
 import type { MovingEntries } from "./copies.ts";
 import { partialAdvice, what } from "./errors.ts";
-import { type Listed, listedIn } from "./logs.ts";
+import { listedIn, type ListedLogs } from "./logs.ts";
 import { reach } from "./reach.ts";
 import type { GroupView } from "./view.ts";
 
 /** How long a partial backup waits for the configuration group. */
 const catalogMs = 2_000;
 
-/** Empty at a node without a catalog. */
-export function listedNow(context: Context): readonly Listed[] {
+/** Null at a node without a catalog. */
+export function listedNow(context: Context): ListedLogs | null {
   const { catalogs, firstGroup = 0 } = context.replicas;
   const catalog = catalogs.get(hasArrived(context) ? metaId : firstGroup);
-  if (catalog === undefined) return [];
-  return listedIn(context, catalog.machine).map((log) => {
-    const { moved } = catalog.machine.find(log.name)!;
-    return moved === undefined
-      ? log
-      : { ...log, origin: groupName(context.orderer.topology, moved.origin), moves: moved.count };
-  });
+  return catalog === undefined ? null : listedIn(context, catalog.machine, true);
 }
 
 /** Null unless the replica is the first group's, and still holds the catalog. */
-export function activeCatalogIn(context: Context, replica: Replica): readonly Listed[] | null {
+export function activeCatalogIn(context: Context, replica: Replica): ListedLogs | null {
   const catalog = context.replicas.catalogs.get(replica.home);
   const isActive = catalog?.replica === replica && !catalog.machine.hasMoved && !hasArrived(context);
-  return isActive ? listedIn(context, catalog.machine) : null;
+  return isActive ? listedIn(context, catalog.machine, false) : null;
 }
 
 /** Whether this node's catalog has every log created so far. If so, its topology has every group too. */
@@ -94,7 +88,7 @@ export async function confirmGroups(
 export function mayLackGroups(
   topology: Topology,
   views: readonly GroupView[],
-  listed: readonly Listed[],
+  listedGroups: readonly string[],
 ): boolean {
   const names = new Set(topology.groups.map(({ name }) => name));
   const moving = views.flatMap(({ keys }) => keys.moving);
@@ -104,10 +98,10 @@ export function mayLackGroups(
     !isComing && !arriving.has(number) &&
     partitions.within(from, to, false).some(({ group }) => groupName(topology, group) === view.group);
   const isNew = (id: GroupId | undefined): boolean => id !== undefined && id >= nextGroupOf(topology);
-  return listed.some(({ group }) => !names.has(group)) ||
+  return listedGroups.some((group) => !names.has(group)) ||
     views.some((view) =>
       view.keys.moving.some((range) => isUnexplained(view, range)) ||
-      [...view.logs?.values() ?? []].some(({ holding }) => isNew(holding?.other))
+      isNew(view.logs?.lastOther)
     );
 }
 

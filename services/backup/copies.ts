@@ -15,8 +15,18 @@ export interface MovingEntries extends MovingKeys {
   readonly bytes: number;
 }
 
+export const sampledKeys = 4_096;
+
+/** The number of entries is exact. The size of a large range is extrapolated from its first keys, so that not all are visited. */
+export function sizeIn(machine: KvMachine, range: KeyRange): Pick<MovingEntries, "entries" | "bytes"> {
+  const entries = machine.count(range);
+  if (entries <= sampledKeys) return machine.measure(range);
+  const sampled = machine.sizes(range, sampledKeys).reduce((sum, [key, size]) => sum + key.length + size, 0);
+  return { entries, bytes: Math.round(sampled / sampledKeys * entries) };
+}
+
 export function movingIn(machine: KvMachine): readonly MovingEntries[] {
-  return machine.moves.moving.map((keys) => ({ ...keys, ...machine.measure(keys) }));
+  return machine.moves.moving.map((keys) => ({ ...keys, ...sizeIn(machine, keys) }));
 }
 
 /** The entries that the group treats as its own, and `partitions` assign to another. They may just have arrived. */
@@ -27,14 +37,14 @@ export function unassignedIn(
 ): readonly MovingEntries[] {
   const moving = sortedRanges(machine.moves.moving);
   return partitions.within("", null, false)
-    .filter((range) => range.group !== group && machine.measure(range).entries > 0)
+    .filter((range) => range.group !== group && sizeIn(machine, range).entries > 0)
     .flatMap(({ from, to }) =>
       overlapping(moving, { from, to }).reduce<KeyRange[]>(
         (left, one) => left.flatMap((range) => without(range, one)),
         [{ from, to }],
       )
     )
-    .map((range) => ({ ...range, isComing: false, ...machine.measure(range) }))
+    .map((range) => ({ ...range, isComing: false, ...sizeIn(machine, range) }))
     .filter(({ entries }) => entries > 0);
 }
 

@@ -1,13 +1,18 @@
 /** The keys of a backup that have been seen. They come in no useful order, and may be many, so each costs only the 8 bytes of its hash. */
 import { Hash } from "../memory/hash.ts";
 
+/** Sorting this many takes a few milliseconds. */
+const chunkHashes = 1 << 16;
+
 export class KeyHashes {
+  /** Each is sorted. */
+  readonly #full: Float64Array[] = [];
   #hashes = new Float64Array(1_024);
   #count = 0;
   #isSorted = true;
 
   get size(): number {
-    return this.#count;
+    return this.#full.length * chunkHashes + this.#count;
   }
 
   add(key: string): void {
@@ -17,15 +22,20 @@ export class KeyHashes {
   /** Those that were added more than once, and very rarely others. */
   repeated(): KeyHashes {
     const repeated = new KeyHashes();
-    this.#sort();
-    for (let at = 1; at < this.#count; at++) {
-      if (this.#hashes[at] === this.#hashes[at - 1]) repeated.#add(this.#hashes[at]!);
-    }
+    const all = new Float64Array(this.size);
+    [...this.#full, this.#hashes.subarray(0, this.#count)].forEach((chunk, at) =>
+      all.set(chunk, at * chunkHashes)
+    );
+    all.sort();
+    for (let at = 1; at < all.length; at++) if (all[at] === all[at - 1]) repeated.#add(all[at]!);
     return repeated;
   }
 
   #add(hash: number): void {
-    if (this.#count === this.#hashes.length) {
+    if (this.#count === chunkHashes) {
+      this.#full.push(this.#hashes.toSorted());
+      this.#count = 0;
+    } else if (this.#count === this.#hashes.length) {
       const grown = new Float64Array(2 * this.#count);
       grown.set(this.#hashes);
       this.#hashes = grown;
@@ -38,13 +48,8 @@ export class KeyHashes {
   has(key: string): boolean {
     this.#sort();
     const hash = hashOf(key);
-    let [low, high] = [0, this.#count];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (this.#hashes[middle]! < hash) low = middle + 1;
-      else high = middle;
-    }
-    return low < this.#count && this.#hashes[low] === hash;
+    return includes(this.#hashes, this.#count, hash) ||
+      this.#full.some((chunk) => includes(chunk, chunkHashes, hash));
   }
 
   #sort(): void {
@@ -55,4 +60,14 @@ export class KeyHashes {
 
 function hashOf(key: string): number {
   return new Hash().text(key).integer();
+}
+
+function includes(hashes: Float64Array, count: number, hash: number): boolean {
+  let [low, high] = [0, count];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (hashes[middle]! < hash) low = middle + 1;
+    else high = middle;
+  }
+  return low < count && hashes[low] === hash;
 }

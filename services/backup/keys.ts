@@ -8,7 +8,10 @@ import type { KvMachine } from "../machines/kv/machine.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { RangeSet } from "../machines/sorted_ranges.ts";
 import type { FilesView } from "../machines/store/view.ts";
-import { type MovingEntries, movingIn } from "./copies.ts";
+import { type MovingEntries, movingIn, sampledKeys, sizeIn } from "./copies.ts";
+
+/** A view of the data files without the records of logs. */
+export type KeyFiles = Pick<FilesView, "all" | "close">;
 
 export interface Size {
   readonly entries: number;
@@ -29,11 +32,10 @@ const readBytesMax = 1 << 20;
 
 /** A point-in-time view of all entries of a machine. */
 class Snapshot {
-  readonly #files: FilesView;
+  readonly #files: KeyFiles;
   readonly #deadlines: ReturnType<KvMachine["deadlines"]["view"]> | null;
 
-  /** `files` must exclude log records. */
-  constructor({ deadlines }: KvMachine, files: FilesView) {
+  constructor({ deadlines }: KvMachine, files: KeyFiles) {
     this.#files = files;
     this.#deadlines = deadlines.size === 0 ? null : deadlines.view();
   }
@@ -58,7 +60,7 @@ export class KeysView {
   /** See `unassignedIn`. */
   readonly unassigned: readonly MovingEntries[];
   readonly #machine: KvMachine;
-  readonly #filesNow: () => FilesView;
+  readonly #filesNow: () => KeyFiles;
   readonly #size: Size;
   /** The first snapshot, and the later ones that some segment still needs. */
   #snapshots: readonly Snapshot[];
@@ -68,7 +70,7 @@ export class KeysView {
   /** `written`: the ranges that the parked commands write. */
   constructor(
     machine: KvMachine,
-    filesNow: () => FilesView,
+    filesNow: () => KeyFiles,
     written: readonly KeyRange[],
     unassigned: readonly MovingEntries[],
   ) {
@@ -81,7 +83,7 @@ export class KeysView {
     this.#snapshots = [source];
     // A segment must not partly overlap copies, which are not counted.
     this.#segments = split(written, [...this.moving, ...unassigned]).map((range) => {
-      const size = machine.measure(range);
+      const size = sizeIn(machine, range);
       return { ...range, before: size, size, source };
     });
   }
@@ -90,8 +92,9 @@ export class KeysView {
   update(ranges: readonly KeyRange[]): void {
     const machine = this.#machine;
     const segments = [...new Set(ranges.flatMap((range) => this.#within(range)))];
-    for (const segment of segments) segment.size = machine.measure(segment);
-    const isLarge = segments.reduce((sum, { size }) => sum + size.bytes, 0) > readBytesMax;
+    for (const segment of segments) segment.size = sizeIn(machine, segment);
+    const isLarge = segments.reduce((sum, { size }) => sum + size.bytes, 0) > readBytesMax ||
+      segments.some(({ size }) => size.entries > sampledKeys);
     const snapshot = isLarge ? new Snapshot(machine, this.#filesNow()) : null;
     for (const segment of segments) segment.source = snapshot ?? read(machine, segment);
     if (snapshot === null && this.#snapshots.length === 1) return;

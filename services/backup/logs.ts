@@ -11,7 +11,10 @@ import { generationOf, plainName, storedName } from "../machines/log/command.ts"
 import type { Holding } from "../machines/log/moves.ts";
 import { OneRecord } from "../log/record.ts";
 import type { BackedUpQueue } from "../queue/backup.ts";
-import type { GroupView, LogSummary } from "./view.ts";
+import type { GroupView } from "./view.ts";
+import { stepwise } from "../call/stepwise.ts";
+import { sortedUnion } from "../memory/sorted_union.ts";
+import type { ReceivedLog } from "./log_lists.ts";
 
 export interface BackedUpLog
   extends Pick<LogInfo, "name" | "group" | "first" | "next" | "retention">, BackedUpQueue {
@@ -39,32 +42,84 @@ export interface Listed {
   readonly moves?: number;
 }
 
-/** The contents of the catalog. */
-export interface Listing {
+/** The contents of the catalog at one moment. */
+export interface ListedLogs {
+  /** Sorted. They may include deleted logs. */
+  names(): Iterable<string>;
+  within(first: string, final: string): readonly Listed[];
+}
+
+export interface Listing<Logs = ListedLogs | null> {
   /** At the backup's position, or before it. */
-  readonly before: readonly Listed[];
-  /** After the position. Empty if `before` is at the position. */
-  readonly after: readonly Listed[];
+  readonly before: Logs;
+  /** After the position. None if `before` is at the position. */
+  readonly after: Logs;
 }
 
-export function listedIn({ orderer }: Context, catalog: Catalog): readonly Listed[] {
-  return catalog.all().map(({ name, home }) => ({
-    name,
-    group: closedSuccessor(orderer.topology, home)?.name ?? groupName(orderer.topology, home),
-    generation: generationOf(catalog.find(name)!.name),
-    retention: catalog.retention(name),
-  }));
+/** The existing logs in a range of names, sorted. Those in groups without a view are `absent`. */
+interface LogPage {
+  /** Each is built only when it is read, since it has the state of its queue. */
+  readonly logs: readonly (() => BackedUpLog)[];
+  readonly absent: readonly Listed[];
+  readonly deletedAfterMove: readonly Pick<Listed, "name" | "generation">[];
 }
 
-/** Returns the existing logs, sorted by name. Those in groups without a view are `absent`. */
-export function logsOf(
-  { cbor, orderer }: Context,
+/** A group's logs in that range, by stored name. */
+interface PageView extends Pick<GroupView, "group" | "records"> {
+  readonly logs: ReadonlyMap<string, ReceivedLog>;
+}
+
+export function listedIn({ orderer }: Context, catalog: Catalog, hasMoves: boolean): ListedLogs {
+  const [view, topology] = [catalog.view(), { ...orderer.topology }];
+  return {
+    names: () => view.keys(),
+    within: (first, final) =>
+      [...view.entries(first, `${final}\0`)].filter(([, { home }]) => home > 0)
+        .map(([name, { home, generations, retention, moved }]) => ({
+          name,
+          group: closedSuccessor(topology, home)?.name ?? groupName(topology, home),
+          generation: generations,
+          retention,
+          ...hasMoves && moved && { origin: groupName(topology, moved.origin), moves: moved.count },
+        })),
+  };
+}
+
+/** Returns a function that yields the same pages at each call, one in each tick. */
+export function logPages(
+  context: Context,
   views: readonly GroupView[],
-  listing: Listing,
+  { before, after }: Listing,
   isPart: boolean,
-): { readonly logs: readonly BackedUpLog[]; readonly absent: readonly Listed[] } {
-  const byGroup = new Map(views.filter(({ logs }) => logs !== null).map((one) => [one.group, one]));
-  const locate = locator(orderer.topology, byGroup, listing.before, isPart);
+): () => AsyncGenerator<LogPage, void> {
+  const topology = { ...context.orderer.topology };
+  const withLogs = views.filter(({ logs }) => logs !== null);
+  return async function* () {
+    const lists = [before, after, ...withLogs.map(({ logs }) => logs)];
+    for await (const names of stepwise(context, sortedUnion(lists.map((list) => list?.names() ?? [])))) {
+      const range = [names[0]!, names.at(-1)!] as const;
+      const paged = withLogs.map((view): PageView => (
+        {
+          group: view.group,
+          logs: new Map(view.logs!.within(...range)),
+          records: (name) => view.records(name),
+        }
+      ));
+      const listing = { before: before?.within(...range) ?? [], after: after?.within(...range) ?? [] };
+      yield logsOf(context, topology, paged, listing, isPart);
+    }
+  };
+}
+
+function logsOf(
+  { cbor }: Context,
+  topology: Topology,
+  views: readonly PageView[],
+  listing: Listing<readonly Listed[]>,
+  isPart: boolean,
+): LogPage {
+  const byGroup = new Map(views.map((one) => [one.group, one]));
+  const locate = locator(topology, byGroup, listing.before, isPart);
   const newest = new Map(listing.before.map((log) => [log.name, locate(log)]));
   // A log may have arrived in a group after the position, and would look empty in that group's view. The views show
   // only the moves up to the position, so the search starts from an earlier group.
@@ -78,13 +133,13 @@ export function logsOf(
   };
   // A log may have records before the catalog lists it.
   for (const { group, logs } of byGroup.values()) {
-    for (const [name, { holding }] of logs!) {
+    for (const [name, { holding }] of logs) {
       if (holding?.data === "none") continue;
       note(locate({ name: plainName(name), group, generation: generationOf(name), retention: null }));
     }
   }
-  const summaryOf = ({ name, group, generation }: Listed): LogSummary | undefined =>
-    byGroup.get(group)?.logs?.get(storedName(name, generation));
+  const summaryOf = ({ name, group, generation }: Listed): ReceivedLog | undefined =>
+    byGroup.get(group)?.logs.get(storedName(name, generation));
   const isDeleted = (log: Listed): boolean => summaryOf(log)?.log?.isDeleted === true;
   for (const log of after) {
     const known = newest.get(log.name);
@@ -96,16 +151,16 @@ export function logsOf(
   const existing = [...newest.values()].filter((log) => !isDeleted(log)).sort((a, b) =>
     a.name < b.name ? -1 : 1
   );
-  const logs = existing.filter(({ group }) => byGroup.has(group)).map((listed): BackedUpLog => {
+  const logs = existing.filter(({ group }) => byGroup.has(group)).map((listed) => (): BackedUpLog => {
     const { name, group, generation } = listed;
-    const { log, queue = { consumers: [] }, retention = listed.retention, holding } = summaryOf(listed) ?? {};
+    const { log, queue, retention = listed.retention, holding } = summaryOf(listed) ?? {};
     return {
       name,
       group,
       ...retention && { retention },
       first: log?.first ?? 0,
       next: log?.next ?? 0,
-      ...queue,
+      ...queue?.() ?? { consumers: [] },
       ...isPart && { copy: { generation, moves: holding?.moves ?? 0 } },
       async *records() {
         if (log === undefined) return;
@@ -116,13 +171,17 @@ export function logsOf(
       },
     };
   });
-  return { logs, absent: existing.filter(({ group }) => !byGroup.has(group)) };
+  return {
+    logs,
+    absent: existing.filter(({ group }) => !byGroup.has(group)),
+    deletedAfterMove: isPart ? deletedAfterMove(views) : [],
+  };
 }
 
-export function deletedAfterMove(
-  views: readonly GroupView[],
+function deletedAfterMove(
+  views: readonly PageView[],
 ): readonly Pick<Listed, "name" | "generation">[] {
-  return views.flatMap(({ logs }) => [...logs ?? []])
+  return views.flatMap(({ logs }) => [...logs])
     .filter(([, { log, holding }]) => log?.isDeleted === true && holding !== undefined)
     .map(([stored]) => ({ name: plainName(stored), generation: generationOf(stored) }));
 }
@@ -133,14 +192,14 @@ export function deletedAfterMove(
  */
 function locator(
   topology: Topology,
-  views: ReadonlyMap<string, GroupView>,
+  views: ReadonlyMap<string, PageView>,
   before: readonly Listed[],
   isPart: boolean,
 ): (log: Listed) => Listed {
   type Held = Holding & { readonly group: string };
   const [holders, former] = [new Map<string, Held>(), new Map<string, Held>()];
   for (const [group, { logs }] of views) {
-    for (const [name, { holding = { data: "live", moves: 0 } as const }] of logs!) {
+    for (const [name, { holding = { data: "live", moves: 0 } as const }] of logs) {
       const latest = holding.data === "none" ? former : holders;
       if (holding.moves > (latest.get(name)?.moves ?? -1)) latest.set(name, { ...holding, group });
     }

@@ -19,14 +19,20 @@ import type { MovingEntries } from "./copies.ts";
 import { unavailable, what } from "./errors.ts";
 import { OwnedKeys } from "../kv/owned_keys.ts";
 import type { Size } from "./keys.ts";
-import type { Listed } from "./logs.ts";
+import type { Listed, ListedLogs } from "./logs.ts";
 import { type Undecided, undecidedIn } from "./missing.ts";
 import { complete, Cut, takeAt } from "./parked.ts";
 import { type Absence, reach } from "./reach.ts";
-import type { LogSummary, ReplicaView } from "./view.ts";
+import type { ReplicaView } from "./view.ts";
+import { pause } from "../call/move_steps.ts";
+import { logsPerStep } from "../call/stepwise.ts";
+import type { NamedSummary } from "./log_lists.ts";
 
 export type SourceRequest =
-  | { readonly kind: "take"; readonly position: Position }
+  /** `isPaged`: the reader understands `hasMore`, which 0.3.0 does not. */
+  | { readonly kind: "take"; readonly position: Position; readonly isPaged?: true }
+  /** For the remaining pages of the summary. */
+  | { readonly kind: "logs" }
   /** `copies`: indexes into `moving`, followed by `unassigned`. */
   | { readonly kind: "keys"; readonly copies: readonly number[] }
   | { readonly kind: "records"; readonly logs: readonly string[] };
@@ -38,10 +44,18 @@ export interface ViewSummary {
   /** Absent if there are none, and before 0.3.0. */
   readonly unassigned?: ViewSummary["moving"];
   /** Null if the serving node has no replica of the group's logs. */
-  readonly logs: readonly (readonly [stored: string, summary: LogSummary])[] | null;
+  readonly logs: readonly NamedSummary[] | null;
   /** The catalog, if this group held it at the position. */
   readonly listed: readonly Listed[] | null;
   readonly undecided: Undecided | null;
+  /** `logs` and `listed` are only the first page. */
+  readonly hasMore?: true;
+}
+
+export interface LogsPage {
+  readonly logs: NamedSummary[];
+  readonly listed: Listed[];
+  readonly hasMore: boolean;
 }
 
 /** `absentLogs`: the group's keys are available, but its logs wait for a spanning group. */
@@ -49,6 +63,7 @@ export type SourceItem =
   /** The first item. Unless `scheduled` is set, the replica has every write that was acknowledged before the stream was opened. */
   | { readonly kind: "confirmed"; readonly position: Position; readonly absentLogs?: Absence | undefined }
   | { readonly kind: "taken"; readonly summary: ViewSummary; readonly absentLogs?: Absence | undefined }
+  | { readonly kind: "logs" } & LogsPage
   | { readonly kind: "invalidated"; readonly why: string }
   | { readonly kind: "batch"; readonly items: readonly (Stored | StoredRecord)[] }
   /** Follows the keys, and the records of each log. */
@@ -67,6 +82,8 @@ interface SourceArgs extends Pick<BackupOptions, "partial" | "scheduled" | "time
 /** For other nodes. Each keeps old data files on disk, and up to 16 MiB in memory. */
 const sourcesMax = 8;
 const batchBytes = 256 << 10;
+const bytesPerStep = 1 << 20;
+const stepMs = 10;
 
 const openSources = new WeakMap<Replica, number>();
 
@@ -114,7 +131,10 @@ export const backupStream: PeerStream<SourceArgs, SourceItem, SourceRequest> = p
         // A reader on this node leaves no lead, so the replicas must get the position in this tick.
         queue.push(
           request.kind === "take"
-            ? { kind: "take", taken: take(source, request.position).catch((error) => requests.fail(error)) }
+            ? {
+              kind: "take",
+              taken: take(source, request.position, request.isPaged).catch((error) => requests.fail(error)),
+            }
             : request,
         );
         requests.wake();
@@ -144,6 +164,8 @@ interface Source {
   readonly owned: OwnedKeys | null;
   /** The ranges of the summary. */
   omissible: readonly MovingEntries[];
+  /** The pages of the summary that have not been sent. */
+  pages?: Iterable<LogsPage>;
 }
 
 type Pending =
@@ -153,11 +175,19 @@ type Pending =
 async function* respond(source: Source, requests: AsyncIterable<Pending>): AsyncGenerator<SourceItem> {
   const { replicas, cuts, options, absentLogs } = source;
   yield { kind: "confirmed", position: replicas.map(({ applied }) => applied).reduce(latest), absentLogs };
+  let [sentBytes, pausedAt] = [0, source.context.mono()];
   for await (const request of requests) {
     if (request.kind === "take") {
       // A failure has ended the feed, which throws it.
       const taken = await request.taken;
       if (taken !== undefined) yield taken;
+      continue;
+    }
+    if (request.kind === "logs") {
+      for (const page of source.pages ?? []) {
+        yield { kind: "logs", ...page };
+        await pause(source.context);
+      }
       continue;
     }
     const { keys } = viewWith(cuts, "keys")!;
@@ -166,6 +196,12 @@ async function* respond(source: Source, requests: AsyncIterable<Pending>): Async
       : request.logs.map((name) => () => viewWith(cuts, "logs")!.records(name));
     for (const section of sections) {
       for await (const item of inBatches(section())) {
+        // Files in memory are read without a wait, and a reader on this node may not wait either.
+        if (item.kind === "batch") { for (const one of item.items) sentBytes += weightOf(one); }
+        if (sentBytes >= bytesPerStep && source.context.mono() - pausedAt >= stepMs) {
+          await pause(source.context);
+          [sentBytes, pausedAt] = [0, source.context.mono()];
+        }
         // The view is closed, so nothing more may be read from it.
         if (options.signal.aborted) return;
         yield item;
@@ -174,12 +210,12 @@ async function* respond(source: Source, requests: AsyncIterable<Pending>): Async
   }
 }
 
-async function take(source: Source, position: Position): Promise<SourceItem> {
+async function take(source: Source, position: Position, isPaged = false): Promise<SourceItem> {
   const { context, replicas, cuts, options } = source;
   if (replicas.some(({ applied }) => comparePositions(applied, position) > 0)) {
     return { kind: "invalidated", why: `group ${replicas[0]!.name} had passed the position of the backup` };
   }
-  let listed: readonly Listed[] | null = null;
+  let listed = null as ListedLogs | null;
   await reachAll(source, async (replica, options) => {
     await takeAt(context, replica, position, options, () => {
       cuts.push(new Cut(context, replica));
@@ -202,25 +238,48 @@ async function take(source: Source, position: Position): Promise<SourceItem> {
   const moving = keys.moving.filter((range) => !isKnown(range)).map(measured);
   source.omissible = [...moving, ...keys.unassigned];
   const unassigned = keys.unassigned.length > 0 && { unassigned: keys.unassigned.map(measured) };
-  const logs = viewWith(cuts, "logs")?.logs ?? null;
+  const logs = viewWith(cuts, "logs") ?? null;
+  const pages = source.pages = pagesOf(logs, listed, isPaged ? logsPerStep : Infinity);
+  const page = pages.next().value!;
+  const first = {
+    logs: logs && page.logs,
+    listed: listed && page.listed,
+    ...page.hasMore && { hasMore: true as const },
+  };
   const undecided = undecidedIn(context.orderer.topology, cuts);
   return {
     kind: "taken",
-    summary: { size, moving, ...unassigned, logs: logs && Array.from(logs, summarize), listed, undecided },
+    summary: { size, moving, ...unassigned, ...first, undecided },
     absentLogs: source.absentLogs,
   };
 }
 
-function summarize(
-  [name, { log, queue, retention, bytes, holding }]: readonly [string, LogSummary],
-): [string, LogSummary] {
-  return [name, {
-    log: log && { first: log.first, next: log.next, isDeleted: log.isDeleted },
-    queue,
-    retention,
-    bytes,
-    holding,
-  }];
+/** Yields at least one page. A consumer counts as a log, and so do ten of its records. */
+function* pagesOf(
+  view: ReplicaView | null,
+  catalog: ListedLogs | null,
+  logsMax: number,
+): Generator<LogsPage, void> {
+  const [logs, listed]: [NamedSummary[], Listed[]] = [[], []];
+  let weight = 0;
+  const page = (hasMore: boolean): LogsPage => {
+    weight = 0;
+    return { logs: logs.splice(0), listed: listed.splice(0), hasMore };
+  };
+  for (const log of view?.summaries() ?? []) {
+    const { consumers, delays = [] } = log[1].queue;
+    logs.push(log);
+    weight += consumers.reduce(
+      (sum, { unfinished }) => sum + 1 + unfinished.length / 10,
+      1 + delays.length / 10,
+    );
+    if (weight >= logsMax) yield page(true);
+  }
+  for (const name of catalog?.names() ?? []) {
+    listed.push(...catalog!.within(name, name));
+    if (++weight >= logsMax) yield page(true);
+  }
+  yield page(false);
 }
 
 function viewWith(cuts: readonly Cut[], content: "keys" | "logs"): ReplicaView | undefined {
@@ -250,8 +309,7 @@ async function* inBatches(
   for await (const some of source) {
     for (const item of some) {
       items.push(item);
-      // Also bounds the number of empty values.
-      bytes += item.bytes.byteLength + ("key" in item ? item.key.length : 0) + 64;
+      bytes += weightOf(item);
       if (bytes < batchBytes) continue;
       yield { kind: "batch", items };
       [items, bytes] = [[], 0];
@@ -259,4 +317,9 @@ async function* inBatches(
   }
   if (items.length > 0) yield { kind: "batch", items };
   yield { kind: "end" };
+}
+
+/** Also bounds the number of empty values. */
+function weightOf(item: Stored | StoredRecord): number {
+  return item.bytes.byteLength + ("key" in item ? item.key.length : 0) + 64;
 }

@@ -8,9 +8,36 @@ import { partitionsOf } from "../call/partitions.ts";
 import { KvEntry } from "../kv/entry.ts";
 import type { BackedUpEntry, Backup, Part } from "./backup.ts";
 import { copiesAmong, isOwnedElsewhere, type MovingEntries, sortedRanges } from "./copies.ts";
-import { type BackedUpLog, deletedAfterMove, type Listing, logsOf } from "./logs.ts";
+import { type BackedUpLog, type Listed, type Listing, logPages } from "./logs.ts";
 import { type Lack, type Missing, missingKeys } from "./missing.ts";
 import type { GroupView } from "./view.ts";
+
+interface CountedLogs extends Pick<Backup, "logs" | "logCount">, Pick<Part, "deletedLogs"> {
+  readonly absent: readonly Listed[];
+}
+
+/** A file begins with its totals, so the logs are visited once for those, and again as they are read. */
+export async function countLogs(
+  context: Context,
+  views: readonly GroupView[],
+  listing: Listing,
+  isPart: boolean,
+): Promise<CountedLogs> {
+  const pages = logPages(context, views, listing, isPart);
+  const [absent, deletedLogs]: [Listed[], Part["deletedLogs"][number][]] = [[], []];
+  let logCount = 0;
+  for await (const page of pages()) {
+    logCount += page.logs.length;
+    absent.push(...page.absent);
+    for (const log of page.deletedAfterMove) deletedLogs.push(log);
+  }
+  const logs = {
+    async *[Symbol.asyncIterator]() {
+      for await (const page of pages()) for (const build of page.logs) yield build();
+    },
+  };
+  return { logs, logCount, absent, deletedLogs };
+}
 
 export class Taken implements Backup {
   readonly position: Version;
@@ -19,7 +46,8 @@ export class Taken implements Backup {
   readonly part?: Part;
   readonly keys: number;
   readonly bytes: number;
-  readonly logs: readonly BackedUpLog[];
+  readonly logCount: number;
+  readonly logs: AsyncIterable<BackedUpLog>;
   readonly #context: Context;
   readonly #views: readonly GroupView[];
   readonly #copies: ReadonlyMap<GroupView, readonly MovingEntries[]>;
@@ -30,7 +58,7 @@ export class Taken implements Backup {
     topology: Topology,
     position: Position,
     views: readonly GroupView[],
-    listing: Listing,
+    { logs, logCount, absent, deletedLogs }: CountedLogs,
     lack: Lack | null,
     isPart: boolean,
   ) {
@@ -54,18 +82,18 @@ export class Taken implements Backup {
       );
     this.#copies = new Map(views.map((view) => [view, [...omitted.get(view)!, ...staleIn(view)]]));
     const sizes = views.map((view) => view.keys.size(this.#copies.get(view)!));
-    const parts = views.flatMap(({ logs }) => [...logs?.values() ?? []]);
+    const parts = views.flatMap(({ logs }) => logs ?? []);
     this.position = formatPosition(position);
     this.groups = context.orderer.topology.groups.map(({ name }) => name);
     this.keys = sizes.reduce((sum, { entries }) => sum + entries, 0);
-    this.bytes = [...sizes, ...parts].reduce((sum, { bytes }) => sum + bytes, 0);
-    const { logs, absent } = logsOf(context, views, listing, isPart);
+    this.bytes = [...sizes, ...parts].reduce((sum, { bytes }) => sum + Math.max(bytes, 0), 0);
+    this.logCount = logCount;
     this.logs = logs;
     if (isPart) {
       this.part = {
         groups: views.map(({ group }) => group),
         arriving: moving.filter(({ isComing }) => isComing).map(({ number = 0 }) => number),
-        deletedLogs: deletedAfterMove(views),
+        deletedLogs,
       };
     }
     if (lack === null) return;

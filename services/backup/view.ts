@@ -6,9 +6,9 @@ import { groupById } from "../../core/topology.ts";
 import type { Retention } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
-import type { Holding, LogMoves } from "../machines/log/moves.ts";
+import type { Holding, LogMoves, MovesView } from "../machines/log/moves.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
-import { type LogView, recordsOf } from "../machines/log/view.ts";
+import { type LogsView, type LogView, recordsOf } from "../machines/log/view.ts";
 import type { Retentions } from "../machines/log/retentions.ts";
 import { type Claim, keysOf, logOf } from "../machines/parking/claims.ts";
 import { type BackedUpQueue, queueOf } from "../queue/backup.ts";
@@ -18,8 +18,13 @@ import type { Hosted } from "../replica/replicas.ts";
 import { FilesView } from "../machines/store/view.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { unassignedIn } from "./copies.ts";
-import { KeysView } from "./keys.ts";
+import { type KeyFiles, KeysView } from "./keys.ts";
 import type { Times } from "../../core/timekeeper.ts";
+import { stepwise } from "../call/stepwise.ts";
+import type { StoredView } from "../machines/log/stored_map.ts";
+import { queueNames, type QueuesView } from "../machines/queue/state.ts";
+import { sortedUnion } from "../memory/sorted_union.ts";
+import type { LogSummaries, NamedSummary } from "./log_lists.ts";
 
 /** A group's state of one log. */
 export interface LogSummary {
@@ -34,9 +39,11 @@ export interface LogSummary {
   readonly holding: Holding | undefined;
 }
 
-interface CapturedLog extends LogSummary {
-  readonly log: LogView | undefined;
-  /** The files that hold its records. */
+interface CapturedLogs {
+  readonly logs: LogsView;
+  readonly queues: QueuesView;
+  readonly retentions: StoredView<Retention | null>;
+  readonly moves: MovesView | undefined;
   readonly files: FilesView;
 }
 
@@ -45,8 +52,8 @@ export interface GroupView {
   /** The name of the group whose state this is. */
   readonly group: string;
   readonly keys: Pick<KeysView, "moving" | "unassigned" | "size" | "entries">;
-  /** By stored name. Null if the group's logs are unavailable. */
-  readonly logs: ReadonlyMap<string, LogSummary> | null;
+  /** Null if the group's logs are unavailable. */
+  readonly logs: LogSummaries | null;
   /** Yields all records of a log that has been written, in batches. */
   records(name: string): AsyncIterable<readonly StoredRecord[]>;
   close(): void;
@@ -62,16 +69,20 @@ interface LogMachines {
 export class ReplicaView {
   readonly group: string;
   readonly keys: KeysView | null;
-  readonly logs: Map<string, CapturedLog> | null;
+  readonly logs: CapturedLogs | null;
   readonly #replica: Replica;
   readonly #machines: LogMachines | null;
-  /** The files of the logs that have not been captured again. */
-  readonly #files: FilesView | null;
+  /** The logs that have been captured again. */
+  readonly #updated = new Map<
+    string,
+    Pick<CapturedLogs, "logs" | "files"> & { readonly summary: LogSummary }
+  >();
   readonly #now: Micros;
   readonly #times: Times;
 
   /** `written`: the claims that `update` may be called with. */
-  constructor({ replicas, orderer, times }: Context, replica: Replica, written: readonly Claim[]) {
+  constructor(context: Context, replica: Replica, written: readonly Claim[]) {
+    const { replicas, orderer, times } = context;
     const machineOf = <M>(hosts: ReadonlyMap<GroupId, Hosted<M>>): M | undefined => {
       const hosted = hosts.get(replica.home);
       return hosted?.replica === replica ? hosted.machine : undefined;
@@ -91,12 +102,11 @@ export class ReplicaView {
     const ranges = written.flatMap((claim) => keysOf(claim) ?? []);
     this.keys = kv === undefined ? null : new KeysView(
       kv,
-      () => this.#filesOfKeys(),
+      () => this.#filesOfKeys(context),
       ranges,
       unassignedIn(kv, replica.home, partitionsOf(orderer.topology)),
     );
-    const files = this.#files = machines && new FilesView(replica.files);
-    this.logs = machines && new Map(namesIn(machines).map((name) => [name, this.#capture(name, files!)]));
+    this.logs = machines && this.#capture(machines.queues.view());
   }
 
   /** Captures the current state of these keys and logs. */
@@ -104,45 +114,69 @@ export class ReplicaView {
     this.keys?.update(claims.flatMap((claim) => keysOf(claim) ?? []));
     if (this.logs === null) return;
     for (const name of claims.flatMap((claim) => logOf(claim) ?? [])) {
-      const before = this.logs.get(name)?.files;
-      this.logs.set(name, this.#capture(name, new FilesView(this.#replica.files)));
-      if (before !== this.#files) before?.close();
+      const now = this.#capture(this.#machines!.queues.current, name);
+      this.#updated.get(name)?.files.close();
+      this.#updated.set(name, { logs: now.logs, files: now.files, summary: this.#summary(now, name) });
+    }
+  }
+
+  /** The logs of which the group has any state. Call it after the last update. */
+  *summaries(): Generator<NamedSummary, void> {
+    const { logs, queues, retentions, moves } = this.logs!;
+    const updated = [...this.#updated.keys()].sort();
+    for (
+      const name of sortedUnion([
+        logs.names(),
+        queueNames(queues),
+        retentions.keys(),
+        moves?.names() ?? [],
+        updated,
+      ])
+    ) {
+      yield [name, this.#updated.get(name)?.summary ?? this.#summary(this.logs!, name)];
     }
   }
 
   records(name: string): AsyncIterable<readonly StoredRecord[]> {
-    const { log, files } = this.logs!.get(name)!;
-    return recordsOf(log!, files);
+    const { logs, files } = this.#updated.get(name) ?? this.logs!;
+    return recordsOf(logs.get(name)!, files);
   }
 
   close(): void {
     this.keys?.close();
-    this.#files?.close();
-    for (const { files } of this.logs?.values() ?? []) files.close();
+    this.logs?.files.close();
+    for (const { files } of this.#updated.values()) files.close();
   }
 
-  #capture(name: string, files: FilesView): CapturedLog {
-    const { logs, queues, retentions, moves } = this.#machines!;
+  #capture(queues: QueuesView, only?: string): CapturedLogs {
+    const { logs, retentions, moves } = this.#machines!;
+    const files = new FilesView(this.#replica.files);
+    return { logs: logs.view(only), queues, retentions: retentions.all.view(), moves: moves?.view(), files };
+  }
+
+  #summary({ logs, queues, retentions, moves }: CapturedLogs, name: string): LogSummary {
     const holding = moves?.holding(name);
-    const isCopy = holding?.data === "none";
+    const log = holding?.data === "none" ? undefined : logs.get(name);
     return {
+      log: log && { first: log.first, next: log.next, isDeleted: log.isDeleted },
+      queue: queueOf(queues, name, log?.first ?? 0, this.#now, this.#times),
+      retention: retentions.get(name),
+      bytes: log?.roughBytes ?? 0,
       holding,
-      log: isCopy ? undefined : logs.viewOf(name),
-      files,
-      queue: queueOf(queues, name, this.#now, this.#times),
-      retention: retentions.all.get(name),
-      bytes: isCopy ? 0 : logs.roughBytes(name),
     };
   }
 
-  #filesOfKeys(): FilesView {
+  #filesOfKeys(context: Context): KeyFiles {
     const files = new FilesView(this.#replica.files);
-    const logs = this.#machines?.logs;
-    for (const name of logs?.names ?? []) for (const { address } of logs!.runs(name)) files.leaveOut(address);
-    return files;
+    const logs = this.#machines?.logs.view("");
+    return {
+      async *all() {
+        for await (const runs of stepwise(context, logs?.runs() ?? [], () => 0.1)) {
+          for (const { address } of runs) files.leaveOut(address);
+        }
+        yield* files.all();
+      },
+      close: () => files.close(),
+    };
   }
-}
-
-function namesIn({ logs, queues, retentions, moves }: LogMachines): readonly string[] {
-  return [...new Set([...logs.names, ...queues.all.keys(), ...retentions.all.keys(), ...moves?.names ?? []])];
 }

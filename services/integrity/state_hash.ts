@@ -6,9 +6,8 @@
 import type { Position } from "../../core/position.ts";
 import { revisionsKind } from "../machines/kv/etcd_revisions.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
-import { storedName } from "../machines/log/command.ts";
 import { LogMachine } from "../machines/log/machine.ts";
-import type { LogView } from "../machines/log/view.ts";
+import type { LogsView, LogView } from "../machines/log/view.ts";
 import { bodyAt, runHead } from "../machines/log/records.ts";
 import { pass } from "../machines/log/tail_run.ts";
 import { positionBytes } from "../memory/bytes.ts";
@@ -51,7 +50,6 @@ export class StateHasher {
   readonly #crc32: Crc32;
   readonly #pause: () => Promise<void>;
   readonly #files: FilesView;
-  readonly #logs: LogView[] = [];
   readonly #items: Items[] = [];
   readonly #parts: readonly HashedSection[];
   /** Shared by the sections, which are hashed one after another. */
@@ -98,8 +96,8 @@ export class StateHasher {
       ? "moved idempotency keys"
       : `idempotency keys of group ${number}`;
     if (state instanceof LogMachine) {
-      for (const log of state.view()) this.#logs.push(log);
-      return { name, hash: () => this.#ofLogs() };
+      const logs = state.view();
+      return { name, hash: () => this.#ofLogs(logs) };
     }
     if (state instanceof IdempotencyTable || state instanceof AdoptedRecords) {
       const keys = state.captureKeys();
@@ -149,12 +147,10 @@ export class StateHasher {
   }
 
   /** Also excludes the logs' items from the view, which leaves those of the keys. */
-  async #ofLogs(): Promise<string> {
+  async #ofLogs(logs: LogsView): Promise<string> {
     const sum = new Sum();
-    for (const log of this.#logs) {
-      // A log that has never been written equals no log.
-      if (log.next === 0) continue;
-      const name = storedName(log.name, log.generation);
+    for (const name of logs.names()) {
+      const log = logs.get(name)!;
       const hash = new Hash().text(name).number(log.first).number(log.next);
       sum.add(parseInt(hash.number(await this.#ofRecords(name, log) >>> 0).digest().slice(8), 16));
       if (this.#shouldPause(200 + log.tail.data.byteLength / 16)) await this.#rest();
@@ -165,7 +161,7 @@ export class StateHasher {
   /** The checksum of all records one after another, wherever the runs begin and end. */
   async #ofRecords(name: string, { first, runs, tail }: LogView): Promise<number> {
     let crc = 0;
-    for (const run of runs) {
+    for (const run of runs()) {
       const size = this.#files.size(run.address);
       const isTrimmed = run.first < first;
       if (isTrimmed) {

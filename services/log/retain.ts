@@ -11,12 +11,15 @@ import { stampBefore } from "../call/time.ts";
 import { catalogService, retentionService } from "../machines/command.ts";
 import { retentionText } from "./amounts.ts";
 import { encodeRetain, type Moved, type RetainResult } from "../machines/log/catalog.ts";
-import { hasLeftFirstGroup } from "./catalog_calls.ts";
+import { catalogGroup, hasLeftFirstGroup } from "./catalog_calls.ts";
 import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import { type Found, orderAnywhere } from "./find.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
 import { sameRetention } from "../machines/log/retention.ts";
 import { encodeSetRetention, type SetResult } from "../machines/log/retentions.ts";
+import { pause } from "../call/move_steps.ts";
+import { logsPerStep } from "../call/stepwise.ts";
+import { logsToCheck } from "./retention_pass.ts";
 
 const trimWithinMs = 2_000;
 /**
@@ -115,7 +118,7 @@ export async function retainCreated(
 /**
  * Trims the logs of the groups that this node coordinates. If a coordinator lacks the necessary replicas,
  * every node that has them trims instead, which is safe because trims are monotonic. Throws the first error
- * after trying all logs.
+ * after trying all logs of the pass.
  */
 export async function applyRetention(
   context: Context,
@@ -126,18 +129,24 @@ export async function applyRetention(
   const errors: unknown[] = [];
   /** Groups that cannot order anything at the moment. */
   const stuck = new Set<GroupId>();
-  for (const limited of limitedLogs(context)) {
-    const { name: stored, home } = limited;
-    const hosted = replicas.logs.get(home);
+  const isTrimmer = (home: GroupId): boolean => {
     const coordinator = coordinatorOf(home);
-    if (hosted === undefined || coordinator === 0 || stuck.has(home)) continue;
+    if (!replicas.logs.has(home) || coordinator === 0 || stuck.has(home)) return false;
+    if (coordinator === orderer.self) return true;
+    const groups = [catalogGroup(context) ?? metaId, ...groupsReaching(orderer.topology, home)];
+    return !groups.every((id) => groupById(orderer.topology, id).learners.includes(coordinator));
+  };
+  let checked = 0;
+  for (const limited of logsToCheck(context, isTrimmer)) {
+    if (++checked % logsPerStep === 0) await pause(context);
+    const { name: stored, home } = limited;
+    if (!isTrimmer(home)) continue;
+    const hosted = replicas.logs.get(home)!;
     if (hosted.machine.isElsewhere(stored)) continue;
     const name = plainName(stored);
     try {
       const retention = retentionOf(context, limited);
-      const groups = [replicas.catalog().replica.home, ...groupsReaching(orderer.topology, home)];
-      const isAble = groups.every((id) => groupById(orderer.topology, id).learners.includes(coordinator));
-      if (retention === null || isAble && coordinator !== orderer.self) continue;
+      if (retention === null) continue;
       // Records that a consumer has not finished are kept.
       const needed = replicas.queue(home).machine.needed(stored);
       const age = (retention.ageMs ?? 0) * 1_000;
@@ -161,21 +170,6 @@ export async function applyRetention(
   if (errors.length > 0) throw errors[0];
 }
 
-/** The logs that may have a retention policy. Empty on a node without a catalog. */
-function limitedLogs({ replicas }: Context): readonly Homed[] {
-  const own = replicas.catalogs.get(metaId);
-  const catalog = (own?.machine.hasMoved ? own : replicas.catalogs.get(replicas.firstGroup ?? 0))?.machine;
-  if (catalog === undefined) return [];
-  const logs = new Map(
-    Array.from(catalog.retentions.keys(), (name) => catalog.find(name)!).map((log) => [log.name, log]),
-  );
-  for (const [home, { machine }] of replicas.retentions) {
-    const served = replicas.logs.get(home)!.machine;
-    for (const name of machine.all.keys()) if (!served.isElsewhere(name)) logs.set(name, { name, home });
-  }
-  return [...logs.values()];
-}
-
 async function firstKept(
   machine: LogMachine,
   name: string,
@@ -184,7 +178,7 @@ async function firstKept(
 ): Promise<number> {
   const { first } = machine.extent(name);
   const offset = machine.firstKept(name, retention, now);
-  const run = machine.runs(name)[0];
+  const [run] = machine.runs(name);
   if (offset > first || retention.ageMs === undefined || run === undefined) return offset;
   // In a rarely written log, one run may span many days.
   const allowed = retention.ageMs * 1_000;

@@ -3,7 +3,7 @@ import type { Micros } from "../../core/ids.ts";
 import type { Delay } from "../api.ts";
 import type { Consumer } from "../machines/queue/consumer.ts";
 import { delayOf } from "./delays.ts";
-import type { QueueMachine } from "../machines/queue/machine.ts";
+import { consumersOf, delayedIn, type QueuesView } from "../machines/queue/state.ts";
 import type { Times } from "../../core/timekeeper.ts";
 
 /** The progress of a consumer. */
@@ -21,10 +21,19 @@ export interface BackedUpQueue {
   readonly delays?: readonly Delay[];
 }
 
-/** `log`: the stored name. */
-export function queueOf(queue: QueueMachine, log: string, now: Micros, times: Times): BackedUpQueue {
-  const consumers = Array.from(queue.of(log), ([name, state]) => consumerOf(name, state, now, times));
-  return { consumers, ...ifAny(queue.delayed(log, now).map((due) => delayOf(due, times))) };
+/** `log`: the stored name. `first`: its first offset. */
+export function queueOf(
+  queue: QueuesView,
+  log: string,
+  first: number,
+  now: Micros,
+  times: Times,
+): BackedUpQueue {
+  const consumers = Array.from(
+    consumersOf(queue, log),
+    ([name, state]) => consumerOf(name, state, now, times),
+  );
+  return { consumers, ...ifAny(delayedIn(queue, log, first, now).map((due) => delayOf(due, times))) };
 }
 
 function consumerOf(name: string, { next, open }: Consumer, now: Micros, times: Times): BackedUpConsumer {

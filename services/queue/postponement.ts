@@ -91,7 +91,7 @@ export class QueuePostponement {
 
   #note({ since, from, to }: Leap, until: Stamp): void {
     const { machine } = this.#hosted;
-    for (const log of machine.logs) {
+    for (const log of machine.logs()) {
       const owed = this.#owed.get(log) ?? [];
       const running = machine.running(log, from);
       if (running.size === 0) continue;

@@ -228,7 +228,7 @@ const inspectCall: PeerCall<{ stored: string; consumer: string; job: JobId }, In
     const { stored, consumer, job: { offset, lease } } = args;
     const wanted = { ...options, generation: generationOf(stored) };
     const log = await findToRead(context, plainName(stored), wanted, reading(stored));
-    const open = context.replicas.queue(log.home).machine.of(stored).get(consumer)?.open.get(offset);
+    const open = context.replicas.queue(log.home).machine.consumer(stored, consumer)?.open.get(offset);
     const content = await contentOf(log, offset);
     if (log.machine.isElsewhere(stored)) return await inspectCall.run(context, args, options);
     return {

@@ -368,7 +368,7 @@ export class Replicas {
       ? null
       : new LogMoves({ logs: log, queues: queue!, retentions: retentions!, adopted: kv!.adopted });
     const catalog = group.id === this.firstGroup || group === topology.meta
-      ? new Catalog(group.id !== this.firstGroup)
+      ? new Catalog(group.id !== this.firstGroup, files)
       : null;
     const txn = kv === null || group.id === metaId ? null : new TxnMachine({
       home: group.id,

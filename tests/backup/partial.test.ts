@@ -88,7 +88,7 @@ test("without the configuration group, a partial backup reports that logs may be
   served.cluster.kill(2, 3);
   const backup = await served.services.backup({ partial: true });
   backup.close();
-  expect([backup.missing, backup.logs.map(({ name }) => name)]).toEqual([{
+  expect([backup.missing, (await Array.fromAsync(backup.logs)).map(({ name }) => name)]).toEqual([{
     ...missing,
     groups: ["asia", "us"],
     unlistedLogs: true,

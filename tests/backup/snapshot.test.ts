@@ -75,7 +75,7 @@ test("logs that are appended to and trimmed meanwhile", async () => {
       for (let count = 1 + random.below(300); count > 0; count--) write();
       const { first, next } = logs.machine.extent("a");
       const view = new FilesView(logs.files);
-      const log = logs.machine.view().find(({ name }) => name === "a");
+      const log = logs.machine.view().get("a");
       let offset = first;
       if (log !== undefined) {
         for await (const records of recordsOf(log, view)) {

@@ -57,11 +57,14 @@ test("a backup has only what each group owns", async () => {
     const entries = (await Array.fromAsync(backup.entries())).flat().map((one) => `${one.key}=${one.text()}`);
     backup.close();
     expect([backup.keys, entries]).toEqual([2, ["us/t/changed=new", "us/own=old"]]);
-    expect(backup.logs).toMatchObject([{ name: "jobs", group: "ap", next: 2 }]);
+    expect(await Array.fromAsync(backup.logs)).toMatchObject([{ name: "jobs", group: "ap", next: 2 }]);
   }
   const part = await cluster.at("eu1").backup({ groups: ["us"] });
   part.close();
-  expect([part.logs, part.missing!.logs]).toEqual([[], [{ name: "jobs", group: "ap" }]]);
+  expect([await Array.fromAsync(part.logs), part.missing!.logs]).toEqual([[], [{
+    name: "jobs",
+    group: "ap",
+  }]]);
 });
 
 test("a restore fails if one of its groups fails the check", async () => {

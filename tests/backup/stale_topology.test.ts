@@ -53,7 +53,11 @@ async function saved(cluster: Cluster, options: BackupOptions = {}) {
   const backup = await cluster.at("n3").backup(options);
   const keys = (await Array.fromAsync(backup.entries())).flat().map(({ key }) => key).sort();
   backup.close();
-  return { keys, logs: backup.logs.map(({ name }) => name), missing: backup.missing?.keys };
+  return {
+    keys,
+    logs: (await Array.fromAsync(backup.logs)).map(({ name }) => name),
+    missing: backup.missing?.keys,
+  };
 }
 
 const whole = { keys: ["a", "z"], logs: [], missing: undefined };

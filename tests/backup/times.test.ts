@@ -15,7 +15,7 @@ test("after clocks were set back, a backup has the times that state machines hav
   await cluster.sleep(40_000);
   expect(stored - await read(false)).toBeGreaterThan(3_500_000);
   const backup = await cluster.at("n1").backup({});
-  const records = (await Array.fromAsync(backup.logs[0]!.records())).flat();
+  const records = (await Array.fromAsync((await Array.fromAsync(backup.logs))[0]!.records())).flat();
   backup.close();
   expect(records.map(({ appendedAtMs }) => appendedAtMs)).toEqual([stored]);
 });

@@ -86,7 +86,7 @@ test("one group's part of an append", () => {
   const machine = new LogMachine(1);
   expect(machine.commit(id(1).position, new Reader().reset(bytes, headerBytes)))
     .toMatchObject({ kind: "appended", parts: [{ first: 0, next: 1 }] });
-  expect([...machine.names]).toEqual(["near"]);
+  expect([...machine.names()]).toEqual(["near"]);
 });
 
 test("notes about progress", () => {

@@ -124,7 +124,7 @@ export async function* writeBackup(
       ...missing && { missing },
       ...part && { part },
       keys: backup.keys,
-      logs: logs.length,
+      logs: backup.logCount,
       bytes: backup.bytes,
       ...settings,
     };
@@ -145,7 +145,7 @@ export async function* writeBackup(
       keys += content.length;
       yield writer.block("keys", content);
     }
-    for (const log of logs) {
+    for await (const log of logs) {
       const { records: read, consumers, ...rest } = log;
       yield writer.block("log", [rest satisfies SavedLog]);
       for await (const some of pieces(read.call(log))) {
@@ -159,7 +159,7 @@ export async function* writeBackup(
       }
       for (const consumer of consumers) yield writer.block("consumer", [consumer satisfies SavedConsumer]);
     }
-    yield writer.block("end", [{ keys, logs: logs.length, records, bytes } satisfies Totals]);
+    yield writer.block("end", [{ keys, logs: backup.logCount, records, bytes } satisfies Totals]);
   } finally {
     end();
   }

@@ -30,8 +30,10 @@ import {
 } from "../../backup/source.ts";
 import { partitionsOf } from "../../call/partitions.ts";
 import { rangesIn } from "../../kv/shares.ts";
-import { Taken } from "../../backup/taken.ts";
-import type { GroupView, LogSummary } from "../../backup/view.ts";
+import { countLogs, Taken } from "../../backup/taken.ts";
+import type { GroupView } from "../../backup/view.ts";
+import { LogSummaries, ReceivedCatalog } from "../../backup/log_lists.ts";
+import { logsPerStep } from "../../call/stepwise.ts";
 
 /** About the longest round trip between regions. It doubles with each attempt. */
 const firstLeadMs = 250;
@@ -111,9 +113,11 @@ async function attempt(
   await Promise.all(sources.map(async (source, index) => {
     try {
       const standby = standbys.get(source.group)?.then((one) => one && viewAt(one, position));
-      const item = await source.ask({ kind: "take", position });
+      const item = await source.ask({ kind: "take", position, isPaged: true });
       if (item.kind === "taken") {
-        views[index] = new SourceView(source, item.summary, standby);
+        const view = new SourceView(source, item.summary, standby);
+        if (item.summary.hasMore) await view.receiveRest();
+        views[index] = view;
         if (item.absentLogs !== undefined) absences.push(item.absentLogs);
       } else if (item.kind === "invalidated") invalidReason ??= item.why;
     } catch (error) {
@@ -132,24 +136,26 @@ async function attempt(
 
   const undecided = unionOf(taken.flatMap(({ summary }) => summary.undecided ?? []));
   if (undecided !== null && options.partial !== true) throw awaitingVotes(undecided);
-  const listed = taken.find(({ summary }) => summary.listed !== null)?.summary.listed ?? null;
+  const listed = taken.find(({ listed }) => listed !== null)?.listed ?? null;
   // A part needs no other region, so it trusts this node's catalog. Only logs that were never written depend on that.
   // While the first group has the catalog, a backup needs the configuration group only if it finds traces of further groups.
   const isListed = isPart ||
     (listed === null
       ? await confirmCatalog(context, options)
-      : !mayLackGroups(topologyBefore, taken, listed) || await confirmGroups(context, options, "groups"));
+      : !mayLackGroups(topologyBefore, taken, listed.groups) ||
+        await confirmGroups(context, options, "groups"));
   if (!isListed && options.partial !== true) return "the list of logs moved during the backup";
   const ids = (some: readonly GroupSpec[]): string => some.map(({ id }) => id).join();
   if (!isPart && ids(ordinary()) !== ids(groups)) return groupsChanged;
-  const listing = { before: listed ?? before, after: listed !== null || isPart ? [] : listedNow(context) };
+  const listing = { before: listed ?? before, after: listed !== null || isPart ? null : listedNow(context) };
   const absent = topology.groups.filter(({ name, spans }) =>
     spans.length === 0
       ? !taken.some(({ group }) => group === name)
       : absences.some(({ groups }) => groups.includes(name))
   ).map(({ name }) => name);
   const lack = lackOf(absent, undecided, isListed);
-  return new Taken(context, topologyBefore, position, taken, listing, lack, isPart);
+  const logs = await countLogs(context, taken, listing, isPart);
+  return new Taken(context, topologyBefore, position, taken, logs, lack, isPart);
 }
 
 function selected(groups: readonly GroupSpec[], names: readonly string[] | undefined): readonly GroupSpec[] {
@@ -203,7 +209,7 @@ interface Standby {
 }
 
 async function viewAt(source: Connection, position: Position): Promise<Standby | null> {
-  const item = await source.ask({ kind: "take", position }).catch(() => null);
+  const item = await source.ask({ kind: "take", position, isPaged: true }).catch(() => null);
   return item?.kind === "taken" ? { source, summary: item.summary } : null;
 }
 
@@ -294,7 +300,8 @@ class SourceView implements GroupView {
   readonly group: string;
   readonly summary: ViewSummary;
   readonly keys: GroupView["keys"];
-  readonly logs: ReadonlyMap<string, LogSummary> | null;
+  readonly logs: LogSummaries | null;
+  readonly listed: ReceivedCatalog | null;
   #source: Connection;
   /** Undefined if there is none, or it has become the source. */
   #standby: Promise<Standby | null> | undefined;
@@ -313,7 +320,9 @@ class SourceView implements GroupView {
     this.summary = summary;
     this.#source = source;
     this.#standby = standby;
-    this.logs = logs && new Map(logs);
+    this.logs = logs && new LogSummaries();
+    this.listed = summary.listed && new ReceivedCatalog();
+    this.#add(summary);
     this.keys = {
       moving,
       unassigned,
@@ -331,14 +340,22 @@ class SourceView implements GroupView {
     };
   }
 
-  /** A file has its logs in name order, so all later ones are requested too, which saves a round trip for each. */
+  async receiveRest(): Promise<void> {
+    this.#source.send({ kind: "logs" });
+    for (let page; page?.hasMore !== false;) {
+      this.#add(page = await this.#source.next() as Extract<SourceItem, { kind: "logs" }>);
+    }
+  }
+
+  #add({ logs, listed }: Pick<ViewSummary, "logs" | "listed">): void {
+    for (const log of logs ?? []) this.logs!.add(log);
+    for (const log of listed ?? []) this.listed!.add(log);
+  }
+
+  /** A file has its logs in name order, so the next ones are requested too, which saves a round trip for each. */
   records(name: string): AsyncIterable<readonly StoredRecord[]> {
     if (this.#upcoming.lastIndexOf(name) === -1) {
-      const later = [...this.logs!]
-        .filter(([stored, { log }]) => log?.isDeleted === false && plainName(stored) > plainName(name))
-        .map(([stored]) => stored)
-        .sort((a, b) => plainName(a) < plainName(b) ? -1 : 1);
-      this.#request([name, ...later]);
+      this.#request([name, ...this.logs!.writtenAfter(plainName(name), logsPerStep)]);
     }
     return this.#records(name);
   }

@@ -14,6 +14,8 @@ import { hasArrived, isListedAnew, knownLog, notFound, withoutConsistency } from
 import { groupedBy } from "../../memory/grouped.ts";
 import { relocated } from "./relocation.ts";
 import { Logs } from "../../log/logs.ts";
+import { pause } from "../../call/move_steps.ts";
+import { logsPerStep } from "../../call/stepwise.ts";
 
 const ofOutage: readonly ErrorCode[] = ["unreachable", "no-quorum", "timeout"];
 
@@ -55,11 +57,14 @@ export async function listLogs(context: Context, options: LogsOptions | undefine
   const logs: LogInfo[] = [];
   const down = options?.consistency === "local" ? new Set<GroupId>() : undefined;
   for (let after = cursor; logs.length < limit;) {
-    const listed = machine.all(after, limit - logs.length).map(({ name }) => machine.find(name)!);
+    const listed = machine.all(after, Math.min(limit - logs.length, logsPerStep)).map(({ name }) =>
+      machine.find(name)!
+    );
     if (listed.length === 0) break;
     after = plainName(listed.at(-1)!.name);
     const described = await describeAll(context, listed, options, down);
     for (const log of described.sort((a, b) => a.name < b.name ? -1 : 1)) logs.push(log);
+    if (listed.length === logsPerStep && logs.length < limit) await pause(context);
   }
   return logs;
 }

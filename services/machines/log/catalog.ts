@@ -26,31 +26,34 @@ import type { GroupId } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
 import { binaryString, type Reader, Writer } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
-import { Tree } from "../../memory/tree.ts";
 import { headerBytes } from "../command.ts";
 import { type BadRequest, badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { Retention } from "../../api.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import {
-  addEntry,
   type CatalogEntry,
-  CatalogItems,
+  catalogItems,
   CatalogLoader,
   type CatalogState,
   emptyCatalog,
   entryBytes,
-  entryOf,
   fenceName,
+  homedOf,
   readEntry,
   readRetention,
   retentionBytes,
+  setEntry,
   writeEntry,
   writeRetention,
 } from "./catalog_items.ts";
-import { type Homed, logName, plainName, type Relocation, storedName } from "./command.ts";
+import { type Homed, logName, plainName } from "./command.ts";
 import type { MovingLog } from "./move_command.ts";
 import { sameRetention } from "./retention.ts";
+import { DataFiles } from "../store/data_files.ts";
+import { catalogTag } from "../store/metadata.ts";
+import { lazyItems } from "./lazy_items.ts";
+import type { StoredView } from "./stored_map.ts";
 
 export const opCreate = 1;
 export const opRetain = 2;
@@ -201,39 +204,31 @@ const outcomes: Outcomes = {
 
 export class Catalog implements Machine {
   readonly outcomes: Outcomes = outcomes;
-  /** The index in `#homes` of each log, by name. */
-  #names = new Tree();
-  /** The home groups of the logs, in the order in which their names were first used; 0 for a log that was deleted. */
-  #homes: GroupId[] = [];
-  /** By name; logs that keep everything are absent. */
-  #retentions = new Map<string, Retention>();
-  /** The current generation by name, which is the number of deletions. */
-  #generations = new Map<string, number>();
-  /** By name; logs that have never moved are absent. */
-  #relocations = new Map<string, Relocation>();
-  /** Whether a snapshot shares these four, up to the current end of `#homes`. */
-  #isShared = false;
-  #hasMoved = false;
+  readonly tags: readonly number[] = [catalogTag];
+  #state: CatalogState;
+  /** A call looks its log up several times. */
+  #recent: CatalogEntry | undefined;
   readonly #isTarget: boolean;
   /** Only a checkpoint of the cluster's own group may leave the catalog out. */
-  readonly clear?: () => void;
+  readonly clear?: (position: Position, files: DataFiles) => void;
 
   /**
    * `isTarget`: this is the catalog of the cluster's own group, which accepts only `copy` until the move is complete.
    */
-  constructor(isTarget: boolean = false) {
+  constructor(isTarget: boolean = false, files: DataFiles = new DataFiles()) {
+    this.#state = emptyCatalog(files);
     this.#isTarget = isTarget;
-    if (isTarget) this.clear = () => this.#replace(emptyCatalog());
+    if (isTarget) this.clear = (_, files) => this.#replace(emptyCatalog(files));
   }
 
   /** In the first group: it is sealed. In the cluster's own group: it has arrived. */
   get hasMoved(): boolean {
-    return this.#hasMoved;
+    return this.#state.hasMoved;
   }
 
   /** Earlier releases have no catalog in the cluster's own group. */
   get isBlank(): boolean {
-    return this.#isTarget && !this.#hasMoved && this.#homes.length === 0;
+    return this.#isTarget && !this.#state.hasMoved && this.#state.entries.size === 0;
   }
 
   apply(
@@ -254,7 +249,7 @@ export class Catalog implements Machine {
     if (op === opSeal) return this.#seal(reader);
     if (op === opCopy) return this.#copy(reader);
     if (op === opRemember) return this.#remember(reader);
-    if (this.#hasMoved !== this.#isTarget) return { kind: "moved" };
+    if (this.#state.hasMoved !== this.#isTarget) return { kind: "moved" };
     if (op === opRetain) return this.#isTarget ? badRequest : this.#retain(reader);
     if (op === opRemove) return this.#remove(reader);
     if (op === opWhich) return this.#which(reader);
@@ -266,11 +261,7 @@ export class Catalog implements Machine {
   #fence(reader: Reader): FenceResult {
     const [name, value] = [fenceName(reader.u16()), reader.u53()];
     if (!reader.done) return badRequest;
-    if (value > (this.#generations.get(name) ?? 0)) {
-      this.#own();
-      if (this.#generations.has(name)) this.#generations.set(name, value);
-      else addEntry(this.#state, { name, home: 0, retention: null, generations: value });
-    }
+    if (value > this.#generation(name)) this.#set({ name, home: 0, retention: null, generations: value });
     return { kind: "noted" };
   }
 
@@ -281,7 +272,7 @@ export class Catalog implements Machine {
 
   #seal(reader: Reader): SealResult {
     if (this.#isTarget || !reader.done) return badRequest;
-    this.#hasMoved = true;
+    this.#state.hasMoved = true;
     return { kind: "sealed" };
   }
 
@@ -295,34 +286,23 @@ export class Catalog implements Machine {
       entries.push(entry);
     }
     if (!this.#isTarget || isLast > 1 || !reader.done) return badRequest;
-    if (this.#hasMoved || after !== this.lastCopied) return { kind: "stale" };
-    this.#own();
-    const state = this.#state;
-    for (const entry of entries) addEntry(state, entry);
-    this.#hasMoved = isLast === 1;
+    if (this.#state.hasMoved || after !== this.lastCopied) return { kind: "stale" };
+    for (const entry of entries) this.#set(entry);
+    this.#state.hasMoved = isLast === 1;
     return { kind: "copied" };
   }
 
   /** The last name, also of a deleted log; "" if there is none. */
   get lastCopied(): string {
-    let last = "";
-    this.#names.walk("", null, true, (name) => {
-      last = name;
-      return false;
-    });
-    return last;
+    return this.#state.entries.lastKey;
   }
 
   /** Like `all`, but with deleted logs, fences and complete entries. */
   entries(cursor: string, limit: number): CatalogEntry[] {
     const entries: CatalogEntry[] = [];
-    const state = this.#state;
-    this.#names.walk(
-      `${cursor}\0`,
-      null,
-      false,
-      (name, index) => entries.push(entryOf(state, name, index)) < limit,
-    );
+    for (const [, entry] of this.#state.entries.entries(`${cursor}\0`)) {
+      if (entries.push(entry) >= limit) break;
+    }
     return entries;
   }
 
@@ -333,25 +313,18 @@ export class Catalog implements Machine {
     const home = reader.u16();
     const name = reader.binary(reader.u8());
     if (strict > 1 || home === 0 || !reader.done || !logName.test(name)) return badRequest;
-    const fence = this.#generations.get(fenceName(home)) ?? 0;
+    const fence = this.#generation(fenceName(home));
     const isUnlisted = (this.home(name) ?? lost) === lost;
     if (isUnlisted && fence % 2 === 1) return { kind: "fenced", group: home, rank: (fence - 1) / 2 };
     if (this.home(name) === lost) this.#unlist(name);
     const existing = this.home(name);
-    const generation = this.#generations.get(name) ?? 0;
+    const generation = this.#generation(name);
     if (existing === undefined) {
-      const index = this.#names.get(name);
-      if (index < 0) {
-        this.#names.set(name, this.#homes.length);
-        this.#homes.push(home);
-      } else {
-        this.#own();
-        this.#homes[index] = home;
-      }
+      this.#set({ name, home, retention: null, generations: generation });
       return { kind: "found", home, generation, created: true };
     }
     // A program that names the group at every start must keep working after an operator has moved its log.
-    const isThere = existing === home || this.#relocations.get(name)?.origin === home;
+    const isThere = existing === home || this.#entry(name)!.moved?.origin === home;
     if (strict === 1 && !isThere) return { kind: "differs", home: existing, generation };
     return { kind: "found", home: existing, generation, created: false };
   }
@@ -360,18 +333,14 @@ export class Catalog implements Machine {
     const generation = reader.u53();
     const name = reader.binary(reader.u8());
     if (!reader.done) return badRequest;
-    if (this.home(name) !== undefined && (this.#generations.get(name) ?? 0) === generation) {
+    if (this.home(name) !== undefined && this.#generation(name) === generation) {
       this.#unlist(name);
     }
     return { kind: "removed" };
   }
 
   #unlist(name: string): void {
-    this.#own();
-    this.#homes[this.#names.get(name)] = 0;
-    this.#retentions.delete(name);
-    this.#relocations.delete(name);
-    this.#generations.set(name, (this.#generations.get(name) ?? 0) + 1);
+    this.#set({ name, home: 0, retention: null, generations: this.#generation(name) + 1 });
   }
 
   #rehome(reader: Reader): RehomeResult {
@@ -386,9 +355,8 @@ export class Catalog implements Machine {
       const listed = this.find(name);
       // The command may be a late duplicate, and the log may have moved again or been recreated since.
       if (listed?.name !== stored || (listed.moved?.count ?? 0) !== moves) continue;
-      this.#own();
-      this.#homes[this.#names.get(name)] = home;
-      this.#relocations.set(name, { origin: listed.moved?.origin ?? listed.home, count: moves + 1 });
+      const moved = { origin: listed.moved?.origin ?? listed.home, count: moves + 1 };
+      this.#set({ ...this.#entry(name)!, home, moved });
     }
     return { kind: "rehomed" };
   }
@@ -399,17 +367,20 @@ export class Catalog implements Machine {
     const home = this.home(name);
     return home === undefined
       ? { kind: "absent" }
-      : { kind: "named", home, generation: this.#generations.get(name) ?? 0 };
+      : { kind: "named", home, generation: this.#generation(name) };
   }
 
-  /** Copy-on-write: call this before any change other than an append to `#homes`. */
-  #own(): void {
-    if (!this.#isShared) return;
-    this.#homes = this.#homes.slice();
-    this.#retentions = new Map(this.#retentions);
-    this.#generations = new Map(this.#generations);
-    this.#relocations = new Map(this.#relocations);
-    this.#isShared = false;
+  #entry(name: string): CatalogEntry | undefined {
+    return this.#recent?.name === name ? this.#recent : this.#recent = this.#state.entries.get(name);
+  }
+
+  #set(entry: CatalogEntry): void {
+    setEntry(this.#state, this.#recent = entry);
+  }
+
+  /** That of the log, or of the next one with this name. */
+  #generation(name: string): number {
+    return this.#entry(name)?.generations ?? 0;
   }
 
   #retain(reader: Reader): RetainResult {
@@ -420,108 +391,86 @@ export class Catalog implements Machine {
     if (this.home(name) === undefined) return { kind: "absent" };
     const existing = this.retention(name);
     if (ifUnset === 1 && existing !== null && !sameRetention(existing, retention)) return { kind: "kept" };
-    this.#own();
-    if (retention === null) this.#retentions.delete(name);
-    else this.#retentions.set(name, retention);
+    this.#set({ ...this.#entry(name)!, retention });
     return { kind: "retained" };
   }
 
   /** Null if the log keeps everything. */
   retention(name: string): Retention | null {
-    return this.#retentions.get(name) ?? null;
+    return this.#entry(name)?.retention ?? null;
   }
 
-  /** The logs that do not keep everything. */
-  get retentions(): ReadonlyMap<string, Retention> {
-    return this.#retentions;
+  /** With deleted logs and fences. */
+  get size(): number {
+    return this.#state.entries.size;
+  }
+
+  /** See `CatalogState`. */
+  get mayRetain(): boolean {
+    return this.#state.mayRetain;
   }
 
   /** Undefined if there is no such log. */
   home(name: string): GroupId | undefined {
-    const index = this.#names.get(name);
-    return index < 0 ? undefined : this.#homes[index] || undefined;
+    return this.#entry(name)?.home || undefined;
   }
 
   /** The log's stored name and home group. Undefined if there is no such log. */
   find(name: string): Homed | undefined {
-    const home = this.home(name);
-    if (home === undefined) return undefined;
-    const log = { name: storedName(name, this.#generations.get(name) ?? 0), home };
-    const moved = this.#relocations.get(name);
-    return moved === undefined ? log : { ...log, moved };
+    const entry = this.#entry(name);
+    return entry === undefined || entry.home === 0 ? undefined : homedOf(entry);
   }
 
-  /** Visits the logs with `from` ≤ name < `to`, sorted by name, until `visit` returns false. */
-  walk(from: string, to: string | null, visit: (name: string, home: GroupId) => boolean): void {
-    this.#names.walk(
-      from,
-      to,
-      false,
-      (name, index) => this.#homes[index] === 0 || visit(name, this.#homes[index]!),
-    );
+  /** The entries as they are now, with deleted logs and fences. */
+  view(): StoredView<CatalogEntry> {
+    return this.#state.entries.view();
   }
 
   /** The first `limit` logs whose names come after `cursor`, sorted by name. */
   all(cursor = "", limit = Infinity): { readonly name: string; readonly home: GroupId }[] {
     const all: { readonly name: string; readonly home: GroupId }[] = [];
     // No name sorts between a name and the same name with a zero byte appended.
-    this.#names.walk(`${cursor}\0`, null, false, (name, index) => {
-      const home = this.#homes[index]!;
-      if (home > 0) all.push({ name, home });
-      return all.length < limit;
-    });
+    for (const [name, { home }] of this.#state.entries.entries(`${cursor}\0`)) {
+      if (home > 0 && all.push({ name, home }) >= limit) break;
+    }
     return all;
   }
 
   digest(): string {
     const hash = new Hash();
-    for (const { name, home } of this.all()) {
-      hash.text(name).number(home);
-      const retention = this.retention(name);
+    const entries = this.entries("", Infinity);
+    for (const { name, home, retention, moved } of entries) {
+      if (home > 0) hash.text(name).number(home);
       if (retention !== null) hash.text(JSON.stringify(retention));
-      const moved = this.#relocations.get(name);
       if (moved !== undefined) hash.number(moved.origin).number(moved.count);
     }
-    for (const name of [...this.#generations.keys()].sort()) {
-      hash.text(name).number(this.#generations.get(name)!);
-    }
-    if (this.#hasMoved) hash.text("moved");
+    for (const { name, generations } of entries) if (generations > 0) hash.text(name).number(generations);
+    if (this.#state.hasMoved) hash.text("moved");
     return hash.digest();
   }
 
-  snapshot(): Items {
-    this.#isShared = true;
-    return new CatalogItems(this.#state);
+  metadataMoved(_tag: number, head: Reader, from: number, to: number): boolean {
+    return this.#state.entries.moved(head, from, to);
   }
 
-  get #state(): CatalogState {
-    return {
-      names: this.#names,
-      homes: this.#homes,
-      retentions: this.#retentions,
-      generations: this.#generations,
-      relocations: this.#relocations,
-      hasMoved: this.#hasMoved,
-    };
+  get heldBytes(): number {
+    return this.#state.entries.heldBytes;
   }
 
-  restore(): Loader {
-    return new CatalogLoader(false, this.#replace);
+  snapshot(_position?: Position, hasMetadata = false): Items {
+    return lazyItems(catalogItems(this.hasMoved, hasMetadata ? [] : this.view().entries()));
   }
 
-  restoreOld(): Loader {
-    return new CatalogLoader(true, this.#replace);
+  restore(_position?: Position, files: DataFiles = new DataFiles()): Loader {
+    return new CatalogLoader(files, false, this.#replace);
   }
 
-  readonly #replace = (
-    { names, homes, retentions, generations, relocations, hasMoved }: CatalogState,
-  ): void => {
-    this.#names = names;
-    this.#homes = homes;
-    this.#retentions = retentions;
-    this.#generations = generations;
-    this.#relocations = relocations;
-    this.#hasMoved = hasMoved;
-    this.#isShared = false;
+  restoreOld(_position?: Position, files: DataFiles = new DataFiles()): Loader {
+    return new CatalogLoader(files, true, this.#replace);
+  }
+
+  readonly #replace = (state: CatalogState): void => {
+    this.#state = state;
+    this.#recent = undefined;
   };
 }

@@ -7,18 +7,21 @@
  *          (4: the group in which it was created u16 · how often it has moved u32)
  *   end:   0 u8
  *
- * A deleted log has home 0. In checkpoint version 2, an entry ends after the group.
+ * A deleted log has home 0. In checkpoint version 2, an entry ends after the group. From version 5, the entries are items of
+ * the data files instead.
  *
  * From command level 5, the fence of a group is stored like a deleted log, with its value as the number of deletions. So it is
  * checkpointed, compared and moved with the rest.
  */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Retention } from "../../api.ts";
-import { Reader, type Writer } from "../../memory/bytes.ts";
-import { Tree } from "../../memory/tree.ts";
+import { Reader, Writer } from "../../memory/bytes.ts";
+import type { Row } from "../../memory/packed_map.ts";
 import { corrupt, type Loader } from "../restore.ts";
-import type { Items } from "../snapshot.ts";
-import { logName, type Relocation } from "./command.ts";
+import type { DataFiles } from "../store/data_files.ts";
+import { catalogTag } from "../store/metadata.ts";
+import { type Homed, logName, type Relocation, storedName } from "./command.ts";
+import { type Layout, StoredMap } from "./stored_map.ts";
 
 export const retentionBytes: number = 3 * 7;
 const hasRetention = 1;
@@ -28,24 +31,28 @@ const relocationBytes = 6;
 const movedMark = 255;
 
 export interface CatalogState {
-  /** The index in `homes` of each log, by name. */
-  readonly names: Tree;
-  readonly homes: GroupId[];
-  readonly retentions: Map<string, Retention>;
-  readonly generations: Map<string, number>;
-  readonly relocations: Map<string, Relocation>;
-  readonly hasMoved: boolean;
+  readonly entries: StoredMap<CatalogEntry>;
+  /** False if no entry has a retention, so that none need be visited. */
+  mayRetain: boolean;
+  hasMoved: boolean;
 }
 
-export function emptyCatalog(): CatalogState {
-  return {
-    names: new Tree(),
-    homes: [],
-    retentions: new Map(),
-    generations: new Map(),
-    relocations: new Map(),
-    hasMoved: false,
-  };
+const layout: Layout<CatalogEntry> = {
+  tag: catalogTag,
+  pack: (
+    { home, generations, moved, retention },
+  ) => [home, generations, moved?.origin ?? 0, moved?.count ?? 0, ...rowOfRetention(retention)],
+  unpack: (row, name) => ({
+    name,
+    home: row[0] ?? 0,
+    retention: row.length > 4 ? retentionOfRow(row.slice(4)) : null,
+    generations: row[1] ?? 0,
+    moved: row[3] ? { origin: row[2]!, count: row[3] } : undefined,
+  }),
+};
+
+export function emptyCatalog(files: DataFiles): CatalogState {
+  return { entries: new StoredMap(layout, files), mayRetain: false, hasMoved: false };
 }
 
 export interface CatalogEntry {
@@ -62,30 +69,15 @@ export function fenceName(group: GroupId): string {
   return `#${group}`;
 }
 
-export function entryOf(
-  { homes, retentions, generations, relocations }: CatalogState,
-  name: string,
-  index: number,
-): CatalogEntry {
-  return {
-    name,
-    home: homes[index]!,
-    retention: retentions.get(name) ?? null,
-    generations: generations.get(name) ?? 0,
-    moved: relocations.get(name),
-  };
+/** The log must not be deleted. */
+export function homedOf({ name, home, generations, moved }: CatalogEntry): Homed {
+  const stored = storedName(name, generations);
+  return moved === undefined ? { name: stored, home } : { name: stored, home, moved };
 }
 
-/** Adds an entry whose name is new. */
-export function addEntry(
-  state: CatalogState,
-  { name, home, retention, generations, moved }: CatalogEntry,
-): void {
-  state.names.set(name, state.homes.length);
-  state.homes.push(home);
-  if (retention !== null) state.retentions.set(name, retention);
-  if (generations > 0) state.generations.set(name, generations);
-  if (moved !== undefined) state.relocations.set(name, moved);
+export function setEntry(state: CatalogState, entry: CatalogEntry): void {
+  state.entries.set(entry.name, entry);
+  state.mayRetain ||= entry.retention !== null;
 }
 
 export function entryBytes({ name, retention, generations, moved }: CatalogEntry): number {
@@ -126,7 +118,14 @@ export function writeRetention(writer: Writer, { ageMs = 0, bytes = 0, records =
 
 /** Null if there is no limit. */
 export function readRetention(reader: Reader): Retention | null {
-  const [ageMs, bytes, records] = [reader.u53(), reader.u53(), reader.u53()];
+  return retentionOfRow([reader.u53(), reader.u53(), reader.u53()]);
+}
+
+export function rowOfRetention(retention: Retention | null): Row {
+  return [retention?.ageMs ?? 0, retention?.bytes ?? 0, retention?.records ?? 0];
+}
+
+export function retentionOfRow([ageMs = 0, bytes = 0, records = 0]: Row): Retention | null {
   if (ageMs + bytes + records === 0) return null;
   return {
     ...(ageMs === 0 ? {} : { ageMs }),
@@ -135,62 +134,28 @@ export function readRetention(reader: Reader): Retention | null {
   };
 }
 
-/** The entries at the time of the snapshot. In the state, only `names` and the end of `homes` may still change. */
-export class CatalogItems implements Items {
-  readonly #state: CatalogState;
-  /** Entries with this index or a higher one were created after the snapshot. */
-  readonly #count: number;
-  /** The entry to write next. Until `next` has found it, the last one written. */
-  #name = "";
-  #index = -1;
-  #isMarkDue: boolean;
-  #ended = false;
-
-  constructor(state: CatalogState) {
-    this.#state = state;
-    this.#count = state.homes.length;
-    this.#isMarkDue = state.hasMoved;
+export function* catalogItems(
+  hasMoved: boolean,
+  entries: Iterable<readonly [string, CatalogEntry]>,
+): Generator<Uint8Array, void> {
+  if (hasMoved) yield Uint8Array.of(movedMark);
+  for (const [, entry] of entries) {
+    const writer = new Writer(entryBytes(entry));
+    writeEntry(writer, entry);
+    yield writer.out;
   }
-
-  next(): number {
-    if (this.#ended) return 0;
-    if (this.#isMarkDue) return 1;
-    this.#index = -1;
-    this.#state.names.walk(this.#name, null, false, this.#visit);
-    return this.#index < 0 ? 1 : entryBytes(entryOf(this.#state, this.#name, this.#index));
-  }
-
-  write(writer: Writer): void {
-    if (this.#isMarkDue) {
-      writer.u8(movedMark);
-      this.#isMarkDue = false;
-      return;
-    }
-    this.#ended = this.#index < 0;
-    if (this.#ended) writer.u8(0);
-    else writeEntry(writer, entryOf(this.#state, this.#name, this.#index));
-  }
-
-  close(): void {
-    this.#ended = true;
-  }
-
-  readonly #visit = (name: string, index: number): boolean => {
-    if (name === this.#name || index >= this.#count) return true;
-    this.#name = name;
-    this.#index = index;
-    return false;
-  };
+  yield new Uint8Array(1);
 }
 
 export class CatalogLoader implements Loader {
-  #state: CatalogState = emptyCatalog();
+  readonly #state: CatalogState;
   readonly #isOld: boolean;
   readonly #put: (restored: CatalogState) => void;
   readonly #reader = new Reader();
   #last = "";
 
-  constructor(isOld: boolean, put: (restored: CatalogState) => void) {
+  constructor(files: DataFiles, isOld: boolean, put: (restored: CatalogState) => void) {
+    this.#state = emptyCatalog(files);
     this.#isOld = isOld;
     this.#put = put;
   }
@@ -207,15 +172,19 @@ export class CatalogLoader implements Loader {
   take(bytes: Uint8Array, at: number, end: number): boolean {
     if (bytes[at] === 0) return false;
     if (bytes[at] === movedMark && this.#last === "" && !this.#state.hasMoved) {
-      this.#state = { ...this.#state, hasMoved: true };
+      this.#state.hasMoved = true;
       return true;
     }
     const reader = this.#reader.reset(bytes, at, end);
     const entry = readEntry(reader, this.#last, this.#isOld);
     if (entry === null || !reader.done) throw corrupt("an entry of the catalog is invalid");
-    addEntry(this.#state, entry);
+    setEntry(this.#state, entry);
     this.#last = entry.name;
     return true;
+  }
+
+  takeMetadata(_tag: number, head: Reader, address: number): void {
+    if (this.#state.entries.load(head, address).retention !== null) this.#state.mayRetain = true;
   }
 
   finish(): void {

@@ -8,57 +8,61 @@ import type { Retention } from "../../api.ts";
 import { Reader, Writer } from "../../memory/bytes.ts";
 import { type Content, skipType, typeBytes, writeType } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
-import { Tree } from "../../memory/tree.ts";
 import { type Claim, logClaim, logUpdateClaim } from "../parking/claims.ts";
 import type { CertainVote, CommitVote, Draft, PendingWrites } from "../parking/parked.ts";
 import { badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { ItemLoader, Loader } from "../restore.ts";
 import { DataFiles } from "../store/data_files.ts";
-import {
-  generationOf,
-  isStoredName,
-  opAppend,
-  opAppendDated,
-  opBegin,
-  opDelete,
-  opTrim,
-  plainName,
-} from "./command.ts";
-import { tombstone, tombstoneOffset } from "./tombstone.ts";
+import { isStoredName, opAppend, opAppendDated, opBegin, opDelete, opTrim } from "./command.ts";
+import { tombstoneOffset } from "./tombstone.ts";
 import { type Extent, logOutcomes, type LogResult, type Offsets, type Refusal } from "./outcome.ts";
-import { Records, type Run, runOfItem } from "./records.ts";
-import type { LogView } from "./view.ts";
+import { type Records, runOfItem } from "./records.ts";
+import type { LogsView } from "./view.ts";
 import { firstKept } from "./retention.ts";
-import { LogLoader, type LogState, OldLogLoader } from "./restore.ts";
-import { LogItems } from "./snapshot.ts";
-import type { StoredRecord } from "./tail_run.ts";
+import { LogLoader, OldLogLoader } from "./restore.ts";
+import { logItems } from "./snapshot.ts";
+import { recordHeaderBytes, runBytes, type StoredRecord } from "./tail_run.ts";
 import { readDate } from "./time.ts";
+import type { Items } from "../snapshot.ts";
+import { logStateTag } from "../store/metadata.ts";
+import { lazyItems } from "./lazy_items.ts";
+import type { Run } from "./runs.ts";
+import { LogTable } from "./table.ts";
+import { packedBytes } from "../../memory/packed_map.ts";
 
 const empty: Extent = { first: 0, next: 0 };
+const grownMax = 4_096;
 
 export class LogMachine implements Machine {
   readonly outcomes: Outcomes = logOutcomes;
+  readonly tags: readonly number[] = [logStateTag];
+  /** Set by moves.ts. Undefined for a log that has taken no part in a move here. */
+  holding: (name: string) => { readonly data: string } | undefined = () => undefined;
+  /** Set by the queues, whose totals depend on the extents of the logs. */
+  onChange: (name: string) => void = () => {};
   readonly #home: GroupId;
   /** Positions contain timestamps (merge `ts`). */
   readonly #isTimed: boolean;
-  #files: DataFiles;
-  #logs = new Map<string, Records>();
-  /** The sorted log names. The values give the order of creation. */
-  #names = new Tree();
-  /** Logs with records that are not in a data file yet. */
-  #growing = new Set<string>();
-  /** Snapshots in progress. */
-  #snapshots = new Set<LogItems>();
+  #logs: LogTable;
+  /** The logs of restores in progress. */
+  readonly #restoring = new WeakMap<DataFiles, LogTable>();
+  #grown = new Set<string>();
   readonly #watchers = new Map<string, Set<() => void>>();
   readonly #onDelete: ((name: string) => void)[] = [];
-  /** Derived from the state of moves.ts. */
-  readonly #elsewhere = new Set<string>();
 
   constructor(home: GroupId, files: DataFiles = new DataFiles(), isTimed: boolean = false) {
     this.#home = home;
     this.#isTimed = isTimed;
-    this.#files = files;
-    files.beforeFull(this.#fill);
+    this.#logs = new LogTable(files);
+  }
+
+  get files(): DataFiles {
+    return this.#logs.files;
+  }
+
+  /** The memory of the logs, their runs and the tombstones. */
+  get heldBytes(): number {
+    return this.#logs.heldBytes;
   }
 
   apply(position: Position, reader: Reader, reply: boolean): LogResult | null {
@@ -142,23 +146,19 @@ export class LogMachine implements Machine {
    */
   appendAt(position: Position, name: string, records: readonly Content[]): Offsets | null {
     if (this.refusal(name) !== null) return null;
-    this.#keep(name);
-    const log = this.#log(name);
-    const first = log.next;
-    for (const { type, bytes } of records) {
-      const size = typeBytes(type) + bytes.byteLength;
-      const writer = new Writer(size);
-      writeType(writer, type);
-      log.append(position, new Reader().reset(writer.bytes(bytes).out), size, bytes.byteLength);
-    }
-    this.#changed(name);
-    return { first, next: log.next };
+    return this.#grow(name, (log) => {
+      for (const { type, bytes } of records) {
+        const size = typeBytes(type) + bytes.byteLength;
+        const writer = new Writer(size);
+        writeType(writer, type);
+        log.append(position, new Reader().reset(writer.bytes(bytes).out), size, bytes.byteLength);
+      }
+    });
   }
 
   /** Trims a log that is not deleted, to an offset up to its tail. Also for commands of another service; see `appendAt`. */
   trimTo(name: string, offset: number): void {
-    this.#keep(name);
-    this.#logs.get(name)?.trim(offset);
+    if (this.#logs.get(name) !== undefined) this.#logs.change(name, (log) => log.trim(offset));
     this.#changed(name);
   }
 
@@ -183,7 +183,7 @@ export class LogMachine implements Machine {
         continue;
       }
       item.rewind(start);
-      this.#log(name).append(position, item, size, length);
+      this.#grow(name, (log) => log.append(position, item, size, length));
     }
     return true;
   }
@@ -191,28 +191,25 @@ export class LogMachine implements Machine {
   /** Frees the records and the dependent state of a log that another group has. A tombstone stays. */
   drop(name: string): void {
     if (this.isDeleted(name)) return;
-    if (this.#logs.has(name)) this.#restart(name, 0);
+    this.#restart(name, 0);
     for (const deleted of this.#onDelete) deleted(name);
   }
 
   /** Replaces the log by a tombstone. It must not be deleted yet. */
   delete(name: string): void {
-    this.#restart(name, 0);
-    this.#logs.set(name, tombstone);
-    this.#growing.delete(name);
+    this.#restart(name, tombstoneOffset);
     for (const deleted of this.#onDelete) deleted(name);
     this.#changed(name);
   }
 
-  setElsewhere(name: string, isElsewhere: boolean): void {
-    if (isElsewhere) this.#elsewhere.add(name);
-    else this.#elsewhere.delete(name);
+  /** Reports that `holding` has changed. */
+  relocated(name: string): void {
     this.#changed(name);
   }
 
   /** Whether the log has been handed over to another group, or is still being copied from one. */
   isElsewhere(name: string): boolean {
-    return this.#elsewhere.size > 0 && this.#elsewhere.has(name);
+    return (this.holding(name)?.data ?? "live") !== "live";
   }
 
   /** The result of every command for a log that this group does not serve; null if it does. */
@@ -235,11 +232,12 @@ export class LogMachine implements Machine {
 
   /** Whether the log has been deleted. */
   isDeleted(name: string): boolean {
-    return this.#logs.get(name) === tombstone;
+    return this.#logs.get(name)?.first === tombstoneOffset;
   }
 
-  extent(name: string): Extent {
-    const log = this.#logs.get(name);
+  /** With `files`: in the state that is being restored into these. */
+  extent(name: string, files?: DataFiles): Extent {
+    const log = (files === undefined ? this.#logs : this.#restoring.get(files))?.get(name);
     return log === undefined ? empty : { first: log.first, next: log.next };
   }
 
@@ -264,8 +262,22 @@ export class LogMachine implements Machine {
     return log === undefined ? 0 : Math.max(log.first, firstKept(log.pieces, retention, now));
   }
 
+  /** The first few thousand logs that have got records since the last call, and thus the busy ones. */
+  takeGrown(): ReadonlySet<string> {
+    const grown = this.#grown;
+    this.#grown = new Set();
+    return grown;
+  }
+
+  /** About what the log adds to `heldBytes` of a group that gets a copy. */
+  heldBytesOf(name: string): number {
+    const { first, next } = this.extent(name);
+    const runs = Math.ceil((this.roughBytes(name) + recordHeaderBytes * (next - first)) / runBytes);
+    return packedBytes(1 + runs, name.length + 16 + 40 * runs);
+  }
+
   /** The runs of records that are in data files, oldest first. */
-  runs(name: string): readonly Run[] {
+  runs(name: string): Iterable<Run> {
     return this.#logs.get(name)?.runs ?? [];
   }
 
@@ -293,66 +305,49 @@ export class LogMachine implements Machine {
     readonly bytes: number;
     readonly heldBytes: number;
   } {
-    let records = 0;
-    let bytes = 0;
-    let heldBytes = 0;
-    let logs = 0;
-    for (const [name, log] of this.#logs) {
-      if (log === tombstone || log.next === 0 && this.isElsewhere(name)) continue;
-      logs++;
-      records += log.next - log.first;
-      bytes += log.roughBytes;
-      heldBytes += log.heldBytes;
-    }
-    return { logs, records, bytes, heldBytes };
+    const { logs, records, bytes, bufferBytes } = this.#logs.totals;
+    return { logs, records, bytes, heldBytes: this.heldBytes + bufferBytes };
   }
 
   digest(): string {
     const hash = new Hash();
-    this.#names.walk("", null, false, (name) => {
-      const log = this.#logs.get(name)!;
-      hash.text(name).number(log.first).number(log.next).bytes(log.extract().tail.data);
-      for (const { address } of log.runs) hash.number(this.#files.checksum(address));
-      return true;
-    });
+    for (const { name, first, next, tail, runs } of this.#logs.all()) {
+      hash.text(name).number(first).number(next).bytes(tail.data.subarray(0, tail.used));
+      for (const { address } of runs) hash.number(this.files.checksum(address));
+    }
     return hash.digest();
   }
 
-  /** A view of every log; see `LogView`. */
-  view(): LogView[] {
-    return Array.from(this.names, (name) => this.viewOf(name)!);
+  /** See `LogTable.view`. */
+  view(only?: string): LogsView {
+    return this.#logs.view(this.#isTimed, only);
   }
 
-  /** Undefined if the log has never been written. */
-  viewOf(name: string): LogView | undefined {
-    const log = this.#logs.get(name);
-    return log && {
-      name: plainName(name),
-      generation: generationOf(name),
-      isDeleted: log === tombstone,
-      isTimed: this.#isTimed,
-      ...log.extract(),
-      runs: log.runs.slice(),
-    };
+  /** The stored names of the logs that have been written or deleted, sorted. */
+  names(from?: string): Iterable<string> {
+    return this.#logs.rows.keys(from);
   }
 
-  /** The stored names of all logs that have been written or deleted. */
-  get names(): Iterable<string> {
-    return this.#logs.keys();
+  snapshot(_position?: Position, hasMetadata = false): Items {
+    return lazyItems(logItems(this.view(), hasMetadata));
   }
 
-  snapshot(): LogItems {
-    const items: LogItems = new LogItems(this.#names, this.#logs, () => this.#snapshots.delete(items));
-    this.#snapshots.add(items);
-    return items;
-  }
-
-  restore(position: Position, files: DataFiles): ItemLoader {
-    return new LogLoader(position, files, (restored) => this.#replace(restored));
+  restore(position: Position, files: DataFiles, hasMetadata = false): ItemLoader {
+    const logs = new LogTable(files);
+    this.#restoring.set(files, logs);
+    return new LogLoader(position, logs, hasMetadata, () => this.#replace(logs));
   }
 
   restoreOld(position: Position, files: DataFiles): Loader {
-    return new OldLogLoader(position, files, (restored) => this.#replace(restored));
+    const logs = new LogTable(files);
+    return new OldLogLoader(position, logs, () => this.#replace(logs));
+  }
+
+  metadataMoved(_tag: number, head: Reader, from: number, to: number): boolean {
+    const name = head.binary(head.u8());
+    if (this.#logs.get(name)?.firstAddress !== from) return false;
+    this.#logs.change(name, (log) => log.firstAddress = to);
+    return true;
   }
 
   moved(head: Reader, from: number, to: number): boolean {
@@ -360,25 +355,10 @@ export class LogMachine implements Machine {
     return this.#logs.get(log)?.moved(first, from, to) ?? false;
   }
 
-  #replace({ files, logs, names }: LogState): void {
-    this.#files = files;
+  #replace(logs: LogTable): void {
     this.#logs = logs;
-    this.#names = names;
-    this.#growing = new Set([...logs.keys()].filter((name) => logs.get(name) !== tombstone));
-    files.beforeFull(this.#fill);
-    // Snapshots in progress keep reading the old logs, which no longer change.
-    this.#snapshots = new Set();
     for (const name of [...this.#watchers.keys()]) this.#changed(name);
   }
-
-  /** Moves the newest records into the data file, in an order that is the same at every replica. */
-  readonly #fill = (): void => {
-    for (const name of [...this.#growing].sort()) {
-      this.#keep(name);
-      this.#logs.get(name)!.fill();
-    }
-    this.#growing.clear();
-  };
 
   #append(
     position: Position,
@@ -410,13 +390,10 @@ export class LogMachine implements Machine {
         parts.push({ first: tombstoneOffset, next: tombstoneOffset + count });
         continue;
       }
-      this.#keep(name);
-      const log = this.#log(name);
-      const first = log.next;
       reader.rewind(records);
-      for (let i = 0; i < count; i++) takeRecord(log, position, reader, isDated);
-      if (reply) parts.push({ first, next: log.next });
-      this.#changed(name);
+      parts.push(this.#grow(name, (log) => {
+        for (let i = 0; i < count; i++) takeRecord(log, position, reader, isDated);
+      }));
     }
     return reply ? appended(parts, names, mine) : null;
   }
@@ -456,28 +433,21 @@ export class LogMachine implements Machine {
 
   /** Frees all records. The next one gets this offset. */
   #restart(name: string, offset: number): void {
-    this.#keep(name);
-    const log = this.#log(name);
-    log.trim(log.next);
-    this.#logs.set(name, new Records(name, this.#files, offset));
+    this.#logs.change(name, (log) => log.restart(offset));
   }
 
-  #log(name: string): Records {
-    let log = this.#logs.get(name);
-    if (log === undefined) {
-      this.#names.set(name, this.#logs.size);
-      this.#logs.set(name, log = new Records(name, this.#files));
-    }
-    this.#growing.add(name);
-    return log;
-  }
-
-  /** Lets snapshots in progress capture the log before it changes. */
-  #keep(name: string): void {
-    if (this.#snapshots.size > 0) { for (const items of this.#snapshots) items.keep(name); }
+  #grow(name: string, append: (log: Records) => void): Offsets {
+    const first = this.#logs.get(name)?.next ?? 0;
+    this.#logs.change(name, append);
+    const next = this.#logs.get(name)?.next ?? 0;
+    this.#logs.evict();
+    if (this.#grown.size < grownMax) this.#grown.add(name);
+    this.#changed(name);
+    return { first, next };
   }
 
   #changed(name: string): void {
+    this.onChange(name);
     const watchers = this.#watchers.get(name);
     if (watchers !== undefined) { for (const changed of watchers) changed(); }
   }

@@ -3,12 +3,18 @@
  *
  *   item: size u32 · JSON of `Item`, whose field names are stored
  *   end:  0 u32
+ *
+ * From checkpoint version 5, the residences are items of the data files instead.
  */
 import type { GroupId } from "../../../core/ids.ts";
-import { readU32, type Writer } from "../../memory/bytes.ts";
+import { readU32, Writer } from "../../memory/bytes.ts";
 import { corrupt, type Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import type { MovingLog } from "./move_command.ts";
+import type { DataFiles } from "../store/data_files.ts";
+import { residenceTag } from "../store/metadata.ts";
+import { lazyItems } from "./lazy_items.ts";
+import { type Layout, StoredMap } from "./stored_map.ts";
 
 /** The logs of one move that has steps left in this group. */
 export interface Batch {
@@ -35,7 +41,7 @@ export interface MoveState {
   /** By move. */
   readonly batches: Map<number, Batch>;
   /** By stored name. */
-  readonly residences: Map<string, Residence>;
+  readonly residences: StoredMap<Residence>;
 }
 
 type Item =
@@ -43,39 +49,50 @@ type Item =
   | { readonly move: number; readonly batch: Batch }
   | { readonly log: string; readonly residence: Residence };
 
-export function noMoves(): MoveState {
-  return { done: 0, finished: new Set(), batches: new Map(), residences: new Map() };
+const layout: Layout<Residence> = {
+  tag: residenceTag,
+  pack: ({ moves, other = -1 }) => [moves, other + 1],
+  unpack: ([moves = 0, other]) => other === undefined ? { moves } : { moves, other: other - 1 },
+};
+
+export function noMoves(files: DataFiles): MoveState {
+  return { done: 0, finished: new Set(), batches: new Map(), residences: new StoredMap(layout, files) };
 }
 
-/** In an order that depends on the state alone. Batches and residences are immutable. */
-export function itemsOf({ done, finished, batches, residences }: MoveState): readonly Item[] {
-  return [
+/** As they are now, in an order that depends on the state alone. Batches are immutable. */
+export function itemsOf(
+  { done, finished, batches, residences }: MoveState,
+  hasMetadata = false,
+): Iterable<Item> {
+  const moves = [
     { done, finished: [...finished].sort((a, b) => a - b) },
     ...[...batches].sort(([a], [b]) => a - b).map(([move, batch]) => ({ move, batch })),
-    ...[...residences].sort(([a], [b]) => a < b ? -1 : 1).map(([log, residence]) => ({ log, residence })),
   ];
+  return hasMetadata ? moves : followedBy(moves, residences.view().entries());
 }
 
-export function moveItems(state: MoveState): Items {
-  const items = itemsOf(state);
-  let at = 0;
-  let text = "";
-  return {
-    next() {
-      if (at > items.length) return 0;
-      text = at === items.length ? "" : JSON.stringify(items[at]);
-      return 4 + text.length;
-    },
-    write(writer: Writer) {
-      writer.u32(text.length).binary(text);
-      at++;
-    },
-    close: () => void (at = Infinity),
-  };
+function* followedBy(
+  moves: readonly Item[],
+  residences: Iterable<readonly [string, Residence]>,
+): Generator<Item, void> {
+  yield* moves;
+  for (const [log, residence] of residences) yield { log, residence };
 }
 
-export function moveLoader(put: (state: MoveState) => void): Loader {
-  const state = noMoves();
+export function moveItems(state: MoveState, hasMetadata: boolean): Items {
+  return lazyItems(serialized(itemsOf(state, hasMetadata)));
+}
+
+function* serialized(items: Iterable<Item>): Generator<Uint8Array, void> {
+  for (const item of items) {
+    const text = JSON.stringify(item);
+    yield new Writer(4 + text.length).u32(text.length).binary(text).out;
+  }
+  yield new Uint8Array(4);
+}
+
+export function moveLoader(files: DataFiles, put: (state: MoveState) => void): Loader {
+  const state = noMoves(files);
   return {
     measure: (bytes, at, end) => end - at < 4 ? 4 : 4 + readU32(bytes, at),
     take(bytes, at, end) {
@@ -88,6 +105,7 @@ export function moveLoader(put: (state: MoveState) => void): Loader {
       else state.residences.set(item.log, item.residence);
       return true;
     },
+    takeMetadata: (_tag, head, address) => void state.residences.load(head, address),
     finish: () => put(state),
   };
 }
@@ -99,6 +117,7 @@ function parse(bytes: Uint8Array): Item {
   } catch {
     item = null;
   }
-  if (Array.isArray(item?.finished) || item?.batch || item?.residence) return item as Item;
+  const isResidence = item?.residence && typeof item.log === "string" && item.log.length < 256;
+  if (Array.isArray(item?.finished) || item?.batch || isResidence) return item as Item;
   throw corrupt("the record of a log move is invalid");
 }

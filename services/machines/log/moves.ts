@@ -26,9 +26,21 @@ import type { Items } from "../snapshot.ts";
 import { readRetention } from "./catalog_items.ts";
 import type { LogMachine } from "./machine.ts";
 import * as command from "./move_command.ts";
-import { type Batch, itemsOf, moveItems, moveLoader, type MoveState, noMoves } from "./move_state.ts";
+import {
+  type Batch,
+  itemsOf,
+  moveItems,
+  moveLoader,
+  type MoveState,
+  noMoves,
+  type Residence,
+} from "./move_state.ts";
 import type { Extent } from "./outcome.ts";
 import type { Retentions } from "./retentions.ts";
+import { sortedUnion } from "../../memory/sorted_union.ts";
+import type { DataFiles } from "../store/data_files.ts";
+import { residenceTag } from "../store/metadata.ts";
+import type { StoredView } from "./stored_map.ts";
 
 export type LogMoveResult =
   /** The logs of the move. After `cancel`: those that have to be reclaimed. */
@@ -54,6 +66,12 @@ export interface Holding {
   readonly other?: GroupId | undefined;
 }
 
+export interface MovesView {
+  holding(name: string): Holding | undefined;
+  /** The logs that may have a holding, sorted. */
+  names(from?: string): Iterable<string>;
+}
+
 /** The machines that store the state of a log. */
 export interface MovedMachines {
   readonly logs: LogMachine;
@@ -71,35 +89,36 @@ const claiming: readonly number[] = [command.opHandOver, command.opOwn, command.
 const carrying: readonly number[] = [command.opCopy, command.opRemember, command.opRememberScoped];
 
 export class LogMoves implements Machine {
+  readonly tags: readonly number[] = [residenceTag];
   /** Counts the steps that have deleted logs of another group. */
   departures = 0;
   readonly #machines: MovedMachines;
-  #state: MoveState = noMoves();
+  #state: MoveState;
   /** Derived: the batch of each log that is in one. */
   readonly #batchOf = new Map<string, Batch>();
 
   constructor(machines: MovedMachines) {
     this.#machines = machines;
+    this.#state = noMoves(machines.logs.files);
+    machines.logs.holding = (name) => this.holding(name);
   }
 
   /** Undefined if the log has never taken part in a move here. */
   holding(name: string): Holding | undefined {
-    const batch = this.#batchOf.get(name);
-    if (batch !== undefined && batch.stage !== "selected") {
-      const { moves } = batch.logs.find((log) => log.name === name)!;
-      return { data: batch.stage === "incoming" ? "none" : "handed-over", moves, other: batch.other };
-    }
-    const residence = this.#state.residences.get(name);
-    return residence && { data: residence.other === undefined ? "live" : "none", ...residence };
+    return holdingIn(this.#batchOf, this.#state.residences, name);
   }
 
   get state(): Readonly<MoveState> {
     return this.#state;
   }
 
-  /** The logs that may have a `holding`. */
-  get names(): readonly string[] {
-    return [...this.#batchOf.keys(), ...this.#state.residences.keys()];
+  view(): MovesView {
+    const [batchOf, residences] = [new Map(this.#batchOf), this.#state.residences.view()];
+    return {
+      holding: (name) => holdingIn(batchOf, residences, name),
+      names: (from = "") =>
+        sortedUnion([[...batchOf.keys()].filter((name) => name >= from).sort(), residences.keys(from)]),
+    };
   }
 
   /** Whether this replica has applied the end of the log's move with this count, or of a later one. */
@@ -290,7 +309,7 @@ export class LogMoves implements Machine {
   }
 
   #publish(name: string): void {
-    this.#machines.logs.setElsewhere(name, (this.holding(name)?.data ?? "live") !== "live");
+    this.#machines.logs.relocated(name);
   }
 
   #finish(number: number, result: LogMoveResult): LogMoveResult {
@@ -310,30 +329,51 @@ export class LogMoves implements Machine {
   }
 
   digest(): string {
-    return new Hash().text(JSON.stringify(itemsOf(this.#state))).digest();
+    return new Hash().text(JSON.stringify([...itemsOf(this.#state)])).digest();
   }
 
-  snapshot(): Items {
-    return moveItems(this.#state);
+  metadataMoved(_tag: number, head: Reader, from: number, to: number): boolean {
+    return this.#state.residences.moved(head, from, to);
   }
 
-  restore(): Loader {
-    return moveLoader((state) => this.#replace(state));
+  get heldBytes(): number {
+    return this.#state.residences.heldBytes;
   }
 
-  clear(): void {
-    this.#replace(noMoves());
+  snapshot(_position?: Position, hasMetadata = false): Items {
+    return moveItems(this.#state, hasMetadata);
+  }
+
+  restore(_position?: Position, files: DataFiles = this.#machines.logs.files): Loader {
+    return moveLoader(files, (state) => this.#replace(state));
+  }
+
+  clear(_position?: Position, files: DataFiles = this.#machines.logs.files): void {
+    this.#replace(noMoves(files));
   }
 
   #replace(state: MoveState): void {
-    const before = this.names;
     this.#state = state;
     this.#batchOf.clear();
     for (const batch of state.batches.values()) {
       for (const { name } of batch.logs) this.#batchOf.set(name, batch);
     }
-    for (const name of [...before, ...this.names]) this.#publish(name);
+    for (const name of this.#batchOf.keys()) this.#publish(name);
   }
+}
+
+function holdingIn(
+  batchOf: ReadonlyMap<string, Batch>,
+  residences: StoredView<Residence>,
+  name: string,
+): Holding | undefined {
+  const batch = batchOf.get(name);
+  if (batch !== undefined && batch.stage !== "selected") {
+    const { moves } = batch.logs.find((log) => log.name === name)!;
+    return { data: batch.stage === "incoming" ? "none" : "handed-over", moves, other: batch.other };
+  }
+  const residence = residences.get(name);
+  return residence && { data: residence.other === undefined ? "live" : "none", ...residence };
 }
 
 function isSame(a: readonly command.MovingLog[], b: readonly command.MovingLog[]): boolean {

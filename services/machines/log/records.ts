@@ -4,6 +4,8 @@
  *
  *   item: head length u16 · service u8 · offset of the first record 7 bytes · records u32 · payload bytes u32 ·
  *         majors of the first and the last position 7 bytes each · name · records
+ *
+ * A log that does not begin at 0 also has a metadata item with its first offset; see stored_map.ts. That is all there is of a tombstone.
  */
 import { assert } from "../../../core/assert.ts";
 import type { Position } from "../../../core/position.ts";
@@ -21,16 +23,25 @@ import {
   type StoredRecord,
   TailRun,
 } from "./tail_run.ts";
+import type { PackedMap, Row } from "../../memory/packed_map.ts";
+import { logStateTag } from "../store/metadata.ts";
+import { dropRuns, type Run, runAt, runsOf, setRun } from "./runs.ts";
+import { addRow } from "./stored_map.ts";
+import { copyPart } from "../../memory/copy.ts";
 
-/** A run in a data file. */
-export interface Run extends Piece {
-  /** Major of the position of its first record. */
-  readonly begin: number;
-  readonly address: number;
+/** What a log needs of table.ts. */
+export interface RecordsHost {
+  readonly files: DataFiles;
+  readonly runs: PackedMap;
+  get(name: string): Records | undefined;
+  change(name: string, act: (log: Records) => void): void;
+  newId(): number;
 }
 
 /** What a snapshot needs of a log, as it was at one moment. */
 export interface LogExtract {
+  readonly id: number;
+  readonly roughBytes: number;
   readonly first: number;
   readonly next: number;
   readonly tail: { readonly first: number; readonly count: number; readonly data: Uint8Array };
@@ -38,27 +49,56 @@ export interface LogExtract {
 
 const headBytes = 2 + 1 + 7 + 4 + 4 + 7 + 7;
 const writer = new Writer(0);
+const noBytes = new Uint8Array(0);
 
 export class Records {
-  readonly #name: string;
-  readonly #files: DataFiles;
-  readonly #runs: Run[] = [];
+  readonly name: string;
+  /** Its place in the table's order of tails. */
+  tailKey: string | null = null;
+  /** The address of the item with its first offset; −1 if there is none. */
+  firstAddress: number;
+  readonly #host: RecordsHost;
+  /** Its number in the index of runs. It changes when offsets may be used again. */
+  #id: number;
   #tail: TailRun;
   /** Oldest kept offset. It may be inside a run. */
   #first: number;
   /** Payload bytes of all runs and the tail. */
-  #payload = 0;
+  #payload: number;
   /** Payload bytes of the records before `#first`; null until the run has been read. */
-  #trimmed: number | null = 0;
+  #trimmed: number | null;
   /** Major of the oldest record's position, if that is in the middle of a run and `#trimmed` is known. */
-  #begin = 0;
+  #begin: number;
 
-  /** `first`: the offset of the first record; what was before has been trimmed. */
-  constructor(name: string, files: DataFiles, first = 0) {
-    this.#name = name;
-    this.#files = files;
-    this.#first = first;
-    this.#tail = new TailRun(first);
+  /** A new log's row has only its number. */
+  constructor(host: RecordsHost, name: string, row: Row) {
+    this.#host = host;
+    this.name = name;
+    this.#id = row[0]!;
+    this.#first = row[1] ?? 0;
+    this.#tail = new TailRun(this.#first + (row[2] ?? 0));
+    this.#payload = row[3] ?? 0;
+    this.#trimmed = row[4] === 0 ? null : (row[4] ?? 1) - 1;
+    this.#begin = row[5] ?? 0;
+    this.firstAddress = (row[6] ?? 0) - 1;
+  }
+
+  /** All of its state except the tail. */
+  get row(): Row {
+    const [first, trimmed] = [this.#first, this.#trimmed ?? -1];
+    return [
+      this.#id,
+      first,
+      this.next - first,
+      this.#payload,
+      trimmed + 1,
+      this.#begin,
+      this.firstAddress + 1,
+    ];
+  }
+
+  get tail(): TailRun {
+    return this.#tail;
   }
 
   get first(): number {
@@ -73,14 +113,16 @@ export class Records {
   /** The retained payload bytes. This may have to read the oldest run, if that is partly trimmed. */
   get bytes(): number | Promise<number> {
     if (this.#trimmed !== null) return this.#payload - this.#trimmed;
-    const first = this.#first;
-    const run = this.#runs[0]!;
+    const [id, first] = [this.#id, this.#first];
+    const run = this.#runAt(this.#first)!;
     const payload = this.#payload;
     const count = (item: Uint8Array): number => {
       const trimmed = pass(item, bodyAt(item), first - run.first);
-      if (this.#first === first && this.#runs[0] === run) {
-        this.#trimmed = trimmed.payload;
-        this.#begin = majorAt(item, trimmed.at);
+      if (this.#current(id)?.first === first) {
+        this.#host.change(this.name, (log) => {
+          log.#trimmed = trimmed.payload;
+          log.#begin = majorAt(item, trimmed.at);
+        });
       }
       return payload - trimmed.payload;
     };
@@ -93,8 +135,8 @@ export class Records {
     return this.#payload - (this.#trimmed ?? 0);
   }
 
-  get runs(): readonly Run[] {
-    return this.#runs;
+  get runs(): Iterable<Run> {
+    return runsOf(this.#host.runs, this.#id);
   }
 
   /**
@@ -102,7 +144,7 @@ export class Records {
    * `bytes` does.
    */
   get begin(): number | null {
-    const run = this.#runs[0];
+    const run = this.#runAt(this.#first);
     if (run === undefined) return this.#first < this.next ? this.#tail.major(this.#first) : null;
     if (run.first === this.#first) return run.begin;
     return this.#trimmed === null ? null : this.#begin;
@@ -110,21 +152,17 @@ export class Records {
 
   /** All runs, then the in-memory records one by one, with their total payload size. */
   get pieces(): { readonly pieces: Iterable<Piece>; readonly bytes: number; readonly next: number } {
-    const bytes = this.#runs.length === 0 ? this.roughBytes : this.#payload;
+    const bytes = this.#first >= this.#tail.first ? this.roughBytes : this.#payload;
     return { pieces: this.#pieces(), bytes, next: this.next };
   }
 
   *#pieces(): Generator<Piece> {
-    yield* this.#runs;
+    yield* this.runs;
     yield* this.#tail.pieces(this.#first);
   }
 
-  get heldBytes(): number {
-    return this.#tail.heldBytes + this.#runs.length * 48;
-  }
-
   append(position: Position, content: Reader, size: number, payloadBytes: number): void {
-    this.#files.announce(recordHeaderBytes + size);
+    this.#host.files.announce(recordHeaderBytes + size);
     this.#tail.append(position, content, size, payloadBytes);
     this.#payload += payloadBytes;
     if (this.#tail.used >= runBytes) this.fill();
@@ -139,20 +177,19 @@ export class Records {
     if (count === 0) return;
     const start = tail.start(from);
     const trimmed = tail.payloadBefore(from);
+    const { files, runs } = this.#host;
+    const records = tail.used - start;
     const run = {
       first: from,
       count,
       payload: tail.payload - trimmed,
       begin: tail.major(from),
       major: tail.last.major,
+      address: files.add(headBytes + this.name.length + records, records),
     };
-    const { length } = this.#name;
-    const records = tail.used - start;
-    const address = this.#files.add(headBytes + length + records, records);
-    writeHead(writer.reset(this.#files.bytes, this.#files.at), this.#name, run).bytes(
-      tail.data.subarray(start, tail.used),
-    );
-    this.#runs.push({ ...run, address });
+    writeHead(writer.reset(files.bytes, files.at), this.name, run);
+    copyPart(tail.data, start, tail.used, files.bytes, writer.at);
+    setRun(runs, this.#id, run);
     if (trimmed > 0) {
       this.#payload -= trimmed;
       this.#trimmed = 0;
@@ -174,14 +211,16 @@ export class Records {
       `Cannot read from ${from}: the log has offsets ${this.#first} to ${this.next}`,
     );
     const page = new Page(from, limit, bytes, isTimed);
+    const id = this.#id;
     const resume = (): StoredRecord[] | Promise<StoredRecord[]> => {
-      while (!page.isFull && page.next < this.next) {
-        const run = this.#runs[this.#find(page.next)];
-        // While this waited for the disk, the log may have been trimmed.
-        if ((run ?? this.#tail).first > page.next) break;
+      // While this waited for the disk, the log may have been trimmed or deleted.
+      const log = this.#current(id);
+      while (log !== undefined && !page.isFull && page.next < log.next) {
+        const run = log.#runAt(page.next);
+        if ((run ?? log.#tail).first > page.next) break;
         if (run === undefined) {
-          const { data, next } = this.#tail;
-          page.add(data, this.#tail.start(page.next), page.next, next - page.next);
+          const { data, next } = log.#tail;
+          page.add(data, log.#tail.start(page.next), page.next, next - page.next);
           break;
         }
         const item = this.#read(run);
@@ -198,15 +237,10 @@ export class Records {
   trim(offset: number): void {
     assert(offset <= this.next, `Cannot trim to ${offset}: the tail is ${this.next}`);
     if (offset <= this.#first) return;
+    this.#dropRuns(offset);
     this.#first = offset;
-    let dropped = 0;
-    while (dropped < this.#runs.length && this.#runs[dropped]!.first + this.#runs[dropped]!.count <= offset) {
-      const { payload, address } = this.#runs[dropped++]!;
-      this.#payload -= payload;
-      this.#files.free(address);
-    }
-    if (dropped > 0) this.#runs.splice(0, dropped);
-    const run = this.#runs[0];
+    this.storeFirst();
+    const run = this.#runAt(this.#first);
     if (run === undefined) {
       this.#trimmed = this.#tail.payloadBefore(offset);
       if (offset === this.next) {
@@ -214,26 +248,44 @@ export class Records {
         this.#tail = new TailRun(offset);
       }
     } else if (run.first === offset) this.#trimmed = 0;
-    else if (this.#files.locate(run.address)) {
-      const { bytes, at } = this.#files;
+    else if (this.#host.files.locate(run.address)) {
+      const { bytes, at } = this.#host.files;
       const trimmed = pass(bytes, bodyAt(bytes, at), offset - run.first);
       this.#trimmed = trimmed.payload;
       this.#begin = majorAt(bytes, trimmed.at);
     } else this.#trimmed = null;
   }
 
-  extract(): LogExtract {
+  /** Frees all records. The next one gets this offset. */
+  restart(offset: number): void {
+    this.#dropRuns(this.next);
+    this.#id = this.#host.newId();
+    this.#first = offset;
+    this.#payload = this.#trimmed = this.#begin = 0;
+    this.#tail = new TailRun(offset);
+    this.storeFirst();
+  }
+
+  /** Replaces the item with its first offset. */
+  storeFirst(): void {
+    const { files } = this.#host;
+    if (this.firstAddress >= 0) files.free(this.firstAddress);
+    this.firstAddress = this.#first === 0 ? -1 : addRow(files, logStateTag, this.name, [this.#first]);
+  }
+
+  /** Its tail's `data` continues beyond the records, which take `used` bytes. */
+  extract(): LogExtract & { readonly used: number } {
     this.#tail.isShared = true;
     const { first, count, data, used } = this.#tail;
-    return { first: this.#first, next: this.next, tail: { first, count, data: data.subarray(0, used) } };
+    const { next, roughBytes } = this;
+    return { id: this.#id, first: this.#first, next, roughBytes, tail: { first, count, data }, used };
   }
 
   /** Updates the address of the run that begins at `first`. Returns false if it was not at `from`. */
   moved(first: number, from: number, to: number): boolean {
-    const index = this.#find(first);
-    const run = this.#runs[index];
+    const run = this.#runAt(first);
     if (run?.address !== from) return false;
-    this.#runs[index] = { ...run, address: to };
+    setRun(this.#host.runs, this.#id, { ...run, address: to });
     return true;
   }
 
@@ -243,45 +295,55 @@ export class Records {
     this.#payload += payloadBytes;
   }
 
-  /**
-   * Adds the runs of a log that is being restored, in any order, and sets its first offset. Returns false unless they
-   * cover every offset from there to the in-memory records.
-   */
-  adopt(runs: readonly Run[], first: number): boolean {
-    let next = first;
-    for (const run of [...runs].sort((a, b) => a.first - b.first)) {
-      const isFirst = this.#runs.length === 0;
-      if (isFirst ? run.first > first || run.first + run.count <= first : run.first !== next) return false;
-      next = run.first + run.count;
-      this.#runs.push(run);
-      this.#payload += run.payload;
-    }
-    if (runs.length > 0 ? next !== this.#tail.first : first < this.#tail.first || first > this.next) {
-      return false;
-    }
+  /** Restores the first offset. A log without a tail ends there at the earliest. */
+  loadFirst(first: number): void {
     this.#first = first;
-    if (runs.length === 0) this.#trimmed = this.#tail.payloadBefore(first);
-    else this.#trimmed = this.#runs[0]!.first === first ? 0 : null;
-    return true;
+    if (this.#tail.count === 0 && first > this.next) this.#tail = new TailRun(first);
   }
 
-  /** The index of the run that holds `offset`; the number of runs if the record is in memory. */
-  #find(offset: number): number {
-    if (offset >= this.#tail.first) return this.#runs.length;
-    let low = 0;
-    let high = this.#runs.length - 1;
-    while (low < high) {
-      const middle = (low + high + 1) >>> 1;
-      if (this.#runs[middle]!.first <= offset) low = middle;
-      else high = middle - 1;
-    }
-    return low;
+  /** Restores a run, in any order. Returns false if another one has the same end. */
+  loadRun(run: Run, mayExtend: boolean): boolean {
+    const end = run.first + run.count;
+    if (mayExtend && this.#tail.count === 0 && end > this.next) this.#tail = new TailRun(end);
+    this.#payload += run.payload;
+    return setRun(this.#host.runs, this.#id, run);
+  }
+
+  /** Ends a restore of a log whose first offset is inside its oldest run or its tail. */
+  loadTrimmed(): void {
+    this.#trimmed = this.#first < this.#tail.first ? null : this.#tail.payloadBefore(this.#first);
+  }
+
+  /** The log after a wait, unless it has been restarted. */
+  #current(id: number): Records | undefined {
+    const log = this.#host.get(this.name);
+    return log !== undefined && log.#id === id ? log : undefined;
+  }
+
+  /** Undefined if the record is in memory. */
+  #runAt(offset: number): Run | undefined {
+    return offset >= this.#tail.first ? undefined : runAt(this.#host.runs, this.#id, offset);
+  }
+
+  #dropRuns(offset: number): void {
+    dropRuns(this.#host.runs, this.#id, offset, ({ payload, address }) => {
+      this.#payload -= payload;
+      this.#host.files.free(address);
+    });
   }
 
   #read({ address }: Run): Uint8Array | Promise<Uint8Array> {
-    if (!this.#files.locate(address)) return this.#files.read(address);
-    return this.#files.bytes.subarray(this.#files.at, this.#files.at + this.#files.size(address));
+    const { files } = this.#host;
+    if (!files.locate(address)) return files.read(address);
+    return files.bytes.subarray(files.at, files.at + files.size(address));
   }
+}
+
+/** The extract of a log without a tail, from `Records.row`. */
+export function extractOfRow([id = 0, first = 0, count = 0, payload = 0, trimmed = 0]: Row): LogExtract {
+  const next = first + count;
+  const roughBytes = payload - Math.max(trimmed - 1, 0);
+  return { id, first, next, roughBytes, tail: { first: next, count: 0, data: noBytes } };
 }
 
 /** Collects records until there are enough. */
@@ -323,7 +385,7 @@ export function runHead(name: string, run: Run): Uint8Array {
   return writeHead(new Writer(headBytes + name.length), name, run).out;
 }
 
-function writeHead(to: Writer, name: string, run: Omit<Run, "address">): Writer {
+function writeHead(to: Writer, name: string, run: Run): Writer {
   return to.u16(headBytes - 2 + name.length).u8(logService).u53(run.first).u32(run.count).u32(run.payload)
     .u53(run.begin).u53(run.major).binary(name);
 }

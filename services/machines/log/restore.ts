@@ -2,36 +2,31 @@
 import { comparePositions, type Position, start } from "../../../core/position.ts";
 import { positionBytes, Reader, readU32 } from "../../memory/bytes.ts";
 import { explicitType, skipType } from "../../memory/content.ts";
-import { Tree } from "../../memory/tree.ts";
 import { corrupt, type ItemLoader, type Loader } from "../restore.ts";
-import type { DataFiles } from "../store/data_files.ts";
 import { isStoredName, logName } from "./command.ts";
-import { tombstone, tombstoneOffset } from "./tombstone.ts";
-import { Records, type Run } from "./records.ts";
+import type { LogTable } from "./table.ts";
+import { Records } from "./records.ts";
 import { logHeadBytes } from "./snapshot.ts";
 import { readDate } from "./time.ts";
 
-/** The whole state of a log machine. */
-export interface LogState {
-  readonly files: DataFiles;
-  readonly logs: Map<string, Records>;
-  /** The creation index of each log, by name. */
-  readonly names: Tree;
-}
+/** Logs and runs that are checked between two yields. */
+const checksPerStep = 4_000;
 
 export class LogLoader implements ItemLoader {
   readonly #position: Position;
-  readonly #put: (restored: LogState) => void;
+  readonly #put: () => void;
   readonly #reader = new Reader();
-  readonly #state: LogState;
-  /** The first offset and the runs of each log. */
-  readonly #found = new Map<string, { readonly first: number; readonly runs: Run[] }>();
+  readonly #table: LogTable;
+  readonly #hasMetadata: boolean;
   #name = "";
+  #isComplete = false;
 
-  constructor(position: Position, files: DataFiles, put: (restored: LogState) => void) {
+  /** `table` must be empty. */
+  constructor(position: Position, table: LogTable, hasMetadata: boolean, put: () => void) {
     this.#position = position;
+    this.#table = table;
+    this.#hasMetadata = hasMetadata;
     this.#put = put;
-    this.#state = { files, logs: new Map(), names: new Tree() };
   }
 
   measure(bytes: Uint8Array, at: number, end: number): number {
@@ -53,8 +48,7 @@ export class LogLoader implements ItemLoader {
       throw corrupt("a log is invalid");
     }
     this.#name = name;
-    const { files, logs, names } = this.#state;
-    const log = first === tombstoneOffset ? tombstone : new Records(name, files, next - count);
+    const log = this.#create(name, next - count);
     let last = start;
     for (let left = count; left > 0; left--) {
       takeRecord(reader, (position, ...record) => {
@@ -65,9 +59,9 @@ export class LogLoader implements ItemLoader {
       });
     }
     if (!reader.done) throw corrupt("a record is invalid");
-    names.set(name, logs.size);
-    logs.set(name, log);
-    this.#found.set(name, { first, runs: [] });
+    log.loadFirst(first);
+    if (!this.#hasMetadata) log.storeFirst();
+    this.#table.put(log);
     return true;
   }
 
@@ -80,24 +74,65 @@ export class LogLoader implements ItemLoader {
       major: head.u53(),
       address,
     };
-    const found = this.#found.get(head.binary(head.left));
-    if (!head.ok || found === undefined || run.begin > run.major || run.major > this.#position.major) {
-      throw corrupt("a run of records is invalid");
+    const log = this.#find(head.binary(head.left));
+    const isValid = head.ok && run.count > 0 && run.begin <= run.major && run.major <= this.#position.major;
+    if (!isValid || !log?.loadRun(run, this.#hasMetadata)) throw corrupt("a run of records is invalid");
+    this.#table.put(log);
+  }
+
+  takeMetadata(_tag: number, head: Reader, address: number): void {
+    const [log, first] = [this.#find(head.binary(head.u8())), head.u53()];
+    if (!head.done || first === 0 || log?.firstAddress !== -1 || log.tail.count > 0 && log.first !== first) {
+      throw corrupt("the first offset of a log is invalid");
     }
-    found.runs.push(run);
+    log.loadFirst(first);
+    log.firstAddress = address;
+    this.#table.put(log);
+  }
+
+  /** The runs of each log must cover every offset from its first one to its tail. */
+  *complete(): Generator<void, void> {
+    let checks = 0;
+    for (const log of this.#table.all()) {
+      let [oldest, next] = [log.tail.first, -1];
+      for (const { first, count } of log.runs) {
+        if (next < 0 ? first + count <= log.first : first !== next) throw missing(log);
+        if (next < 0) oldest = first;
+        next = first + count;
+        if (++checks % checksPerStep === 0) yield;
+      }
+      if (oldest > log.first || next >= 0 && next !== log.tail.first) throw missing(log);
+      if (oldest < log.first) {
+        log.loadTrimmed();
+        this.#table.put(log);
+      }
+      this.#table.count(log, 1);
+      if (++checks % checksPerStep === 0) yield;
+    }
+    this.#isComplete = true;
   }
 
   check(): void {
-    for (const [name, { first, runs }] of this.#found) {
-      if (!this.#state.logs.get(name)!.adopt(runs, first)) {
-        throw corrupt(`records of log "${name}" are missing`);
-      }
-    }
+    if (!this.#isComplete) { for (const _ of this.complete()); }
+  }
+
+  /** Before version 5, the section has named every log. */
+  #find(name: string): Records | undefined {
+    return this.#table.get(name) ??
+      (this.#hasMetadata && isStoredName(name) ? this.#create(name, 0) : undefined);
+  }
+
+  #create(name: string, offset: number): Records {
+    return new Records(this.#table, name, [this.#table.newId(), offset]);
   }
 
   finish(): void {
-    this.#put(this.#state);
+    this.#put();
   }
+}
+
+function missing({ name }: Records): Error {
+  return corrupt(`records of log "${name}" are missing`);
 }
 
 /**
@@ -108,28 +143,23 @@ export class LogLoader implements ItemLoader {
  */
 export class OldLogLoader implements Loader {
   readonly #position: Position;
-  readonly #put: (restored: LogState) => void;
+  readonly #put: () => void;
   readonly #reader = new Reader();
-  readonly #state: LogState;
+  readonly #table: LogTable;
   #name = "";
-  #log: Records;
-  /** Where the log being read ends. */
-  #next = 0;
+  /** The records of the log being read that are still to come. */
+  #left = 0;
   /** Position of its last record. */
   #last = start;
 
-  constructor(position: Position, files: DataFiles, put: (restored: LogState) => void) {
+  constructor(position: Position, table: LogTable, put: () => void) {
     this.#position = position;
     this.#put = put;
-    this.#state = { files, logs: new Map(), names: new Tree() };
-    this.#log = new Records("", files);
-    files.beforeFull(() => {
-      for (const log of this.#state.logs.values()) log.fill();
-    });
+    this.#table = table;
   }
 
   measure(bytes: Uint8Array, at: number, end: number): number {
-    if (this.#log.next === this.#next) return bytes[at] === 0 ? 1 : 15 + bytes[at]!;
+    if (this.#left === 0) return bytes[at] === 0 ? 1 : 15 + bytes[at]!;
     const type = at + 4 + positionBytes;
     if (end <= type) return type + 1 - at;
     if (bytes[type] !== explicitType) return type + 1 - at + readU32(bytes, at);
@@ -138,16 +168,18 @@ export class OldLogLoader implements Loader {
 
   take(bytes: Uint8Array, at: number, end: number): boolean {
     const reader = this.#reader.reset(bytes, at, end);
-    if (this.#log.next < this.#next) {
+    if (this.#left > 0) {
+      this.#left--;
       takeRecord(reader, (position, content, size, payload) => {
         if (comparePositions(position, this.#last) < 0 || comparePositions(position, this.#position) > 0) {
           throw corrupt("its records are not in order");
         }
         this.#last = position;
-        this.#log.append(position, content, size, payload);
+        this.#table.change(this.#name, (log) => log.append(position, content, size, payload));
       });
       if (!reader.done) throw corrupt("a record is invalid");
-      this.#state.files.settle();
+      this.#table.evict();
+      this.#table.files.settle();
       return true;
     }
     const length = reader.u8();
@@ -156,20 +188,17 @@ export class OldLogLoader implements Loader {
   }
 
   finish(): void {
-    this.#put(this.#state);
+    this.#put();
   }
 
   #begin(name: string, first: number, next: number, whole: boolean): void {
     if (!whole || !logName.test(name) || name <= this.#name || first > next || next === 0) {
       throw corrupt("a log is invalid");
     }
-    const { files, logs, names } = this.#state;
     this.#name = name;
-    this.#log = new Records(name, files, first);
-    this.#next = next;
+    this.#left = next - first;
     this.#last = start;
-    names.set(name, logs.size);
-    logs.set(name, this.#log);
+    this.#table.change(name, (log) => log.restart(first));
   }
 }
 

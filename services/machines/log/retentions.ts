@@ -4,6 +4,8 @@
  *
  *   set:        1 · only if nothing is set u8 · retention (see catalog_items.ts) · name length u8 · name
  *   checkpoint: each log, by name: name length u8 · name · retention; then 0 u8
+ *
+ * From checkpoint version 5, the section is empty: the policies are items of the data files.
  */
 import type { Position } from "../../../core/position.ts";
 import type { Retention } from "../../api.ts";
@@ -14,11 +16,21 @@ import { headerBytes } from "../command.ts";
 import { type BadRequest, badRequest, type Machine } from "../machine.ts";
 import { corrupt, type Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
-import { readRetention, retentionBytes, writeRetention } from "./catalog_items.ts";
+import {
+  readRetention,
+  retentionBytes,
+  retentionOfRow,
+  rowOfRetention,
+  writeRetention,
+} from "./catalog_items.ts";
 import { isStoredName } from "./command.ts";
 import type { LogMachine } from "./machine.ts";
 import type { Refusal } from "./outcome.ts";
 import { sameRetention } from "./retention.ts";
+import type { DataFiles } from "../store/data_files.ts";
+import { retentionTag } from "../store/metadata.ts";
+import { lazyItems } from "./lazy_items.ts";
+import { type Layout, StoredMap } from "./stored_map.ts";
 
 export const opSet = 1;
 
@@ -33,17 +45,21 @@ export function encodeSetRetention(name: string, retention: Retention | null, if
   return writeRetention(writer, retention ?? {}).u8(name.length).binary(name).out;
 }
 
+const layout: Layout<Retention | null> = { tag: retentionTag, pack: rowOfRetention, unpack: retentionOfRow };
+
 export class Retentions implements Machine {
+  readonly tags: readonly number[] = [retentionTag];
   readonly #logs: LogMachine;
-  #all = new Map<string, Retention | null>();
+  #all: StoredMap<Retention | null>;
 
   constructor(logs: LogMachine) {
     this.#logs = logs;
+    this.#all = new StoredMap(layout, logs.files);
     logs.onDelete((name) => this.#all.delete(name));
   }
 
   /** By stored name. Null means that the log keeps everything, whatever the catalog lists. */
-  get all(): ReadonlyMap<string, Retention | null> {
+  get all(): Omit<StoredMap<Retention | null>, "set" | "delete"> {
     return this.#all;
   }
 
@@ -75,26 +91,23 @@ export class Retentions implements Machine {
   }
 
   digest(): string {
-    return new Hash().text(JSON.stringify(this.#sorted())).digest();
+    return new Hash().text(JSON.stringify([...this.#all.entries()])).digest();
   }
 
-  snapshot(): Items {
-    const entries = this.#sorted();
-    let at = 0;
-    return {
-      next: () =>
-        at < entries.length ? 1 + entries[at]![0].length + retentionBytes : at === entries.length ? 1 : 0,
-      write(writer) {
-        const [name, retention] = entries[at++] ?? ["", null];
-        writer.u8(name.length).binary(name);
-        if (name !== "") writeRetention(writer, retention ?? {});
-      },
-      close: () => void (at = Infinity),
-    };
+  metadataMoved(_tag: number, head: Reader, from: number, to: number): boolean {
+    return this.#all.moved(head, from, to);
   }
 
-  restore(): Loader {
-    const restored = new Map<string, Retention | null>();
+  get heldBytes(): number {
+    return this.#all.heldBytes;
+  }
+
+  snapshot(_position?: Position, hasMetadata = false): Items {
+    return lazyItems(itemsOf(hasMetadata ? [] : this.#all.view().entries()));
+  }
+
+  restore(_position?: Position, files: DataFiles = this.#logs.files): Loader {
+    const restored = new StoredMap(layout, files);
     const reader = new Reader();
     let last = "";
     return {
@@ -106,15 +119,20 @@ export class Retentions implements Machine {
         restored.set(last = name, readRetention(reader));
         return true;
       },
+      takeMetadata: (_tag, head, address) => void restored.load(head, address),
       finish: () => void (this.#all = restored),
     };
   }
 
-  clear(): void {
-    this.#all = new Map();
+  clear(_position: Position, files: DataFiles): void {
+    this.#all = new StoredMap(layout, files);
   }
+}
 
-  #sorted(): readonly (readonly [string, Retention | null])[] {
-    return [...this.#all].sort(([a], [b]) => a < b ? -1 : 1);
+function* itemsOf(entries: Iterable<readonly [string, Retention | null]>): Generator<Uint8Array, void> {
+  for (const [name, retention] of entries) {
+    const writer = new Writer(1 + name.length + retentionBytes).u8(name.length).binary(name);
+    yield writeRetention(writer, retention ?? {}).out;
   }
+  yield new Uint8Array(1);
 }

@@ -24,6 +24,8 @@ export const runBytes: number = 64 << 10;
 export const recordHeaderBytes: number = 4 + positionBytes;
 const smallestBytes = 256;
 const fewStarts = 4;
+const noBytes = new Uint8Array(0);
+const noStarts = new Uint32Array(0);
 const reusedBytesMax = 2 * runBytes;
 
 export class TailRun {
@@ -36,11 +38,11 @@ export class TailRun {
   count = 0;
   used = 0;
   /** Replaced when it grows; written bytes never change. */
-  data: Uint8Array = new Uint8Array(0);
+  data: Uint8Array = noBytes;
   /** A snapshot or view may read `data` later. */
   isShared = false;
   /** Where each record starts. */
-  #starts = new Uint32Array(fewStarts);
+  #starts = noStarts;
 
   constructor(first: number) {
     this.first = first;
@@ -63,7 +65,7 @@ export class TailRun {
       this.data = data;
     }
     if (this.count === this.#starts.length) {
-      const starts = new Uint32Array(this.count * 2);
+      const starts = new Uint32Array(Math.max(fewStarts, this.count * 2));
       starts.set(this.#starts);
       this.#starts = starts;
     }

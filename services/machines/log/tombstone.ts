@@ -2,11 +2,6 @@
  * A deleted log leaves a tombstone under its stored name. An append ordered after the deletion is therefore rejected,
  * however late it arrives and whichever node sends it.
  */
-import { DataFiles } from "../store/data_files.ts";
-import { Records } from "./records.ts";
 
 /** The first and next offset of a tombstone. It remains a safe integer when the largest append is added. */
 export const tombstoneOffset: number = Number.MAX_SAFE_INTEGER - 0xffff;
-
-/** Shared by all deleted logs. A checkpoint stores it as an empty log at this offset. */
-export const tombstone: Records = new Records("", new DataFiles(), tombstoneOffset);

@@ -1,17 +1,73 @@
-/** A point-in-time view of a log, whose records can be read while the log changes. */
+/** A point-in-time view of logs, whose records can be read while the logs change. */
 import type { FilesView } from "../store/view.ts";
-import { bodyAt, type LogExtract, type Run } from "./records.ts";
+import { bodyAt, extractOfRow, type LogExtract, type Records } from "./records.ts";
 import { endOfRecord, readRecord, type StoredRecord } from "./tail_run.ts";
+import type { PackedView } from "../../memory/packed_map.ts";
+import { type Run, runsOf } from "./runs.ts";
+import { tombstoneOffset } from "./tombstone.ts";
 
 export interface LogView extends LogExtract {
-  readonly name: string;
-  /** How often a log of this name was deleted before. */
-  readonly generation: number;
-  /** This generation has been deleted too. */
   readonly isDeleted: boolean;
   /** Positions contain timestamps. */
   readonly isTimed: boolean;
-  readonly runs: readonly Run[];
+  runs(): Iterable<Run>;
+}
+
+/** All logs of a group, by stored name. */
+export class LogsView {
+  readonly #rows: PackedView;
+  readonly #runs: PackedView;
+  readonly #open = new Map<string, ReturnType<Records["extract"]>>();
+  readonly #isTimed: boolean;
+
+  /** Tails are append-only, so capturing one only requires noting where it ends. */
+  constructor(rows: PackedView, runs: PackedView, open: Iterable<Records>, isTimed: boolean) {
+    this.#rows = rows;
+    this.#runs = runs;
+    this.#isTimed = isTimed;
+    for (const log of open) if (log.tail.count > 0) this.#open.set(log.name, log.extract());
+  }
+
+  /** The logs that have been written or deleted, sorted. */
+  names(): Iterable<string> {
+    return this.#rows.keys();
+  }
+
+  namesWithTail(): Iterable<string> {
+    return [...this.#open.keys()].sort();
+  }
+
+  extract(name: string): LogExtract | undefined {
+    const open = this.#open.get(name);
+    if (open !== undefined) {
+      return { ...open, tail: { ...open.tail, data: open.tail.data.subarray(0, open.used) } };
+    }
+    const row = this.#rows.get(name);
+    return row && extractOfRow(row);
+  }
+
+  /** Undefined if the log has never been written. */
+  get(name: string): LogView | undefined {
+    const log = this.extract(name);
+    if (log === undefined) return undefined;
+    const { id, first, next, roughBytes, tail } = log;
+    const runs = (): Iterable<Run> => runsOf(this.#runs, id);
+    return {
+      id,
+      first,
+      next,
+      roughBytes,
+      tail,
+      runs,
+      isDeleted: first === tombstoneOffset,
+      isTimed: this.#isTimed,
+    };
+  }
+
+  /** The runs of all logs. */
+  runs(): Iterable<Run> {
+    return runsOf(this.#runs, 0, Number.MAX_SAFE_INTEGER);
+  }
 }
 
 /** Yields all records in order, one run at a time. */
@@ -19,7 +75,7 @@ export async function* recordsOf(
   { first, tail, runs, isTimed }: LogView,
   files: FilesView,
 ): AsyncGenerator<readonly StoredRecord[]> {
-  for (const run of runs) {
+  for (const run of runs()) {
     const item = await files.item(run.address);
     yield kept(item, bodyAt(item), run, first, isTimed);
   }

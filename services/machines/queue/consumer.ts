@@ -4,6 +4,7 @@
  */
 import type { Micros } from "../../../core/ids.ts";
 import { OffsetHeap } from "./heap.ts";
+import type { Extent } from "../log/outcome.ts";
 
 /** An unfinished record that was delivered, or skipped because it is delayed. */
 export interface Open {
@@ -24,6 +25,33 @@ export const openMax = 10_000;
 /** A log may have this many records whose delivery is delayed. They do not count towards `openMax`. */
 export const delayedMax = 50_000;
 
+export interface QueueStats {
+  readonly consumers: number;
+  /** Records that wait for a consumer or are being worked on, counted once for each consumer that needs them. */
+  readonly unfinished: number;
+  /** The number of redeliveries. */
+  readonly retried: number;
+  /** The number of dead-lettered records. */
+  readonly failed: number;
+}
+
+/** The open records of a consumer. */
+interface Unfinished {
+  readonly open: Map<number, Open>;
+  /** Derived indexes. Each open record is in one: by due time until a take finds it due, and then by offset. */
+  readonly timed: OffsetHeap;
+  readonly ready: OffsetHeap;
+  /** At or below every offset. */
+  lowest: number;
+}
+
+/** Shared by all idle consumers, which thus take little memory. */
+const none: Unfinished = noRecords();
+/** Measured sizes, with the slack of growing arrays and maps. */
+const consumerBytes = 200;
+const unfinishedBytes = 800;
+const openBytes = 200;
+
 export class Consumer {
   /** The offset of the first record that has never been delivered. */
   next: number;
@@ -33,10 +61,9 @@ export class Consumer {
   done = 0;
   retried = 0;
   failed = 0;
-  readonly #open: Map<number, Open> = new Map();
-  /** Derived indexes. Each open record is in one: by due time until a take finds it due, and then by offset. */
-  #timed: OffsetHeap = new OffsetHeap();
-  #ready: OffsetHeap = new OffsetHeap();
+  /** Its share of `QueueState.totals`. */
+  counted: QueueStats | null = null;
+  #records: Unfinished = none;
 
   constructor(next: number) {
     this.next = next;
@@ -44,25 +71,46 @@ export class Consumer {
 
   /** By offset, all below `next`. */
   get open(): ReadonlyMap<number, Open> {
-    return this.#open;
+    return this.#records.open;
   }
 
   set(offset: number, open: Open): void {
-    this.#open.set(offset, open);
-    this.#ready.delete(offset);
-    this.#timed.set(offset, open.due);
+    if (this.#records === none) this.#records = noRecords();
+    this.#records.lowest = Math.min(this.#records.lowest, offset);
+    this.#records.open.set(offset, open);
+    this.#records.ready.delete(offset);
+    this.#records.timed.set(offset, open.due);
   }
 
   delete(offset: number): void {
-    this.#open.delete(offset);
-    this.#ready.delete(offset);
-    this.#timed.delete(offset);
+    this.#records.open.delete(offset);
+    this.#records.ready.delete(offset);
+    this.#records.timed.delete(offset);
+    if (this.open.size === 0) this.clear();
   }
 
   clear(): void {
-    this.#open.clear();
-    this.#timed = new OffsetHeap();
-    this.#ready = new OffsetHeap();
+    this.#records = none;
+  }
+
+  get heldBytes(): number {
+    return consumerBytes + (this.#records === none ? 0 : unfinishedBytes + openBytes * this.open.size);
+  }
+
+  /** See `Member`. It takes over the indexes. */
+  successor(): Consumer {
+    const next: Consumer = Object.assign(new Consumer(0), this);
+    if (this.#records !== none) next.#records = { ...this.#records, open: new Map(this.open) };
+    return next;
+  }
+
+  stats({ first, next }: Extent): QueueStats {
+    let unfinished = next - Math.max(this.next, first) + this.open.size;
+    if (this.#records.lowest < first) {
+      this.#records.lowest = this.needed;
+      for (const offset of this.open.keys()) if (offset < first) unfinished--;
+    }
+    return { consumers: 1, unfinished, retried: this.retried, failed: this.failed };
   }
 
   /** The oldest record that is still needed. */
@@ -73,27 +121,31 @@ export class Consumer {
   /** Like `needed`, for a log that has been trimmed to `first`. */
   neededFrom(first: number): number {
     let needed = Math.max(this.next, first);
-    for (const offset of this.#open.keys()) if (offset >= first && offset < needed) needed = offset;
+    for (const offset of this.#records.open.keys()) if (offset >= first && offset < needed) needed = offset;
     return needed;
   }
 
   /** The oldest open record that may be delivered. `now` never decreases from one call to the next. */
   firstDue(now: Micros): number | undefined {
-    while (this.#timed.topKey <= now) {
-      const offset = this.#timed.top!;
-      this.#timed.delete(offset);
-      this.#ready.set(offset, offset);
+    while (this.#records.timed.topKey <= now) {
+      const offset = this.#records.timed.top!;
+      this.#records.timed.delete(offset);
+      this.#records.ready.set(offset, offset);
     }
-    return this.#ready.top;
+    return this.#records.ready.top;
   }
 
   /** How many records a take has found due but not delivered. */
   get ready(): number {
-    return this.#ready.size;
+    return this.#records.ready.size;
   }
 
   /** When the first of the other open records is due; Infinity if there is none. */
   get soonest(): Micros {
-    return this.#timed.topKey;
+    return this.#records.timed.topKey;
   }
+}
+
+function noRecords(): Unfinished {
+  return { open: new Map(), timed: new OffsetHeap(), ready: new OffsetHeap(), lowest: Infinity };
 }

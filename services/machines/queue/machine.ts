@@ -34,10 +34,13 @@ import {
   readDisposition,
   readDues,
 } from "./command.ts";
-import { Consumer, delayedMax, type Open, openMax } from "./consumer.ts";
+import { Consumer, delayedMax, type Open, openMax, type QueueStats } from "./consumer.ts";
 import { OffsetHeap } from "./heap.ts";
-import { bytesOf, ConsumersItems, ConsumersLoader, emptyState, type QueueState } from "./snapshot.ts";
+import { bytesOf, ConsumersLoader, sectionOf } from "./snapshot.ts";
 import { itemsOf, mergePiece, piecesOf } from "./transfer.ts";
+import { lazyItems } from "../log/lazy_items.ts";
+import type { DataFiles } from "../store/data_files.ts";
+import { consumerKey, consumersOf, delayedIn, queueNames, QueueState, type QueuesView } from "./state.ts";
 
 export interface LeasedRecord {
   readonly offset: number;
@@ -95,32 +98,28 @@ const outcomes: Outcomes = {
   read: logOutcomes.read,
 };
 
-export interface QueueStats {
-  readonly consumers: number;
-  /** Records that wait for a consumer or are being worked on, counted once for each consumer that needs them. */
-  readonly unfinished: number;
-  /** The number of redeliveries. */
-  readonly retried: number;
-  /** The number of dead-lettered records. */
-  readonly failed: number;
-}
+export type { QueueStats };
 
 /** How long the caller has to dead-letter exhausted records before another take reports them. */
 const deadLetterMicros = 10_000_000;
 
 /** Bounds the exhausted records of one take, since its caller waits until they are dead-lettered. */
 const spentMax = 100;
+const uncountedMax = 1_024;
 
 export class QueueMachine implements Machine {
   readonly outcomes: Outcomes = outcomes;
   readonly #logs: LogMachine;
-  #state: QueueState = emptyState();
+  #state: QueueState = new QueueState();
   readonly #watchers = new Map<string, Set<() => void>>();
+  /** The logs that have changed since the totals were updated. */
+  readonly #uncounted = new Set<string>();
 
   constructor(logs: LogMachine) {
     this.#logs = logs;
+    logs.onChange = (log) => this.#recount(log);
     logs.onDelete((log) => {
-      this.#state.consumers.delete(log);
+      for (const [name] of consumersOf(this.#state, log)) this.#state.forget(log, name);
       this.#state.delays.delete(log);
     });
   }
@@ -175,26 +174,44 @@ export class QueueMachine implements Machine {
     }
   }
 
-  /** By log, then by name. */
-  get all(): ReadonlyMap<string, ReadonlyMap<string, Consumer>> {
-    return this.#state.consumers;
+  /** Valid until the next command. */
+  get current(): QueuesView {
+    return this.#state;
   }
 
-  /** The consumers of a log, by name. */
+  /** The state as it is now. */
+  view(): QueuesView {
+    return this.#state.view();
+  }
+
+  get heldBytes(): number {
+    return this.#state.consumers.heldBytes + this.#state.delays.heldBytes;
+  }
+
+  heldBytesOf(log: string): number {
+    return [...this.of(log).values(), this.#state.delays.get(log)].reduce(
+      (sum, one) => sum + (one?.heldBytes ?? 0),
+      0,
+    );
+  }
+
+  /** The consumers of a log, by name. They are valid until the next command. */
   of(log: string): ReadonlyMap<string, Consumer> {
-    return this.#state.consumers.get(log) ?? new Map();
+    return new Map(consumersOf(this.#state, log));
   }
 
-  /** The records of a log that were appended with a delay and are not due at `now`, by offset. */
+  consumer(log: string, name: string): Consumer | undefined {
+    return this.#state.consumers.get(consumerKey(log, name));
+  }
+
+  /** See `delayedIn`. */
   delayed(log: string, now: Micros): readonly Due[] {
-    const { first } = this.#logs.extent(log);
-    return this.#state.delays.get(log)?.entries().filter(([offset, due]) => offset >= first && due > now) ??
-      [];
+    return delayedIn(this.#state, log, this.#logs.extent(log).first, now);
   }
 
-  /** The logs that have consumers or delays. */
-  get logs(): ReadonlySet<string> {
-    return new Set([...this.#state.consumers.keys(), ...this.#state.delays.keys()]);
+  /** See `queueNames`. */
+  logs(from?: string): Iterable<string> {
+    return queueNames(this.#state, from);
   }
 
   /** By consumer, and the log's own delays under "". No list is empty. */
@@ -225,13 +242,13 @@ export class QueueMachine implements Machine {
   available(log: string, name: string): number {
     if (this.#logs.refusal(log) !== null) return Infinity;
     const { first, next } = this.#logs.extent(log);
-    const consumer = this.of(log).get(name);
+    const consumer = this.consumer(log, name);
     if (consumer === undefined) return next - first;
     return consumer.ready + Math.min(next - Math.max(consumer.next, first), this.#room(log, consumer));
   }
 
   /** The consumers and delays of a log, for `adopt` in another group. */
-  pieces(log: string): readonly Uint8Array[] {
+  pieces(log: string): Iterable<Uint8Array> {
     return piecesOf(this.#state, log);
   }
 
@@ -247,19 +264,18 @@ export class QueueMachine implements Machine {
 
   /** Totals over all consumers. */
   stats(): QueueStats {
-    const sum = { consumers: 0, unfinished: 0, retried: 0, failed: 0 };
-    for (const [log, consumers] of this.#state.consumers) {
-      if (this.#logs.isElsewhere(log)) continue;
-      const { first, next } = this.#logs.extent(log);
-      for (const consumer of consumers.values()) {
-        sum.consumers++;
-        sum.unfinished += next - Math.max(consumer.next, first);
-        for (const offset of consumer.open.keys()) if (offset >= first) sum.unfinished++;
-        sum.retried += consumer.retried;
-        sum.failed += consumer.failed;
+    for (const log of this.#uncounted) {
+      for (const [, consumer] of consumersOf(this.#state, log)) {
+        this.#state.count(consumer, this.#logs.isElsewhere(log) ? null : this.#logs.extent(log));
       }
     }
-    return sum;
+    this.#uncounted.clear();
+    return { ...this.#state.totals };
+  }
+
+  #recount(log: string): void {
+    if (this.#uncounted.size >= uncountedMax) this.stats();
+    if (this.#state.consumers.size > 0) this.#uncounted.add(log);
   }
 
   /** As `LogMachine.watch`, for the consumers of a log. */
@@ -284,20 +300,20 @@ export class QueueMachine implements Machine {
   }
 
   snapshot(): Items {
-    return new ConsumersItems(this.#state);
+    return lazyItems(sectionOf(this.view()));
   }
 
-  restore(): Loader {
-    return new ConsumersLoader((state) => this.#replace(state));
+  restore(_position?: Position, files?: DataFiles): Loader {
+    return new ConsumersLoader((state) => this.#replace(state), (log) => this.#logs.extent(log, files));
   }
 
   clear(): void {
-    this.#replace(emptyState());
+    this.#replace(new QueueState());
   }
 
   #replace(state: QueueState): void {
     this.#state = state;
-    for (const log of [...this.#watchers.keys()]) this.#changed(log);
+    for (const watchers of [...this.#watchers.values()]) for (const changed of watchers) changed();
   }
 
   /** Version 2 isolates suspect records, and does not count spent ones towards the limit. */
@@ -364,7 +380,7 @@ export class QueueMachine implements Machine {
     }
     if (!reader.done) return badRequest;
     if (this.#logs.isDeleted(log)) return { kind: "gone" };
-    const consumer = this.of(log).get(name);
+    const consumer = this.#state.consumers.edit(consumerKey(log, name));
     const results = dispositions.map((disposition): DispositionResult =>
       consumer === undefined
         ? "lost"
@@ -428,10 +444,7 @@ export class QueueMachine implements Machine {
   #forget(reader: Reader, log: string, name: string): QueueResult {
     if (!reader.done) return badRequest;
     if (this.#logs.isDeleted(log)) return { kind: "gone" };
-    const consumers = this.#state.consumers.get(log);
-    const existed = consumers?.delete(name) ?? false;
-    if (consumers?.size === 0) this.#state.consumers.delete(log);
-    return { kind: "forgotten", existed };
+    return { kind: "forgotten", existed: this.#state.forget(log, name) };
   }
 
   /** Invalidates the consumer's current leases. */
@@ -508,7 +521,7 @@ export class QueueMachine implements Machine {
     const dues = readDues(reader, true);
     if (!reader.done) return badRequest;
     if (this.#logs.isDeleted(log)) return { kind: "gone" };
-    const consumer = this.of(log).get(name);
+    const consumer = this.#state.consumers.edit(consumerKey(log, name));
     for (const [offset, old] of dues) {
       const due = Math.min(old + micros, Number.MAX_SAFE_INTEGER);
       const open = consumer?.open.get(offset);
@@ -524,15 +537,14 @@ export class QueueMachine implements Machine {
   }
 
   #addDelays(now: Micros, log: string, dues: readonly Due[]): void {
-    const delays = this.#state.delays.get(log) ?? new OffsetHeap();
+    const delays = this.#state.delays.edit(log) ?? this.#state.delays.add(log, new OffsetHeap());
     for (const [offset, due] of dues) delays.set(offset, due);
-    this.#state.delays.set(log, delays);
     this.#state.lastLease = now;
   }
 
   /** Drops a log's expired delays, and returns the others. */
   #delaysAfter(log: string, now: Micros): OffsetHeap | undefined {
-    const delays = this.#state.delays.get(log);
+    const delays = this.#state.delays.edit(log);
     if (delays === undefined) return undefined;
     while (delays.topKey <= now) delays.delete(delays.top!);
     if (delays.size === 0) this.#state.delays.delete(log);
@@ -541,17 +553,17 @@ export class QueueMachine implements Machine {
 
   /** Returns the consumer, creating it at the oldest record if necessary. */
   #consumer(log: string, name: string, since: Micros): Consumer {
-    const consumers = this.#state.consumers.get(log) ?? new Map<string, Consumer>();
-    this.#state.consumers.set(log, consumers);
-    let consumer = consumers.get(name);
+    const [{ consumers }, key] = [this.#state, consumerKey(log, name)];
+    let consumer = consumers.edit(key);
     if (consumer === undefined) {
-      consumers.set(name, consumer = new Consumer(this.#logs.extent(log).first));
+      consumer = consumers.add(key, new Consumer(this.#logs.extent(log).first));
       if (generationOf(log) > 0) consumer.since = since;
     }
     return consumer;
   }
 
   #changed(log: string): void {
+    this.#recount(log);
     const watchers = this.#watchers.get(log);
     if (watchers !== undefined) { for (const changed of watchers) changed(); }
   }

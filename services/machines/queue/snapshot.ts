@@ -1,6 +1,5 @@
 /**
- * The checkpoint section of a group's consumers, sorted by log and name. They are small, so they are serialized
- * eagerly.
+ * The checkpoint section of a group's consumers, sorted by log and name.
  *
  *   consumer: size u32 · log (length u8 · name) · consumer (length u8 · name) · next 7 bytes ·
  *             done, retried, failed 7 bytes each · unfinished records, each:
@@ -14,44 +13,50 @@
  */
 import { Reader, readU32, Writer } from "../../memory/bytes.ts";
 import { corrupt, type Loader } from "../restore.ts";
-import type { Items } from "../snapshot.ts";
+import type { Extent } from "../log/outcome.ts";
+import type { Due } from "./command.ts";
 import { Consumer } from "./consumer.ts";
 import { OffsetHeap } from "./heap.ts";
+import { consumerKey, logOfKey, QueueState, type QueuesView } from "./state.ts";
 
-export interface QueueState {
-  /** By log, then by name. */
-  readonly consumers: Map<string, Map<string, Consumer>>;
-  /** Each log's delayed records, keyed by their due time. No heap is empty. */
-  readonly delays: Map<string, OffsetHeap>;
-  /** The timestamp of the last command that granted a lease, or that added a consumer or a delay. */
-  lastLease: number;
-}
-
-export function emptyState(): QueueState {
-  return { consumers: new Map(), delays: new Map(), lastLease: 0 };
-}
-
+const countedPerStep = 2_000;
 const openBytes = 3 * 7 + 2 + 1;
 const kindSince = 1;
 const kindDelays = 2;
 
 /** The items, in an order that depends on the state alone. */
-export function* bytesOf({ consumers, delays }: QueueState): Generator<Uint8Array> {
-  for (const log of [...consumers.keys()].sort()) {
-    const ofLog = consumers.get(log)!;
-    for (const name of [...ofLog.keys()].sort()) {
-      const consumer = ofLog.get(name)!;
-      yield itemOf(log, name, consumer);
-      if (consumer.since === 0) continue;
-      yield extra(kindSince, log, 1 + name.length + 7).u8(name.length).binary(name).u53(consumer.since).out;
-    }
+export function* bytesOf({ consumers, delays }: QueuesView): Generator<Uint8Array, void> {
+  for (const [key, consumer] of consumers.entries()) {
+    const log = logOfKey(key);
+    yield* consumerItems(log, key.slice(log.length + 1), consumer);
   }
-  for (const log of [...delays.keys()].sort()) {
-    const dues = delays.get(log)!.entries();
-    const writer = extra(kindDelays, log, 14 * dues.length);
-    for (const [offset, due] of dues) writer.u53(offset).u53(due);
-    yield writer.out;
-  }
+  for (const [log, heap] of delays.entries()) yield delaysItem(log, heap.entries());
+}
+
+export function* sectionOf(view: QueuesView): Generator<Uint8Array, void> {
+  yield* bytesOf(view);
+  yield new Writer(4 + 7).u32(0).u53(view.lastLease).out;
+}
+
+/** `offsets`: the open records to include. */
+export function consumerItems(
+  log: string,
+  name: string,
+  consumer: Consumer,
+  offsets: readonly number[] = [...consumer.open.keys()],
+): readonly Uint8Array[] {
+  const item = itemOf(log, name, consumer, offsets);
+  if (consumer.since === 0) return [item];
+  return [
+    item,
+    extra(kindSince, log, 1 + name.length + 7).u8(name.length).binary(name).u53(consumer.since).out,
+  ];
+}
+
+export function delaysItem(log: string, dues: readonly Due[]): Uint8Array {
+  const writer = extra(kindDelays, log, 14 * dues.length);
+  for (const [offset, due] of dues) writer.u53(offset).u53(due);
+  return writer.out;
 }
 
 function extra(kind: number, log: string, more: number): Writer {
@@ -59,42 +64,31 @@ function extra(kind: number, log: string, more: number): Writer {
   return new Writer(size).u32(size).u8(0).u8(kind).u8(log.length).binary(log);
 }
 
-function itemOf(log: string, name: string, { next, open, done, retried, failed }: Consumer): Uint8Array {
-  const size = 4 + 2 + log.length + name.length + 4 * 7 + open.size * openBytes;
+function itemOf(
+  log: string,
+  name: string,
+  { next, open, done, retried, failed }: Consumer,
+  offsets: readonly number[],
+): Uint8Array {
+  const size = 4 + 2 + log.length + name.length + 4 * 7 + offsets.length * openBytes;
   const writer = new Writer(size).u32(size).u8(log.length).binary(log).u8(name.length).binary(name)
     .u53(next).u53(done).u53(retried).u53(failed);
-  for (const [offset, { lease, due, tries, isBack }] of [...open].sort(([a], [b]) => a - b)) {
+  for (const offset of new Float64Array(offsets).sort()) {
+    const { lease, due, tries, isBack } = open.get(offset)!;
     writer.u53(offset).u53(lease).u53(due).u16(tries).u8(isBack ? 1 : 0);
   }
   return writer.out;
 }
 
-export class ConsumersItems implements Items {
-  readonly #items: Uint8Array[];
-
-  constructor(state: QueueState) {
-    this.#items = [...bytesOf(state), new Writer(4 + 7).u32(0).u53(state.lastLease).out];
-  }
-
-  next(): number {
-    return this.#items[0]?.byteLength ?? 0;
-  }
-
-  write(writer: Writer): void {
-    writer.bytes(this.#items.shift()!);
-  }
-
-  close(): void {
-    this.#items.length = 0;
-  }
-}
-
 export class ConsumersLoader implements Loader {
-  readonly #state: QueueState = emptyState();
+  readonly #state: QueueState = new QueueState();
   readonly #put: (state: QueueState) => void;
   readonly #reader = new Reader();
+  readonly #extentOf: (log: string) => Extent | null;
 
-  constructor(put: (state: QueueState) => void) {
+  /** `extentOf`: in the restored state. */
+  constructor(put: (state: QueueState) => void, extentOf: (log: string) => Extent | null = () => null) {
+    this.#extentOf = extentOf;
     this.#put = put;
   }
 
@@ -115,6 +109,14 @@ export class ConsumersLoader implements Loader {
     return true;
   }
 
+  *complete(): Generator<void, void> {
+    let counted = 0;
+    for (const [key, consumer] of this.#state.consumers.entries()) {
+      this.#state.count(consumer, this.#extentOf(logOfKey(key)));
+      if (++counted % countedPerStep === 0) yield;
+    }
+  }
+
   finish(): void {
     this.#put(this.#state);
   }
@@ -132,21 +134,20 @@ export class ConsumersLoader implements Loader {
       consumer.set(offset, open);
     }
     if (!reader.ok || name === "") throw corrupt("a consumer of a log is invalid");
-    const { consumers } = this.#state;
-    consumers.set(log, (consumers.get(log) ?? new Map<string, Consumer>()).set(name, consumer));
+    this.#state.consumers.add(consumerKey(log, name), consumer);
   }
 
   #takeExtra(reader: Reader): void {
     const kind = reader.u8();
     const log = reader.binary(reader.u8());
     if (kind === kindSince) {
-      const consumer = this.#state.consumers.get(log)?.get(reader.binary(reader.u8()));
+      const consumer = this.#state.consumers.edit(consumerKey(log, reader.binary(reader.u8())));
       if (consumer === undefined) reader.fail();
       else consumer.since = reader.u53();
     } else if (kind === kindDelays) {
       const delays = new OffsetHeap();
       do delays.set(reader.u53(), reader.u53()); while (reader.ok && reader.left > 0);
-      this.#state.delays.set(log, delays);
+      this.#state.delays.add(log, delays);
     } else reader.fail();
     if (!reader.done) throw corrupt("an item of a queue is invalid");
   }

@@ -6,57 +6,49 @@ import { CarillonError } from "../../../core/errors.ts";
 import { type Reader, readU32, Writer } from "../../memory/bytes.ts";
 import { Consumer } from "./consumer.ts";
 import { OffsetHeap } from "./heap.ts";
-import { bytesOf, ConsumersLoader, emptyState, type QueueState } from "./snapshot.ts";
+import { consumerItems, ConsumersLoader, delaysItem } from "./snapshot.ts";
+import { consumerKey, consumersOf, type QueueState } from "./state.ts";
 
 /** About 200 KiB. */
 const recordsPerPiece = 8_192;
 
-export function piecesOf({ consumers, delays }: QueueState, log: string): readonly Uint8Array[] {
-  const pieces: Uint8Array[] = [];
-  const add = (part: Partial<QueueState>): void => {
-    const items = [...bytesOf({ ...emptyState(), ...part })];
-    const writer = new Writer(items.reduce((sum, { byteLength }) => sum + byteLength, 0));
-    for (const item of items) writer.bytes(item);
-    pieces.push(writer.out);
-  };
-  for (const [name, consumer] of consumers.get(log) ?? []) {
-    const open = [...consumer.open];
+/** Serializes one consumer at a time, so the log must have been handed over. */
+export function* piecesOf(state: QueueState, log: string): Generator<Uint8Array, void> {
+  for (const [name, consumer] of consumersOf(state, log)) {
+    const open = [...consumer.open.keys()];
+    const pieces: Uint8Array[] = [];
     do {
-      const part = withCounts(new Consumer(0), consumer);
-      for (const [offset, record] of open.splice(-recordsPerPiece)) part.set(offset, record);
-      add({ consumers: new Map([[log, new Map([[name, part]])]]) });
+      const items = consumerItems(log, name, consumer, open.splice(-recordsPerPiece));
+      const writer = new Writer(items.reduce((sum, { byteLength }) => sum + byteLength, 0));
+      for (const item of items) writer.bytes(item);
+      pieces.push(writer.out);
     } while (open.length > 0);
+    yield* pieces;
   }
-  for (const dues = delays.get(log)?.entries() ?? []; dues.length > 0;) {
-    const part = new OffsetHeap();
-    for (const [offset, due] of dues.splice(-recordsPerPiece)) part.set(offset, due);
-    add({ delays: new Map([[log, part]]) });
+  for (const dues = state.delays.get(log)?.entries() ?? []; dues.length > 0;) {
+    yield delaysItem(log, dues.splice(-recordsPerPiece));
   }
-  return pieces;
 }
 
 /** The checkpoint items of one queue. Unlike its pieces, they depend on the state alone. */
-export function itemsOf({ consumers, delays }: QueueState, log: string): Iterable<Uint8Array> {
-  const part = emptyState();
-  if (consumers.has(log)) part.consumers.set(log, new Map(consumers.get(log)));
-  if (delays.has(log)) part.delays.set(log, delays.get(log)!);
-  return bytesOf(part);
+export function* itemsOf(state: QueueState, log: string): Generator<Uint8Array, void> {
+  for (const [name, consumer] of consumersOf(state, log)) yield* consumerItems(log, name, consumer);
+  const delays = state.delays.get(log);
+  if (delays !== undefined) yield delaysItem(log, delays.entries());
 }
 
 /** Returns false, and changes nothing, if the piece is malformed. */
 export function mergePiece(state: QueueState, log: string, piece: Reader): boolean {
   const part = parse(piece);
   if (part === null) return false;
-  for (const [name, copied] of part.consumers.get(log) ?? []) {
-    const ofLog = state.consumers.get(log) ?? new Map<string, Consumer>();
-    const consumer = withCounts(ofLog.get(name) ?? new Consumer(0), copied);
+  const { consumers, delays } = state;
+  for (const [name, copied] of consumersOf(part, log)) {
+    const key = consumerKey(log, name);
+    const consumer = withCounts(consumers.edit(key) ?? consumers.add(key, new Consumer(0)), copied);
     for (const [offset, record] of copied.open) consumer.set(offset, record);
-    state.consumers.set(log, ofLog.set(name, consumer));
   }
   for (const [offset, due] of part.delays.get(log)?.entries() ?? []) {
-    const delays = state.delays.get(log) ?? new OffsetHeap();
-    delays.set(offset, due);
-    state.delays.set(log, delays);
+    (delays.edit(log) ?? delays.add(log, new OffsetHeap())).set(offset, due);
   }
   return true;
 }

@@ -15,6 +15,8 @@ export const deadlinesTag = 72;
 
 export const logStateTag = 80;
 export const catalogTag = 81;
+export const retentionTag = 82;
+export const residenceTag = 83;
 
 /** The most that follows the tag in a head, which is all that a restore reads of an item. */
 export const metadataBytesMax = 0xffff - 1;

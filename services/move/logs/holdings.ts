@@ -14,6 +14,7 @@ import { encodeStep, type MovingLog, opAssign } from "../../machines/log/move_co
 import type { Holding } from "../../machines/log/moves.ts";
 import { readCatalog } from "../../log/catalog_calls.ts";
 import { beginSync } from "../../call/synced.ts";
+import { sortedUnion } from "../../memory/sorted_union.ts";
 
 export const logsPerPage = 5_000;
 const recordsPerCopy = 1_000;
@@ -37,13 +38,16 @@ export const heldLogsCall = factsCall("check.logs", ({ replicas }, group, after:
   const batches = new Map(
     [...moves?.state.batches ?? []].flatMap(([number, { logs }]) => logs.map(({ name }) => [name, number])),
   );
-  const names = new Set([
-    ...machine.names,
-    ...moves?.names ?? [],
-    ...replicas.retentions.get(group)!.machine.all.keys(),
-    ...replicas.queue(group).machine.logs,
+  const from = `${after}\0`;
+  const all = sortedUnion([
+    machine.names(from),
+    moves?.view().names(from) ?? [],
+    replicas.retentions.get(group)!.machine.all.keys(from),
+    replicas.queue(group).machine.logs(from),
   ]);
-  return [...names].filter((name) => name > after).sort().slice(0, logsPerPage).map((name) => {
+  const names: string[] = [];
+  for (const name of all) if (names.push(name) === logsPerPage) break;
+  return names.map((name) => {
     const { data = "live", moves: count = 0 } = moves?.holding(name) ?? {};
     const { next } = machine.extent(name);
     return { name, data, moves: count, isDeleted: machine.isDeleted(name), next, batch: batches.get(name) };

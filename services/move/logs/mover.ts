@@ -295,7 +295,14 @@ class Copier {
       const left = next - Math.max(first, this.#copied?.[index]?.next ?? next);
       return left > 0 ? sum + machine.roughBytes(name) * left / (next - first) : sum;
     }, 0);
-    return { indexBytes: 0, dataBytes };
+    const queues = this.#context.replicas.queue(this.#task.source).machine;
+    // Queues are copied last. A log whose copy has begun counts as if it had arrived.
+    const indexBytes = this.#logs.reduce(
+      (sum, { name }, index) =>
+        sum + queues.heldBytesOf(name) + (this.#copied?.[index]?.next === 0 ? machine.heldBytesOf(name) : 0),
+      0,
+    );
+    return { indexBytes, dataBytes };
   }
 
   /** See `LogVerifier.compare`. */

@@ -9,10 +9,14 @@ import { catalogGroup, readCatalog } from "../../log/catalog_calls.ts";
 import { defaultFailures } from "../../log/names.ts";
 import type { LogSelection } from "../../log/selection.ts";
 import { hasCatalog } from "../../dispatch/logs/catalog.ts";
+import { stepwise } from "../../call/stepwise.ts";
+import { type CatalogEntry, homedOf } from "../../machines/log/catalog_items.ts";
 
 interface Filter {
   readonly group?: GroupId | undefined;
   readonly limit?: number;
+  /** One log of each group suffices. Nodes before command level 5 return all. */
+  readonly onePerGroup?: true;
 }
 
 const what = (): string => "list logs";
@@ -38,32 +42,43 @@ export async function logHomes(
   selection: LogSelection,
   options?: ReadOptions,
 ): Promise<readonly GroupId[]> {
-  return [...new Set((await selectedLogs(context, selection, {}, options)).map(({ home }) => home))];
+  return [
+    ...new Set(
+      (await selectedLogs(context, selection, { onePerGroup: true }, options)).map(({ home }) => home),
+    ),
+  ];
 }
 
 const selectCall = peerCall("log.select", select);
 
 async function select(
   context: Context,
-  { selection, group, limit = Infinity }: Filter & { readonly selection: LogSelection },
+  { selection, group, limit = Infinity, onePerGroup }: Filter & { readonly selection: LogSelection },
   options?: ReadOptions,
 ): Promise<readonly Homed[]> {
-  const catalog = await readCatalog(context, options, what);
-  const names = new Set<string>();
-  const add = (name: string): void => {
-    const home = catalog.home(name);
-    if (home !== undefined && home === (group ?? home)) names.add(name);
+  const catalog = (await readCatalog(context, options, what)).view();
+  const logs: Homed[] = [];
+  const homes = new Set<GroupId>();
+  /** Dead-letter logs that were added before their turn. */
+  const ahead = new Set<string>();
+  const add = (entry: CatalogEntry | undefined): boolean => {
+    if (!entry?.home || entry.home !== (group ?? entry.home)) return false;
+    if (!ahead.delete(entry.name) && !(onePerGroup && homes.has(entry.home))) logs.push(homedOf(entry));
+    homes.add(entry.home);
+    return true;
   };
   if ("name" in selection) {
-    for (const name of [selection.name, defaultFailures(selection.name)]) {
-      add(name);
-    }
-  } else {
-    catalog.walk(selection.prefix, prefixEnd(selection.prefix), (name) => {
-      add(name);
-      if (names.has(name)) add(defaultFailures(name));
-      return names.size < limit;
-    });
+    for (const name of new Set([selection.name, defaultFailures(selection.name)])) add(catalog.get(name));
+    return logs;
   }
-  return Array.from(names, (name) => catalog.find(name)!);
+  for await (
+    const page of stepwise(context, catalog.entries(selection.prefix, prefixEnd(selection.prefix)))
+  ) {
+    for (const [name, entry] of page) {
+      const failures = defaultFailures(name);
+      if (add(entry) && failures !== name && add(catalog.get(failures))) ahead.add(failures);
+      if (logs.length >= limit) return logs;
+    }
+  }
+  return logs;
 }

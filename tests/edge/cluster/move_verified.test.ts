@@ -89,7 +89,7 @@ test("so does a record, a consumer, a delay or a retention limit", async () => {
     });
   const withoutPiece = (at: number) => () =>
     spyOn(QueueMachine.prototype, "pieces").mockImplementation(function (this: QueueMachine, log) {
-      return pieces.call(this, log).toSpliced(at, 1);
+      return [...pieces.call(this, log)].toSpliced(at, 1);
     });
   const recordBytes = 16;
   const bugs: [() => Disposable, string][] = [

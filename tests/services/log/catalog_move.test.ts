@@ -75,7 +75,11 @@ test("names, groups, generations and retentions arrive, and later changes leave 
   expect((await b.log("log-1").info()).retention).toBeUndefined();
   const backup = await b.backup();
   backup.close();
-  expect([backup.logs.length, backup.missing, backup.logs.find(({ name }) => name === "log-1")!.retention])
+  expect([
+    backup.logCount,
+    backup.missing,
+    (await Array.fromAsync(backup.logs)).find(({ name }) => name === "log-1")!.retention,
+  ])
     .toEqual([1_099, undefined, undefined]);
   await settled();
   expect(a.digest()).toEqual(b.digest());

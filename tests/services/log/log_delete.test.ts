@@ -148,11 +148,11 @@ test("a backup has the new log and nothing of the deleted one", async () => {
   await a!.log("l").append("new");
   const backup = await a!.backup();
   const found: unknown[] = [];
-  for (const { name, group, records } of backup.logs) {
+  for await (const { name, group, records } of backup.logs) {
     for await (const some of records()) found.push([name, group, some.map((record) => record.text())]);
   }
   backup.close();
-  expect(backup.logs).toHaveLength(1);
+  expect(await Array.fromAsync(backup.logs)).toHaveLength(1);
   expect(found).toEqual([["l", "eu", ["new"]]]);
 });
 

@@ -171,7 +171,7 @@ test("a backup at any step has each log once, with its queue", async () => {
     const save = async (): Promise<unknown[]> => {
       const backup = await moving.within(moving.a.backup());
       const saved: unknown[] = [];
-      for (const { records, group: _, ...log } of backup.logs) {
+      for await (const { records, group: _, ...log } of backup.logs) {
         saved.push(log, (await Array.fromAsync(records())).flat().map((one) => [one.position, one.text()]));
       }
       backup.close();

@@ -89,9 +89,9 @@ test("the catalog has the retention of the logs that it knows", () => {
   expect(catalog.retention("a")).toEqual({ records: 1 });
   expect(catalog.digest()).not.toBe(before);
   apply(encodeRetain("a", { ageMs: 5, bytes: 2 ** 50 }, false));
-  expect([...catalog.retentions]).toEqual([["a", { ageMs: 5, bytes: 2 ** 50 }]]);
+  expect(catalog.retention("a")).toEqual({ ageMs: 5, bytes: 2 ** 50 });
   apply(encodeRetain("a", null, false));
-  expect([catalog.retentions.size, catalog.digest()]).toEqual([0, before]);
+  expect([catalog.retention("a"), catalog.digest()]).toEqual([null, before]);
 });
 
 test("a catalog in the format of d04397d is migrated", () => {

@@ -166,7 +166,7 @@ test("many small logs cost about a quarter of a kilobyte each", () => {
     logs: 1_000,
     records: 1_000,
     bytes: 14_000,
-    heldBytes: 1_000 * (256 + 16),
+    heldBytes: 1_000 * (256 + 16) + logs.heldBytes,
   });
 });
 
@@ -246,7 +246,7 @@ test("reusing the previous run's memory changes no view, and the memory is relea
     files.settle();
   };
   add("a", 80, 1);
-  const { data } = logs.view()[0]!.tail;
+  const { data } = logs.view().get("a")!.tail;
   const before = data.slice();
   add("a", 48, 2);
   add("a", 62, 3);

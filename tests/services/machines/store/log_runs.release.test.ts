@@ -110,7 +110,7 @@ test("bytes are exact after a trim in the middle of a run, on the disk, in memor
   const logs = new Holder(logService, (files) => new LogMachine(1, files), shelf, 300_000);
   const model: Model = { sizes: [], first: 0 };
   for (let n = 0; n < 450; n++) append(logs, at(n + 1), "a", model, [1_000 + n]);
-  const runs = logs.machine.runs("a");
+  const runs = [...logs.machine.runs("a")];
   const places = runs.map(({ address }) => logs.files.locate(address));
   expect([places[0], places.at(-1), runs.at(-1)!.first + runs.at(-1)!.count < 450]).toEqual([
     false,

@@ -1,0 +1,85 @@
+/** The consumers and delays of one group's logs, with totals that are kept up to date instead of being summed for each status. */
+import type { Micros } from "../../../core/ids.ts";
+import { sortedUnion } from "../../memory/sorted_union.ts";
+import type { Extent } from "../log/outcome.ts";
+import type { Due } from "./command.ts";
+import type { Consumer, QueueStats } from "./consumer.ts";
+import type { OffsetHeap } from "./heap.ts";
+import { ObjectMap, type ObjectView } from "./object_map.ts";
+
+export interface QueuesView {
+  /** By `consumerKey`. */
+  readonly consumers: ObjectView<Consumer>;
+  /** Each log's delayed records, keyed by their due time. No heap is empty. */
+  readonly delays: ObjectView<OffsetHeap>;
+  /** The timestamp of the last command that granted a lease, or that added a consumer or a delay. */
+  readonly lastLease: number;
+}
+
+export class QueueState implements QueuesView {
+  readonly consumers: ObjectMap<Consumer> = new ObjectMap();
+  readonly delays: ObjectMap<OffsetHeap> = new ObjectMap();
+  lastLease = 0;
+  /** The sum of `Consumer.counted`. */
+  readonly totals = { consumers: 0, unfinished: 0, retried: 0, failed: 0 };
+
+  view(): QueuesView {
+    return { consumers: this.consumers.view(), delays: this.delays.view(), lastLease: this.lastLease };
+  }
+
+  /** Returns whether the consumer existed. */
+  forget(log: string, name: string): boolean {
+    const consumer = this.consumers.delete(consumerKey(log, name));
+    if (consumer !== undefined) this.count(consumer, null);
+    return consumer !== undefined;
+  }
+
+  /** Updates a consumer's share of the totals. Without the extent of its log, it has none. */
+  count(consumer: Consumer, extent: Extent | null): void {
+    this.#add(consumer.counted, -1);
+    this.#add(consumer.counted = extent && consumer.stats(extent), 1);
+  }
+
+  #add(stats: QueueStats | null, sign: 1 | -1): void {
+    if (stats === null) return;
+    this.totals.consumers += sign;
+    this.totals.unfinished += sign * stats.unfinished;
+    this.totals.retried += sign * stats.retried;
+    this.totals.failed += sign * stats.failed;
+  }
+}
+
+/** Sorts by log, and then by name. */
+export function consumerKey(log: string, name: string): string {
+  return `${log}\0${name}`;
+}
+
+export function logOfKey(key: string): string {
+  return key.slice(0, key.lastIndexOf("\0"));
+}
+
+/** Sorted by name. */
+export function* consumersOf(
+  { consumers }: QueuesView,
+  log: string,
+): Generator<readonly [string, Consumer], void> {
+  if (consumers.size === 0) return;
+  for (const [key, consumer] of consumers.entries(`${log}\0`, `${log}\x01`)) {
+    yield [key.slice(log.length + 1), consumer];
+  }
+}
+
+/** The records of a log from `first` on that were appended with a delay and are not due at `now`, by offset. */
+export function delayedIn({ delays }: QueuesView, log: string, first: number, now: Micros): readonly Due[] {
+  return delays.get(log)?.entries().filter(([offset, due]) => offset >= first && due > now) ?? [];
+}
+
+/** The logs that have consumers or delays, sorted. */
+export function queueNames(view: QueuesView, from?: string): Iterable<string> {
+  return sortedUnion([withConsumers(view, from), view.delays.keys(from)]);
+}
+
+function* withConsumers({ consumers }: QueuesView, from?: string): Generator<string, void> {
+  let last = "";
+  for (const key of consumers.keys(from)) if (logOfKey(key) !== last) yield last = logOfKey(key);
+}
