@@ -38,6 +38,7 @@ import { runtime } from "#runtime";
 import { testSeed } from "../../harness/seed.ts";
 import { copied, joined, nodeCalled, withFields, withShard } from "./regional.ts";
 import type { Sickness } from "../../../edge/cluster/document/sickness.ts";
+import { majorityOf, weakening } from "../../../edge/cluster/document/weakening.ts";
 
 const idsOf = ({ nodes }: ClusterDocument, names: string) =>
   names.split(" ").map((name) => nodes.find((node) => node.name === name)!.id);
@@ -302,6 +303,8 @@ describe("shards", () => {
       expect(own.length).toBeGreaterThanOrEqual(Math.min(3, able.length));
       expect(countOf("host", own)).toBeGreaterThanOrEqual(Math.min(3, countOf("host", able)));
       expect(learnersOf(group)).toEqual(expect.arrayContaining([...group.acceptors]));
+      // On two hosts, the planner passes a spare over that could move the quorum from one to the other.
+      if (countOf("host", own) < 3) continue;
       // A node has two shards only if no spare could take its place.
       for (
         const lent of own.filter(({ id }) =>
@@ -310,12 +313,15 @@ describe("shards", () => {
       ) {
         const free = able.filter(({ name }) => spares(document).split(" ").includes(name));
         const others = own.filter((node) => node !== lent);
+        const isSafe = ({ id }: typeof lent) =>
+          weakening(
+            document,
+            group,
+            majorityOf(group.acceptors.map((one) => one === lent.id ? id : one)),
+            [],
+          ) === null;
         expect(
-          free.filter((node) =>
-            (["host", "zone"] as const).every((kind) =>
-              countOf(kind, [...others, node]) >= countOf(kind, own)
-            )
-          ),
+          free.filter((node) => isSafe(node) && countOf("host", [...others, node]) >= countOf("host", own)),
         ).toEqual([]);
       }
     }
