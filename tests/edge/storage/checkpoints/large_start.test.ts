@@ -11,7 +11,7 @@ import { track } from "../../../../edge/storage/checkpoints/tracked.ts";
 import { DataDirectory } from "../../../../edge/storage/data/directory.ts";
 import { CheckpointLoader } from "../../../../services/machines/checkpoint.ts";
 import { Cluster } from "../../../harness/cluster.ts";
-import { until } from "../../../harness/until.ts";
+import { elapse, until } from "../../../harness/until.ts";
 import { storeOn, Written } from "../data/kit.ts";
 
 const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] }));
@@ -47,7 +47,7 @@ test.each([
   const { table } = DataDirectory.prototype;
   using _slow = spyOn(DataDirectory.prototype, "table").mockImplementation(
     async function (this: DataDirectory, id) {
-      await new Promise((resolve) => setTimeout(resolve, 2_000));
+      await elapse(2_000, "the disk is slow");
       return await table.call(this, id);
     },
   );

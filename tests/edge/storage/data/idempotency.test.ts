@@ -1,8 +1,10 @@
 /** Idempotency records in the data files. */
 import { expect, spyOn, test } from "bun:test";
+import { runtime } from "#runtime";
 import { start } from "../../../../core/position.ts";
 import { compact } from "../../../../edge/storage/data/compactor.ts";
 import { DataStore } from "../../../../edge/storage/data/store.ts";
+import { StateHasher } from "../../../../services/integrity/state_hash.ts";
 import { keyedBit, kvService, withKey } from "../../../../services/machines/command.ts";
 import { encodePut } from "../../../../services/machines/kv/command.ts";
 import { fra, iad, move, twoSites } from "../../cluster/two_sites.ts";
@@ -61,6 +63,12 @@ test("after a checkpoint with whole records, a replica soon writes the same file
   expect(other.replica.files.newest.liveBytes).toBeLessThan(25_000);
   await install(other, store, await checkpointOf(other, store));
   expect(await recordsOf(other)).toEqual(await recordsOf(node));
+  // Its runs end elsewhere, and are now only on disk.
+  other.replica.storesMetadata = true;
+  await checkpointOf(other, store);
+  const hash = ({ replica }: Written) =>
+    new StateHasher(replica, replica.applied, runtime.crc32, pause).hash();
+  expect(await hash(other)).toEqual(await hash(node));
   for (const one of [node, other]) {
     write(one, 4_000);
     await checkpointOf(one, store);
