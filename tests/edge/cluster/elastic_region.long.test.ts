@@ -92,7 +92,7 @@ async function invite(member: RealNode, node: RealNode) {
 }
 
 /** Waits until the region has this many shards with keys, each on three running nodes, and nothing is changing. */
-function settled({ nodes }: RealCluster, count: number, { mayLend = false, hosts = 3 } = {}) {
+function settled({ nodes }: RealCluster, count: number, { mayLend = false } = {}) {
   let state = "";
   return until(() => `${count} whole shards; there are ${state}`, async () => {
     await elapse(500, "a poll");
@@ -106,7 +106,7 @@ function settled({ nodes }: RealCluster, count: number, { mayLend = false, hosts
     const areWhole = groups.every(({ acceptors, learners, keys }) =>
       keys.length > 0 && learners.length === 3 &&
       acceptors.toSorted().join() === learners.toSorted().join() &&
-      new Set(learners.map((name) => hostOf({ name }))).size === hosts
+      new Set(learners.map((name) => hostOf({ name }))).size === 3
     );
     return groups.length === count && areWhole && pending.length === 0 &&
       replicas.every((name) => running.some((node) => node.name === name)) &&
@@ -151,7 +151,16 @@ test(
     load.stage = "the loss of a host";
     const host = hostOf({ name: shards[0]!.acceptors[2]! });
     await Promise.all(nodes.filter((node) => hostOf(node) === host).map((node) => node.kill()));
-    await settled(cluster, 3, { mayLend: true, hosts: 2 });
+    await until("the repairs are blocked", async () => {
+      await elapse(500, "a poll");
+      const { unmet } = await client.admin.unmet();
+      return shards.every(({ name }) =>
+        unmet.some(({ kind, subject }) => kind === "repair-blocked" && subject === name)
+      );
+    }, 120_000);
+    for (const { acceptors } of (await client.admin.config()).groups) {
+      expect(new Set(acceptors.map((name) => hostOf({ name }))).size).toBe(3);
+    }
 
     load.stage = "the return";
     for (const node of nodes) if (!node.running) node.start();

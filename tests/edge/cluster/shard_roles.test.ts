@@ -342,6 +342,7 @@ describe("a repair", () => {
   test("borrows a node of another shard before it uses a host twice", () => {
     const start = sharded("a1 b1 c1 a2 b2 c2 a3");
     expect(replicas(healed(start, idsOf(start, "c1")))).toEqual(["a1 b1 c2", "a2 b2 c2"]);
+    expect(voters(kept(announce(3, { domains: { host: "a" } })(start)))[0]).toBe("a1 b1 c2");
   });
 
   test("moves no vote when one of three hosts or zones is lost", () => {
