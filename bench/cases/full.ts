@@ -7,6 +7,7 @@ import { kindsText } from "../../edge/health/memory_text.ts";
 import { open } from "../../edge/open.ts";
 import { limitedCgroup } from "../../tests/harness/cgroup.ts";
 import { fastestCommand, RealCluster, type RealNode } from "../../tests/harness/real_cluster.ts";
+import { until } from "../../tests/harness/until.ts";
 import { flag, parseFlags } from "../command/flags.ts";
 import { callAll } from "../load/callers.ts";
 import { printLine, printTable, progress } from "../report/results.ts";
@@ -58,11 +59,13 @@ async function startLimited(
   return cluster;
 }
 
-/** Since the node's start. It includes pages of the executable, which the kernel can evict. */
+/** Since the node's start, without the pages of the executable, which the kernel can evict. */
 function peakMb({ pid }: RealNode): number {
-  return Math.round(
-    Number(/^VmHWM:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, "latin1"))![1]) / 1_024,
+  const status = readFileSync(`/proc/${pid}/status`, "latin1");
+  const [peak, mapped] = [/^VmHWM:\s+(\d+)/m, /^RssFile:\s+(\d+)/m].map((field) =>
+    Number(field.exec(status)![1])
   );
+  return Math.round((peak! - mapped!) / 1_024);
 }
 
 /** Returns the seconds of the work, and the highest peak of the nodes. Throws if one has died. */
@@ -89,10 +92,15 @@ async function backup(verb: string, file: string, { nodes }: RealCluster): Promi
   if (code !== 0) throw new Error(stderr);
 }
 
-async function caughtUp(node: RealNode): Promise<void> {
+/** A read would prove nothing, since a node that lags forwards it. */
+async function caughtUp(node: RealNode, version: string): Promise<void> {
   await node.ready(withinMs);
   await using client = await open(node.url);
-  await withRetries(() => client.kv.get("filler", patient));
+  await until(`${node.name} has caught up`, async () => {
+    await Bun.sleep(100);
+    return !node.running || (await withRetries(() => client.status())).position >= version;
+  }, withinMs);
+  await node.ready(withinMs);
 }
 
 async function run(kind: Kind, row: string[]): Promise<void> {
@@ -106,7 +114,6 @@ async function run(kind: Kind, row: string[]): Promise<void> {
     const { count, refusal } = await fills[kind](
       client,
       cluster,
-      (await client.status()).memory!.keyBytesMax,
     );
     printLine(
       `${kind}: ${refusal?.message ?? "no refusal for memory"} [${
@@ -117,6 +124,7 @@ async function run(kind: Kind, row: string[]): Promise<void> {
   });
   row.push(fill);
 
+  const latest = async (): Promise<string> => (await client.status()).position;
   const steps = {
     // A running replica keeps its old state until it has loaded the new one.
     async transfer(): Promise<string> {
@@ -126,16 +134,17 @@ async function run(kind: Kind, row: string[]): Promise<void> {
         const overwrite = () => withRetries(() => client.kv.put("filler", large, patient));
         await measured("overwriting", cluster, () => callAll(count, overwrite, 4));
         third.signal("SIGCONT");
-        const cell = await measured("transfer", cluster, () => caughtUp(third));
+        const cell = await measured("transfer", cluster, async () => caughtUp(third, await latest()));
         if (third.output.includes(transferred, seen)) return cell;
       }
       throw new Error("Cannot cause a state transfer: the journal was not trimmed");
     },
     restart: () =>
       measured("restart", cluster, async () => {
+        const version = await latest();
         await Promise.all(cluster.nodes.map((node) => node.kill()));
         for (const node of cluster.nodes) node.start();
-        await Promise.all(cluster.nodes.map(caughtUp));
+        await Promise.all(cluster.nodes.map((node) => caughtUp(node, version)));
       }),
     replace: () =>
       measured("replacement", cluster, async () => {
@@ -144,7 +153,7 @@ async function run(kind: Kind, row: string[]): Promise<void> {
           if (name !== basename(third.keyFile)) rmSync(join(third.directory, name), { recursive: true });
         }
         third.start();
-        await caughtUp(third);
+        await caughtUp(third, await latest());
       }),
     backup: () => measured("backup", cluster, () => backup("save", file, cluster)),
     async restore(): Promise<string> {
@@ -166,5 +175,5 @@ for (const kind of options.kinds) {
   });
   rows.push(head.map((_, at) => row[at] ?? "failed"));
 }
-printLine(`Seconds, and the highest resident MiB since the nodes' start, of ${options.megabytes}:`);
+printLine(`Seconds, and the highest private MiB since the nodes' start, of ${options.megabytes}:`);
 printTable(head, rows);

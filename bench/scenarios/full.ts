@@ -14,7 +14,7 @@ export interface Filled {
   readonly refusal: CarillonError | null;
 }
 
-type Fill = (client: Carillon & Placement, cluster: RealCluster, shareBytes: number) => Promise<Filled>;
+type Fill = (client: Carillon & Placement, cluster: RealCluster) => Promise<Filled>;
 
 export const patient = { timeoutMs: 120_000 } as const;
 const dayMs = 86_400_000;
@@ -47,12 +47,13 @@ export const fills = {
       await log.create(patient);
       await log.append(value, patient);
     }),
-  tombstones: (client, _, shareBytes) =>
+  /** Several times as many as a group keeps. */
+  tombstones: (client) =>
     untilRefused(1, 128, async () => {
       const log = client.log(randomName().padEnd(128, "t"));
       await log.create(patient);
       await log.delete(patient);
-    }, shareBytes / 256),
+    }, 50_000),
   consumers: (client) =>
     untilRefused(64, 64, (n) => {
       const consumers = Array.from({ length: 64 }, () => crypto.randomUUID());

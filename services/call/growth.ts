@@ -108,7 +108,7 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   const { machine, replica } = context.replicas.queues.get(group)!;
   const name = reader.binary(reader.u8());
   if (context.replicas.logs.get(group)!.machine.refusal(name) !== null) return [];
-  const consumer = machine.of(name).get(reader.binary(reader.u8()));
+  const consumer = machine.consumer(name, reader.binary(reader.u8()));
   if (consumer === undefined) return ["entries"];
   if (op === queue.opSeekV2) {
     reader.skip(8);

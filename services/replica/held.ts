@@ -22,8 +22,10 @@ export function heldBytes(replicas: Replicas, topology: Topology, hasDisk: boole
     queues: heldIn(queues),
     ranges: sum(topology.groups, ({ keys }) => bytesOfRanges(keys)) +
       sum(kvs.values(), ({ machine }) => machine.moves.heldBytes + machine.history.arrivals.heldBytes),
-    idempotency: sum(all, ({ idempotency }) => of(idempotency)) +
-      sum(kvs.values(), ({ machine }) => of(machine.adopted)),
+    idempotency: sum(all, ({ idempotency }) => idempotency.heldBytes) +
+      sum(kvs.values(), ({ machine }) => machine.adopted.heldBytes) +
+      sum(txns.values(), ({ machine }) => machine.refused.heldBytes) +
+      sum(replicas.multicasts, ({ machine }) => machine.repeats.heldBytes),
     counters: sum(txns.values(), ({ machine }) => machine.counters.heldBytes),
     parked: sum(all, ({ parking }) => parking.heldBytes),
     values: hasDisk ? 0 : sum(
@@ -35,15 +37,11 @@ export function heldBytes(replicas: Replicas, topology: Topology, hasDisk: boole
 
 /** What another replica of the group would need for its logs and queues. */
 export function logBytesOf({ logs, retentions, logMoves, queues }: Replicas, group: GroupId): number {
-  return sum([logs, retentions, logMoves, queues], (hosts) => of(hosts.get(group)?.machine ?? {}));
+  return sum([logs, retentions, logMoves, queues], (hosts) => hosts.get(group)?.machine.heldBytes ?? 0);
 }
 
-function heldIn(hosts: ReadonlyMap<GroupId, Hosted<object>>): number {
-  return sum(hosts.values(), ({ machine }) => of(machine));
-}
-
-function of(state: object): number {
-  return (state as { readonly heldBytes?: number }).heldBytes ?? 0;
+function heldIn(hosts: ReadonlyMap<GroupId, Hosted<{ readonly heldBytes: number }>>): number {
+  return sum(hosts.values(), ({ machine }) => machine.heldBytes);
 }
 
 function bytesOfRanges(ranges: readonly KeyRange[]): number {

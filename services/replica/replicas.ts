@@ -149,6 +149,10 @@ export class Replicas {
     this.#served = this.#learned();
   }
 
+  get multicasts(): Iterable<Hosted<MulticastMachine>> {
+    return this.#messages.values();
+  }
+
   /** The first group that spans no others. It changes only if that group is given up. */
   get firstGroup(): GroupId | undefined {
     return this.#orderer.topology.groups.find(({ spans }) => spans.length === 0)?.id;

@@ -11,6 +11,9 @@ import type { Hash } from "../../memory/hash.ts";
 import { corrupt, type Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 
+/** An object and its slot in the list. */
+const positionHeldBytes = 56;
+
 export class RepeatedPositions {
   readonly #countMax: number;
   /** Ascending, starting at `#oldest`. The list is append-only, so a snapshot needs only its bounds. */
@@ -23,6 +26,10 @@ export class RepeatedPositions {
   /** Keeps the newest `countMax` positions, even after their idempotency keys have been evicted. */
   constructor(countMax: number) {
     this.#countMax = countMax;
+  }
+
+  get heldBytes(): number {
+    return positionHeldBytes * this.#positions.length;
   }
 
   /** Up to this position, it is no longer known which messages were repetitions. */

@@ -125,6 +125,34 @@ test("etcd clients get etcd's error for a full store, and their leases are renew
   await until("the lease has expired", async () => await kv.get("etcd/keys/k") === null);
 });
 
+test("the catalog fills a node that has none of the logs", async () => {
+  await using cluster = await start();
+  const log = (n: number) => cluster.node("other").log(long("log", n, 128));
+  const failure = await fill(cluster, 200, (n) => log(n).create({ group: "rest" }));
+  expect(failure).toMatchObject(refused("catalog"));
+  expect(failure.message).toContain("Delete logs");
+  await log(0).append("record");
+  await log(0).delete();
+});
+
+test("unfinished jobs fill a node, and their queue can still be drained", async () => {
+  await using cluster = await start();
+  const log = cluster.node("large").log("jobs");
+  await log.create({ consumers: ["idle", "c0", "c1", "c2", "c3", "c4", "c5"] });
+  for (let n = 0; n < 8; n++) await log.appendAll(Array(1_000).fill("job"));
+  const failure = await fill(cluster, 1, (n) => log.consumer(`c${n % 6}`).take({ limit: 1_000 }));
+  expect(failure).toMatchObject({ ...refused("queues", "overloaded"), retryable: true });
+  expect(await failureOf(log.append("job"))).toMatchObject(refused("queues"));
+  for (const offset of [0, 1]) {
+    const { jobs } = await log.consumer("idle").take({ limit: 1_000 });
+    expect(jobs.map((job) => job.offset)).toEqual([offset]);
+    await log.consumer("idle").settle({ done: [jobs[0]!.id] });
+  }
+  for (const name of ["c0", "c1", "c2"]) await log.consumer(name).forget();
+  await cluster.sleep(400);
+  await log.append("job");
+});
+
 test("placed prefixes stop at half of the share, and can still return", async () => {
   await using cluster = await start();
   const place = (n: number, group = "rest") => cluster.node("other").place(`${long("t/", n, 1_000)}/`, group);
