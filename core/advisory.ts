@@ -39,8 +39,18 @@ export interface DiskState {
  * - `catalog`, `ranges`: new logs and key ranges of any group, which every node lists.
  * - `parked`: writes that wait for other groups.
  * - `values`: more data, for a node without a disk.
+ * - `records`: large idempotency records, which are in memory below command level 5.
  */
-export const growths = ["entries", "extensions", "leases", "catalog", "ranges", "parked", "values"] as const;
+export const growths = [
+  "entries",
+  "extensions",
+  "leases",
+  "catalog",
+  "ranges",
+  "parked",
+  "values",
+  "records",
+] as const;
 export const stateKinds = [
   "keys",
   "deadlines",
@@ -50,6 +60,7 @@ export const stateKinds = [
   "ranges",
   "parked",
   "values",
+  "idempotency",
 ] as const;
 
 export type Growth = typeof growths[number];

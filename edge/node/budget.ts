@@ -28,6 +28,8 @@ export interface Budget {
   readonly keyBytes: number;
   /** For these and the values together, on a node without a disk. */
   readonly valueBytes: number;
+  /** For idempotency records. More of them reduce `keyBytes`. */
+  readonly recordBytes: number;
   /** For the commands that wait for other groups, and for the caches of counters. */
   readonly parkedBytes: number;
   readonly counterBytes: number;
@@ -81,6 +83,7 @@ export function budgetOf(
     // A restore builds the new index beside the old one.
     keyBytes: Math.floor(Math.max(bytes / 8, (bytes - workingBytes) / 2)),
     valueBytes: Math.floor(bytes / 2),
+    recordBytes: Math.floor(bytes / 8),
     parkedBytes: Math.floor(bytes / 16),
     counterBytes: Math.floor(bytes / 32),
     historyBytes: Math.floor(bytes / 8),

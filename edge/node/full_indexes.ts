@@ -96,9 +96,9 @@ export class FullIndexes implements KeySpace {
 
   /** Returns the bytes until the next refusal. */
   #assess(): number {
-    const { self, topology, clock, limits, measure, log } = this.#options;
+    const { self, topology, clock, limits, measure, commandLevel, log } = this.#options;
     const before = this.own;
-    const { shortfalls, roomBytes } = assess(measure(), limits, before);
+    const { shortfalls, roomBytes } = assess(measure(), limits, before, commandLevel());
     this.own = shortfalls;
     this.isShort = shortfalls.length > 0 || this.#peers.size > 0;
     const added = shortfalls.filter(({ growth }) => before.every((one) => one.growth !== growth));

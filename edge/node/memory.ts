@@ -3,13 +3,14 @@ import type { MemoryStatus, StateBytes } from "../../services/api/status.ts";
 import { sharedBytes } from "../../services/call/key_space.ts";
 import { heldBytes } from "../../services/replica/held.ts";
 import type { Services } from "../../services/services.ts";
-import { CounterTrimmer } from "../../services/txn/counter_trimmer.ts";
+import { CounterTrimmer } from "../../services/dispatch/txn/counter_trimmer.ts";
 import type { Admission } from "../access/admission.ts";
 import type { Runtime } from "../runtime.ts";
 import type { Budget } from "./budget.ts";
 import { FullIndexes } from "./full_indexes.ts";
 import { MemoryGuard } from "./memory_guard.ts";
 import type { ResolvedOptions } from "./resolve.ts";
+import { shareOf } from "./shortfalls.ts";
 import type { RunningNode } from "./start_node.ts";
 
 export interface NodeMemoryOptions extends Pick<ResolvedOptions, "self" | "topology" | "budget"> {
@@ -86,7 +87,7 @@ export class NodeMemory {
       residentBytes: this.#residentBytes(),
       isUnderPressure: this.guard.isUnderPressure,
       keyBytes: sharedBytes(stateBytes),
-      keyBytesMax: this.#budget.keyBytes,
+      keyBytesMax: shareOf(stateBytes, this.#budget),
       refusesKeys: this.indexes.own.some(({ growth }) => growth === "entries" || growth === "values"),
       stateBytes,
     };

@@ -4,7 +4,7 @@ import type { StateBytes } from "../../services/api/status.ts";
 import { largestKind, sharedBytes } from "../../services/call/key_space.ts";
 import type { Budget } from "./budget.ts";
 
-export type StateLimits = Pick<Budget, "keyBytes" | "parkedBytes" | "valueBytes">;
+export type StateLimits = Pick<Budget, "keyBytes" | "parkedBytes" | "recordBytes" | "valueBytes">;
 
 /** This part of the share comes on top of it, so that existing logs and queues keep working on a full node. */
 const reserve = 1 / 8;
@@ -17,8 +17,18 @@ export interface Assessment {
   readonly roomBytes: number;
 }
 
+/** The idempotency records of many groups take from the share. They cannot be deleted, so they leave half of it. */
+export function shareOf({ idempotency }: StateBytes, { keyBytes, recordBytes }: StateLimits): number {
+  return keyBytes - Math.min(Math.max(0, idempotency - recordBytes), Math.floor(keyBytes / 2));
+}
+
 /** `before`: the result of the last call. */
-export function assess(state: StateBytes, limits: StateLimits, before: readonly Shortfall[]): Assessment {
+export function assess(
+  state: StateBytes,
+  limits: StateLimits,
+  before: readonly Shortfall[],
+  commandLevel: number,
+): Assessment {
   const shortfalls: Shortfall[] = [];
   let roomBytes = Infinity;
   const check = (growth: Growth, kind: Shortfall["kind"], used: number, limitBytes: number): boolean => {
@@ -28,11 +38,8 @@ export function assess(state: StateBytes, limits: StateLimits, before: readonly 
     else if (growth !== "ranges" && (growth !== "parked" || used > 0)) roomBytes = Math.min(roomBytes, room);
     return room <= 0;
   };
-  const [used, share, reserveBytes] = [
-    sharedBytes(state),
-    limits.keyBytes,
-    Math.floor(reserve * limits.keyBytes),
-  ];
+  const [used, share] = [sharedBytes(state), shareOf(state, limits)];
+  const reserveBytes = Math.floor(reserve * share);
   // The records of moves outlast their ranges, so they must leave room for keys.
   const hasManyRanges = check("ranges", "ranges", state.ranges, Math.floor(share / 2));
   if (check("entries", largestKind(state), used, share)) {
@@ -45,6 +52,7 @@ export function assess(state: StateBytes, limits: StateLimits, before: readonly 
     if (isOver && state.queues >= reserveBytes) check("leases", "queues", extended, share + reserveBytes);
   }
   check("parked", "parked", state.parked, limits.parkedBytes);
+  if (commandLevel < 5) check("records", "idempotency", state.idempotency, limits.recordBytes);
   if (state.values > 0) check("values", "values", used + state.values, limits.valueBytes);
   return { shortfalls, roomBytes };
 }

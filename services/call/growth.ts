@@ -23,15 +23,28 @@ type Growths = readonly Growth[];
 const ofNewEntry: Growths = ["entries", "values", "parked"];
 const ofAppend: Growths = ["extensions", "values", "parked"];
 
+/** The idempotency record of a transaction with more operations is several times the usual size. */
+const smallTxnOperations = 16;
+
 /** The reader is at the command's body. */
-export function growthOf(context: Context, group: GroupId, service: number, reader: Reader): Growths {
+export function growthOf(
+  context: Context,
+  group: GroupId,
+  service: number,
+  reader: Reader,
+  isKeyed: boolean,
+): Growths {
   const store = context.replicas.kvs.get(group);
   if (store === undefined) return [];
   switch (service) {
     case kvService:
       return ofKv(store, reader);
-    case txnService:
-      return readTxn(reader)?.flatMap((one) => one.group === group ? ofOperation(store, one) : []) ?? [];
+    case txnService: {
+      const own = readTxn(reader)?.filter((one) => one.group === group) ?? [];
+      const growths = own.flatMap((one) => ofOperation(store, one));
+      const hasLargeRecord = isKeyed && growths.length > 0 && own.length > smallTxnOperations;
+      return hasLargeRecord ? [...growths, "records", "values"] : growths;
+    }
     case logService:
       return [log.opAppend, log.opAppendDated, log.opBegin].includes(reader.u8()) ? ofAppend : [];
     case queueService:

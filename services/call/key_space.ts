@@ -49,6 +49,7 @@ export const stateTexts: Readonly<Record<StateKind, { readonly name: string; rea
   },
   parked: { name: "the backlog of parked commands", remedy: "wait until their groups have voted" },
   values: { name: "the in-memory data", remedy: "delete keys or trim logs" },
+  idempotency: { name: "the idempotency table", remedy: "finish the upgrade (carillon upgrade finish)" },
 };
 
 const refusedTexts: Readonly<Record<Growth, string>> = {
@@ -59,6 +60,7 @@ const refusedTexts: Readonly<Record<Growth, string>> = {
   ranges: "new key ranges are refused",
   parked: "writes that wait for other groups are refused",
   values: "writes that add data are refused",
+  records: "large transactions with an idempotency key are refused",
 };
 
 export function fullText({ node, growth, kind, limitBytes }: FullIndex): string {

@@ -4,7 +4,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { start } from "../../core/position.ts";
 import { metaId } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
-import { headerBytes, keyedBit, readKey } from "../machines/command.ts";
+import { headerBytes, keyedBit, logService, readKey } from "../machines/command.ts";
 import { Reader } from "../memory/bytes.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Context } from "./context.ts";
@@ -68,13 +68,13 @@ function fullFor(
   if (keyed !== null) {
     // A retry must get the result of its first attempt. A lookup at the start of time evicts no record.
     if (parking.holderOf(keyed.key) || idempotency.find(keyed, { ...start, group }).length > 0) return null;
-    if (keyed.key.startsWith(deadLetterKeyPrefix)) return null;
+    if (header === logService + keyedBit && keyed.key.startsWith(deadLetterKeyPrefix)) return null;
   }
   const [service, bodyAt] = [header % keyedBit, reader.at];
   const willPark = (): boolean =>
     isMultiGroup ||
     !parking.isEmpty && parking.conflicts(parking.claimsOf(service, applied, bytes, bodyAt)).size > 0;
-  for (const growth of new Set(growthOf(context, home, service, reader))) {
+  for (const growth of new Set(growthOf(context, home, service, reader, keyed !== null))) {
     const full = context.keySpace.fullIndexOf(home, growth);
     if (full !== null && (growth !== "parked" || willPark())) return full;
   }

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import type { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import type { StateBytes } from "../../../services/api.ts";
+import type { StateBytes, Txn } from "../../../services/api.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 
@@ -170,6 +170,18 @@ test("a node without a disk refuses more data, but not its replacement", async (
   expect(await fill(cluster, 2, (n) => kv.put(`value/${n}`, value))).toMatchObject(refused("values"));
   expect(await failureOf(kv.put("short", value))).toMatchObject(refused("values"));
   await kv.put("value/0", value);
+  const txn = () =>
+    Array.from({ length: 20 }).reduce<Txn>(
+      (txn, _, n) => txn.delete(`absent/${n}`),
+      cluster.node("large").txn(),
+    );
+  expect(await failureOf(txn().put("short", "").commit({ idempotencyKey: "large record" }))).toMatchObject(
+    refused("values"),
+  );
+  await txn().commit({ idempotencyKey: "only deletions" });
+  expect(await failureOf(kv.put("new", "", { idempotencyKey: "dead-letter 1" }))).toMatchObject(
+    refused("values"),
+  );
   await kv.deleteRange({ prefix: "value/" });
   await cluster.sleep(400);
   await kv.put("short", value);

@@ -136,7 +136,7 @@ test("large reads are spread over ticks, in order", async () => {
   expect(ticks).toEqual([]);
 });
 
-const limits = { keyBytes: 100, parkedBytes: 10, valueBytes: 400 };
+const limits = { keyBytes: 100, parkedBytes: 10, recordBytes: 20, valueBytes: 400 };
 const empty: StateBytes = {
   keys: 0,
   deadlines: 0,
@@ -151,7 +151,9 @@ const empty: StateBytes = {
 };
 
 test.each<[Partial<StateBytes>, string]>([
-  [{ keys: 99, idempotency: 500, counters: 500 }, ""],
+  [{ keys: 99, idempotency: 20, counters: 500 }, ""],
+  [{ keys: 90, idempotency: 30 }, "entries: keys"],
+  [{ keys: 49, idempotency: 500 }, ""],
   [{ keys: 30, deadlines: 20, logs: 40, queues: 10 }, "entries: logs"],
   [{ keys: 500, logs: 5, catalog: 2, ranges: 2 }, "entries: keys"],
   [{ keys: 500, logs: 12 }, "entries: keys, extensions: keys"],
@@ -161,8 +163,16 @@ test.each<[Partial<StateBytes>, string]>([
   [{ parked: 10 }, "parked: parked"],
   [{ keys: 50, values: 350 }, "values: values"],
 ])("a node with %j refuses [%s]", (state, refused) => {
-  const { shortfalls } = assess({ ...empty, ...state }, limits, []);
+  const { shortfalls } = assess({ ...empty, ...state }, limits, [], 5);
   expect(shortfalls.map(({ growth, kind }) => `${growth}: ${kind}`).join(", ")).toBe(refused);
+});
+
+test("large idempotency records are refused while an unfinished upgrade keeps them in memory", () => {
+  expect(assess({ ...empty, idempotency: 20 }, limits, [], 4).shortfalls).toEqual([{
+    growth: "records",
+    kind: "idempotency",
+    limitBytes: 20,
+  }]);
 });
 
 test.each([4, 5])(

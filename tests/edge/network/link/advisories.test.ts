@@ -41,7 +41,7 @@ test.each(Object.keys(advisories) as (keyof typeof advisories)[])(
 
 test.each([
   ["an unknown topic", "022108"],
-  ["an unknown growth", "0221070100000007000000000000000000"],
+  ["an unknown growth", "02210701000000ff000000000000000000"],
   ["an unknown disk state", "0221000300000000"],
   ["more groups than bytes", "02210001ffffffff"],
   ["bytes after its end", "02210300"],

@@ -2,14 +2,14 @@
  * Keeps the caches of machines/txn/counters.ts within this node's budget. They are replicated, and keep the names of deleted
  * keys, so only a command can shrink them. Clients notice nothing: a miss costs the proposer a read.
  */
-import { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
-import type { Context } from "../call/context.ts";
-import { order } from "../call/order.ts";
-import { txnService } from "../machines/command.ts";
-import { encodeTrimCounters } from "../machines/txn/counters.ts";
-import { learns } from "../replica/replicas.ts";
-import { hasGroup } from "../../core/topology.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import type { Context } from "../../call/context.ts";
+import { order } from "../../call/order.ts";
+import { txnService } from "../../machines/command.ts";
+import { encodeTrimCounters } from "../../machines/txn/counters.ts";
+import { learns } from "../../replica/replicas.ts";
+import { hasGroup } from "../../../core/topology.ts";
 
 const what = (): string => "trim the cache of counters";
 
