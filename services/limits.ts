@@ -63,6 +63,8 @@ export interface ServiceLimits {
    * replicated state, so this limit must be the same on every node.
    */
   readonly idempotencyKeys: number;
+  /** The tombstones of deleted logs in all groups together, before they are swept. */
+  readonly tombstonesMax: number;
   /**
    * Multi-group commands that a replica parks until they are decided, and their bytes; as many again may
    * queue behind them. Must be the same on every node.
@@ -105,6 +107,7 @@ export const defaultServiceLimits: ServiceLimits = {
   dataFileBytes: 16 << 20,
   dataFilesBytes: 128 << 20,
   idempotencyKeys: 100_000,
+  tombstonesMax: 20_000,
   parkedCommands: 10_000,
   parkedBytes: 64 << 20,
   inlineRangeBytes: 2 << 10,

@@ -28,7 +28,7 @@ export interface GenerationOptions {
 
 export interface LogInfo {
   readonly name: string;
-  /** How often a log of this name has been deleted; see `GenerationOptions`. Older nodes omit it. */
+  /** Rises whenever a log of this name is deleted and created again; see `GenerationOptions`. Older nodes omit it. */
   readonly generation?: number;
   /** The group that orders the log. */
   readonly group: string;

@@ -149,6 +149,10 @@ export class StateHasher {
   /** Also excludes the logs' items from the view, which leaves those of the keys. */
   async #ofLogs(logs: LogsView): Promise<string> {
     const sum = new Sum();
+    for (const [key, value] of logs.floor.entries()) {
+      sum.add(new Hash().text(key).number(value).integer() >>> 0);
+      if (this.#shouldPause(100)) await this.#rest();
+    }
     for (const name of logs.names()) {
       const log = logs.get(name)!;
       const hash = new Hash().text(name).number(log.first).number(log.next);

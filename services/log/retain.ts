@@ -20,6 +20,7 @@ import { encodeSetRetention, type SetResult } from "../machines/log/retentions.t
 import { pause } from "../call/move_steps.ts";
 import { logsPerStep } from "../call/stepwise.ts";
 import { logsToCheck } from "./retention_pass.ts";
+import { isSweepDue, sweepTombstones } from "./sweep.ts";
 
 const trimWithinMs = 2_000;
 /**
@@ -116,7 +117,7 @@ export async function retainCreated(
 }
 
 /**
- * Trims the logs of the groups that this node coordinates. If a coordinator lacks the necessary replicas,
+ * Trims the logs of the groups that this node coordinates, and sweeps their tombstones. If a coordinator lacks the necessary replicas,
  * every node that has them trims instead, which is safe because trims are monotonic. Throws the first error
  * after trying all logs of the pass.
  */
@@ -166,6 +167,13 @@ export async function applyRetention(
       // Its group may lack a quorum, or a record may be corrupt. That must not delay the other logs.
       errors.push(error);
     }
+  }
+  for (const home of [...replicas.logs.keys()]) {
+    if (
+      !replicas.catalogs.has(catalogGroup(context) ?? metaId) || !isTrimmer(home) ||
+      !isSweepDue(context, home)
+    ) continue;
+    await sweepTombstones(context, home).catch((error) => errors.push(error));
   }
   if (errors.length > 0) throw errors[0];
 }

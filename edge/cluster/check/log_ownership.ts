@@ -105,7 +105,8 @@ async function* resolve(pass: Pass, dispute: LogDispute, latest: number): AsyncG
     case "deleted": {
       const { group, name, moves, batch, data, next } = dispute.copy;
       // Giving up a group deletes its logs from the catalog, although a lost move may have left them here.
-      if (document.lostGroups !== undefined && data !== "none" && next > 0) {
+      const isUncertain = document.lostGroups !== undefined || generationOf(name) < (dispute.floor ?? 0);
+      if (isUncertain && data !== "none" && next > 0) {
         const aside = quote(await setAside(pass, entry, dispute.copy));
         yield `Group ${
           groupName(document, group)

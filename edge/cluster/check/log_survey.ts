@@ -10,7 +10,7 @@ import {
   heldLogsCall,
   logsPerPage,
 } from "../../../services/move/logs/holdings.ts";
-import type { CatalogEntry } from "../../../services/machines/log/catalog_items.ts";
+import { type CatalogEntry, floorName } from "../../../services/machines/log/catalog_items.ts";
 import { generationOf, plainName, storedName } from "../../../services/machines/log/command.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { ClusterDocument } from "../document/document.ts";
@@ -21,7 +21,8 @@ export interface LogCopy extends HeldLog {
 }
 
 export type LogDispute =
-  & { readonly entry: CatalogEntry }
+  /** `floor`: below this generation, the catalog cannot tell a deleted log from one whose creation it has lost. */
+  & { readonly entry: CatalogEntry; readonly floor?: number }
   & (
     /** The group has missed a deletion, or the catalog a creation. */
     | { readonly kind: "deleted" | "unlisted"; readonly copy: LogCopy }
@@ -67,12 +68,16 @@ export async function surveyLogs(pass: Pass): Promise<LogSurvey> {
     groups.flatMap((group, at) => held[at]?.map((log) => ({ ...log, group })) ?? []),
     ({ name }) => plainName(name),
   );
+  const floor = before.get(floorName)?.generations ?? 0;
   const disputes = [...new Set([...before.keys(), ...copies.keys()])].flatMap((name) => {
-    const entry = before.get(name) ?? { name, home: 0, retention: null, generations: 0 };
+    const stored = before.get(name) ?? { name, home: 0, retention: null, generations: 0 };
+    const entry = stored.home > 0 ? stored : { ...stored, generations: Math.max(stored.generations, floor) };
     // A name that is reserved for a restore stands for a deleted log.
     const asDeleted = closedSuccessor(document, entry.home) &&
       { ...entry, home: 0, generations: entry.generations + 1 };
-    return disputesOf(document, checked, asDeleted ?? entry, copies.get(name) ?? []);
+    return disputesOf(document, checked, asDeleted ?? entry, copies.get(name) ?? []).map((dispute) =>
+      floor > 0 ? { ...dispute, floor } : dispute
+    );
   });
   // Clients create and delete logs without a change of the configuration.
   const after = disputes.length === 0 ? before : await readCatalog();

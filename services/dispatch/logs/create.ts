@@ -26,6 +26,7 @@ import { relocated } from "./relocation.ts";
 import { Logs } from "../../log/logs.ts";
 import { infoAfterChange } from "./describe.ts";
 import { syncGroup } from "../../call/synced.ts";
+import { raiseCatalogFloor } from "../../log/sweep.ts";
 
 /** Throws `exists-differently`, with the log's group, if the caller requires a different one. */
 export async function createLog(
@@ -73,13 +74,15 @@ export async function createLog(
   // Only a replica knows whether the log still exists.
   if (context.peers.isReady && !context.replicas.logs.has(result.home)) context.replicas.log(result.home);
   const there = context.replicas.logs.get(result.home);
-  if (!isNew && there !== undefined) {
+  if (there !== undefined && (!isNew || result.generation < there.machine.floor)) {
     await ready(context, there.replica, rest, what);
     if (there.machine.isDeleted(listed.name)) {
       // Another client is deleting the log, or was interrupted while doing so.
       // The removal changes nothing that callers see, so it must not keep the call from continuing on another node.
       const uncounted = carrying({ ...rest }, new Effects());
       await syncGroup(context, listed.home, rest);
+      // A recovery may have taken the floor from the catalog.
+      if (isNew) await raiseCatalogFloor(context, there.machine.floor, "", uncounted);
       await removeFromCatalog(context, listed, what, uncounted);
       return await createLog(context, name, options);
     }

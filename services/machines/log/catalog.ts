@@ -14,6 +14,7 @@
  *   remember: 8 · the outcome of a `which` in the first group, which is thereby stored under its idempotency key
  *   replace: 9 · lost group u16 · as in create
  *   fence:  10 · group u16 · 2 × the rank of a configuration + (the group is closed in it: 1), 7 bytes
+ *   sweep:  11 · floor 7 bytes · length u8 · the first name to visit
  *
  * `remove` follows the deletion in the home group, and `generation` identifies the log; see `storedName`. `which`
  * changes nothing. Its result is stored under the idempotency key of a deletion, so that a retry refers to the same
@@ -39,6 +40,7 @@ import {
   emptyCatalog,
   entryBytes,
   fenceName,
+  floorName,
   homedOf,
   readEntry,
   readRetention,
@@ -67,6 +69,12 @@ export const opRemember = 8;
 export const opReplace = 9;
 /** Command level 5. */
 export const opFence = 10;
+export const opSweep = 11;
+
+const entriesPerSweep = 2_000;
+
+/** `next`: the name at which to continue; null at the end. */
+export type SweepResult = { readonly kind: "swept"; readonly next: string | null } | BadRequest;
 
 /** The group is closed in the configuration of this rank, so no log was created; see services/log/fences.ts. */
 export interface Fenced {
@@ -177,6 +185,13 @@ export function encodeFence(group: GroupId, rank: number, isClosed: boolean): Ui
   return writer.u8(opFence).u16(group).u53(2 * rank + (isClosed ? 1 : 0)).out;
 }
 
+/** Raises the floor, and removes the entries of deleted logs that it makes redundant from one page. */
+export function encodeSweepCatalog(floor: number, from: string): Uint8Array {
+  const writer = new Writer(headerBytes + 9 + from.length);
+  writer.at = headerBytes;
+  return writer.u8(opSweep).u53(floor).u8(from.length).binary(from).out;
+}
+
 export function encodeRemember(outcome: string): Uint8Array {
   const writer = new Writer(headerBytes + 1 + outcome.length);
   writer.at = headerBytes;
@@ -243,6 +258,7 @@ export class Catalog implements Machine {
     | CopyResult
     | RehomeResult
     | FenceResult
+    | SweepResult
     | Fenced
     | Moved {
     const op = reader.u8();
@@ -255,6 +271,7 @@ export class Catalog implements Machine {
     if (op === opWhich) return this.#which(reader);
     if (op === opRehome) return this.#rehome(reader);
     if (op === opFence) return this.#fence(reader);
+    if (op === opSweep) return this.#sweep(reader);
     return this.#create(op, reader);
   }
 
@@ -263,6 +280,21 @@ export class Catalog implements Machine {
     if (!reader.done) return badRequest;
     if (value > this.#generation(name)) this.#set({ name, home: 0, retention: null, generations: value });
     return { kind: "noted" };
+  }
+
+  #sweep(reader: Reader): SweepResult {
+    const [floor, from] = [reader.u53(), reader.binary(reader.u8())];
+    if (!reader.done) return badRequest;
+    if (floor > this.#generation(floorName)) {
+      this.#set({ name: floorName, home: 0, retention: null, generations: floor });
+    }
+    this.#recent = undefined;
+    let left = entriesPerSweep;
+    for (const [name, { home, generations }] of this.#state.entries.entries(from)) {
+      if (left-- === 0) return { kind: "swept", next: name };
+      if (home === 0 && generations <= floor && logName.test(name)) this.#state.entries.delete(name);
+    }
+    return { kind: "swept", next: null };
   }
 
   #remember(reader: Reader): WhichResult {
@@ -318,7 +350,7 @@ export class Catalog implements Machine {
     if (isUnlisted && fence % 2 === 1) return { kind: "fenced", group: home, rank: (fence - 1) / 2 };
     if (this.home(name) === lost) this.#unlist(name);
     const existing = this.home(name);
-    const generation = this.#generation(name);
+    const generation = this.generation(name);
     if (existing === undefined) {
       this.#set({ name, home, retention: null, generations: generation });
       return { kind: "found", home, generation, created: true };
@@ -379,6 +411,12 @@ export class Catalog implements Machine {
   }
 
   /** That of the log, or of the next one with this name. */
+  generation(name: string): number {
+    const floor = this.home(name) === undefined ? this.#state.entries.get(floorName)?.generations : 0;
+    return Math.max(this.#generation(name), floor ?? 0);
+  }
+
+  /** As stored. */
   #generation(name: string): number {
     return this.#entry(name)?.generations ?? 0;
   }

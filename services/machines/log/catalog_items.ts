@@ -69,6 +69,9 @@ export function fenceName(group: GroupId): string {
   return `#${group}`;
 }
 
+/** Stored like a fence: the lowest generation of any log that is created from now on. */
+export const floorName: string = fenceName(0);
+
 /** The log must not be deleted. */
 export function homedOf({ name, home, generations, moved }: CatalogEntry): Homed {
   const stored = storedName(name, generations);

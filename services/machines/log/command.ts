@@ -6,6 +6,8 @@
  *   begin:        3 · logs (one) · offset 7 bytes
  *   delete:       4 · logs (one)
  *   dated append: 5 · as append, but a record may have a date (see time.ts) before its type
+ *   exempt:       6 · logs
+ *   sweep:        7 · logs · floor 7 bytes
  *   logs:         count u8 · each: home group u16 · name length u8 · name
  *   records:      count u16 · each: payload length u32 · type · payload
  *
@@ -25,6 +27,9 @@ export const opTrim = 2;
 export const opBegin = 3;
 export const opDelete = 4;
 export const opAppendDated = 5;
+/** Command level 5; see floor.ts. */
+export const opExempt = 6;
+export const opSweep = 7;
 
 /** A log and the group that orders it. */
 export interface Homed {
@@ -130,6 +135,15 @@ export function encodeTrim(log: Homed, offset: number): Uint8Array {
 
 export function encodeBegin(log: Homed, offset: number): Uint8Array {
   return begin(opBegin, [log], 7).u53(offset).out;
+}
+
+export function encodeExempt(logs: readonly Homed[]): Uint8Array {
+  return begin(opExempt, logs, 0).out;
+}
+
+/** Raises the group's floor, and frees those of these tombstones that are below it. */
+export function encodeSweep(logs: readonly Homed[], floor: number): Uint8Array {
+  return begin(opSweep, logs, 7).u53(floor).out;
 }
 
 export function encodeDeleteLog(log: Homed): Uint8Array {

@@ -13,7 +13,17 @@ import type { CertainVote, CommitVote, Draft, PendingWrites } from "../parking/p
 import { badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { ItemLoader, Loader } from "../restore.ts";
 import { DataFiles } from "../store/data_files.ts";
-import { isStoredName, opAppend, opAppendDated, opBegin, opDelete, opTrim } from "./command.ts";
+import {
+  generationOf,
+  isStoredName,
+  opAppend,
+  opAppendDated,
+  opBegin,
+  opDelete,
+  opExempt,
+  opSweep,
+  opTrim,
+} from "./command.ts";
 import { tombstoneOffset } from "./tombstone.ts";
 import { type Extent, logOutcomes, type LogResult, type Offsets, type Refusal } from "./outcome.ts";
 import { type Records, runOfItem } from "./records.ts";
@@ -24,20 +34,23 @@ import { logItems } from "./snapshot.ts";
 import { recordHeaderBytes, runBytes, type StoredRecord } from "./tail_run.ts";
 import { readDate } from "./time.ts";
 import type { Items } from "../snapshot.ts";
-import { logStateTag } from "../store/metadata.ts";
+import { floorTag, logStateTag } from "../store/metadata.ts";
 import { lazyItems } from "./lazy_items.ts";
 import type { Run } from "./runs.ts";
 import { LogTable } from "./table.ts";
 import { packedBytes } from "../../memory/packed_map.ts";
 
 const empty: Extent = { first: 0, next: 0 };
+const swept: LogResult = { kind: "deleted", existed: false };
 const grownMax = 4_096;
 
 export class LogMachine implements Machine {
   readonly outcomes: Outcomes = logOutcomes;
-  readonly tags: readonly number[] = [logStateTag];
+  readonly tags: readonly number[] = [logStateTag, floorTag];
   /** Set by moves.ts. Undefined for a log that has taken no part in a move here. */
   holding: (name: string) => { readonly data: string } | undefined = () => undefined;
+  /** Set by moves.ts. Forgets how a deleted log has moved. Returns false if that is still needed. */
+  forgetMoves: (name: string) => boolean = () => true;
   /** Set by the queues, whose totals depend on the extents of the logs. */
   onChange: (name: string) => void = () => {};
   readonly #home: GroupId;
@@ -76,6 +89,8 @@ export class LogMachine implements Machine {
     if (op === opTrim && names.length === 1) return this.#trim(reader, names[0]!);
     if (op === opBegin && names.length === 1) return this.#begin(reader, names[0]!);
     if (op === opDelete && names.length === 1) return this.#delete(reader, names[0]!);
+    if (op === opExempt) return this.#exempt(reader, mine);
+    if (op === opSweep) return this.#sweep(reader, mine);
     return badRequest;
   }
 
@@ -192,12 +207,14 @@ export class LogMachine implements Machine {
   drop(name: string): void {
     if (this.isDeleted(name)) return;
     this.#restart(name, 0);
+    this.#logs.floor.setExempt(name, false);
     for (const deleted of this.#onDelete) deleted(name);
   }
 
   /** Replaces the log by a tombstone. It must not be deleted yet. */
   delete(name: string): void {
     this.#restart(name, tombstoneOffset);
+    this.#logs.floor.setExempt(name, false);
     for (const deleted of this.#onDelete) deleted(name);
     this.#changed(name);
   }
@@ -232,7 +249,24 @@ export class LogMachine implements Machine {
 
   /** Whether the log has been deleted. */
   isDeleted(name: string): boolean {
-    return this.#logs.get(name)?.first === tombstoneOffset;
+    const log = this.#logs.get(name);
+    if (log !== undefined) return log.first === tombstoneOffset;
+    return this.#logs.floor.covers(name) && this.holding(name) === undefined;
+  }
+
+  /** Whether a higher floor would make the log count as deleted. */
+  isUnknown(name: string): boolean {
+    return this.#logs.get(name) === undefined && this.holding(name) === undefined &&
+      !this.#logs.floor.isExempt(name) && !this.isDeleted(name);
+  }
+
+  get tombstones(): number {
+    return this.#logs.totals.tombstones;
+  }
+
+  /** See floor.ts. */
+  get floor(): number {
+    return this.#logs.floor.generation;
   }
 
   /** With `files`: in the state that is being restored into these. */
@@ -311,6 +345,7 @@ export class LogMachine implements Machine {
 
   digest(): string {
     const hash = new Hash();
+    for (const [key, value] of this.#logs.floor.entries()) hash.text(key).number(value);
     for (const { name, first, next, tail, runs } of this.#logs.all()) {
       hash.text(name).number(first).number(next).bytes(tail.data.subarray(0, tail.used));
       for (const { address } of runs) hash.number(this.files.checksum(address));
@@ -343,7 +378,8 @@ export class LogMachine implements Machine {
     return new OldLogLoader(position, logs, () => this.#replace(logs));
   }
 
-  metadataMoved(_tag: number, head: Reader, from: number, to: number): boolean {
+  metadataMoved(tag: number, head: Reader, from: number, to: number): boolean {
+    if (tag === floorTag) return this.#logs.floor.moved(head, from, to);
     const name = head.binary(head.u8());
     if (this.#logs.get(name)?.firstAddress !== from) return false;
     this.#logs.change(name, (log) => log.firstAddress = to);
@@ -429,6 +465,24 @@ export class LogMachine implements Machine {
     if (this.isElsewhere(name)) return { kind: "moved" };
     this.delete(name);
     return { kind: "deleted", existed: true };
+  }
+
+  #exempt(reader: Reader, names: readonly string[]): LogResult {
+    if (!reader.done) return badRequest;
+    for (const name of names) if (this.isUnknown(name)) this.#logs.floor.setExempt(name, true);
+    return swept;
+  }
+
+  #sweep(reader: Reader, names: readonly string[]): LogResult {
+    const floor = reader.u53();
+    if (!reader.done) return badRequest;
+    this.#logs.floor.raise(floor);
+    for (const name of names) {
+      if (generationOf(name) < floor && this.isDeleted(name) && this.forgetMoves(name)) {
+        this.#restart(name, 0);
+      }
+    }
+    return swept;
   }
 
   /** Frees all records. The next one gets this offset. */

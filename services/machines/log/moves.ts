@@ -101,6 +101,12 @@ export class LogMoves implements Machine {
     this.#machines = machines;
     this.#state = noMoves(machines.logs.files);
     machines.logs.holding = (name) => this.holding(name);
+    machines.logs.forgetMoves = (name) => {
+      // An erasure finds the records of a log that has left by its residence.
+      if (this.#batchOf.has(name) || machines.logs.isElsewhere(name)) return false;
+      this.#state.residences.delete(name);
+      return true;
+    };
   }
 
   /** Undefined if the log has never taken part in a move here. */

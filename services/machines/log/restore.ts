@@ -8,6 +8,8 @@ import type { LogTable } from "./table.ts";
 import { Records } from "./records.ts";
 import { logHeadBytes } from "./snapshot.ts";
 import { readDate } from "./time.ts";
+import { floorTag } from "../store/metadata.ts";
+import { floorKey } from "./floor.ts";
 
 /** Logs and runs that are checked between two yields. */
 const checksPerStep = 4_000;
@@ -41,6 +43,10 @@ export class LogLoader implements ItemLoader {
     if (length === 0) return false;
     const name = reader.binary(length);
     const first = reader.u53();
+    if (name.startsWith(floorKey) && name > this.#name) {
+      this.#table.floor.set(this.#name = name, first);
+      return true;
+    }
     const next = reader.u53();
     const count = reader.u32();
     reader.u32();
@@ -80,7 +86,8 @@ export class LogLoader implements ItemLoader {
     this.#table.put(log);
   }
 
-  takeMetadata(_tag: number, head: Reader, address: number): void {
+  takeMetadata(tag: number, head: Reader, address: number): void {
+    if (tag === floorTag) return void this.#table.floor.load(head, address);
     const [log, first] = [this.#find(head.binary(head.u8())), head.u53()];
     if (!head.done || first === 0 || log?.firstAddress !== -1 || log.tail.count > 0 && log.first !== first) {
       throw corrupt("the first offset of a log is invalid");

@@ -8,6 +8,7 @@ import { Records, type RecordsHost } from "./records.ts";
 import { itemOverheadBytes } from "./stored_map.ts";
 import { tombstoneOffset } from "./tombstone.ts";
 import { LogsView } from "./view.ts";
+import { Floor } from "./floor.ts";
 
 /** A full data file takes this many tails, the oldest ones, which bounds the work of that step. */
 export const tailsPerFile = 2_048;
@@ -17,6 +18,7 @@ const evictionsMax = 16;
 
 export class LogTable implements RecordsHost {
   readonly files: DataFiles;
+  readonly floor: Floor;
   readonly runs: PackedMap = new PackedMap();
   /** The row of a log with a tail may be out of date. */
   readonly rows: PackedMap = new PackedMap();
@@ -41,13 +43,15 @@ export class LogTable implements RecordsHost {
 
   constructor(files: DataFiles) {
     this.files = files;
+    this.floor = new Floor(files);
     files.beforeFull(() => this.#fillFile());
   }
 
   /** Without the tails, which are bounded like the active data file. */
   get heldBytes(): number {
     const { rows, runs, totals } = this;
-    return rows.heldBytes + runs.heldBytes + itemOverheadBytes * (runs.size + totals.trimmed);
+    return this.floor.heldBytes + rows.heldBytes + runs.heldBytes +
+      itemOverheadBytes * (runs.size + totals.trimmed);
   }
 
   /** Valid until the next change of the table. */
@@ -116,7 +120,7 @@ export class LogTable implements RecordsHost {
   /** With `only`, the view has the runs of all logs, but is otherwise valid for that log alone. */
   view(isTimed: boolean, only?: string): LogsView {
     const open = only === undefined ? this.#open.values() : [this.get(only) ?? []].flat();
-    return new LogsView(this.rows.view(), this.runs.view(), open, isTimed);
+    return new LogsView(this.rows.view(), this.runs.view(), this.floor.view(), open, isTimed);
   }
 
   #fillFile(): void {

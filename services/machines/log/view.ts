@@ -5,6 +5,7 @@ import { endOfRecord, readRecord, type StoredRecord } from "./tail_run.ts";
 import type { PackedView } from "../../memory/packed_map.ts";
 import { type Run, runsOf } from "./runs.ts";
 import { tombstoneOffset } from "./tombstone.ts";
+import type { StoredView } from "./stored_map.ts";
 
 export interface LogView extends LogExtract {
   readonly isDeleted: boolean;
@@ -15,14 +16,23 @@ export interface LogView extends LogExtract {
 
 /** All logs of a group, by stored name. */
 export class LogsView {
+  /** See floor.ts. */
+  readonly floor: StoredView<number>;
   readonly #rows: PackedView;
   readonly #runs: PackedView;
   readonly #open = new Map<string, ReturnType<Records["extract"]>>();
   readonly #isTimed: boolean;
 
   /** Tails are append-only, so capturing one only requires noting where it ends. */
-  constructor(rows: PackedView, runs: PackedView, open: Iterable<Records>, isTimed: boolean) {
+  constructor(
+    rows: PackedView,
+    runs: PackedView,
+    floor: StoredView<number>,
+    open: Iterable<Records>,
+    isTimed: boolean,
+  ) {
     this.#rows = rows;
+    this.floor = floor;
     this.#runs = runs;
     this.#isTimed = isTimed;
     for (const log of open) if (log.tail.count > 0) this.#open.set(log.name, log.extract());

@@ -17,6 +17,7 @@ export const logStateTag = 80;
 export const catalogTag = 81;
 export const retentionTag = 82;
 export const residenceTag = 83;
+export const floorTag = 84;
 
 /** The most that follows the tag in a head, which is all that a restore reads of an item. */
 export const metadataBytesMax = 0xffff - 1;

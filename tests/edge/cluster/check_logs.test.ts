@@ -27,6 +27,8 @@ import {
   stopCopies,
   syd,
 } from "./lagging.ts";
+import { sweepTombstones } from "../../../services/log/sweep.ts";
+import { DataFiles } from "../../../services/machines/store/data_files.ts";
 
 async function create(cluster: Cluster, group: string, ...names: string[]): Promise<void> {
   for (const name of names) {
@@ -185,7 +187,7 @@ test("a catalog that went back lists the logs that were created, recreated and m
   await goBack();
   for (const id of cluster.ids) {
     const { machine } = cluster.at(id).context.replicas.catalog();
-    machine.clear!();
+    machine.clear!(start, new DataFiles());
     machine.apply(start, new Reader().reset(encodeCopy("", earlier, true), headerBytes));
   }
   expect((await repair(cluster)).found).toEqual(
@@ -212,4 +214,27 @@ test("the only copy is set aside although the log has moved on without it", asyn
   await move(cluster, "fra");
   await repair(cluster);
   expect([await records(cluster, "a"), await records(cluster, "a.recovered-1")]).toEqual([["new"], ["old"]]);
+});
+
+test("after a sweep, older logs still move, and a copy that missed a deletion is set aside", async () => {
+  await using cluster = await startLagging();
+  const node = cluster.node("fra");
+  await create(cluster, "sin", "moved", "missed");
+  await node.log("unwritten").create({ group: "syd" });
+  await move(cluster, "fra", "moved");
+  await stopCopies(cluster);
+  for (const name of ["moved", "missed"]) await node.log(name).delete();
+  const { context } = cluster.at("fra");
+  await sweepTombstones(context, fra);
+  expect([
+    context.replicas.log(fra).machine.tombstones,
+    context.replicas.logMoves.get(fra)!.machine.heldBytes,
+  ]).toEqual([0, 0]);
+  await move(cluster, "fra", "unwritten");
+  await recover(cluster);
+  await expectFine(cluster);
+  expect((await node.logs()).map(({ name }) => name)).toEqual(["missed.recovered-1", "unwritten"]);
+  expect([await records(cluster, "missed.recovered-1"), await records(cluster, "unwritten")]).toEqual([[
+    "old",
+  ], []]);
 });

@@ -11,11 +11,19 @@ import {
   retentionService,
 } from "../../../services/machines/command.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
-import { Catalog, encodeCreate, encodeRemove, encodeRetain } from "../../../services/machines/log/catalog.ts";
+import {
+  Catalog,
+  encodeCreate,
+  encodeRemove,
+  encodeRetain,
+  encodeSweepCatalog,
+} from "../../../services/machines/log/catalog.ts";
 import {
   encodeAppend,
   encodeBegin,
   encodeDeleteLog,
+  encodeExempt,
+  encodeSweep,
   encodeTrim,
 } from "../../../services/machines/log/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
@@ -129,10 +137,12 @@ function work(
       () => apply(retentions, encodeSetRetention(name, step % 2 ? { ageMs: step } : null, false)),
       () => apply(moves, encodeStep(opAssign, { ...move, other: random.below(4) === 0 ? 2 : 0 })),
       () => apply(queues, encodeTake(name, consumer, { limit: 2, leaseMicros: 50, triesMax: 0 })),
+      () => apply(logs, seed < 6 ? encodeExempt([log]) : encodeSweep([log], 1)),
+      () => apply(catalog, encodeSweepCatalog(seed >> 2, name)),
       () => apply(queues, encodeForget(name, "c1")),
       () => apply(queues, encodeDelay(name, [[first, 400 * seed + 2 * step]])),
     ];
-    (commands[random.below(18)] ?? (() => append(name, random.below(200))))();
+    (commands[random.below(20)] ?? (() => append(name, random.below(200))))();
   }
 }
 
