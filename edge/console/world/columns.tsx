@@ -107,6 +107,8 @@ export function describe(command: Command): string {
       return "delete expired keys";
     case "fence-group":
       return "close or open a group for new logs";
+    case "sweep-logs":
+      return "free the tombstones of deleted logs";
     case "move-catalog":
       return "move the log catalog";
     case "move-logs":

@@ -50,7 +50,7 @@ const none: Unfinished = noRecords();
 /** Measured sizes, with the slack of growing arrays and maps. */
 const consumerBytes = 200;
 const unfinishedBytes = 800;
-const openBytes = 200;
+const openBytes = 220;
 
 export class Consumer {
   /** The offset of the first record that has never been delivered. */

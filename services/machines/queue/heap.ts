@@ -10,7 +10,7 @@ export class OffsetHeap {
 
   /** Measured, with the slack of growing arrays and maps. */
   get heldBytes(): number {
-    return 400 + 80 * this.size;
+    return 420 + 96 * this.size;
   }
 
   /** See `Member`. Only `entries` may be called afterwards. */
