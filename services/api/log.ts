@@ -18,7 +18,7 @@ export interface Retention {
 }
 
 /**
- * A log that is deleted and recreated gets the next generation, and its offsets then refer to different
+ * A log that is deleted and recreated gets a higher generation, and its offsets then refer to different
  * records. Store the generation with any offset that you resume from.
  */
 export interface GenerationOptions {

@@ -21,6 +21,12 @@ export class LogSummaries {
   readonly #rows = new PackedMap();
   /** As JSON. */
   readonly #queues: string[] = [];
+  /** See `ViewSummary`. */
+  readonly floor: number;
+
+  constructor(floor = 0) {
+    this.floor = floor;
+  }
 
   add([stored, { log, queue, retention, bytes, holding }]: NamedSummary): void {
     this.bytes += bytes;

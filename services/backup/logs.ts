@@ -67,6 +67,7 @@ interface LogPage {
 /** A group's logs in that range, by stored name. */
 interface PageView extends Pick<GroupView, "group" | "records"> {
   readonly logs: ReadonlyMap<string, ReceivedLog>;
+  readonly floor: number;
 }
 
 export function listedIn({ orderer }: Context, catalog: Catalog, hasMoves: boolean): ListedLogs {
@@ -101,6 +102,7 @@ export function logPages(
       const paged = withLogs.map((view): PageView => (
         {
           group: view.group,
+          floor: view.logs!.floor,
           logs: new Map(view.logs!.within(...range)),
           records: (name) => view.records(name),
         }
@@ -140,7 +142,11 @@ function logsOf(
   }
   const summaryOf = ({ name, group, generation }: Listed): ReceivedLog | undefined =>
     byGroup.get(group)?.logs.get(storedName(name, generation));
-  const isDeleted = (log: Listed): boolean => summaryOf(log)?.log?.isDeleted === true;
+  const isDeleted = (log: Listed): boolean => {
+    const summary = summaryOf(log);
+    if (summary !== undefined) return summary.log?.isDeleted === true;
+    return log.generation < (byGroup.get(log.group)?.floor ?? 0);
+  };
   for (const log of after) {
     const known = newest.get(log.name);
     // A log that existed at the position is kept, even if its name has been reused since.

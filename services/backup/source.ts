@@ -27,6 +27,7 @@ import type { ReplicaView } from "./view.ts";
 import { pause } from "../call/move_steps.ts";
 import { logsPerStep } from "../call/stepwise.ts";
 import type { NamedSummary } from "./log_lists.ts";
+import { floorKey } from "../machines/log/floor.ts";
 
 export type SourceRequest =
   /** `isPaged`: the reader understands `hasMore`, which 0.3.0 does not. */
@@ -48,6 +49,8 @@ export interface ViewSummary {
   /** The catalog, if this group held it at the position. */
   readonly listed: readonly Listed[] | null;
   readonly undecided: Undecided | null;
+  /** A log below this generation has been deleted, unless it is in `logs`. Absent before command level 5. */
+  readonly floor?: number;
   /** `logs` and `listed` are only the first page. */
   readonly hasMore?: true;
 }
@@ -242,6 +245,7 @@ async function take(source: Source, position: Position, isPaged = false): Promis
   const pages = source.pages = pagesOf(logs, listed, isPaged ? logsPerStep : Infinity);
   const page = pages.next().value!;
   const first = {
+    floor: logs?.logs?.logs.floor.get(floorKey) ?? 0,
     logs: logs && page.logs,
     listed: listed && page.listed,
     ...page.hasMore && { hasMore: true as const },

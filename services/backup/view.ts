@@ -25,6 +25,7 @@ import type { StoredView } from "../machines/log/stored_map.ts";
 import { queueNames, type QueuesView } from "../machines/queue/state.ts";
 import { sortedUnion } from "../memory/sorted_union.ts";
 import type { LogSummaries, NamedSummary } from "./log_lists.ts";
+import { exemptIn } from "../machines/log/floor.ts";
 
 /** A group's state of one log. */
 export interface LogSummary {
@@ -124,15 +125,8 @@ export class ReplicaView {
   *summaries(): Generator<NamedSummary, void> {
     const { logs, queues, retentions, moves } = this.logs!;
     const updated = [...this.#updated.keys()].sort();
-    for (
-      const name of sortedUnion([
-        logs.names(),
-        queueNames(queues),
-        retentions.keys(),
-        moves?.names() ?? [],
-        updated,
-      ])
-    ) {
+    const lists = [logs.names(), exemptIn(logs.floor), queueNames(queues), retentions.keys(), updated];
+    for (const name of sortedUnion([...lists, moves?.names() ?? []])) {
       yield [name, this.#updated.get(name)?.summary ?? this.#summary(this.logs!, name)];
     }
   }

@@ -74,7 +74,9 @@ export async function sweepTombstones(context: Context, home: GroupId): Promise<
     }
     await Promise.all(syncs.map((sync) => sync()));
     for await (const names of stepwise(context, machine.names())) {
-      await send(names.filter(isObsolete), (logs) => encodeSweep(logs, floor));
+      const obsolete = names.filter((name) => generationOf(name) < floor && isObsolete(name));
+      await send(obsolete, (logs) => encodeSweep(logs, floor));
+      left += obsolete.filter((name) => machine.extent(name).next > 0).length;
     }
   }
   leftOver.set(machine, left);

@@ -11,6 +11,7 @@ import {
   encodeCreate,
   encodeRehome,
   encodeRemove,
+  encodeSweepCatalog,
   type Fenced,
   type Moved,
 } from "../../../services/machines/log/catalog.ts";
@@ -79,6 +80,8 @@ function violationsOf({ document, context }: Pass, dispute: LogDispute): Violati
       return [of("unowned-log", dispute.copy, "holds logs that were deleted")];
     case "unlisted":
       return [of("unlisted-log", dispute.copy, "has logs whose creation the catalog has lost")];
+    case "swept":
+      return [of("unlisted-log", dispute.copy, "has swept deleted logs that the catalog has lost")];
     case "homeless": {
       const message = "The catalog lists logs in a group that was removed";
       return [{ kind: "missing-log", group: catalogGroup(context) ?? metaId, subject, message }];
@@ -134,6 +137,9 @@ async function* resolve(pass: Pass, dispute: LogDispute, latest: number): AsyncG
         isDeleted ? "as deleted" : `in group ${groupName(document, group)}`
       } again`;
     }
+    case "swept":
+      await inCatalog(pass, encodeSweepCatalog(dispute.copy.next, ""));
+      return yield `The catalog gives new logs a generation from ${dispute.copy.next} again`;
     case "homeless":
       await inCatalog(pass, encodeRemove(entry.name, entry.generations));
       return yield `The catalog no longer lists ${log}, which no group has`;

@@ -15,6 +15,7 @@ import { generationOf, plainName, storedName } from "../../../services/machines/
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import type { Pass } from "./invariant.ts";
+import { floorKey } from "../../../services/machines/log/floor.ts";
 
 export interface LogCopy extends HeldLog {
   readonly group: GroupId;
@@ -28,6 +29,8 @@ export type LogDispute =
     | { readonly kind: "deleted" | "unlisted"; readonly copy: LogCopy }
     /** The catalog lists it in a group that was removed, and no group has it. */
     | { readonly kind: "homeless" }
+    /** The catalog has lost a sweep. `copy.next` is the floor of the group. */
+    | { readonly kind: "swept"; readonly copy: LogCopy }
     | Misplaced
   );
 
@@ -69,7 +72,7 @@ export async function surveyLogs(pass: Pass): Promise<LogSurvey> {
     ({ name }) => plainName(name),
   );
   const floor = before.get(floorName)?.generations ?? 0;
-  const disputes = [...new Set([...before.keys(), ...copies.keys()])].flatMap((name) => {
+  const disputes: LogDispute[] = [...new Set([...before.keys(), ...copies.keys()])].flatMap((name) => {
     const stored = before.get(name) ?? { name, home: 0, retention: null, generations: 0 };
     const entry = stored.home > 0 ? stored : { ...stored, generations: Math.max(stored.generations, floor) };
     // A name that is reserved for a restore stands for a deleted log.
@@ -79,6 +82,13 @@ export async function surveyLogs(pass: Pass): Promise<LogSurvey> {
       floor > 0 ? { ...dispute, floor } : dispute
     );
   });
+  // Logs below the floor could not be listed afterwards.
+  if (!disputes.some(({ kind }) => kind === "unlisted")) {
+    const entry = { name: floorName, home: 0, retention: null, generations: floor };
+    for (const copy of copies.get(floorKey) ?? []) {
+      if (copy.next > floor) disputes.push({ kind: "swept", entry, copy });
+    }
+  }
   // Clients create and delete logs without a change of the configuration.
   const after = disputes.length === 0 ? before : await readCatalog();
   const isUnchanged = ({ entry: { name } }: LogDispute): boolean =>

@@ -320,7 +320,7 @@ class SourceView implements GroupView {
     this.summary = summary;
     this.#source = source;
     this.#standby = standby;
-    this.logs = logs && new LogSummaries();
+    this.logs = logs && new LogSummaries(summary.floor);
     this.listed = summary.listed && new ReceivedCatalog();
     this.#add(summary);
     this.keys = {

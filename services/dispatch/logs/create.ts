@@ -15,9 +15,9 @@ import type { BadRequest } from "../../machines/machine.ts";
 import { beginAt } from "../../log/begin.ts";
 import type { CatalogResult } from "../../machines/log/catalog.ts";
 import { readCatalog, removeFromCatalog } from "../../log/catalog_calls.ts";
-import { generationOf, type Homed, storedName } from "../../machines/log/command.ts";
+import { generationOf, type Homed, plainName, storedName } from "../../machines/log/command.ts";
 import { unreachableGroup } from "../../replica/replicas.ts";
-import { type Found, isLost, knownLog, withoutConsistency } from "../../log/find.ts";
+import { type Found, hasArrived, isLost, knownLog, withoutConsistency } from "../../log/find.ts";
 import { tombstoneOffset } from "../../machines/log/tombstone.ts";
 import { parseOffset } from "../../log/offsets.ts";
 import { defaultGroup, isPlacedLikeKey } from "../../log/placement.ts";
@@ -77,6 +77,8 @@ export async function createLog(
   if (there !== undefined && (!isNew || result.generation < there.machine.floor)) {
     await ready(context, there.replica, rest, what);
     if (there.machine.isDeleted(listed.name)) {
+      const isSwept = there.machine.extent(listed.name).next === 0;
+      if (isSwept && !hasArrived(context, listed)) await refuseLostMove(context, listed, what, rest);
       // Another client is deleting the log, or was interrupted while doing so.
       // The removal changes nothing that callers see, so it must not keep the call from continuing on another node.
       const uncounted = carrying({ ...rest }, new Effects());
@@ -158,6 +160,21 @@ async function listedElsewhere(
   const log = (await readCatalog(context, withoutConsistency(options), what)).find(name);
   if (log === undefined) throw unreachableGroup(context.orderer, home);
   return fits(log) ? null : { kind: "differs", home: log.home, generation: generationOf(log.name) };
+}
+
+/** A group that has lost the arrival of a log takes it for swept, although its source may still have the records. */
+async function refuseLostMove(
+  context: Context,
+  log: Homed,
+  what: () => string,
+  options: CallOptions | undefined,
+): Promise<void> {
+  await readCatalog(context, options, what);
+  if (knownLog(context, plainName(log.name))?.name !== log.name) return;
+  const why = `group "${groupName(context.orderer.topology, log.home)}" has lost its move`;
+  throw new CarillonError("in-progress", `Cannot ${what()}: ${why}; run: carillon recover --repair`, {
+    retryable: true,
+  });
 }
 
 function ordinaryGroup(context: Context, name: string): GroupId {

@@ -6,7 +6,7 @@
 import type { DataFiles } from "../store/data_files.ts";
 import { floorTag } from "../store/metadata.ts";
 import { generationOf } from "./command.ts";
-import { StoredMap } from "./stored_map.ts";
+import { StoredMap, type StoredView } from "./stored_map.ts";
 
 /** The key of the floor, and the prefix of each exemption. It sorts before the names of logs. */
 export const floorKey = "#";
@@ -36,4 +36,9 @@ export class Floor extends StoredMap<number> {
   raise(generation: number): void {
     if (generation > this.generation) this.set(floorKey, generation);
   }
+}
+
+/** Sorted. */
+export function* exemptIn(floor: StoredView<number>): Generator<string, void> {
+  for (const key of floor.keys(`${floorKey}\0`)) yield key.slice(floorKey.length);
 }

@@ -15,6 +15,7 @@ import type { Holding } from "../../machines/log/moves.ts";
 import { readCatalog } from "../../log/catalog_calls.ts";
 import { beginSync } from "../../call/synced.ts";
 import { sortedUnion } from "../../memory/sorted_union.ts";
+import { floorKey } from "../../machines/log/floor.ts";
 
 export const logsPerPage = 5_000;
 const recordsPerCopy = 1_000;
@@ -30,7 +31,7 @@ export interface HeldLog extends Pick<Holding, "data" | "moves"> {
   readonly batch?: number | undefined;
 }
 
-/** One page of the logs of which the group has any state, sorted by name. */
+/** One page of the logs of which the group has any state, sorted by name. A floor comes first, as `next` of `floorKey`. */
 export const heldLogsCall = factsCall("check.logs", ({ replicas }, group, after: string): HeldLog[] => {
   // `log` refuses a group that is being removed.
   const { machine } = replicas.logs.get(group) ?? replicas.log(group);
@@ -40,6 +41,7 @@ export const heldLogsCall = factsCall("check.logs", ({ replicas }, group, after:
   );
   const from = `${after}\0`;
   const all = sortedUnion([
+    after === "" && machine.floor > 0 ? [floorKey] : [],
     machine.names(from),
     moves?.view().names(from) ?? [],
     replicas.retentions.get(group)!.machine.all.keys(from),
@@ -48,6 +50,7 @@ export const heldLogsCall = factsCall("check.logs", ({ replicas }, group, after:
   const names: string[] = [];
   for (const name of all) if (names.push(name) === logsPerPage) break;
   return names.map((name) => {
+    if (name === floorKey) return { name, data: "none", moves: 0, isDeleted: true, next: machine.floor };
     const { data = "live", moves: count = 0 } = moves?.holding(name) ?? {};
     const { next } = machine.extent(name);
     return { name, data, moves: count, isDeleted: machine.isDeleted(name), next, batch: batches.get(name) };

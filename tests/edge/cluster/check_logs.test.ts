@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { start } from "../../../core/position.ts";
 import { assignLog } from "../../../services/move/logs/holdings.ts";
-import { headerBytes, logMoveService } from "../../../services/machines/command.ts";
+import { headerBytes, logMoveService, logService } from "../../../services/machines/command.ts";
 import { encodeCopy } from "../../../services/machines/log/catalog.ts";
 import {
   opCancel,
@@ -29,6 +29,8 @@ import {
 } from "./lagging.ts";
 import { sweepTombstones } from "../../../services/log/sweep.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
+import { orderAt } from "../../../services/call/order_at.ts";
+import { encodeSweep } from "../../../services/machines/log/command.ts";
 
 async function create(cluster: Cluster, group: string, ...names: string[]): Promise<void> {
   for (const name of names) {
@@ -237,4 +239,12 @@ test("after a sweep, older logs still move, and a copy that missed a deletion is
   expect([await records(cluster, "missed.recovered-1"), await records(cluster, "unwritten")]).toEqual([[
     "old",
   ], []]);
+});
+
+test("a catalog that has lost a sweep gets the floor back", async () => {
+  await using cluster = await startLagging();
+  const bytes = encodeSweep([{ name: "old", home: fra }], 7);
+  await orderAt(cluster.at("fra").context, { service: logService, group: fra, bytes, what: "sweep" }, true);
+  expect((await repair(cluster)).found).toEqual(["unlisted-log fra"]);
+  expect((await cluster.node("fra").log("old").create({ group: "syd" })).generation).toBe(7);
 });

@@ -6,6 +6,7 @@ import { headerBytes } from "../../../services/machines/command.ts";
 import {
   Catalog,
   encodeCreate,
+  encodeRehome,
   encodeRetain,
   encodeSweepCatalog,
 } from "../../../services/machines/log/catalog.ts";
@@ -125,4 +126,17 @@ test("a backup samples the size of a large moving range, and remembers many keys
     false,
     1,
   ]);
+});
+
+test("a backup omits a swept log that a stale catalog lists, and a creation keeps one whose move was lost", async () => {
+  const { a, logs, catalog } = node();
+  for (const name of ["swept", "unwritten"]) await a.log(name).create();
+  apply(logs, encodeExempt([{ name: "unwritten", home: 1 }]));
+  apply(logs, encodeSweep([{ name: "swept", home: 1 }], 1));
+  const backup = await a.backup();
+  expect(await Array.fromAsync(backup.logs, ({ name }) => name)).toEqual(["unwritten"]);
+  backup.close();
+  apply(catalog, encodeRehome(1, [{ name: "swept", moves: 0 }]));
+  expect(await failure(a.log("swept").create())).toMatchObject({ code: "in-progress" });
+  expect(catalog.find("swept")?.name).toBe("swept");
 });
