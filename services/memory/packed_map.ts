@@ -42,6 +42,11 @@ export class PackedMap {
   /** The page and index at which the last key that was sought is, or would be. */
   #page = 0;
   #at = 0;
+  /** Whether the last two keys were in the same page, so that the next is probably there too. */
+  #isNear = false;
+  /** The last key, while the map has not changed and `#page` and `#at` still refer to it. */
+  #sought: string | null = null;
+  #isFound = false;
 
   get size(): number {
     return this.#size;
@@ -135,15 +140,30 @@ export class PackedMap {
   }
 
   #seek(key: string): boolean {
+    if (key === this.#sought) return this.#isFound;
+    const page = this.#pageOf(key);
+    this.#isNear = page === this.#page;
+    this.#sought = key;
+    return this.#isFound = this.#search(this.#pages[this.#page = page]!, key);
+  }
+
+  #pageOf(key: string): number {
     const bounds = this.#bounds;
+    const next = this.#page + 1;
+    if (this.#isNear && bounds[next - 1]! <= key && (next === bounds.length || key < bounds[next]!)) {
+      return next - 1;
+    }
     let low = 0;
     for (let high = bounds.length - 1; low < high;) {
       const middle = (low + high + 1) >>> 1;
       if (bounds[middle]! <= key) low = middle;
       else high = middle - 1;
     }
-    const page = this.#pages[this.#page = low]!;
-    low = 0;
+    return low;
+  }
+
+  #search(page: Page, key: string): boolean {
+    let low = 0;
     for (let high = page.count; low < high;) {
       const middle = this.#at = (low + high) >>> 1;
       const order = compareAt(page, middle, key);
@@ -159,6 +179,8 @@ export class PackedMap {
   #seekFrom(key: string): Page | undefined {
     this.#seek(key);
     if (this.#at === this.#pages[this.#page]!.count) {
+      if (this.#page === this.#pages.length - 1) return undefined;
+      this.#sought = null;
       this.#page++;
       this.#at = 0;
     }
@@ -168,6 +190,7 @@ export class PackedMap {
   /** The page that was found, ready to be changed. */
   #own(): Page {
     this.#changes++;
+    this.#sought = null;
     if (this.#isShared) {
       this.#pages = this.#pages.slice();
       this.#bounds = this.#bounds.slice();
@@ -216,6 +239,7 @@ export class PackedMap {
 
 /** A part of a key that sorts like the number. */
 export function orderedKey(value: number): string {
+  if (value > 0 && value < 0x100) return String.fromCharCode(1, value);
   const digits: number[] = [];
   for (; value > 0; value = Math.floor(value / 256)) digits.push(value & 255);
   digits.push(digits.length);

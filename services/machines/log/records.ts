@@ -97,6 +97,10 @@ export class Records {
     ];
   }
 
+  get id(): number {
+    return this.#id;
+  }
+
   get tail(): TailRun {
     return this.#tail;
   }

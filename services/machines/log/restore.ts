@@ -22,6 +22,8 @@ export class LogLoader implements ItemLoader {
   readonly #hasMetadata: boolean;
   #name = "";
   #isComplete = false;
+  /** By id: the end of the log's runs if they have arrived in order from offset 0, so that they need no second visit. Otherwise −1. */
+  readonly #ends: number[] = [0];
 
   /** `table` must be empty. */
   constructor(position: Position, table: LogTable, hasMetadata: boolean, put: () => void) {
@@ -83,6 +85,7 @@ export class LogLoader implements ItemLoader {
     const log = this.#find(head.binary(head.left));
     const isValid = head.ok && run.count > 0 && run.begin <= run.major && run.major <= this.#position.major;
     if (!isValid || !log?.loadRun(run, this.#hasMetadata)) throw corrupt("a run of records is invalid");
+    this.#ends[log.id] = this.#ends[log.id] === run.first ? run.first + run.count : -1;
     this.#table.put(log);
   }
 
@@ -101,8 +104,9 @@ export class LogLoader implements ItemLoader {
   *complete(): Generator<void, void> {
     let checks = 0;
     for (const log of this.#table.all()) {
-      let [oldest, next] = [log.tail.first, -1];
-      for (const { first, count } of log.runs) {
+      const isWhole = log.first === 0 && this.#ends[log.id] === log.tail.first;
+      let [oldest, next] = [isWhole ? 0 : log.tail.first, -1];
+      for (const { first, count } of isWhole || this.#ends[log.id] === 0 ? [] : log.runs) {
         if (next < 0 ? first + count <= log.first : first !== next) throw missing(log);
         if (next < 0) oldest = first;
         next = first + count;
@@ -130,6 +134,7 @@ export class LogLoader implements ItemLoader {
   }
 
   #create(name: string, offset: number): Records {
+    this.#ends.push(0);
     return new Records(this.#table, name, [this.#table.newId(), offset]);
   }
 

@@ -11,9 +11,9 @@ import { LogsView } from "./view.ts";
 import { Floor } from "./floor.ts";
 
 /** A full data file takes this many tails, the oldest ones, which bounds the work of that step. */
-export const tailsPerFile = 2_048;
+export const tailsPerFile = 1_024;
 /** Beyond that, a group may have one tail for this many bytes of a data file. */
-const fileBytesPerTail = 1_024;
+const fileBytesPerTail = 2_048;
 const evictionsMax = 16;
 
 export class LogTable implements RecordsHost {
@@ -98,9 +98,9 @@ export class LogTable implements RecordsHost {
     log.tailKey = tail.count === 0 ? null : orderedKey(tail.major(tail.first)) + name;
     if (log.tailKey !== null) this.#tails.set(log.tailKey, [name.length]);
     if (tail.heldBytes > 0) this.#open.set(name, log);
-    else this.#open.delete(name);
+    else if (this.#open.size > 0) this.#open.delete(name);
     if (tail.heldBytes > 0 && tail.count === 0) this.#spent.add(name);
-    else this.#spent.delete(name);
+    else if (this.#spent.size > 0) this.#spent.delete(name);
     if (log.next > 0) this.rows.set(name, log.row);
     else this.rows.delete(name);
     this.#recent = log.next > 0 ? log : undefined;

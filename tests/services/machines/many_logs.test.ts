@@ -190,11 +190,11 @@ test("a command moves a bounded number of tails into the data file, and the same
   const first = group(3 << 20);
   const second = group(3 << 20, first.shelf);
   const tails = (): number => [...first.logs.view().namesWithTail()].length;
-  for (let n = 0; n < 4_000; n++) first.append(`log-${n}`);
-  expect(tails()).toBe(3 << 10);
+  for (let n = 0; n < 2_000; n++) first.append(`log-${n}`);
+  expect(tails()).toBe(3 << 9);
   second.restore(first.snapshot(false));
   for (const { append } of [first, second]) append("large", 3 << 20);
-  expect([first.logs.files.filled, tails()]).toEqual([1, (3 << 10) - tailsPerFile]);
+  expect([first.logs.files.filled, tails()]).toEqual([1, (3 << 9) - tailsPerFile]);
   expect(second.logs.files.full[0]!.stored!.id).toBe(first.logs.files.full[0]!.stored!.id);
 });
 

@@ -1,3 +1,4 @@
+/** The packed map against a model. */
 import { expect, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
 import { orderedKey, PackedMap, type PackedView, type Row } from "../../../services/memory/packed_map.ts";
