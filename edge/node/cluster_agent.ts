@@ -221,7 +221,7 @@ export class ClusterAgent {
       self,
       commandLevel: () => services.commandLevel(),
       reports: new PeerReports(services.context, node, options.reporter),
-      stops: new StopInquiry({ ...options, configStore: this.#configStore }),
+      stops: new StopInquiry({ ...options, view, configStore: this.#configStore }),
       isDeployed: () => runtime.resources.machine?.().deployment !== undefined,
       restores: new RestoreSteps(services, view),
       finishUpgrade: async (lost, options) => {

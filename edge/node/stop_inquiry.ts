@@ -13,7 +13,8 @@ import { type ClusterDocument, initialDocument } from "../cluster/document/docum
 import type { Change } from "../cluster/document/change.ts";
 import { domainsOf } from "../cluster/document/domains.ts";
 import { silentIn } from "../cluster/document/placement.ts";
-import { selectedNodes } from "../cluster/document/selection.ts";
+import { nodesCalled, selectedNodes } from "../cluster/document/selection.ts";
+import { type HealthView, type Sickness, symptoms } from "../cluster/document/sickness.ts";
 import { answerTo, isOutdated } from "../cluster/stop/answer.ts";
 import type { Fitness, GroupFitness, StopAnswer, Stops } from "../cluster/stop/report.ts";
 import type { ConfigStore } from "../cluster/store/config_store.ts";
@@ -29,6 +30,7 @@ export interface StopInquiryOptions {
   readonly node: RunningNode;
   readonly services: Services;
   readonly reporter: Reporter;
+  readonly view: () => HealthView;
   readonly configStore: Pick<ConfigStore, "newest"> | null;
 }
 
@@ -57,12 +59,18 @@ export class StopInquiry implements Stops {
   }
 
   async mayStop(names: string): Promise<StopAnswer> {
-    const { runtime: { clock }, resolved: { durability } } = this.#options;
+    const { runtime: { clock }, resolved: { self, durability } } = this.#options;
     const reports = await this.#gather();
     for (let ms = 0; ms < adoptMs && isOutdated({ document: this.#document, reports }); ms += pollMs) {
       await sleep(clock, pollMs);
     }
     const document = this.#located(this.#document, reports);
+    // A node that has just started on an empty disk knows only its file.
+    const mayLackNames = reports.get(self)?.trouble !== null || isOutdated({ document, reports });
+    if (mayLackNames && names.split(",").some((name) => nodesCalled(document.nodes, name).length === 0)) {
+      const text = `the node that was asked is not ready, and does not know ${JSON.stringify(names)}`;
+      return { answer: "not-yet", nodes: [], reasons: [{ kind: "outdated", text }] };
+    }
     return answerTo({
       document,
       stopping: idsOf(document, names),
@@ -86,19 +94,20 @@ export class StopInquiry implements Stops {
 
   own(): Fitness {
     const { node, reporter, resolved: { advertised: { domains } } } = this.#options;
+    const { groups, sick = [] } = this.#options.view();
     const { trouble, reaches } = fitnessIn(reporter.status());
     return {
       version: this.#document.version,
       ...domains && { domains },
-      trouble: node.orderer.full ? "has a full disk" : trouble,
+      trouble: node.orderer.full ? symptoms["disk-full"] : trouble,
       reaches,
-      groups: node.wholeView().groups.map((group) => this.#inGroup(group)),
+      groups: groups.map((group) => this.#inGroup(group, sick)),
     };
   }
 
   /** Readiness does not tell this: it ignores the groups of other regions, and the configuration group. */
-  #inGroup(view: GroupView): GroupFitness {
-    const { group: id, decided, trimmed, voting, acceptors, leaseHolders } = view;
+  #inGroup(view: GroupView, sick: readonly Sickness[]): GroupFitness {
+    const { group: id, decided, trimmed, voting, acceptors, leaseHolders = [] } = view;
     const { replicas, context: { orderer } } = this.#options.services;
     return {
       id,
@@ -110,7 +119,13 @@ export class StopInquiry implements Stops {
         orderer.laggingGroups()?.has(id) === true ||
         replicas.some(({ home, isLost }) => home === id && isLost),
       epoch: { number: view.epoch, acceptors, isSettled: !view.isUnsettled },
-      ...view.coordinates !== 0 && leaseHolders && { leaseHolders },
+      ...view.coordinates !== 0 && {
+        leaseHolders,
+        sick: sick.filter(({ group = id }) => group === id).map(({ node, symptom }) => ({
+          node,
+          trouble: symptoms[symptom],
+        })),
+      },
     };
   }
 

@@ -81,7 +81,7 @@ function answerWithin(call: Call, name: string, waitMs: number): Promise<StopAns
 
 function textOf({ answer, nodes, reasons }: StopAnswer): string {
   return [
-    `${nodes.join(", ")} ${phrases[answer]}`,
+    `${nodes.join(", ") || "They"} ${phrases[answer]}`,
     ...reasons.map(({ text }) => `  ${text}`),
     ...new Set(reasons.flatMap(({ next }) => next === undefined ? [] : `  → ${next}`)),
   ].join("\n");

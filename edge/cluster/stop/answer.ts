@@ -55,6 +55,7 @@ class Remainder {
   readonly #question: Question;
   readonly #group: GroupSpec;
   readonly #seen = new Map<NodeId, GroupFitness>();
+  readonly #sick = new Map<NodeId, string>();
   /** The latest epoch that a node has entered, and the group with its acceptors. */
   readonly #epoch: number;
   readonly #present: GroupSpec;
@@ -67,6 +68,7 @@ class Remainder {
     for (const [node, { groups }] of question.reports) {
       const seen = groups.find(({ id }) => id === group.id);
       if (seen !== undefined) this.#seen.set(node, seen);
+      for (const { node, trouble } of seen?.sick ?? []) this.#sick.set(node, trouble);
     }
     const all = [...this.#seen.values()];
     const [latest] = all.flatMap(({ epoch }) => epoch ?? []).sort((a, b) => b.number - a.number);
@@ -185,6 +187,7 @@ class Remainder {
     const [report, seen] = [this.#question.reports.get(node), this.#seen.get(node)];
     if (report === undefined) return "does not respond";
     if (report.trouble !== null) return report.trouble;
+    if (this.#sick.has(node)) return this.#sick.get(node)!;
     if (seen === undefined || seen.isBehind || seen.decided < this.#decidedMin) return "has yet to catch up";
     if (!votes || !this.#present.acceptors.includes(node)) return null;
     return seen.voting === false || (seen.epoch?.number ?? this.#epoch) < this.#epoch

@@ -48,6 +48,7 @@ export interface GroupFitness {
     readonly acceptors: readonly NodeId[];
     readonly isSettled: boolean;
   };
-  /** Only from the coordinator. */
+  /** These two come only from the coordinator. A node that keeps freezing takes all others for sick, and itself for fit. */
+  readonly sick?: readonly { readonly node: NodeId; readonly trouble: string }[];
   readonly leaseHolders?: readonly NodeId[];
 }

@@ -194,7 +194,13 @@ describe("the balancer", () => {
       });
     };
     const balancer = new Balancer(
-      fake({ ...scene, usageAt, isUpgrading: () => false, logs: () => Promise.resolve([]) }),
+      fake({
+        ...scene,
+        usageAt,
+        report: () => {},
+        isUpgrading: () => false,
+        logs: () => Promise.resolve([]),
+      }),
     );
     balancer.wake();
     const movesAfter = async (ms: number) => {

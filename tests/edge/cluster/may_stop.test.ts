@@ -211,3 +211,28 @@ test("an operator and a rollout service hosts in turn, and remove one", async ()
   expect((await run("nodes remove a")).stdout).toBe("The cluster has no node a; it has b1, c1\n");
   expect([(await run("nodes drain b --check --wait 5s")).code, await rollout("b1")]).toEqual([4, null]);
 });
+
+test("a node that keeps freezing does not count while it is awake", async () => {
+  await using cluster = await Cluster.start(topologyOf("a1 b1 c1"));
+  await cluster.settled();
+  for (let round = 0; round < 3; round++) {
+    const resume = cluster.pause("c1");
+    await cluster.sleep(6_000);
+    resume();
+    await cluster.sleep(1_000);
+  }
+  const { admin } = cluster.node("b1");
+  expect((await admin.mayStop("a1")).reasons[0]?.text).toEndWith("c1 keeps falling silent");
+  expect((await admin.mayStop("c1")).answer).toBe("yes");
+});
+
+test("a node that has yet to learn the hosts does not call one unknown", async () => {
+  await using cluster = await Cluster.start(topologyOf("a1 b1 c1"), {
+    options: (name) => ({ host: name[0]! }),
+  });
+  cluster.kill("b1", "c1");
+  expect(await cluster.node("a1").admin.mayStop("b")).toMatchObject({
+    answer: "not-yet",
+    reasons: [{ kind: "outdated" }],
+  });
+});
