@@ -15,6 +15,7 @@ import { deletingRange as what, erase, type Erasing } from "../../kv/erase.ts";
 
 const notPassed = `Cannot ${what()} strictly: not every group has passed its position in time`;
 const pageMsMax = 1_000;
+const pageEntriesMin = 1_000;
 
 interface Progress {
   deleted: number;
@@ -65,6 +66,9 @@ async function deleteOnce(
     const ranges = parts.filter((part) => part.group === group);
     let rest: string | undefined;
     for (let more = true; more;) {
+      // The next call begins anew. With less progress, a few writers could keep the deletion from ever ending.
+      done.isPaused = done.deleted >= pageEntriesMin && context.mono() >= done.pausesAt;
+      if (done.isPaused) return true;
       // Only the first step may be refused by the serving node's admission control.
       const trail = groups.size === 1 && done.deleted === 0 ? trailOf(options) : undefined;
       const step = group === metaId || peers.serves(group)
@@ -79,9 +83,6 @@ async function deleteOnce(
       done.deleted += step.count;
       if (comparePositions(step.position, done.position) > 0) done.position = step.position;
       ({ more, rest } = step);
-      // The next call begins anew, so this one must have made progress.
-      done.isPaused = more && step.count > 0 && context.mono() >= done.pausesAt;
-      if (done.isPaused) return true;
     }
   }
   return true;

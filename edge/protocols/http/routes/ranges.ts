@@ -20,7 +20,6 @@ const rangeParameters = [
   "end64",
   "limit",
   "cursor",
-  "paged",
   "reverse",
   "keys-only",
   "everything",
