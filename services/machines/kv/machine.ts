@@ -4,7 +4,7 @@
 import type { Micros, Millis } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
 import { defaultServiceLimits } from "../../limits.ts";
-import { binaryBytes, binaryString, Reader, Writer } from "../../memory/bytes.ts";
+import { binaryString, Reader, Writer } from "../../memory/bytes.ts";
 import { readType, skipType, typeBytes, writeType } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
 import { type Claim, keysOf } from "../parking/claims.ts";
@@ -233,7 +233,7 @@ export class KvMachine implements Machine {
   erase(position: Position, key: string): boolean {
     const isCounted = this.revisions.concerns(key) && this.#entries.index.find(key);
     if (isCounted && !this.revisions.beforeErase(position, key)) return false;
-    const bytes = binaryBytes(key);
+    const bytes = new Writer(key.length <= scratch.length ? scratch : key.length).binary(key).out;
     if (!this.#entries.index.findBytes(bytes, 0, key.length)) return false;
     this.history.delete(this.#entries, position, bytes, 0, key.length);
     return true;
