@@ -34,7 +34,8 @@ const batchBytesMax = 512 << 10;
 export const mergedBytesPerStep: number = 512 << 10;
 /** About a hundred usual entries. */
 const blockBytes = 6 << 10;
-/** The first insertions need not split a page. */
+/** Leaves have some room. Otherwise the first random writes would copy or split all of them, and double their memory until a collection. */
+const roomBytes = 640;
 const widthBuilt = widthMax - 8;
 
 /** Its methods throw CarillonError `corrupt` if a key has two entries, two deadlines, or only a deadline. */
@@ -152,7 +153,10 @@ export class IndexBuilder {
       return size;
     }
     if (isFinal && block.isDeadline(start)) throw corrupt("it has a deadline without an entry");
-    if (output === null || !output.fits(size) || isFinal && output.count === widthBuilt) {
+    if (
+      output === null || !output.fits(isFinal ? size + roomBytes : size) ||
+      isFinal && output.count === widthBuilt
+    ) {
       output = this.#nextOutput(size, isFinal);
     }
     output.addCopy(block, start, size);
@@ -176,7 +180,7 @@ export class IndexBuilder {
   #addLeaf(block: Block): void {
     const { bytes, used, count } = block;
     const isSparse = used < 0.7 * bytes.length;
-    const leaf = newPage(isSparse ? used : bytes, widthMax + 1);
+    const leaf = newPage(isSparse ? used + roomBytes / 2 : bytes, widthMax + 1);
     if (isSparse) {
       leaf.bytes.set(bytes.subarray(0, used));
       this.#spare.push(block.clear());
