@@ -6,13 +6,12 @@
  */
 import { assert } from "../../../core/assert.ts";
 import type { Micros } from "../../../core/ids.ts";
-import type { Position } from "../../../core/position.ts";
+import { type Position, start } from "../../../core/position.ts";
 import { binaryBytes, type Reader, writeU53 } from "../../memory/bytes.ts";
 import { copyPart } from "../../memory/copy.ts";
-import { Tree } from "../../memory/tree.ts";
 import type { KeyRange } from "../keys.ts";
 import type { DataFiles } from "../store/data_files.ts";
-import type { KeyIndex } from "../store/key_index.ts";
+import { KeyIndex } from "../store/key_index.ts";
 import { deadlinesTag } from "../store/metadata.ts";
 import { ttlBytes } from "./command.ts";
 
@@ -29,7 +28,7 @@ export class Deadlines {
   onSet: (key: string) => void = () => {};
   readonly #index: KeyIndex;
   readonly #files: DataFiles;
-  readonly #views = new Set<Tree>();
+  readonly #views = new Set<KeyIndex>();
   /** A deadline from here on is no reason to call `onFirst`. */
   #reported: Micros = Infinity;
   /** The range around a key that a move keeps from expiring. */
@@ -150,7 +149,7 @@ export class Deadlines {
 
   /** A stable view of the current deadlines. */
   view(): DeadlinesView {
-    const changed = new Tree();
+    const changed = new KeyIndex();
     this.#views.add(changed);
     return new DeadlinesView(this, this.#index, changed, () => this.#views.delete(changed));
   }
@@ -161,18 +160,20 @@ export class Deadlines {
     if (deadline !== null) this.#files.free(this.#index.deadlineAddress);
     if (this.#views.size === 0) return;
     const { key } = this.#index;
-    for (const changed of this.#views) if (changed.get(key) === -1) changed.set(key, deadline ?? 0);
+    for (const changed of this.#views) {
+      if (!changed.find(key)) changed.set({ ...start, major: deadline ?? 0 }, 0);
+    }
   }
 }
 
 export class DeadlinesView {
   readonly #now: Deadlines;
   readonly #index: KeyIndex;
-  /** The previous deadline (0 for none) of each key that has changed since the view was opened. */
-  readonly #changed: Tree;
+  /** The previous deadline (0 for none) of each key that has changed since the view was opened, as its version. */
+  readonly #changed: KeyIndex;
   readonly close: () => void;
 
-  constructor(now: Deadlines, index: KeyIndex, changed: Tree, close: () => void) {
+  constructor(now: Deadlines, index: KeyIndex, changed: KeyIndex, close: () => void) {
     this.#now = now;
     this.#index = index;
     this.#changed = changed;
@@ -180,8 +181,7 @@ export class DeadlinesView {
   }
 
   of(key: string): Micros | null {
-    const before = this.#changed.get(key);
-    return before === -1 ? this.#now.of(key) : before || null;
+    return this.#changed.find(key) ? this.#changed.version.major || null : this.#now.of(key);
   }
 
   /** About `limit` deadlines up to `until` in key order, starting at `from`. `next` is null after the last page. */
@@ -195,11 +195,12 @@ export class DeadlinesView {
     let seen = 0;
     this.#index.walkExpiring(from, null, (key, at) => {
       if (seen++ === limit) next = key;
-      else if (this.#changed.get(key) === -1) found.push([key, at]);
+      else if (!this.#changed.find(key)) found.push([key, at]);
       return next === null;
     }, until);
     seen = 0;
-    this.#changed.walk(from, next, false, (key, before) => {
+    this.#changed.walk(from, next, false, () => {
+      const { key, version: { major: before } } = this.#changed;
       if (seen++ === limit) {
         next = key;
         return false;
@@ -215,7 +216,8 @@ export class DeadlinesView {
   /** The keys in a range whose deadline was set after the view was opened, with their current deadlines. */
   renewed(from: string, to: string | null): readonly Deadline[] {
     const found: Deadline[] = [];
-    this.#changed.walk(from, to, false, (key) => {
+    this.#changed.walk(from, to, false, () => {
+      const { key } = this.#changed;
       const at = this.#now.of(key);
       if (at !== null) found.push([key, at]);
       return true;
