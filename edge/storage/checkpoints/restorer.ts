@@ -22,6 +22,7 @@ import { LargeStart } from "./large_start.ts";
 import type { CheckpointLimits } from "./limits.ts";
 import type { Found } from "./puller.ts";
 import { type CheckpointStore, resumeOf, type Stored } from "./store.ts";
+import { batchEnd, tablesMax } from "./table_batches.ts";
 
 export interface RestorerOptions {
   readonly node: Checkpointing;
@@ -41,7 +42,6 @@ export interface RestorerOptions {
 
 const progressMs: Millis = 1_000;
 const loadingMs: Millis = 5_000;
-const tablesPerBatch = 16;
 /** How often a transfer tries again to fetch a file that only the history needs. */
 const historyRetries = 3;
 
@@ -327,12 +327,12 @@ export class Restorer {
         return !isOver?.();
       };
       let next = this.#tables(tracked, needed, 0, patience);
-      for (let at = 0; at < needed.length; at += tablesPerBatch) {
+      for (let at = 0; at < needed.length; at = batchEnd(needed, at)) {
         lacksFile = true;
         const tables = await next;
         lacksFile = false;
         // Prefetch the next tables.
-        next = this.#tables(tracked, needed, at + tablesPerBatch, patience);
+        next = this.#tables(tracked, needed, batchEnd(needed, at), patience);
         if (!await run(read.restore.take(tables), `${at} of ${needed.length} data files`)) return false;
       }
       if (!await run(read.restore.takeOwn(), "building its indexes")) return false;
@@ -421,8 +421,13 @@ export class Restorer {
     from: number,
     patience: { retries: number },
   ): Promise<ReadonlyMap<Needed, Table>> {
-    const { log } = this.#options;
-    const tables = needed.slice(from, from + tablesPerBatch).map(async (one) => {
+    const { data, exchange, log } = this.#options;
+    const end = batchEnd(needed, from);
+    // Files are fetched in parallel even if their tables are read one by one. That reports the failures.
+    for (const { id } of needed.slice(end, from + tablesMax)) {
+      if (data.sizeOf(id) === 0) exchange.obtain(id, tracked.members).catch(() => {});
+    }
+    const tables = needed.slice(from, end).map(async (one) => {
       for (let tries = 0;; tries++) {
         try {
           return [[one, await this.#table(tracked, one.id)] as const];
