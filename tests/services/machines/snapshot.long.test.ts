@@ -79,7 +79,7 @@ function kvHolder(fileBytes?: number): Holder<KvMachine> {
 function kvSubject(holder: Holder<KvMachine>): Omit<Subject, "apply"> {
   const { machine } = holder;
   return {
-    snapshot: (position) => holder.snapshot(position, true),
+    snapshot: (position) => holder.snapshot(position, true, true),
     restore: (...checkpoint) => holder.restore(...checkpoint),
     async digest() {
       const { entries } = await machine.scan(all);
