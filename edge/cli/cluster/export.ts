@@ -87,12 +87,18 @@ function fileOf(config: ClusterConfig, clusterId: string | undefined): string {
         ...(keys.length === 0 ? {} : keyLine(keys)),
       })
     ),
-    ...groups.flatMap(({ name, learners, proposers, ring, leadMs, spans, keys, leaseHolders: _, ...group }) =>
+    ...groups.flatMap((
+      { name, learners, proposers, ring, leadMs, spans, keys, id, acceptors, q1, q2, shape },
+    ) =>
       section(`[groups.${JSON.stringify(name)}]`, {
-        ...group,
+        id,
+        acceptors,
+        q1,
+        q2,
+        shape,
         learners: unlessAll(learners),
         proposers: unlessAll(proposers),
-        ring: group.shape === "ring" ? ring : undefined,
+        ring: shape === "ring" ? ring : undefined,
         leadMs: leadMs || undefined,
         spans: spans.length === 0 ? undefined : spans,
         keys: keys.length === 0 ? undefined : keys,
