@@ -106,11 +106,21 @@ export async function remove(call: Call): Promise<number> {
   );
 }
 
-/** Throws if the node would take several names for that of one unknown node. */
+/** Throws if the node would take several names for that of one unknown node. Warns of a name that a host has too. */
 export async function configForNames(call: Call): Promise<ClusterConfig> {
   const config = await withFewRanges(call, ({ admin }) => admin.config(timeoutOf(call)));
   if (config.pendingReasons === undefined && call.operands.length > 1) {
     call.fail("nodes before 0.4.0 take one name at a time");
+  }
+  for (const { name, region } of config.nodes.filter(({ name }) => call.operands.includes(name))) {
+    const others = config.nodes.filter((node) => node.region === region && node.host === name)
+      .map((node) => node.name).filter((other) => !call.operands.includes(other));
+    if (others.length === 0) continue;
+    await call.output.note(
+      `warning: ${name} means only that node. The host ${name} also has ${
+        others.join(", ")
+      }; for all of it, write host:${name}`,
+    );
   }
   return config;
 }

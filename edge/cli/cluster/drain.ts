@@ -22,13 +22,15 @@ const settleMs = 1_000;
 export async function drain(call: Call): Promise<number> {
   const { output } = call;
   const waitMs = call.duration("wait");
-  const asks = call.on("check") || waitMs !== undefined;
+  const asks = call.on("ask") || waitMs !== undefined;
   if (asks && (call.on("undo") || call.on("dry-run"))) {
-    call.fail("--check and --wait cannot be combined with --undo or --dry-run");
+    call.fail("--ask and --wait cannot be combined with --undo or --dry-run");
   }
   const name = call.operands.join();
-  if (call.on("check")) {
+  if (call.on("ask")) {
     const found = await answerWithin(call, name, waitMs ?? 0);
+    // Only for its warning.
+    if (output.format === "text") await configForNames(call).catch(() => {});
     await (output.format === "text" ? output.line(textOf(found)) : output.json(found));
     return exitCodes[found.answer];
   }

@@ -115,7 +115,7 @@ export const clusterCommands: readonly Command[] = [
     summary: "take nodes or a machine out of service, or ask whether they may stop",
     operands: [{ name: "NODE", help: "names of nodes, hosts or zones", many: true }],
     flags: [
-      { name: "check", help: "only ask whether they may stop together; change nothing" },
+      { name: "ask", help: "only ask whether they may stop together; change nothing" },
       { name: "wait", value: "TIME", help: "ask again for up to this long while the answer is not yet" },
       { name: "undo", help: "return them to service" },
       dryRun,
@@ -124,12 +124,12 @@ export const clusterCommands: readonly Command[] = [
     examples: [
       "nodes drain fra-2",
       "nodes drain fra-2 --undo",
-      "nodes drain db2 --check",
-      "nodes drain db2 --wait 10m  # exits with 0 when the machine may stop",
+      "nodes drain host:db2 --ask",
+      "nodes drain host:db2 --wait 10m  # exits with 0 when the machine may stop",
     ],
     notes: [
       "A drained node stops coordinating and reports not ready. It keeps its data and its votes.",
-      "With --check or --wait, the exit code is the answer: 0 for yes, 5 for not yet, and 4 if a group pauses without them.",
+      "With --ask or --wait, the exit code is the answer: 0 for yes, 5 for not yet, and 4 if a group pauses without them.",
       hostNote,
     ],
     run: async (call) => (await import("../cluster/drain.ts")).drain(call),

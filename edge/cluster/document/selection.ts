@@ -38,10 +38,12 @@ export function nodesCalled<Node extends Named>(
   if (node !== undefined) return [node];
   const places = located(nodes);
   for (const domain of domains) {
-    const matches = nodes.filter(({ region, [domain]: own }) =>
-      own !== undefined && [own, `${domain}:${own}`, `${domain}:${region}:${own}`].includes(name)
+    const ownOf = (one: Node): string | undefined => domain === "host" ? one.host ?? one.name : one.zone;
+    const fullName = (one: Node): string => `${domain}:${one.region}:${ownOf(one)}`;
+    const matches = nodes.filter((one) =>
+      ownOf(one) !== undefined && [ownOf(one), `${domain}:${ownOf(one)}`, fullName(one)].includes(name)
     );
-    const regions = new Set(matches.map((one) => `${domain}:${one.region}:${one[domain]}`));
+    const regions = new Set(matches.map(fullName));
     if (regions.size > 1) {
       refuse(
         `several regions have the ${domain} ${quote(name)}; name ${[...regions].join(" or ")}`,

@@ -143,6 +143,7 @@ test("administration needs the right admin, except for observing and asking who 
     "config",
     "recoveryStatus",
     "mayStop",
+    "unmet",
     "check",
     "links",
     "balance",

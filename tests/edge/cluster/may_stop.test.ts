@@ -160,12 +160,12 @@ test("an operator and a rollout service hosts in turn, and remove one", async ()
       exec: async (_, line) => fake(await run(line.replace("carillon ", ""))),
     });
   };
-  expect(await run("nodes drain a --check --wait 5s")).toMatchObject({
+  expect(await run("nodes drain a --ask --wait 5s")).toMatchObject({
     code: 0,
     stdout: "a1, a2 may stop\n",
   });
-  expect((await run("nodes drain a b --check")).code).toBe(4);
-  expect((await run("nodes drain x --check")).code).toBe(2);
+  expect((await run("nodes drain a b --ask")).code).toBe(4);
+  expect((await run("nodes drain x --ask")).code).toBe(2);
   expect((await run("nodes remove x")).code).toBe(0);
   expect((await cluster.node("c1").admin.config()).version).toBe(0);
 
@@ -182,8 +182,8 @@ test("an operator and a rollout service hosts in turn, and remove one", async ()
   cluster.kill("a1", "a2");
   expect(await rollout("b1")).toBe("group main would lose its quorum: a1 does not respond");
   await run("nodes drain a --undo");
-  expect((await run("nodes drain b --check")).code).toBe(5);
-  const waiting = run("nodes drain b --check --wait 1m");
+  expect((await run("nodes drain b --ask")).code).toBe(5);
+  const waiting = run("nodes drain b --ask --wait 1m");
   await cluster.open("a1", "a2");
   expect((await waiting).code).toBe(0);
 
@@ -209,7 +209,7 @@ test("an operator and a rollout service hosts in turn, and remove one", async ()
   }, 3_000);
   expect(await run("nodes remove a")).toMatchObject({ code: 0, stdout: "Removed nodes a1, a2\n" });
   expect((await run("nodes remove a")).stdout).toBe("The cluster has no node a; it has b1, c1\n");
-  expect([(await run("nodes drain b --check --wait 5s")).code, await rollout("b1")]).toEqual([4, null]);
+  expect([(await run("nodes drain b --ask --wait 5s")).code, await rollout("b1")]).toEqual([4, null]);
 });
 
 test("a node that keeps freezing does not count while it is awake", async () => {
@@ -224,6 +224,15 @@ test("a node that keeps freezing does not count while it is awake", async () => 
   const { admin } = cluster.node("b1");
   expect((await admin.mayStop("a1")).reasons[0]?.text).toEndWith("c1 keeps falling silent");
   expect((await admin.mayStop("c1")).answer).toBe("yes");
+});
+
+test("a name that a node shares with its host gets a warning", async () => {
+  await using cluster = await Cluster.start(topologyOf("a a2"), { options: () => ({ host: "a" }) });
+  await cluster.settled();
+  expect((await cluster.carillon("a", ["nodes", "drain", "host:a"])).stdout).toStartWith(
+    "Drained nodes a, a2",
+  );
+  expect((await cluster.carillon("a", ["nodes", "drain", "a", "--ask"])).stderr).toContain("write host:a");
 });
 
 test("a node that has yet to learn the hosts does not call one unknown", async () => {

@@ -263,6 +263,7 @@ test("changes of the cluster that cannot be made now", async () => {
       removeGroup: wait,
       invite: wait,
       change: wait,
+      stops: { withHosts: () => Promise.resolve() },
       finishRecovery: wait,
       repair: wait,
       abandonRecovery: wait,
