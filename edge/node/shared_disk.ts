@@ -77,7 +77,8 @@ export class SharedDisk {
     const own = nodes.find(({ id }) => id === self)!;
     const down = silentIn(this.#node.view());
     const claims = nodes.filter((node) => node !== own && mayShareMachine(own, node)).map(async ({ id }) => {
-      const claim = down.includes(id) ? null : await this.#ask(id);
+      // A node that receives a copy may answer too late, just when its reservation matters.
+      const claim = down.includes(id) ? null : await this.#ask(id) ?? this.#claims.get(id);
       // A stopped node copies nothing, but will grow again.
       return [id, claim ?? { volume: this.#claims.get(id)?.volume ?? null, reservedBytes: 0 }] as const;
     });

@@ -1,8 +1,9 @@
 // Nodes on one file system do not plan with the same free space.
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { usageAt } from "../../../edge/cluster/regions/balance/calls.ts";
+import { sharedDiskOf } from "../../../edge/node/shared_disk.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
 const gib = 2 ** 30;
@@ -35,6 +36,9 @@ test("nodes on one disk respect each other's reservations, and divide it for the
     ))?.of;
   };
   expect([await lack("n1"), await lack("n2"), await lack("n3")]).toEqual([undefined, "disk", undefined]);
+  const slow = spyOn(sharedDiskOf(cluster.at("n1").context), "claim").mockReturnValue(new Promise(() => {}));
+  expect(await lack("n2")).toBe("disk");
+  slow.mockRestore();
   isOver = true;
   expect(await lack("n2")).toBeUndefined();
 
