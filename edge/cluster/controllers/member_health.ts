@@ -24,6 +24,8 @@ const graceMs: Millis = 6_000;
 const outagesMin = 3;
 /** An outage is forgotten after twice its length, or after this time. */
 const recoveryMsMax: Millis = 30_000;
+/** A state transfer shows no progress, and its replacement would begin from nothing. So its time counts less. */
+const transferFactor = 8;
 
 export interface MemberHealthOptions {
   readonly self: NodeId;
@@ -41,7 +43,16 @@ interface Outages {
   readonly lastSeenAt: Millis;
 }
 
-interface Episode extends Sickness {
+/** It outlasts short recoveries, as of a disk that works for a moment. */
+interface Spell extends Sickness {
+  /** The last sample has found the symptom. */
+  readonly isAcute: boolean;
+  readonly recoveryMs: Millis;
+}
+
+interface Episode extends Spell {
+  /** Since it began, the member has lacked entries that are trimmed. */
+  readonly needsTransfer: boolean;
   readonly samples: number;
   readonly reached: Instance;
   readonly gap: number;
@@ -49,7 +60,7 @@ interface Episode extends Sickness {
 
 export class MemberHealth {
   readonly #options: MemberHealthOptions;
-  #fullMs = new Map<NodeId, Millis>();
+  #full: readonly Spell[] = [];
   #outages = new Map<NodeId, Outages>();
   #episodes: readonly Episode[] = [];
   /** What each group had decided at the latest samples, oldest first. */
@@ -87,11 +98,11 @@ export class MemberHealth {
   }
 
   sample(): void {
-    const { topology, fullDisks } = this.#options;
+    const { topology } = this.#options;
     const view = this.#options.view();
     const silent = silentIn(view);
     const specs = new Map(allGroups(topology).map((group) => [group.id, group]));
-    this.#fullMs = new Map(fullDisks().map((id) => [id, (this.#fullMs.get(id) ?? -sampleMs) + sampleMs]));
+    this.#timeFullDisks();
     this.#countOutages(view, silent);
     this.#episodes = view.groups.flatMap((seen) => this.#examine(specs.get(seen.group)!, seen, silent));
     this.#decided = new Map(view.groups.map(({ group, decided }) => [
@@ -99,10 +110,22 @@ export class MemberHealth {
       [...this.#decided.get(group) ?? [], decided].slice(-lagSamples),
     ]));
     this.#sick = [
-      ...[...this.#fullMs].map(([node, ms]): Sickness => ({ node, symptom: "disk-full", ms })),
+      ...this.#full.filter(({ isAcute }) => isAcute),
       ...[...this.#outages].filter(([, { count }]) => count >= outagesMin)
         .map(([node, { ms }]): Sickness => ({ node, symptom: "intermittent", ms })),
-      ...this.#episodes.filter(({ samples }) => samples * sampleMs > graceMs),
+      ...this.#episodes.filter(({ isAcute, samples }) => isAcute && samples * sampleMs > graceMs),
+    ];
+  }
+
+  #timeFullDisks(): void {
+    const nodes = this.#options.fullDisks();
+    this.#full = [
+      ...this.#full.filter(({ node }) => !nodes.includes(node)).flatMap(recovering),
+      ...nodes.map((node): Spell => ({
+        node,
+        symptom: "disk-full",
+        ...prolonged(this.#full.find((one) => one.node === node), sampleMs),
+      })),
     ];
   }
 
@@ -144,13 +167,29 @@ export class MemberHealth {
       const reached = hasVotes ? Math.min(member.voted, member.decided) : member.decided;
       const isMoving = before !== undefined && reached > before.reached;
       const symptom = symptomOf(member, seen, reached >= due ? null : isMoving ? "slow" : "stalled");
-      if (symptom === null) return [];
       const gap = seen.decided - reached;
+      if (symptom === null) return before === undefined ? [] : recovering({ ...before, reached, gap });
       const isCatchingUp = symptom === "slow" && gap < before!.gap;
-      const ms = before === undefined ? 0 : before.ms + (isCatchingUp ? 0 : sampleMs);
-      return { node, group: group.id, symptom, ms, samples: (before?.samples ?? 0) + 1, reached, gap };
+      const needsTransfer = member.decided < seen.trimmed && (!before?.isAcute || before.needsTransfer);
+      const spell = prolonged(
+        before,
+        isCatchingUp ? 0 : needsTransfer ? sampleMs / transferFactor : sampleMs,
+      );
+      const samples = (before?.samples ?? 0) + 1;
+      return { ...spell, node, group: group.id, symptom, samples, needsTransfer, reached, gap };
     });
   }
+}
+
+/** A lag shows only after some samples, so each that finds a symptom outweighs as many that do not. */
+function prolonged(before: Spell | undefined, byMs: Millis): Pick<Spell, "ms" | "isAcute" | "recoveryMs"> {
+  const recoveryMs = Math.min((before?.recoveryMs ?? 0) + lagSamples * sampleMs, recoveryMsMax);
+  return { ms: before === undefined ? 0 : before.ms + byMs, isAcute: true, recoveryMs };
+}
+
+function recovering<Kind extends Spell>(spell: Kind): Kind[] {
+  const [ms, recoveryMs] = [spell.ms + sampleMs, spell.recoveryMs - sampleMs];
+  return recoveryMs > 0 ? [{ ...spell, ms, recoveryMs, isAcute: false }] : [];
 }
 
 function symptomOf(

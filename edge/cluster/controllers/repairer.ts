@@ -4,7 +4,7 @@
  */
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
-import { groupName, type GroupSpec, metaId, newcomersOf } from "../../../core/topology.ts";
+import { allGroups, groupName, type GroupSpec, metaId, newcomersOf } from "../../../core/topology.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { replicaShortage } from "../../../services/call/replica_room.ts";
 import { lackText, type Shortage } from "../../../services/call/room.ts";
@@ -71,6 +71,9 @@ export class Repairer {
   readonly #reported = new Set<NodeId>();
   /** By group: the recent replacements that load may have caused. */
   readonly #backoffs = new Map<GroupId, { readonly count: number; leftMs: number }>();
+  /** The groups as of the last sample, with their members that load may have made sick. */
+  #strained: readonly { readonly group: GroupSpec; readonly node: NodeId }[] = [];
+  #version = 0;
 
   constructor(options: RepairerOptions) {
     this.#options = options;
@@ -121,6 +124,7 @@ export class Repairer {
     for (const [id, backoff] of this.#backoffs) {
       if ((backoff.leftMs -= sampleMs) <= 0) this.#backoffs.delete(id);
     }
+    this.#backOff(document);
     const led = silent.length === 0 && view.sick === undefined
       ? []
       : view.groups.filter(({ coordinates }) => coordinates !== 0);
@@ -148,7 +152,31 @@ export class Repairer {
 
   rest(): void {
     this.#silences.clear();
+    this.#strained = [];
     this.#options.reportRepairs?.([]);
+  }
+
+  /** Counts the replacements that load may have caused. Every voter does, since load also changes the coordinator. */
+  #backOff(document: ClusterDocument): void {
+    // This node may have committed a version that it has yet to adopt.
+    if (document.version < this.#version) return;
+    this.#version = document.version;
+    for (const { group, node } of this.#strained) {
+      if (!demoted(group, groupIn(document, group.id) ?? group).includes(node)) continue;
+      const count = (this.#backoffs.get(group.id)?.count ?? 0) + 1;
+      this.#backoffs.set(group.id, { count, leftMs: backoffMs });
+      // Without its role, the node may look healthy.
+      this.#avoid(node, (waitMsOf(document, group.id, node) ?? 0) * backoffFactor ** count);
+    }
+    const view = this.#options.view();
+    this.#strained = view.sick === undefined
+      ? []
+      : allGroups(document).flatMap((group) =>
+        membersOf(group).flatMap((node) => {
+          const sickness = sicknessOf(view, group.id, node);
+          return sickness !== undefined && mayBeLoad(sickness) ? { group, node } : [];
+        })
+      );
   }
 
   #avoid(node: NodeId, forMs: number): void {
@@ -209,6 +237,7 @@ export class Repairer {
       MARK: mark?.("repair: about to replace a member", next !== current && id !== metaId);
       return next;
     }, { actor: "automatic" });
+    this.#backOff(after);
     if (before !== undefined) this.#onCommitted(before, groupIn(after, id)!, troubles);
   }
 
@@ -225,12 +254,6 @@ export class Repairer {
     MARK: mark?.("repair: a silent voter of the configuration is being replaced", id === metaId);
     this.noteChange(before, was, is, silentIn(view()));
     const replaced = troubles.filter(({ node }) => demoted(was, is).includes(node));
-    for (const { node } of replaced.filter(mayBeLoad)) {
-      const count = (this.#backoffs.get(id)?.count ?? 0) + 1;
-      this.#backoffs.set(id, { count, leftMs: backoffMs });
-      // Without its role, the node may look healthy.
-      this.#avoid(node, (waitMsOf(before, id, node) ?? 0) * backoffFactor ** count);
-    }
     const symptom = replaced[0]?.symptom ?? "silent";
     onRepair?.({
       group: is.name,

@@ -7,7 +7,11 @@ import { knownHosts } from "../../../edge/cluster/controllers/known_hosts.ts";
 import { MemberHealth } from "../../../edge/cluster/controllers/member_health.ts";
 import { founded } from "./regional.ts";
 
-type State = Partial<MemberView> & { readonly isSilent?: boolean };
+type State = Partial<MemberView> & {
+  readonly isSilent?: boolean;
+  readonly isFull?: boolean;
+  readonly trimmed?: number;
+};
 
 /** The sickness of node 2 after 40 samples, before each of which the group decides ten entries. */
 function sicknessAfter(stateAt: (sample: number) => State): string {
@@ -17,7 +21,14 @@ function sicknessAfter(stateAt: (sample: number) => State): string {
     if (!isSilent) lastSeenAt = sample;
     const members = [{ node: 2, voting: true, voted: decided, decided, isDeaf: false, ...state }];
     return {
-      groups: [{ group: 1, coordinator: 1, acceptors: [1, 2, 3], decided, members }],
+      groups: [{
+        group: 1,
+        coordinator: 1,
+        acceptors: [1, 2, 3],
+        decided,
+        members,
+        trimmed: state.trimmed ?? 0,
+      }],
       peers: [{ node: 2, suspected: isSilent, lastSeenAt }],
     } as never;
   };
@@ -25,7 +36,7 @@ function sicknessAfter(stateAt: (sample: number) => State): string {
     self: 1,
     topology: founded({ fra: 3 }),
     view,
-    fullDisks: () => [],
+    fullDisks: () => stateAt(sample).isFull ? [2] : [],
     after: () => () => {},
   });
   for (; sample < 40; sample++) health.sample();
@@ -35,6 +46,14 @@ function sicknessAfter(stateAt: (sample: number) => State): string {
 test.each<[string, string, (sample: number) => State]>([
   ["is a little behind", "healthy", (at) => ({ decided: 980 + 10 * at })],
   ["has a disk that hangs", "stalled for 70 s", () => ({ voted: 1_000 })],
+  [
+    "has a disk that works for a moment in 12 s",
+    "stalled for 62 s",
+    (at) => ({ voted: 1_000 + 10 * (at - (at + 2) % 6) }),
+  ],
+  ["has room for a moment in 12 s", "disk-full for 76 s", (at) => ({ isFull: at % 6 > 0 })],
+  ["has room again", "healthy", (at) => ({ isFull: at < 39 })],
+  ["receives a state transfer", "stalled for 9 s", () => ({ decided: 0, trimmed: 500 })],
   ["loses ground", "slow for 72 s", (at) => ({ decided: at })],
   ["is catching up", "slow for 0 s", (at) => ({ decided: 20 * at })],
   ["receives nothing", "deaf for 78 s", () => ({ isDeaf: true })],

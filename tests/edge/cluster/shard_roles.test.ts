@@ -496,6 +496,14 @@ describe("a shard's coordinator", () => {
     expect(await after(2)).toBe("a1 c1 e1");
   });
 
+  test("waits longer too if its predecessor has replaced a slow member", async () => {
+    const { state, after } = keeperOf(sharded("a1 b1 c1 d1 e1", { replaceAfterMs: 60_000 }));
+    [state.coordinates, state.sick] = [0, [slow(2, 60_000)]];
+    await after(2);
+    [state.coordinates, state.document, state.sick] = [1, healed(state.document, [2]), [slow(4, 60_000)]];
+    expect(await after(2)).toBe("a1 c1 d1");
+  });
+
   test("borrows a node for a stalled member, but not for a slow one", async () => {
     const { state, after } = keeperOf(sharded("a1 b1 c1 d1 e1 f1", { replaceAfterMs: 60_000 }));
     state.sick = [slow(2, 60_000)];
