@@ -6,7 +6,7 @@ export const logsPerStep = 1_500;
 
 /** Yields the items in pages, one in each tick. `weigh`: how many logs an item counts as. */
 export async function* stepwise<T>(
-  { after }: Pick<Context, "after">,
+  context: Pick<Context, "after">,
   items: Iterable<T>,
   weigh: (item: T) => number = () => 1,
 ): AsyncGenerator<readonly T[], void> {
@@ -16,7 +16,11 @@ export async function* stepwise<T>(
     if ((weight += weigh(item)) < logsPerStep) continue;
     yield page;
     [page, weight] = [[], 0];
-    await new Promise<void>((resolve) => void after(0, resolve));
+    await nextTick(context);
   }
   if (page.length > 0) yield page;
+}
+
+export function nextTick({ after }: Pick<Context, "after">): Promise<void> {
+  return new Promise((resolve) => void after(0, resolve));
 }

@@ -15,13 +15,14 @@ import { catalogGroup, hasLeftFirstGroup } from "./catalog_calls.ts";
 import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import { type Found, orderAnywhere } from "./find.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
-import { sameRetention } from "../machines/log/retention.ts";
+import { piecesPerTrim, sameRetention } from "../machines/log/retention.ts";
 import { encodeSetRetention, type SetResult } from "../machines/log/retentions.ts";
 import { pause } from "../call/move_steps.ts";
 import { logsPerStep } from "../call/stepwise.ts";
 import { logsToCheck } from "./retention_pass.ts";
 import { isSweepDue, sweepTombstones } from "./sweep.ts";
 
+const repeatsMax = 32;
 const trimWithinMs = 2_000;
 /**
  * Once the oldest record exceeds the maximum age by this factor, records are trimmed individually, not by
@@ -138,7 +139,13 @@ export async function applyRetention(
     return !groups.every((id) => groupById(orderer.topology, id).learners.includes(coordinator));
   };
   let checked = 0;
-  for (const limited of logsToCheck(context, isTrimmer)) {
+  /** Logs that may have more to trim than one command frees. */
+  const again: Homed[] = [];
+  function* all(): Generator<Homed, void> {
+    yield* logsToCheck(context, isTrimmer);
+    yield* again;
+  }
+  for (const limited of all()) {
     if (++checked % logsPerStep === 0) await pause(context);
     const { name: stored, home } = limited;
     if (!isTrimmer(home)) continue;
@@ -161,7 +168,9 @@ export async function applyRetention(
       await listedRetentions(context, options, what);
       if (hasLeftFirstGroup(context)) await ready(context, hosted.replica, options, what);
       if (!sameRetention(retentionOf(context, limited), retention)) continue;
+      const isLarge = offset - hosted.machine.extent(stored).first >= piecesPerTrim;
       await trimFinished(context, limited, offset, options);
+      if (isLarge && again.length < repeatsMax) again.push(limited);
     } catch (error) {
       if (error instanceof CarillonError && ["timeout", "no-quorum"].includes(error.code)) stuck.add(home);
       // Its group may lack a quorum, or a record may be corrupt. That must not delay the other logs.

@@ -19,7 +19,10 @@ import type { LogMachine } from "../machines/log/machine.ts";
 import { encodePostpone } from "../machines/queue/command.ts";
 import type { QueueMachine, Running } from "../machines/queue/machine.ts";
 import type { Hosted } from "../replica/replicas.ts";
+import { logsPerStep } from "../call/stepwise.ts";
+import { queueNames } from "../machines/queue/state.ts";
 
+const concurrentLogs = 256;
 const duesMax = 2_000;
 /** How long other replicas hold their takes back, so that the coordinator's command comes first. */
 const holdMs = 2_000;
@@ -76,8 +79,9 @@ export class QueuePostponement {
     this.#awaited++;
     replica.at({ ...start, major }, () => {
       if (this.#isFollower) return void this.#context.after(holdMs, () => this.#awaited--);
-      this.#note(leap, until);
-      this.#awaited--;
+      const steps = this.#note(leap, until);
+      const step = (): void => void (steps.next().done ? this.#awaited-- : this.#context.after(0, step));
+      step();
     }, () => this.#awaited--);
   }
 
@@ -89,17 +93,31 @@ export class QueuePostponement {
     return coordinator !== orderer.self && groupById(orderer.topology, home).learners.includes(coordinator);
   }
 
-  #note({ since, from, to }: Leap, until: Stamp): void {
+  /** Yields between short steps. Takes wait until it has ended. */
+  *#note({ since, from, to }: Leap, until: Stamp): Generator<void, void> {
     const { machine } = this.#hosted;
-    for (const log of machine.logs()) {
+    const view = machine.view();
+    const owing: string[] = [];
+    let work = 0;
+    for (const log of queueNames(view)) {
+      if (++work > logsPerStep) {
+        work = 0;
+        yield;
+      }
       const owed = this.#owed.get(log) ?? [];
-      const running = machine.running(log, from);
+      const running = machine.running(log, from, view);
+      for (const { length } of running.values()) work += length / 10;
       if (running.size === 0) continue;
       owed.push({ since, until, micros: to - from, running });
       this.#owed.set(log, owed);
-      // The replica is about to apply a command. After a failure, the next take tries again and reports the error.
-      Promise.resolve().then(() => this.send(log)).catch(() => {});
+      owing.push(log);
     }
+    // The replica may be about to apply a command. After a failure, the next take tries again and reports the error.
+    Promise.resolve().then(async () => {
+      while (owing.length > 0) {
+        await Promise.allSettled(owing.splice(0, concurrentLogs).map((log) => this.send(log)));
+      }
+    });
   }
 
   async send(log: string, options?: CallOptions): Promise<void> {

@@ -3,7 +3,6 @@ import { expect, test } from "bun:test";
 import { CarillonError } from "../../core/errors.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
-import type { Backup } from "../../services/backup/backup.ts";
 import { Cluster } from "../harness/cluster.ts";
 
 test("a log that leaves a missing group after the position is listed as missing", () =>
@@ -68,7 +67,7 @@ async function inCluster(act: (cluster: Cluster) => Promise<void>): Promise<void
 }
 
 /** A backup at n1, which n2 refuses. `meanwhile` runs after the position, while the summary of group c is delayed. */
-async function backupWithoutN2(cluster: Cluster, meanwhile: () => Promise<void>): Promise<Backup> {
+async function backupWithoutN2(cluster: Cluster, meanwhile: () => Promise<void>) {
   const has = (bytes: Uint8Array, text: string): boolean => Buffer.from(bytes).includes(`"${text}"`);
   cluster.interceptPeerCalls(1, (send) =>
     async function* (to, request, ...rest) {
@@ -83,7 +82,7 @@ async function backupWithoutN2(cluster: Cluster, meanwhile: () => Promise<void>)
   const backup = await cluster.at(1).backup({ partial: true });
   backup.close();
   expect(backup.missing?.groups).toEqual(["b", "d"]);
-  return backup;
+  return { ...backup, logs: await Array.fromAsync(backup.logs) };
 }
 
 async function writeLog(cluster: Cluster, group: string): Promise<void> {

@@ -13,6 +13,9 @@ export interface Piece {
   readonly major: number;
 }
 
+/** One trim by retention frees at most this many pieces, which is about 1 GiB. */
+export const piecesPerTrim = 16_384;
+
 export function sameRetention(a: Retention | null, b: Retention | null): boolean {
   return a?.ageMs === b?.ageMs && a?.bytes === b?.bytes && a?.records === b?.records;
 }
@@ -35,9 +38,11 @@ export function firstKept(
   const enough = retention.bytes ?? Infinity;
   const byRecords = next - (retention.records ?? Infinity);
   let left = bytes;
-  for (const { first, payload, major } of pieces) {
+  let visited = 0;
+  for (const { first, count, payload, major } of pieces) {
+    if (visited++ === piecesPerTrim) return first;
     left -= payload;
-    if (major >= oldest && left < enough) return Math.max(first, byRecords);
+    if (major >= oldest && left < enough && first + count > byRecords) return Math.max(first, byRecords);
   }
   return next;
 }

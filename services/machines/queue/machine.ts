@@ -215,9 +215,10 @@ export class QueueMachine implements Machine {
   }
 
   /** By consumer, and the log's own delays under "". No list is empty. */
-  running(log: string, now: Micros): ReadonlyMap<string, readonly Running[]> {
-    const all = new Map([["", this.delayed(log, now).map(([offset, due]) => ({ offset, due, begun: 0 }))]]);
-    for (const [name, { open }] of this.of(log)) {
+  running(log: string, now: Micros, view: QueuesView = this.#state): ReadonlyMap<string, readonly Running[]> {
+    const delayed = delayedIn(view, log, this.#logs.extent(log).first, now);
+    const all = new Map([["", delayed.map(([offset, due]) => ({ offset, due, begun: 0 }))]]);
+    for (const [name, { open }] of consumersOf(view, log)) {
       const dues = Array.from(
         open,
         ([offset, { due, lease, settledAt }]) => ({ offset, due, begun: settledAt ?? lease }),

@@ -320,9 +320,14 @@ describe("logs follow their keys", () => {
   ) => [{ id: 1, keys: [{ from: "", to: cut }] }, { id: 2, keys: [{ from: cut, to: null }] }];
   const moved = (names: readonly string[], cut: string, rules: Rules = {}) => {
     const moves = [...planLogMoves(rules, shards(cut), new Map(names.map((name) => [name, 1])))]
-      .flatMap(({ selections }) => selections);
+      .flatMap((batch) => batch?.selections ?? []);
     return [moves.length, names.filter((name) => moves.some((selection) => selects(selection, name)))];
   };
+
+  test("in short steps", () => {
+    const homes = new Map(Array.from({ length: 4_000 }, (_, at) => [`a/${at}`, 1]));
+    expect([...planLogMoves({}, shards("m"), homes)]).toEqual([null, null]);
+  });
 
   test("with few prefixes", () => {
     const names = each((at) => at).map(keyOf);

@@ -4,7 +4,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Retention } from "../../../services/api.ts";
 import { type Amount, limits, retentionText } from "../../../services/log/amounts.ts";
 import { Catalog, encodeCreate, encodeRetain } from "../../../services/machines/log/catalog.ts";
-import { firstKept, type Piece } from "../../../services/machines/log/retention.ts";
+import { firstKept, type Piece, piecesPerTrim } from "../../../services/machines/log/retention.ts";
 import { Reader, Writer } from "../../../services/memory/bytes.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 import { failure } from "../../harness/failure.ts";
@@ -208,3 +208,12 @@ test("records are trimmed individually from a run that spans a long time", async
   await a!.applyRetention(timeOf(499) + 1_001, () => 1);
   expect(await a!.log("l").info()).toMatchObject({ first: 500, next: 500, bytes: 0 });
 });
+
+test.each([{ records: 1 }, { bytes: 1 }, { ageMs: 1 }])(
+  "one trim frees a bounded number of runs: %j",
+  (retention) => {
+    const next = 2 * piecesPerTrim;
+    const pieces = Array.from({ length: next }, (_, first) => ({ first, count: 1, payload: 1, major: 0 }));
+    expect(firstKept({ pieces, bytes: next, next }, retention, 1e6)).toBe(piecesPerTrim);
+  },
+);

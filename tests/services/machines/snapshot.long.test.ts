@@ -139,7 +139,8 @@ function log(): Subject {
   const { machine } = holder;
   const home = (random: Prng) => ({ name: `log-${random.below(12)}`, home: 1 });
   return {
-    snapshot: (position) => holder.snapshot(position),
+    // Loading an earlier version adds items, so its bytes would differ afterwards.
+    snapshot: (position) => holder.snapshot(position, true, true),
     restore: (...checkpoint) => holder.restore(...checkpoint),
     async digest() {
       const logs = [...Array(12).keys()].map((n) => `log-${n}`).concat("every").map(async (name) => {

@@ -47,6 +47,7 @@ import {
 } from "../../regions/balance/survey.ts";
 import type { NodeUsage, UsageRequest } from "../../regions/balance/usage.ts";
 import { Windows } from "../../regions/balance/windows.ts";
+import { nextTick, stepwise } from "../../../../services/call/stepwise.ts";
 
 /** Only tests and the simulator change these. */
 export interface BalanceTuning {
@@ -111,7 +112,8 @@ class Memory {
   /** Their number when keys last moved from or to each shard. */
   readonly movedAt = new Map<GroupId, number>();
   /** The log moves that have yet to start. `due`: they have to be planned. */
-  logs: { readonly planned: Region; readonly batches: Iterator<LogBatch, void> } | "due" | null = "due";
+  logs: { readonly planned: Region; readonly batches: Iterator<LogBatch | null, void> } | "due" | null =
+    "due";
   /** Why the last plan had no move, and the document that it was for. */
   stuck: { readonly verdict: Verdict; readonly version: number; readonly hadEmpty: boolean } | null = null;
 }
@@ -404,9 +406,11 @@ export class Balancer {
       const homes = await this.#logHomes({ ...region, groups: movable });
       pass = { planned: region, batches: planLogMoves(policy, movable, homes) };
     }
-    const { done, value: batch } = pass.batches.next();
-    memory.logs = done ? null : "due";
-    if (done) return false;
+    memory.logs = null;
+    let batch;
+    while ((batch = pass.batches.next().value) === null) await nextTick(this.#options);
+    if (batch === undefined) return false;
+    memory.logs = "due";
     MARK: mark?.("balance: logs follow their keys");
     const changes = batch.selections.map((selection) =>
       startLogMoves(selection, [batch.source], groupName(document, batch.target))
@@ -447,8 +451,13 @@ export class Balancer {
   }
 
   async #logHomes({ groups }: Region): Promise<LogHomes> {
-    const logs = (await this.#options.logs()).filter(({ home }) => groups.some(({ id }) => id === home));
-    return new Map(logs.map(({ name, home }) => [plainName(name), home]));
+    const homes = new Map<string, GroupId>();
+    for await (const logs of stepwise(this.#options, await this.#options.logs())) {
+      for (const { name, home } of logs) {
+        if (groups.some(({ id }) => id === home)) homes.set(plainName(name), home);
+      }
+    }
+    return homes;
   }
 
   #obstacle({ document, policy }: Region): Verdict | null {

@@ -10,6 +10,7 @@ import { isPlacedLikeKey } from "../../../../services/log/placement.ts";
 import type { LogSelection } from "../../../../services/log/selection.ts";
 import { prefixRange } from "../../document/prefixes.ts";
 import type { Rules } from "./pieces.ts";
+import { logsPerStep } from "../../../../services/call/stepwise.ts";
 
 const failuresSuffix = defaultFailures("");
 const selectionsAtOnce = 32;
@@ -41,20 +42,33 @@ export function shardByName(
 
 /**
  * Moves that take every stray log to its shard, and no other log. Few prefixes cover many logs, but tenants that have a
- * range each need one each. So a batch is computed only when it is needed.
+ * range each need one each. So a batch is computed only when it is needed. Yields null between short steps.
  */
-export function* planLogMoves(rules: Rules, shards: readonly Owner[], homes: LogHomes): Generator<LogBatch> {
+export function* planLogMoves(
+  rules: Rules,
+  shards: readonly Owner[],
+  homes: LogHomes,
+): Generator<LogBatch | null, void> {
   // Most logs are where they belong, which takes one search to see.
   const sources = new Set<GroupId>();
+  let visited = 0;
   for (const [name, home] of homes) {
+    if (++visited % logsPerStep === 0) yield null;
     if (sources.has(home)) continue;
     const isHome = !name.endsWith(failuresSuffix) &&
       rangeAt(shards.find(({ id }) => id === home)!.keys, name);
     if (!isHome && (shardByName(rules, shards, homes, name) ?? home) !== home) sources.add(home);
   }
   for (const source of sources) {
-    const names = [...homes.keys()].filter((name) => homes.get(name) === source).sort();
-    const owners = names.map((name) => shardByName(rules, shards, homes, name));
+    const [names, owners]: [string[], (GroupId | undefined)[]] = [[], []];
+    for (const [name, home] of homes) {
+      if (++visited % logsPerStep === 0) yield null;
+      if (home !== source) continue;
+      // The catalog lists them in order, except for dead-letter logs.
+      const at = names.findLastIndex((other) => other < name) + 1;
+      names.splice(at, 0, name);
+      owners.splice(at, 0, shardByName(rules, shards, homes, name));
+    }
     for (const target of shards.filter(({ id }) => id !== source)) {
       let selections: LogSelection[] = [];
       for (const selection of selectionsOf(names, (at) => owners[at] === target.id, target)) {
