@@ -20,15 +20,21 @@ import { catalogGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
 const logsPerCommand = 200;
 /** The groups share `tombstonesMax`, but a sweep visits all logs, and must stay rare. */
 const sharesMax = 20;
+/** Deleting logs is the remedy for a full node, so it must free their memory soon. */
+const urgentTombstones = 100;
 const what = (): string => "free the tombstones of deleted logs";
 
 /** The tombstones that the last sweep had to leave. */
 const leftOver = new WeakMap<LogMachine, number>();
 
-export function isSweepDue({ replicas, orderer, limits, upgraded }: Context, home: GroupId): boolean {
+export function isSweepDue(
+  { replicas, orderer, limits, upgraded, keySpace }: Context,
+  home: GroupId,
+): boolean {
   const { machine } = replicas.logs.get(home)!;
   const share = limits.tombstonesMax / Math.min(orderer.topology.groups.length, sharesMax);
-  return machine.tombstones - (leftOver.get(machine) ?? 0) >= share && upgraded.reached(5);
+  return machine.tombstones - (leftOver.get(machine) ?? 0) >=
+      (keySpace.isShort ? Math.min(share, urgentTombstones) : share) && upgraded.reached(5);
 }
 
 export async function sweepTombstones(context: Context, home: GroupId): Promise<void> {

@@ -21,6 +21,7 @@ import { closedAfterEach } from "../../harness/services_cluster.ts";
 import { sampledKeys, sizeIn } from "../../../services/backup/copies.ts";
 import { KeyHashes } from "../../../services/backup/key_hashes.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
+import { isSweepDue } from "../../../services/log/sweep.ts";
 
 const start = closedAfterEach(afterEach);
 const apply = (machine: Machine, command: Uint8Array): unknown =>
@@ -139,4 +140,12 @@ test("a backup omits a swept log that a stale catalog lists, and a creation keep
   apply(catalog, encodeRehome(1, [{ name: "swept", moves: 0 }]));
   expect(await failure(a.log("swept").create())).toMatchObject({ code: "in-progress" });
   expect(catalog.find("swept")?.name).toBe("swept");
+});
+
+test("a full node makes a sweep due early", () => {
+  const { context } = start({ nodes: 1 }).services[0]!;
+  for (let n = 0; n < 100; n++) context.replicas.log(1).machine.delete(`log-${n}`);
+  const isDue = (isShort: boolean) =>
+    isSweepDue({ ...context, keySpace: { ...context.keySpace, isShort } }, 1);
+  expect([false, true].map(isDue)).toEqual([false, true]);
 });

@@ -217,3 +217,26 @@ test("a status and the start of a checkpoint visit no idle queue, and deleting q
   apply(logs, encodeDeleteLog({ name: "b", home: 1 }));
   expect([queues.heldBytes, queues.stats().unfinished]).toEqual([0, 0]);
 });
+
+test("the items of version 5 keep their bytes", () => {
+  const { logs, catalog, retentions, moves, apply } = group(50_000);
+  const step = { number: 0, settled: 0, epoch: 0, after: { major: 0, group: 0, minor: 0 }, other: 2 };
+  apply(logs, encodeBegin({ name: "a", home: 1 }, 9));
+  apply(catalog, encodeCreate("a", 1, false));
+  apply(retentions, encodeSetRetention("a", { ageMs: 1, bytes: 2, records: 3 }, false));
+  apply(moves, encodeStep(opAssign, { ...step, logs: [{ name: "b", moves: 1 }] }));
+  apply(logs, encodeExempt([{ name: "c", home: 1 }]));
+  apply(logs, encodeSweep([{ name: "d", home: 1 }], 4));
+  const { files, files: { newest } } = logs;
+  expect(Array.from({ length: newest.count }, (_, item) => {
+    newest.locate(item, files);
+    return Buffer.from(files.bytes.subarray(files.at + 2, files.at + newest.size(item))).toString("hex");
+  })).toEqual([
+    "50016109000000000000",
+    "51016101000000000000",
+    "520161010000000000000200000000000003000000000000",
+    "5301620100000000000003000000000000",
+    "54022363",
+    "54012304000000000000",
+  ]);
+});
