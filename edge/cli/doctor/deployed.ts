@@ -15,7 +15,7 @@ const commands: readonly (readonly [byHand: RegExp, deployed: string])[] = [
     "carillon rollout up --add MACHINE   (for a new region: carillon rollout add-region REGION)",
   ],
   [/carillon upgrade finish$/, "carillon rollout finish"],
-  [/carillon cert [\w.-]+$/, "carillon rollout renew"],
+  [/carillon cert (?!--)[\w.-]+$/, "carillon rollout renew"],
 ];
 
 export function forDeployment(finding: Finding, deployment: Deployment | undefined): Finding {

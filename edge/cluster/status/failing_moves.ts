@@ -3,7 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import type { UnmetReason } from "../document/unmet.ts";
 
-/** Lost races and elections pass sooner. A step that has not failed for as long has ended, or runs at another node. */
+/** Lost races and elections pass sooner. A step that has not been tried for as long has ended, or runs at another node. */
 const failingMs: Millis = 30_000;
 
 export class FailingMoves {
@@ -12,6 +12,7 @@ export class FailingMoves {
     string,
     { readonly since: Millis; readonly lastAt: Millis; readonly code: string }
   >();
+  readonly #running = new Set<string>();
 
   constructor(mono: () => Millis) {
     this.#mono = mono;
@@ -19,6 +20,7 @@ export class FailingMoves {
 
   /** Settles like `attempt`. */
   async watch(step: string, attempt: Promise<void>): Promise<void> {
+    this.#running.add(step);
     try {
       await attempt;
       this.#steps.delete(step);
@@ -28,6 +30,8 @@ export class FailingMoves {
       const now = this.#mono();
       this.#steps.set(step, { since: this.#steps.get(step)?.since ?? now, lastAt: now, code });
       throw error;
+    } finally {
+      this.#running.delete(step);
     }
   }
 
@@ -36,7 +40,7 @@ export class FailingMoves {
     const now = this.#mono();
     const ages = new Map<string, Millis>();
     for (const [step, { since, lastAt, code }] of this.#steps) {
-      if (now - lastAt > failingMs) this.#steps.delete(step);
+      if (now - lastAt > failingMs && !this.#running.has(step)) this.#steps.delete(step);
       else if (lastAt - since >= failingMs && !ages.has(code)) ages.set(code, now - since);
     }
     return Array.from(ages, ([code, ageMs]) => ({

@@ -2,9 +2,11 @@
 import { expect, test } from "bun:test";
 import { reasonOf } from "../../../core/reasons.ts";
 import { parseTopology } from "../../../core/topology.ts";
+import { certificateFindings } from "../../../edge/cli/doctor/certificates.ts";
 import { forDeployment } from "../../../edge/cli/doctor/deployed.ts";
 import { warning } from "../../../edge/cli/doctor/findings.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { heldUpgrade } from "../../../edge/cluster/status/goals.ts";
 import { machineFrom } from "../../../edge/runtime/machine.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
@@ -25,6 +27,16 @@ test("a remedy keeps its region", () => {
   const finding = warning("", "", "add one: carillon nodes invite NODE --region 'eu west' --host HOST");
   expect([forDeployment(finding, "container").remedy, forDeployment(finding, undefined).remedy])
     .toEqual(["add one: carillon rollout up --add MACHINE --region 'eu west'", finding.remedy]);
+});
+
+test("a rollout renews certificates and finishes an upgrade, but does not turn TLS on", () => {
+  const findings = [
+    ...certificateFindings([{ name: "n1", certificateExpiresAtMs: 1 }], 2),
+    warning("", "", heldUpgrade(4).next!),
+    warning("", "", "see: carillon cert --help"),
+  ];
+  expect(findings.map((one) => forDeployment(one, "systemd").remedy!.split("carillon ")[1]))
+    .toEqual(["rollout renew", "rollout finish", "cert --help"]);
 });
 
 test("under systemd, nothing advises to start or invite a node by hand", async () => {

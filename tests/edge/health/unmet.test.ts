@@ -7,6 +7,7 @@ import type { Report } from "../../../edge/cli/doctor/findings.ts";
 import { inferredList } from "../../../edge/cli/doctor/unmet.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { UnmetReason } from "../../../edge/cluster/document/unmet.ts";
+import { FailingMoves } from "../../../edge/cluster/status/failing_moves.ts";
 import { bounded, mergedGoals } from "../../../edge/cluster/status/unmet_list.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { heldAtLevel } from "../../harness/held.ts";
@@ -123,4 +124,17 @@ test("many goals of one kind hide no other", () => {
     "tenant-cut",
     "repair-blocked",
   ]]);
+});
+
+test("a move whose attempts fail slowly is reported until they end", async () => {
+  let now = 0;
+  const moves = new FailingMoves(() => now);
+  for (const reported of [0, 0, 1]) {
+    const attempt = moves.watch("copy", Promise.reject(new CarillonError("timeout", ""))).catch(() => {});
+    now += 60_000;
+    expect(moves.goals("n1")).toHaveLength(reported);
+    await attempt;
+  }
+  now += 60_000;
+  expect(moves.goals("n1")).toEqual([]);
 });
