@@ -30,5 +30,18 @@ export function savedLayout(config: ClusterConfig): Layout {
     ...rest
   } = config;
   const members = config.nodes.filter(({ state }) => state !== "invited");
-  return { ...rest, nodes: members.map(({ name, region }) => ({ name, region })) };
+  return {
+    ...rest,
+    nodes: members.map(({ name, region }) => ({ name, region })),
+    groups: rest.groups.map(withoutSurvival),
+    ...rest.regions && { regions: rest.regions.map(withoutSurvival) },
+    ...rest.global && { global: withoutSurvival(rest.global) },
+  };
+}
+
+/** It tells which nodes were up, and is no part of the layout. */
+function withoutSurvival<Placed extends { readonly survival?: unknown }>(
+  { survival: _, ...rest }: Placed,
+): Omit<Placed, "survival"> {
+  return rest;
 }

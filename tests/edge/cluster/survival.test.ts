@@ -8,6 +8,7 @@ import { majorityOf, weakening } from "../../../edge/cluster/document/weakening.
 import { describe } from "../../../edge/health/event.ts";
 import { founded, nodeCalled } from "./regional.ts";
 import { replaceAfterMs, startShards } from "./repairing.ts";
+import { savedLayout } from "../../../edge/backups/file/layout.ts";
 
 type Shards = Awaited<ReturnType<typeof startShards>>;
 
@@ -69,6 +70,7 @@ test("three hosts are serviced in turn, and the first stays away beyond replaceA
   await cluster.sleep(3_000);
   const [meta, survival] = [cluster.metaVoters(), () => cluster.config().regions![0]!.survival];
   expect(survival()).toEqual({ nodes: 1, hosts: 1, regions: 0 });
+  expect(JSON.stringify(savedLayout(cluster.config()))).not.toContain("survival");
   cluster.kill("b1", "b2");
   await cluster.reaches(/^a1 a2 b1 c1$/);
   await cluster.sleep(2_000);
