@@ -49,7 +49,16 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
       // The limit on clients' backups does not apply: the schedule takes each part once at a time.
       const take: ScheduleOptions["take"] = (options = {}) =>
         backupFile((options) => carillon.backup(options), nowMs, sources, options);
-      schedule = new Schedule({ ...node, plan, ca, nowMs, shiftMs: () => shiftMs(health), take });
+      const commandLevel = async (): Promise<number> => (await carillon.status()).commandLevel ?? 0;
+      schedule = new Schedule({
+        ...node,
+        plan,
+        ca,
+        nowMs,
+        shiftMs: () => shiftMs(health),
+        take,
+        commandLevel,
+      });
     },
     status: () => schedule && { ...schedule.status(), isEncrypted: plan.recipients.length > 0 },
     state: () => schedule?.state() ?? {},

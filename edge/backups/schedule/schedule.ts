@@ -49,6 +49,7 @@ export interface ScheduleOptions {
   readonly nowMs: () => number;
   /** How far that is ahead of the cluster's time, which once was wrong (docs/operating/clocks.md). */
   readonly shiftMs: () => number;
+  readonly commandLevel: () => Promise<number>;
   readonly tell: (event: Happening) => void;
   /** `plan.ca`, as PEM. */
   readonly ca: string | undefined;
@@ -423,7 +424,8 @@ export class Schedule {
     const series = this.#series = await this.#ledger.series(this.#series);
     this.#searching ??= this.#warnOfOtherSeries();
     const restores = everyMs > soonMs ? restoresIn(topology) : null;
-    if (restores !== null) {
+    // Nodes of earlier releases would not store their parts.
+    if (restores !== null && await this.#options.commandLevel() >= 5) {
       this.#afterRestoreMs = await this.#ledger.dueAfter(
         restores,
         Math.ceil(nowMs() / 1_000) * 1_000 + noticeMs,
@@ -431,7 +433,8 @@ export class Schedule {
     }
     const complete = await this.#ledger.complete();
     this.#lastAtMs = Math.max(this.#lastAtMs, complete[0] ?? 0);
-    const oldestMs = complete[keep - 1] ?? 0;
+    // The restore may have been a mistake, so its backup displaces no earlier one.
+    const oldestMs = complete.filter((ms) => ms !== this.#afterRestoreMs)[keep - 1] ?? 0;
     const held = this.#holds.map(({ loss }) => loss);
     if (oldestMs <= this.#expiredBeforeMs && lossesIn(topology).every((loss) => isAfter(held, loss))) return;
     const holds = this.#holds = await this.#ledger.hold(nowMs);
