@@ -1,9 +1,11 @@
 /** What ordinary work costs as one durable node fills up. */
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
+import process from "node:process";
 import { type Carillon, CarillonError, open } from "../../mod.ts";
 import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { until } from "../../tests/harness/until.ts";
+import { run as runProgram } from "../../tools/release/run.ts";
 import { flag, parseFlags } from "../command/flags.ts";
 import { executableOf, lastRelease } from "../compare/builds.ts";
 import { callAll } from "../load/callers.ts";
@@ -69,7 +71,7 @@ const builds = new Map<string, readonly string[]>([
   ["this", options.binary === undefined ? builtCommand() : [await executableOf(options.binary)]],
 ]);
 if (options.against !== "none") builds.set(options.against, [await executableOf(options.against)]);
-const [sizeRows, removalRows]: [string[][], string[][]] = [[], []];
+const [sizeRows, taskRows]: [string[][], string[][]] = [[], []];
 
 for (const shape of options.only) {
   for (const [build, command] of builds) {
@@ -77,6 +79,7 @@ for (const shape of options.only) {
       (error: unknown) => {
         if (!(error instanceof CarillonError)) throw error;
         printLine(`${shape}, ${build}: ${error.message}`);
+        if (build === "this") process.exitCode = 1;
       },
     );
   }
@@ -93,7 +96,7 @@ printTable([
   "start s",
   "MiB after it",
 ], sizeRows);
-printTable(["removal", "count", "build", "CPU s", "step ms"], removalRows);
+printTable(["task", "count", "build", "CPU s", "step ms"], taskRows);
 
 async function measure(shape: Shape, build: string, command: readonly string[]): Promise<void> {
   await using full = await start(command);
@@ -103,7 +106,11 @@ async function measure(shape: Shape, build: string, command: readonly string[]):
   let stored = 0;
   for (const keys of options.keys) {
     const size = shape === "logs" ? Math.ceil(keys / 5) : keys;
-    await write(size - stored, (n) => shapes[shape](full.client, stored + n));
+    await measureTask(
+      [`fill, ${shape}`, count(size), build],
+      full,
+      () => write(size - stored, (n) => shapes[shape](full.client, stored + n)),
+    );
     stored = size;
     const [micros, ratios, steps, starts]: [number[], number[], number[], number[]] = [[], [], [], []];
     for (let run = 0; run < options.runs; run++) {
@@ -126,9 +133,15 @@ async function measure(shape: Shape, build: string, command: readonly string[]):
       ],
     ]);
   }
+  if (build !== "this") return;
+  await measureTask(
+    [`backup, ${shape}`, count(stored), build],
+    full,
+    () => runProgram([...command, "backup", "save", `${full.data}.carillon`, "--url", full.url]),
+  );
   if (shape === "logs") return;
-  await measureRemoval([`deleteRange, ${shape}`, count(stored), build], full, async () => {
-    const { deleted } = await full.client.kv.deleteRange({ prefix: "account/" }, patient);
+  await measureTask([`deleteRange, ${shape}`, count(stored), build], full, async () => {
+    const { deleted } = await full.client.kv.deleteRange({ prefix: "account/" });
     if (deleted !== stored) {
       throw new Error(`Cannot measure: ${deleted} of ${stored} keys were left to delete`);
     }
@@ -146,7 +159,7 @@ async function measureExpiry(build: string, command: readonly string[]): Promise
     (n) => kv.put(`account/${id(n)}`, value, { ...patient, ttlMs: Math.max(1_000, endsAtMs - Date.now()) }),
   );
   const left = (await kv.count({ prefix: "account/", ...patient })).count;
-  await measureRemoval(["expiry", count(left), build], node, async () => {
+  await measureTask(["expiry", count(left), build], node, async () => {
     await Bun.sleep(Math.max(0, endsAtMs - Date.now()));
     while ((await kv.scan({ prefix: "account/", limit: 1, ...patient })).entries.length > 0) {
       await Bun.sleep(500);
@@ -154,14 +167,14 @@ async function measureExpiry(build: string, command: readonly string[]): Promise
   });
 }
 
-async function measureRemoval(
+async function measureTask(
   title: readonly string[],
   { url, server }: Node,
-  remove: () => Promise<void>,
+  task: () => Promise<unknown>,
 ): Promise<void> {
   const seconds = cpuMeter(server.pids[0]!);
-  const stepMs = await longestStepMs(url, server.pids[0]!, remove);
-  addRow(removalRows, [...title, seconds().toFixed(1), count(stepMs)]);
+  const stepMs = await longestStepMs(url, server.pids[0]!, task);
+  addRow(taskRows, [...title, seconds().toFixed(1), count(stepMs)]);
 }
 
 async function probe(nodes: readonly Node[]): Promise<void> {

@@ -1,7 +1,7 @@
 /** Measures the longest step of a node's event loop from outside. */
 import { join } from "node:path";
 
-/** In CPU time, so that other processes add nothing. It may count two consecutive steps as one. */
+/** In CPU time, so that other processes add nothing. It may join two steps, or miss the first 10 ms of one. */
 export async function longestStepMs(
   url: string,
   pid: number,

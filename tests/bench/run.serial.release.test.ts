@@ -103,6 +103,12 @@ test("the size case probes, restarts and empties a node", async () => {
     ..."size --only sessions,expiry --keys 2000 --puts 1000 --runs 1 --against none".split(" "),
   );
   const measured = rows.filter((row) => row[2] === "this");
-  expect(measured.map(([data]) => data)).toEqual(["sessions", "deleteRange, sessions", "expiry"]);
+  expect(measured.map(([data]) => data)).toEqual([
+    "sessions",
+    "fill, sessions",
+    "backup, sessions",
+    "deleteRange, sessions",
+    "expiry",
+  ]);
   expect(Number(measured[0]![7])).toBeGreaterThan(0);
 }, 120_000);
