@@ -116,7 +116,7 @@ async function run(kind: Kind, row: string[]): Promise<void> {
       cluster,
     );
     printLine(
-      `${kind}: ${refusal?.message ?? "no refusal for memory"} [${
+      `${kind}: ${refusal?.message.replace(/"[^"]{60,}"/g, '"…"') ?? "no refusal for memory"} [${
         kindsText((await client.status()).memory!.stateBytes!)
       }]`,
     );
@@ -129,7 +129,7 @@ async function run(kind: Kind, row: string[]): Promise<void> {
     // A running replica keeps its old state until it has loaded the new one.
     async transfer(): Promise<string> {
       const [large, seen] = [new Uint8Array(512 << 10), third.output.length];
-      for (let count = 320; count < 6_000; count *= 2) {
+      for (let count = 208; count < 6_000; count *= 2) {
         third.signal("SIGSTOP");
         const overwrite = () => withRetries(() => client.kv.put("filler", large, patient));
         await measured("overwriting", cluster, () => callAll(count, overwrite, 4));

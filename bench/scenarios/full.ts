@@ -43,17 +43,17 @@ export const fills = {
     }),
   logs: (client) =>
     untilRefused(1, 128, async () => {
-      const log = client.log(randomName());
+      const log = client.log(randomName().padEnd(128, "l"));
       await log.create(patient);
       await log.append(value, patient);
     }),
-  /** Several times as many as a group keeps. */
+  /** More than a group keeps. */
   tombstones: (client) =>
     untilRefused(1, 128, async () => {
       const log = client.log(randomName().padEnd(128, "t"));
       await log.create(patient);
       await log.delete(patient);
-    }, 50_000),
+    }, 30_000),
   consumers: (client) =>
     untilRefused(64, 64, (n) => {
       const consumers = Array.from({ length: 64 }, () => crypto.randomUUID());
@@ -73,7 +73,7 @@ export const fills = {
       await log.appendAll(records, { ...patient, delayMs: dayMs });
     }),
   ranges: (client) =>
-    untilRefused(1, 64, () => client.place(`${randomName().padEnd(200, "r")}/`, "second", patient)),
+    untilRefused(1, 64, () => client.place(`${randomName().padEnd(500, "r")}/`, "second", patient)),
   /** The second group stops while transactions arrive. */
   async parked(client, { nodes: [, second] }) {
     const large = new Uint8Array(512 << 10);

@@ -1,7 +1,7 @@
 /** Enforces a node's memory budget while it runs, and reports its use. */
 import type { MemoryStatus, StateBytes } from "../../services/api/status.ts";
 import { sharedBytes } from "../../services/call/key_space.ts";
-import { heldBytes } from "../../services/replica/held.ts";
+import { blockedBytes, heldBytes } from "../../services/replica/held.ts";
 import type { Services } from "../../services/services.ts";
 import { CounterTrimmer } from "../../services/dispatch/txn/counter_trimmer.ts";
 import type { Admission } from "../access/admission.ts";
@@ -22,6 +22,11 @@ export interface NodeMemoryOptions extends Pick<ResolvedOptions, "self" | "topol
   readonly log: (message: string) => void;
 }
 
+/**
+ * Commands that wait for a lost region have this many times the room of the other parked ones, apart from it, so that writes
+ * among healthy groups continue. Further commands for that region fail before they are parked.
+ */
+const blockedFactor = 4;
 /** Pressure can come and go several times a second. */
 const noticeEveryMs = 60_000;
 
@@ -46,7 +51,12 @@ export class NodeMemory {
       measure: () => {
         const state = this.#measure();
         if (state.counters > budget.counterBytes) trimmer.trim(services().context, budget.counterBytes);
-        return state;
+        if (state.parked < budget.parkedBytes / 2) return state;
+        const blocked = Math.min(
+          blockedBytes(services().context.replicas),
+          blockedFactor * budget.parkedBytes,
+        );
+        return { ...state, parked: state.parked - blocked };
       },
       commandLevel: () => services().commandLevel(),
       send: (to, message) => node.link?.send({ to, message }),

@@ -98,6 +98,7 @@ export interface HomeCommand {
   readonly group: GroupId;
   readonly bytes: Uint8Array;
   readonly identity: Uint8Array;
+  readonly isAdmitted?: boolean | undefined;
   readonly what: () => string;
   readonly options: IdempotentOptions | undefined;
 }

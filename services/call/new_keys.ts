@@ -4,16 +4,13 @@ import type { GroupId } from "../../core/ids.ts";
 import { start } from "../../core/position.ts";
 import { metaId } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
-import { headerBytes, keyedBit, logService, readKey } from "../machines/command.ts";
+import { headerBytes, keyedBit, readKey } from "../machines/command.ts";
 import { Reader } from "../memory/bytes.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Context } from "./context.ts";
 import { growthOf } from "./growth.ts";
 import { type FullIndex, indexFull } from "./key_space.ts";
 import { ready } from "./ready.ts";
-
-/** Begins the idempotency key of an append that is part of settling a job, which a full node must allow. */
-export const deadLetterKeyPrefix = "dead-letter ";
 
 interface Proposed {
   /** With `keyedBit` if the bytes have an idempotency key. */
@@ -48,10 +45,17 @@ export function refuseGrowth(
 }
 
 /** Like `refuseGrowth`, for one group's part of another node's command. */
-export function refusalOfGrowth(context: Context, replica: Replica, part: Uint8Array): CarillonError | null {
+export function refusalOfGrowth(
+  context: Context,
+  replica: Replica,
+  part: Uint8Array,
+): Promise<CarillonError | undefined> | null {
   if (!context.keySpace.isShort) return null;
-  const full = fullFor(context, replica, { service: part[0]!, group: replica.home, bytes: part }, true);
-  return full && indexFull("write to several groups", full);
+  const what = (): string => "write to several groups";
+  const command = { service: part[0]!, group: replica.home, bytes: part.slice(), what, options: undefined };
+  return refuseGrowth(context, command, true)?.then(() => undefined, (error: CarillonError) =>
+    // Another delegate may be able to catch up.
+    "fullNode" in error.facts ? error : undefined) ?? null;
 }
 
 function fullFor(
@@ -68,7 +72,6 @@ function fullFor(
   if (keyed !== null) {
     // A retry must get the result of its first attempt. A lookup at the start of time evicts no record.
     if (parking.holderOf(keyed.key) || idempotency.find(keyed, { ...start, group }).length > 0) return null;
-    if (header === logService + keyedBit && keyed.key.startsWith(deadLetterKeyPrefix)) return null;
   }
   const [service, bodyAt] = [header % keyedBit, reader.at];
   const willPark = (): boolean =>

@@ -33,6 +33,8 @@ export interface Command {
   readonly hasCommitVotes?: boolean;
   /** The bytes that identify the request under its idempotency key. Default: `bytes`. */
   readonly identity?: Uint8Array;
+  /** A full node must allow it, because it completes a call: it settles a job, or sets up a new log. */
+  readonly isAdmitted?: boolean | undefined;
   readonly what: () => string;
   readonly options: IdempotentOptions | undefined;
 }
@@ -162,10 +164,10 @@ function keyFreed(
   }) ?? null;
 }
 
-function send<T>(context: Context, command: Command, parts: number, hasRoom = false): Promise<T> {
-  if (context.keySpace.isShort && !hasRoom) {
+function send<T>(context: Context, command: Command, parts: number): Promise<T> {
+  if (context.keySpace.isShort && !command.isAdmitted) {
     const checking = refuseGrowth(context, command, isMultiGroup(command));
-    if (checking !== null) return checking.then(() => send(context, command, parts, true));
+    if (checking !== null) return checking.then(() => send(context, { ...command, isAdmitted: true }, parts));
   }
   const { what, options, service, group, groups, awaited, bytes, partOf } = command;
   const { orderer, limits, outages, requests, commit, restoreGate } = context;

@@ -5,7 +5,7 @@ import { type Command, order } from "./order.ts";
 import { peerCall } from "./peers/operations.ts";
 
 /** A command in the form in which it is sent to another node. */
-export interface Step extends Pick<Command, "group" | "service" | "bytes" | "identity"> {
+export interface Step extends Pick<Command, "group" | "service" | "bytes" | "identity" | "isAdmitted"> {
   /** Completes "Cannot …". */
   readonly what: string;
   /** See `Calling`. Not sent. */

@@ -11,16 +11,14 @@
  * The replicated state is in services/machines/parking.
  */
 import { assert } from "../../core/assert.ts";
-import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis } from "../../core/ids.ts";
 import { keyedBit, stamp } from "../machines/command.ts";
 import { roundedMs } from "../phases.ts";
 import type { Orderer } from "../replica/orderer.ts";
-import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
 import type { Requests } from "../replica/requests.ts";
 import { Courier } from "./courier.ts";
-import { Delegate } from "./delegate.ts";
+import { Delegate, type DelegateOptions } from "./delegate.ts";
 import type { Codec } from "./notes.ts";
 import { Proposer } from "./proposer.ts";
 import { Resolver, type ResolverOptions } from "./resolver.ts";
@@ -36,8 +34,7 @@ export interface CommitOptions extends Pick<ResolverOptions, "readSynced"> {
   /** For this and the next, see `ResolverOptions`. */
   readonly commitsKept: number;
   readonly hasLevel3: () => boolean;
-  /** Why a part must not be ordered in the replica's group; null if it may. */
-  readonly refusal: (replica: Replica, part: Uint8Array) => CarillonError | null;
+  readonly refusal: DelegateOptions["refusal"];
 }
 
 export interface MultiGroupCommand {

@@ -28,7 +28,14 @@ export interface DelegateOptions {
   readonly requests: Pick<Requests, "closed">;
   readonly replicas: Pick<Replicas, "replicaOf">;
   readonly resolver: Pick<Resolver, "announceAbsent">;
-  readonly refusal: (replica: Replica, part: Uint8Array) => CarillonError | null;
+  /**
+   * Why a part must not be ordered in the replica's group; null if it may. With a promise this attempt is not ordered, and
+   * the entry node makes another unless the promise gives an error.
+   */
+  readonly refusal: (
+    replica: Replica,
+    part: Uint8Array,
+  ) => CarillonError | Promise<CarillonError | undefined> | null;
 }
 
 /** Takes the place of a refused command, so that the others of its batch keep their timestamps. Replicas skip it. */
@@ -107,7 +114,10 @@ export class Delegate {
     if (timing === null) return results.forEach((result) => this.#sendMissed(result));
     const payloads = part.payloads.map((payload, index) => {
       const error = refusal(replica, payload);
-      if (error !== null) this.#sendMissed(results[index]!, error);
+      if (error instanceof Promise) {
+        error.then((found) => this.#options.requests.closed || this.#sendMissed(results[index]!, found))
+          .catch((unexpected) => orderer.report(unexpected));
+      } else if (error !== null) this.#sendMissed(results[index]!, error);
       return error === null ? payload : placeholder;
     });
     if (payloads.every((payload) => payload === placeholder)) return;

@@ -61,7 +61,7 @@ function orderForLog<R extends { readonly kind: string }>(
   const { service, group, bytes, identity, what, options } = command;
   if (peers.isNeeded && !peers.has(group) && peers.isReady) {
     const step = { service, group, bytes, what: what(), ...identity !== bytes && { identity } };
-    return orderAt<R>(context, step, true, options);
+    return orderAt<R>(context, command.isAdmitted ? { ...step, isAdmitted: true } : step, true, options);
   }
   replicas.log(group);
   return order<R>(context, command);

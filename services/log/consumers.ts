@@ -23,10 +23,12 @@ export async function createConsumers(
   log: Homed,
   names: readonly string[],
   options: CallOptions | undefined,
+  isNewLog = false,
 ): Promise<void> {
   for (const name of names) {
     await orderAnywhere<QueueResult>(context, plainName(log.name), {
       service: queueService,
+      isAdmitted: isNewLog,
       encode: () => encodeCreateConsumer(log.name, name),
       what: () => `create consumer "${name}" of log "${plainName(log.name)}"`,
       options: { ...options, generation: generationOf(log.name) },

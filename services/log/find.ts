@@ -195,6 +195,8 @@ export function hasArrived({ replicas }: Context, { name, home, moved }: Homed):
 export interface LogCommand {
   /** The log service, or another one of the same replica. */
   readonly service?: number;
+  /** See `Command`. */
+  readonly isAdmitted?: boolean | undefined;
   readonly encode: (log: Homed) => Uint8Array;
   readonly what: () => string;
   readonly options: (IdempotentOptions & GenerationOptions) | undefined;
@@ -236,13 +238,21 @@ export async function orderAnywhere<R extends { readonly kind: string } = LogRes
 export function orderIn<R extends { readonly kind: string } = LogResult>(
   context: Context,
   log: Homed,
-  { service = logService, encode, what, options }: LogCommand,
+  { service = logService, encode, isAdmitted, what, options }: LogCommand,
 ): Promise<Reply<Exclude<R, BadRequest>>> {
   const bytes = encode(log);
   const identity = log.moved === undefined || options?.idempotencyKey === undefined
     ? bytes
     : encode(asCreated(log));
-  return context.anywhere.orderForLog<R>({ service, group: log.home, bytes, identity, what, options });
+  return context.anywhere.orderForLog<R>({
+    service,
+    group: log.home,
+    bytes,
+    identity,
+    isAdmitted,
+    what,
+    options,
+  });
 }
 
 function isRefusal(result: { readonly kind: string }): result is Refusal {

@@ -6,7 +6,6 @@ import { errorFrom, extended } from "../../core/reasons.ts";
 import { groupName } from "../../core/topology.ts";
 import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { deadLetterKeyPrefix } from "../call/new_keys.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
 import { followingRedirects } from "../call/peers/redirects.ts";
 import { areShards } from "../call/residency.ts";
@@ -199,8 +198,9 @@ async function failApart(
     const append = (): Promise<unknown> =>
       orderAnywhere(context, failures, {
         encode: (log) => encodeAppend([log], deadLettersOf(disposition), null),
+        isAdmitted: true,
         what: () => `dead-letter a record of log "${ref.log}"`,
-        options: { ...options, idempotencyKey: deadLetterKeyPrefix + toBase64Url(binaryBytes(hash)) },
+        options: { ...options, idempotencyKey: `dead-letter ${toBase64Url(binaryBytes(hash))}` },
       }).catch((error: unknown) => {
         // An earlier attempt has appended it with another reason.
         if (!(error instanceof CarillonError) || error.code !== "key-reused") throw error;

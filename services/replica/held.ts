@@ -3,6 +3,7 @@ import type { GroupId } from "../../core/ids.ts";
 import type { KeyRange } from "../../core/key_ranges.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
 import type { StateBytes } from "../api/status.ts";
+import { heldBytesOf } from "../machines/parking/parked.ts";
 import type { Hosted, Replicas } from "./replicas.ts";
 
 /** A range is in the configuration, its stored form and the routing table, and each change copies the lists. */
@@ -33,6 +34,14 @@ export function heldBytes(replicas: Replicas, topology: Topology, hasDisk: boole
       ({ files }) => files.newest.liveBytes + sum(files.full, ({ liveBytes }) => liveBytes),
     ),
   };
+}
+
+/** The part of `parked` that waits for groups that do not respond. This visits every parked command. */
+export function blockedBytes({ all }: Replicas): number {
+  return sum(
+    all,
+    ({ parking }) => sum(parking.all, (parked) => parked.blockedBy === null ? 0 : heldBytesOf(parked)),
+  );
 }
 
 /** What another replica of the group would need for its logs and queues. */

@@ -104,7 +104,7 @@ export async function createLog(
   const log: Found = { ...listed, ...context.replicas.log(result.home) };
   // Consumers must exist before a new retention policy applies. An existing policy is only compared.
   const hadRetention = retentionOf(context, log) !== null;
-  if (!hadRetention) await createConsumers(context, log, consumers, rest);
+  if (!hadRetention) await createConsumers(context, log, consumers, rest, isNew);
   if (retention !== null) {
     await retainCreated(context, name, retention, log, isNew, rest).catch((error) => {
       throw isNew ? halfCreated(name, error) : error;

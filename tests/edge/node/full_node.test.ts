@@ -1,5 +1,5 @@
 /** What a cluster refuses when one node is full of each kind of state, and what continues. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
@@ -8,15 +8,16 @@ import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 
 /**
- * Node `small` has a share of 1 MiB. It replicates `main` with `large`. Node `other` has only the group of the keys from
- * `x` on.
+ * Node `small` has a share of 1 MiB. It replicates `main` with `large`. Node `other` has only the group of the keys that
+ * begin with `x`.
  */
 async function start(options: ClusterOptions = {}): Promise<Cluster> {
   const topology = parseTopology({
     nodes: [{ name: "large" }, { name: "small" }, { name: "other" }],
     groups: [
       { name: "main", acceptors: ["large"], learners: ["large", "small"], keys: [{ from: "", to: "x" }] },
-      { name: "rest", acceptors: ["other"], learners: ["other"], keys: [{ from: "x" }] },
+      { name: "rest", acceptors: ["other"], learners: ["other"], keys: [{ from: "x", to: "y" }] },
+      { name: "near", acceptors: ["large"], learners: ["large"], keys: [{ from: "y" }] },
     ],
   });
   const cluster = await Cluster.start(withMeta(topology), {
@@ -111,6 +112,22 @@ test("every node refuses growth of a full replica, also after its restart, until
   expect((await cluster.node("other").txn().put("new", "").put("x/new", "").commit()).ok).toBe(true);
 });
 
+test("a delegate that is behind catches up before it takes a key for a new one", async () => {
+  // Node `other` delegates to `small`, which learns of writes much later than their caller.
+  await using cluster = await start({
+    delayMs: (from, to) => from !== to && (from === 1 || to === 1) ? 80 : 0,
+  });
+  const write = (key: string) => cluster.node("other").txn().put(key, "").put("x/any", "").commit();
+  using _noDelegate = spyOn(cluster.at("large").context.orderer.multiGroup, "timing").mockReturnValue(null);
+  await write("warm");
+  await fillKeys(cluster);
+  // Like a write that was in flight when the node became full.
+  using _ = spyOn(cluster.at("large").context.keySpace, "fullIndexOf").mockReturnValue(null);
+  expect(await failureOf(write("new"))).toMatchObject(refused("keys"));
+  await cluster.node("large").kv.put("new", "");
+  expect((await write("new")).ok).toBe(true);
+});
+
 test("etcd clients get etcd's error for a full store, and their leases are renewed and expire", async () => {
   await using cluster = await start();
   const { etcdUrl, kv } = cluster.node("large");
@@ -139,10 +156,20 @@ test("unfinished jobs fill a node, and their queue can still be drained", async 
   await using cluster = await start();
   const log = cluster.node("large").log("jobs");
   await log.create({ consumers: ["idle", "c0", "c1", "c2", "c3", "c4", "c5"] });
+  await cluster.node("large").log("apart").create({ group: "main" });
+  await cluster.node("large").log("apart").append("job");
+  expect((await cluster.carillon("large", ["log", "move", "rest", "apart"])).code).toBe(0);
   for (let n = 0; n < 8; n++) await log.appendAll(Array(1_000).fill("job"));
   const failure = await fill(cluster, 1, (n) => log.consumer(`c${n % 6}`).take({ limit: 1_000 }));
   expect(failure).toMatchObject({ ...refused("queues", "overloaded"), retryable: true });
   expect(await failureOf(log.append("job"))).toMatchObject(refused("queues"));
+  expect(await failureOf(log.append("job", { idempotencyKey: "dead-letter 1" }))).toMatchObject(
+    refused("queues"),
+  );
+  const apart = cluster.node("other").log("apart").consumer("worker");
+  expect((await apart.settle({ fail: [(await apart.take()).jobs[0]!.id], failures: "jobs" })).lost).toEqual(
+    [],
+  );
   for (const offset of [0, 1]) {
     const { jobs } = await log.consumer("idle").take({ limit: 1_000 });
     expect(jobs.map((job) => job.offset)).toEqual([offset]);
@@ -151,6 +178,17 @@ test("unfinished jobs fill a node, and their queue can still be drained", async 
   for (const name of ["c0", "c1", "c2"]) await log.consumer(name).forget();
   await cluster.sleep(400);
   await log.append("job");
+});
+
+test("a log is created with all of its consumers, or not at all", async () => {
+  await using cluster = await start();
+  const consumers = Array.from({ length: 64 }, (_, n) => long("c", n, 128));
+  const failure = await fill(
+    cluster,
+    16,
+    (n) => cluster.node("small").log(`queue${n}`).create({ group: "main", consumers }),
+  );
+  expect(failure).toMatchObject(refused("queues"));
 });
 
 test("placed prefixes stop at half of the share, and can still return", async () => {
@@ -187,7 +225,7 @@ test("a node without a disk refuses more data, but not its replacement", async (
   await kv.put("short", value);
 });
 
-test("parked commands refuse further ones until they are decided", async () => {
+test("parked commands refuse further ones until they are decided or blocked", async () => {
   await using cluster = await start({
     delayMs: (from, to) => from !== to && (from === 3 || to === 3) ? 60 : 0,
   });
@@ -201,6 +239,9 @@ test("parked commands refuse further ones until they are decided", async () => {
   expect(await failureOf(write(1, 1))).toMatchObject(refused("parked", "overloaded"));
   expect(await failureOf(node.kv.put("a/0", ""))).toMatchObject(refused("parked", "overloaded"));
   await node.kv.put("unrelated", "");
+  await cluster.sleep(3_000);
+  expect((await stateOf(cluster)).parked).toBeGreaterThan(512 << 10);
+  expect((await node.txn().put("a/healthy", "").put("y/healthy", "").commit()).ok).toBe(true);
   heal();
   await first;
   await until("nothing is parked", async () => (await stateOf(cluster)).parked === 0);
