@@ -347,17 +347,19 @@ export function nodeNamed(call: Call, { nodes }: Directory, name: string): Deplo
     call.fail(`there is no node ${name}; the directory lists ${namesOf(nodes)}`);
 }
 
-/** The nodes of this machine, or else this node. `movedTo`: where an earlier run of the command may have put some of them. */
+/** The node with this name, or else the nodes of this machine. `movedTo`: where an earlier run of the command may have put some of them. */
 export function nodesCalled(
   call: Call,
   directory: Directory,
   name: string,
   movedTo?: string,
 ): readonly DeployNode[] {
+  const own = directory.nodes.find((node) => node.name === name);
+  if (own !== undefined) return [own];
   const named = nodesNamed(directory.nodes, name);
   // A move changes a node's host, but not the name that it has from its first machine.
   const isMoving = (node: DeployNode): boolean =>
-    node.host === name || hostOf(node) === movedTo && node.name.replace(/-[a-z]$/, "") === name;
+    hostOf(node) === movedTo && node.name.replace(/-[a-z]$/, "") === name.replace(/^host:/, "");
   const nodes = directory.nodes.filter((node) =>
     named.includes(node) || movedTo !== undefined && isMoving(node)
   );

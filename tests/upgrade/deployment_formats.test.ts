@@ -1,13 +1,16 @@
-/** Reads the files that rollouts of 0.3.0 keep in a deployment directory, and on its machines. */
+/** Reads the files that rollouts of 0.3.0 and 0.4.0 keep in a deployment directory, and on its machines. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { rebuiltIn } from "../../edge/cli/deploy/added.ts";
+import { extended, rebuiltIn } from "../../edge/cli/deploy/added.ts";
+import type { Cluster } from "../../edge/cli/deploy/cluster.ts";
 import type { DeployNode, Plan } from "../../edge/cli/deploy/platform.ts";
 import { dataPath } from "../../edge/cli/deploy/systemd.ts";
 import { Directory } from "../../edge/cli/rollout/directory.ts";
+import { layoutIn } from "../../edge/cli/rollout/file_layout.ts";
 import { Seen } from "../../edge/cli/rollout/seen.ts";
 import { SystemdDriver } from "../../edge/cli/rollout/systemd.ts";
+import { installedOn } from "../../edge/cli/rollout/versions.ts";
 import { Workspace } from "../../edge/cli/rollout/workspace.ts";
 
 const path = join(import.meta.dir, "../data/deployment_0.3.0");
@@ -15,6 +18,21 @@ const path = join(import.meta.dir, "../data/deployment_0.3.0");
 test("the nodes that a restore has rebuilt", () => {
   const text = readFileSync(join(path, "added.toml"), "utf8");
   expect(rebuiltIn({ path, text })).toEqual(["sin-1", "sin-2"]);
+});
+
+test("the nodes that a rollout has removed", () => {
+  const text = readFileSync(join(path, "../deployment_0.4.0/added.toml"), "utf8");
+  const cluster = { nodes: [{ name: "fra-1" }, { name: "fra-2" }], regions: [], tls: { files: null } };
+  expect(extended(cluster as unknown as Cluster, { path, text }).nodes.map(({ name }) => name)).toEqual([
+    "fra-2",
+    "fra-5",
+  ]);
+});
+
+test("the earlier layouts in a receipt", () => {
+  const files = new Map([["receipt", readFileSync(join(path, "../deployment_0.4.0/receipt"))]]);
+  const { applied, ignored } = installedOn({} as DeployNode, files, new Map()).receipt!;
+  expect([applied, ignored].map((texts) => layoutIn(texts!)!.regions[0]!.policy.shards)).toEqual([2, 1]);
 });
 
 test("the roles that an interrupted restore has yet to set", async () => {

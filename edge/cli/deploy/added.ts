@@ -54,7 +54,7 @@ export function withNodes(
   { listed = [] }: Cluster,
   nodes: readonly DeployNode[],
 ): string {
-  let text = before ?? `${heading}\n`;
+  let text = before?.replace(/\r\n?/g, "\n") ?? `${heading}\n`;
   for (const node of nodes) {
     const { name } = node;
     const old = listed.find((one) => one.name === name);

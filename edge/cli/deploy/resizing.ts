@@ -18,9 +18,10 @@ export interface NewMachines {
   readonly count?: number | undefined;
 }
 
-/** The nodes of the machine with this name or address, or else the node with this name. */
+/** The nodes of the machine with this name or address, or else the node with this name. `host:NAME` is never a node. */
 export function nodesNamed(nodes: readonly DeployNode[], name: string): readonly DeployNode[] {
-  const hosted = nodes.filter((node) => node.host === name || hostOf(node) === name.toLowerCase());
+  const machine = name.replace(/^host:/, "");
+  const hosted = nodes.filter((node) => node.host === machine || hostOf(node) === machine.toLowerCase());
   const own = nodes.find((node) => node.name === name);
   return own === undefined || hosted.includes(own) && own.host !== undefined ? hosted : [own];
 }

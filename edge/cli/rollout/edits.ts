@@ -31,12 +31,15 @@ export interface Edit {
   readonly commands: readonly Words[];
   /** Why a rollout does not apply it. */
   readonly obstacle?: string;
+  /** Nodes that still read the file would look for keys in the wrong group. */
+  readonly hidesKeys?: true;
   /** Restarts apply it too, until the cluster stores its configuration. `preferred`: that keeps the file in charge. */
   readonly byRestart?: "possible" | "preferred";
 }
 
 const none = "none";
 const fixed = "it cannot change once the cluster stores its configuration";
+const unclaimed = "a rollout moves data only to a region whose table names it";
 const deletion = "a rollout removes nothing because its table is missing";
 
 /** In the order in which they must be applied. */
@@ -153,6 +156,7 @@ function groupEdits(before: FileLayout, file: FileLayout, config: ClusterConfig)
       obstacle: fixed,
     };
     if (old === undefined && now === undefined) {
+      if (group.spans.length > 0) return [refused];
       const { acceptors: _, learners, ...rest } = settable;
       const commands = [
         ["groups", "add", name, ...flagsOf({ acceptors: group.acceptors, ...learners && { learners } })],
@@ -190,12 +194,14 @@ function keyEdits(before: FileLayout, file: FileLayout, config: ClusterConfig): 
   };
   const keysOf = (...owners: Owner[]): readonly KeyRange[] =>
     normalized(owners.flatMap(groupsOf).flatMap((name) => named(config.groups, name)?.keys ?? []));
-  // An added region gets its prefix with its policy.
-  const targets = file.owners.filter(({ name }) =>
-    !named(file.regions, name)?.isAdded || named(before.regions, name) && named(config.regions, name)?.policy
-  );
+  const targets = file.owners.flatMap((owner) => {
+    if (!named(file.regions, owner.name)?.isAdded) return [owner];
+    if (!named(config.regions, owner.name)?.policy) return [];
+    // An added region gets its first prefix with its policy.
+    const given = named(before.regions, owner.name) ? [] : owner.claims.slice(0, 1);
+    return [{ ...owner, keys: given.reduce(withoutRange, owner.keys) }];
+  });
   const sources = before.owners.filter((one) => isGlobal(one) || named(file.owners, one.name));
-  const isReordered = before.regions.length > 0 && before.regions[0]!.name !== file.regions[0]?.name;
   return targets.flatMap((target) => {
     const owned = keysOf(target);
     return sources.filter(({ name }) => name !== target.name).flatMap((source) =>
@@ -217,11 +223,7 @@ function keyEdits(before: FileLayout, file: FileLayout, config: ClusterConfig): 
               cluster: holders.map(({ name }) => name).join(" and ") || titleOf(source),
             }],
             commands: [moveOf(range, source, target)],
-            ...isReordered && prefix === null &&
-              {
-                obstacle:
-                  "the first region owns all keys without a prefix, and another order of the tables does not move them",
-              },
+            ...!covers(normalized(target.claims), range) && { obstacle: unclaimed, hidesKeys: true },
           };
         })
     );

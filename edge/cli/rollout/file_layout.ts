@@ -23,6 +23,8 @@ export interface Owner {
   readonly name: string;
   readonly group: string;
   readonly keys: readonly KeyRange[];
+  /** The ranges that its table names. The first region also owns all that no table names. */
+  readonly claims: readonly KeyRange[];
 }
 
 export interface FileLayout {
@@ -118,6 +120,9 @@ function parseLayout({ config, added }: LayoutTexts): FileLayout {
         name: policyOf(topology, id)?.name ?? name,
         group: name,
         keys,
+        claims: first.length > 0 && policyOf(topology, id)?.name === first[0]!.name
+          ? claimsOf(first[0]!)
+          : keys,
       })),
     ),
   };
@@ -137,16 +142,17 @@ function policyFrom(region: RegionInput): Omit<RegionPolicy, "group"> {
 
 /** As in one file, a longer prefix of another owner takes precedence. */
 function withAddedOwner(owners: readonly Owner[], region: RegionInput): readonly Owner[] {
-  const { name, group = name, prefixes = [defaultPrefix(name)], keys: ranges = [] } = region;
-  const claims = [...prefixes.map(prefixRange), ...ranges.map(({ from = "", to = null }) => ({ from, to }))];
+  const { name, group = name } = region;
+  const claims = claimsOf(region);
   const nested = owners.flatMap(({ keys }) => keys)
     .filter((range) => prefixOf(range) !== null && claims.some((claim) => contains(claim, range)));
   const keys = nested.reduce(withoutRange, normalized(claims));
-  return [...owners.map((one) => ({ ...one, keys: keys.reduce(withoutRange, one.keys) })), {
-    name,
-    group,
-    keys,
-  }];
+  const others = owners.map((one) => ({ ...one, keys: keys.reduce(withoutRange, one.keys) }));
+  return [...others, { name, group, keys, claims }];
+}
+
+function claimsOf({ name, prefixes = [defaultPrefix(name)], keys = [] }: RegionInput): KeyRange[] {
+  return [...prefixes.map(prefixRange), ...keys.map(({ from = "", to = null }) => ({ from, to }))];
 }
 
 function unlessInvalid<T>(parse: () => T): T | null {

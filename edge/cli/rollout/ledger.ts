@@ -18,7 +18,7 @@ import { differInPoliciesOnly, layoutIn, type LayoutTexts } from "./file_layout.
 import { levelOf } from "./levels.ts";
 import { allOf } from "./lock.ts";
 import { releaseIn } from "../deploy/release.ts";
-import type { Ledger, Previous, Rollout } from "./rollout.ts";
+import type { Layouts, Ledger, Previous, Rollout } from "./rollout.ts";
 import { Seen, stateDirectory, wasReplaced } from "./seen.ts";
 import { isUnreachable, type Survey } from "./survey.ts";
 import { certificateHolder } from "./systemd.ts";
@@ -51,8 +51,6 @@ export interface LedgerOptions {
   driverIn(directory: string): Promise<Driver>;
 }
 
-type Layouts = ReturnType<NonNullable<Ledger["layouts"]>>;
-
 /** Those that have the executable, or name its image. */
 const releaseFiles = [executableFile, "Dockerfile", kustomizationFile];
 
@@ -66,7 +64,7 @@ export class DirectoryLedger implements Ledger {
   #members: readonly DeployNode[] = [];
   #installed: readonly Installed[] = [];
   #receipt: Receipt | null = null;
-  #layouts: Layouts = null;
+  #layouts: Layouts | null = null;
 
   constructor(workspace: Workspace, options: LedgerOptions) {
     this.#workspace = workspace;
@@ -99,13 +97,20 @@ export class DirectoryLedger implements Ledger {
     }
     const applied = lastApplied(this.#installed, this.#own);
     const [before, file] = [applied && layoutIn(applied), layoutIn(textsOf(this.#own))];
-    this.#layouts = before && file &&
-      { before, file, isEdited: JSON.stringify(before) !== JSON.stringify(file) };
+    const { receipt, recorded } = newestOf(this.#installed) ?? {};
+    this.#layouts = before && file && {
+      before,
+      file,
+      isEdited: JSON.stringify(before) !== JSON.stringify(file),
+      attempted: receipt?.applied ? layoutIn(textsOf(recorded!)) : null,
+      ignored: receipt?.ignored ? layoutIn(receipt.ignored) : null,
+    };
     if (rollout.isDryRun) return;
     const origin = { by: hostName(), at: new Date().toISOString(), commit: await seen.commit() };
     this.#receipt = {
       ...receiptFor(this.#own, this.#installed, origin),
       ...this.#layouts?.isEdited && { applied: applied! },
+      ignored: receipt?.ignored,
     };
     await this.#remember(rollout, this.#installed.flatMap(({ recorded, versions }) => [recorded, versions]));
   }
@@ -128,13 +133,16 @@ export class DirectoryLedger implements Ledger {
     if (this.#members.every((node) => this.#recorded.has(node))) await this.#remember(rollout, [], true);
   }
 
-  layouts(): Layouts {
+  layouts(): Layouts | null {
     return this.#layouts;
   }
 
-  async markApplied(rollout: Rollout): Promise<void> {
-    if (this.#receipt?.applied === undefined) return;
-    this.#receipt = { ...this.#receipt, serial: this.#receipt.serial + 1, applied: undefined };
+  async markApplied(rollout: Rollout, hasIgnored: boolean): Promise<void> {
+    const receipt = this.#receipt;
+    if (receipt === null) return;
+    const ignored = hasIgnored ? receipt.ignored ?? receipt.applied : undefined;
+    if (receipt.applied === undefined && ignored === receipt.ignored) return;
+    this.#receipt = { ...receipt, serial: receipt.serial + 1, applied: undefined, ignored };
     const nodes = [...this.#recorded];
     this.#recorded.clear();
     await this.record(rollout, nodes);

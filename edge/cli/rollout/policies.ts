@@ -5,13 +5,25 @@ import { printable } from "../../util/escape.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { carryOut, preview } from "./cluster_change.ts";
 import { driftOf, type Edit, editsOf } from "./edits.ts";
+import type { FileLayout } from "./file_layout.ts";
 import { type Rollout, rolloutLine } from "./rollout.ts";
 import { type Survey, troubleOf } from "./survey.ts";
 import { quote } from "./workspace.ts";
 
-/** Throws if an edit cannot take effect, or would undo a runtime change. */
+/** Throws if an edit would undo a runtime change, or hide keys. */
 export function checkEdits(rollout: Rollout, found: Survey): void {
-  if (found.config?.version) refuseHarm(rollout, outstanding(rollout, found), "No node was changed");
+  const edits = outstanding(rollout, found);
+  if (found.config?.version) return refuseConflicts(rollout, edits, "No node was changed");
+  const hiding = edits.find(({ hidesKeys }) => hidesKeys);
+  if (
+    hiding === undefined || found.responding.every(({ name }) => troubleOf(found.seen.get(name)) !== null)
+  ) return;
+  throw errorFrom("check-failed", {
+    action: "apply an edit",
+    text: `the nodes would not find the keys: ${valuesOf(hiding.differences)}`,
+    remark: ". No node was changed. Undo the edit, or move the data first",
+    next: lineOf(rollout, hiding),
+  });
 }
 
 /**
@@ -49,38 +61,60 @@ export async function applyFirstEdits(rollout: Rollout, found: Survey): Promise<
   return true;
 }
 
-/** Follows the restarts and invitations, because a policy may need the new release, the new nodes, or a quorum. */
-export async function applyEdits(rollout: Rollout, first: Survey): Promise<void> {
+/**
+ * Follows the restarts and invitations, because a policy may need the new release, the new nodes, or a quorum. Returns the
+ * edits that are not in effect.
+ */
+export async function applyEdits(rollout: Rollout, first: Survey): Promise<readonly string[]> {
   const layouts = rollout.ledger.layouts?.();
-  if (!layouts) return;
+  if (!layouts) return [];
+  const { before, file, attempted, ignored } = layouts;
   const found = layouts.isEdited ? await rollout.look() : first;
-  if (found.config === null) return;
+  const { config } = found;
   const edits = outstanding(rollout, found);
-  if (found.config.version > 0) {
-    refuseHarm(rollout, edits, "The edit was not applied");
-    for (const drift of driftOf(layouts.before, layouts.file, found.config)) {
-      const values = drift.differences.map(({ key, file, cluster }) =>
-        `${key} = ${cluster} (the file has ${file})`
-      );
-      rollout.say(
-        printable(`keeping the cluster's ${values.join(", ")}. To use the file's: ${lineOf(rollout, drift)}`),
-      );
-    }
-    await apply(rollout, edits, found.responding[0]!);
-  } else if (edits.length > 0) return;
-  await rollout.ledger.markApplied?.(rollout);
+  if (config === null || config.version === 0 && edits.length > 0) return [];
+  refuseConflicts(rollout, edits, "The edit was not applied");
+  for (const drift of config.version === 0 ? [] : driftOf(before, file, config)) {
+    const values = drift.differences.map(({ key, file, cluster }) =>
+      `${key} = ${cluster} (the file has ${file})`
+    );
+    rollout.say(
+      printable(`keeping the cluster's ${values.join(", ")}. To use the file's: ${lineOf(rollout, drift)}`),
+    );
+  }
+  await apply(rollout, edits.filter(({ obstacle }) => obstacle === undefined), found.responding[0]!);
+
+  const since = (earlier: FileLayout | null): Edit[] =>
+    earlier === null
+      ? []
+      : editsOf(earlier, file, config).filter((edit) => !keysOf(edits).includes(edit.differences[0]!.key));
+  const blocked = [...edits, ...since(ignored)].filter(({ obstacle }) => obstacle !== undefined);
+  // The operator may have made the same change by hand, so it is not undone.
+  const left = [...blocked, ...since(attempted)];
+  for (const edit of left) {
+    const { obstacle = "an unfinished rollout may have applied the earlier edit", commands, differences } =
+      edit;
+    const remedy = commands.length === 0 ? "" : `. To apply it: ${lineOf(rollout, edit)}`;
+    rollout.say(
+      printable(`warning: an edit is not applied, because ${obstacle}: ${valuesOf(differences)}${remedy}`),
+    );
+  }
+  await rollout.ledger.markApplied?.(rollout, blocked.length > 0);
+  return keysOf(left);
 }
 
-/** For rollouts with another purpose. They leave the edits to the next `up`. */
-export async function deferEdits(rollout: Rollout): Promise<void> {
-  if (!rollout.ledger.layouts?.()?.isEdited) return;
+/** For rollouts with another purpose. They leave the edits to the next `up`, and return them. */
+export async function deferEdits(rollout: Rollout): Promise<readonly string[]> {
+  const layouts = rollout.ledger.layouts?.();
+  if (!layouts?.isEdited) return [];
   const found = await rollout.look();
-  const keys = outstanding(rollout, found).flatMap(({ differences }) => differences.map(({ key }) => key));
+  const keys = keysOf(outstanding(rollout, found));
   if (keys.length > 0) {
     rollout.say(
       printable(`warning: the edit of ${keys.join(", ")} waits for: ${rolloutLine(rollout.records, "up")}`),
     );
-  } else if (found.config !== null) await rollout.ledger.markApplied?.(rollout);
+  } else if (found.config !== null) await rollout.ledger.markApplied?.(rollout, layouts.ignored !== null);
+  return keys;
 }
 
 /** `policies`: the node runs on the directory's files, except for tables that it ignores because the configuration `isStored`. */
@@ -116,24 +150,28 @@ async function apply(rollout: Rollout, edits: readonly Edit[], via: DeployNode):
   }
 }
 
-function refuseHarm(rollout: Rollout, edits: readonly Edit[], state: string): void {
-  for (const edit of edits) {
-    const { differences, obstacle, commands } = edit;
-    const named = differences.filter(({ before, cluster }) => obstacle !== undefined || before !== cluster);
-    if (named.length === 0) continue;
-    const values = named.map(({ key, before, file, cluster }) =>
-      `${key} is ${file} in the file and ${cluster} in the cluster${
-        before === cluster ? "" : `, and was ${before} at the last rollout`
-      }`
-    );
-    const remedy = obstacle === undefined ? "Put the cluster's value into the file" : "Undo the edit";
+function refuseConflicts(rollout: Rollout, edits: readonly Edit[], state: string): void {
+  for (const edit of edits.filter(({ obstacle }) => obstacle === undefined)) {
+    const conflicts = edit.differences.filter(({ before, cluster }) => before !== cluster);
+    if (conflicts.length === 0) continue;
     throw errorFrom("check-failed", {
       action: "apply an edit",
-      text: printable(`${obstacle ?? "it conflicts with a change at runtime"}: ${values.join("; ")}`),
-      remark: `. ${state}. ${remedy}${commands.length === 0 ? "" : ", or change the cluster first"}`,
-      next: commands.length === 0 ? rolloutLine(rollout.records, "up --dry-run") : lineOf(rollout, edit),
+      text: `it conflicts with a change at runtime: ${valuesOf(conflicts)}`,
+      remark: `. ${state}. Put the cluster's value into the file, or change the cluster first`,
+      next: lineOf(rollout, edit),
     });
   }
+}
+
+function valuesOf(differences: Edit["differences"]): string {
+  return differences.map(({ key, before, file, cluster }) => {
+    const earlier = before === cluster ? "" : `, and was ${before} at the last rollout`;
+    return printable(`${key} is ${file} in the file and ${cluster} in the cluster${earlier}`);
+  }).join("; ");
+}
+
+function keysOf(edits: readonly Edit[]): string[] {
+  return [...new Set(edits.flatMap(({ differences }) => differences.map(({ key }) => printable(key))))];
 }
 
 function lineOf({ records }: Rollout, { commands }: Edit): string {

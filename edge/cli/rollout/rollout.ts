@@ -49,6 +49,17 @@ export interface Records extends Pick<Plan, "label" | "nodes" | "regions"> {
 /** Calls `use` with a driver that installs the files that a node had before this rollout. */
 export type Previous = (use: (driver: Driver) => Promise<void>) => Promise<void>;
 
+export interface Layouts {
+  /** The one that was last applied, and the directory's. */
+  readonly before: FileLayout;
+  readonly file: FileLayout;
+  readonly isEdited: boolean;
+  /** That of a rollout that has ended before all its edits were applied. */
+  readonly attempted: FileLayout | null;
+  /** The one from before the edits that have had no effect. */
+  readonly ignored: FileLayout | null;
+}
+
 /** Relates the directory's files to those of the nodes. */
 export interface Ledger {
   /** Shows what differs, unless `isQuiet`. Throws if the nodes have files that the directory has not seen. It precedes the other calls. */
@@ -57,10 +68,10 @@ export interface Ledger {
   isAltered(node: DeployNode): boolean;
   /** The configuration files from which the node may have been started, if its files differ in nothing but policies. */
   equivalentConfigs?(node: DeployNode): readonly Uint8Array[];
-  /** The layout that was last applied, and the directory's. Null for a new cluster. */
-  layouts?(): { readonly before: FileLayout; readonly file: FileLayout; readonly isEdited: boolean } | null;
-  /** Records that no edit of the layout is outstanding, on the nodes that `record` was given. */
-  markApplied?(rollout: Rollout): Promise<void>;
+  /** Null for a new cluster. */
+  layouts?(): Layouts | null;
+  /** Records that no edit is outstanding, on the nodes that `record` was given. `hasIgnored`: some have had no effect. */
+  markApplied?(rollout: Rollout, hasIgnored: boolean): Promise<void>;
   /** Must precede the node's installation. Null if it had no other files. */
   previousOf(rollout: Rollout, node: DeployNode): Promise<Previous | null>;
   /** Records that the nodes work with the directory's files. */

@@ -117,7 +117,7 @@ class Up {
     await this.#recordOthers(found, newcomers);
     await this.#addRegions(found, newcomers);
     if (found.config !== null) await setSavedRoles(rollout);
-    await (appliesEdits ? applyEdits(rollout, found) : deferEdits(rollout));
+    const unapplied = await (appliesEdits ? applyEdits(rollout, found) : deferEdits(rollout));
     await shareClusterId(rollout, [...members, ...newcomers]);
     if (!rollout.isDryRun) await tryBackups(rollout);
     reportHold(rollout, this.#started.size === 0 ? found : await rollout.look(), held);
@@ -126,7 +126,9 @@ class Up {
     }
     for (const warning of await rollout.driver.warnings?.() ?? []) rollout.say(`warning: ${warning}`);
     if (rollout.isDryRun) rollout.say("dry run; nothing was changed");
-    else rollout.say(`up to date and ready: ${namesOf([...members, ...newcomers]) || "no node"}`);
+    else if (unapplied.length > 0) {
+      rollout.say(`the nodes are ready, but not in effect: ${unapplied.join(", ")}`);
+    } else rollout.say(`up to date and ready: ${namesOf([...members, ...newcomers]) || "no node"}`);
   }
 
   /** The chosen nodes that belong to the cluster. Until it has changed at runtime, the file decides. */
@@ -454,13 +456,12 @@ class Up {
         if (isWanted) rollout.say(`region ${name} has its group ${known.policy.group}`);
       } else if (isWanted || own.length > 0 && own.every((node) => newcomers.includes(node))) {
         if (rollout.begins(`adding region ${name}`, `add region ${name}`)) {
-          const [first, ...more] = region.prefixes ?? [];
+          const [first] = region.prefixes ?? [];
           const flags = [
             ...policyFlags({ ...defaultPolicy, ...region }),
             ...first ? ["--prefix", first] : [],
           ];
           await rollout.command(["regions", "add", name, ...flags]);
-          for (const prefix of more) await rollout.command(["place", prefix, name]);
         }
       } else if (known !== undefined && this.#options.nodes === undefined) {
         rollout.say(`region ${name} has no group; to give it one: carillon rollout add-region ${name}`);

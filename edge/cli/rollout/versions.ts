@@ -36,6 +36,8 @@ export interface Receipt {
   readonly files: Readonly<Record<string, { readonly digest: string; readonly text?: string }>>;
   /** The earlier files whose layout was last applied, while edits in `files` have yet to be. */
   readonly applied?: { readonly config: string; readonly added: string } | undefined;
+  /** The files from before edits that have had no effect, so that every rollout warns of those. */
+  readonly ignored?: Receipt["applied"];
   /** By path, the digests that rollouts have replaced. */
   readonly replaced: Readonly<Record<string, readonly string[]>>;
 }

@@ -9,6 +9,7 @@ import { version } from "../../../edge/version.ts";
 import { hasMinio, minioProgram } from "../../edge/backups/minio.ts";
 import { needs } from "../../harness/prerequisite.ts";
 import { builtCommand } from "../../harness/real_cluster.ts";
+import { elapse, until } from "../../harness/until.ts";
 import { Application } from "./application.ts";
 import { canHaveHosts, Hosts, hostsNeed } from "./hosts.ts";
 import { aws, backups, Operator, printed, secrets } from "./operator.ts";
@@ -125,15 +126,22 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
     expect(await pids()).toEqual(unedited);
     machines = [...machines, "fra-5"];
     const counts = async (): Promise<string> => (await onEach("pgrep -cx carillon")).join("");
+    const untilShards = (count: number): Promise<boolean> =>
+      until(`fra has ${count} shards`, async () => {
+        await elapse(2_000, "each check starts several processes");
+        const { groups } = await operator.json<{ groups: { name: string }[] }>("groups ls");
+        return groups.filter(({ name }) => name.startsWith("fra")).length === count;
+      }, 300_000);
     await operator.type("carillon rollout up --nodes-per-machine 2 --region fra");
     expect(await counts()).toBe("2221112");
+    await untilShards(2);
     await application.expectUndisturbed();
     await operator.type("carillon rollout up --nodes-per-machine 1");
-    await operator.type("carillon rollout run -- nodes drain fra-3 --wait 5m");
+    await untilShards(1);
+    await operator.type("carillon rollout run -- nodes drain host:fra-3 --wait 5m");
     await operator.type(printed(told, /carillon rollout up --remove/).replace("MACHINE", "fra-3"));
     expect(await counts()).toBe("1101111");
     expect(await operator.type("cat deploy/systemd/prometheus.yml")).not.toMatch(/fra-3|:4110/);
-    await hosts.destroy("fra-3");
     machines = machines.filter((name) => name !== "fra-3");
     operator.url = operator.url.replace("fra-3", "fra-5");
     await application.expectUndisturbed();
@@ -217,5 +225,5 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
     expect(await loseAndRestore(machines, /^/, restore)).toEqual(halves);
     await operator.nextBackup();
   },
-  1_800_000,
+  2_700_000,
 );

@@ -54,6 +54,31 @@ test("an edit takes effect without a restart, and never undoes a change at runti
   expect(await policyOf(site, "iad")).toMatchObject({ replaceAfterMs: "never" });
 }, 240_000);
 
+test(
+  "an edit without effect is reported until it is undone, and refused only if it would hide keys",
+  async () => {
+    await using site = new Site();
+    await site.start({ fra: 1, iad: 1 }, '[regions.fra]\n[regions.iad]\nprefixes = ["iad/"]');
+    edit(site, '["iad/"]', "[]");
+    expect(await site.refused("up")).toContain("the nodes would not find the keys");
+    await site.at("fra-1", "place x/ iad");
+    for (let round = 0; round < 2; round++) {
+      expect(await site.must("up")).toMatch(/-- place iad\/ fra\n[^]*not in effect: the home of "iad\/"/);
+    }
+    edit(site, "prefixes = []", 'prefixes = ["iad/"]');
+    expect(await site.must("up")).toContain("up to date");
+
+    // The rollout dies after the first of two edits, and the operator reverts both.
+    const group = '\n[groups.g]\nacceptors = ["fra-1"]\nq1 = 1\nkeys = [{ from = "y" }]';
+    edit(site, '["iad/"]', `["iad/"]${group}`);
+    site.diesAfter = (action) => action === "groups set";
+    expect((await site.rollout("up")).code).not.toBe(0);
+    edit(site, group, "");
+    expect(await site.must("up")).toContain("-- groups remove g");
+  },
+  240_000,
+);
+
 test("edited roles and prefixes keep the data of a cluster that has never changed", async () => {
   await using site = new Site();
   await site.start({ fra: 3, iad: 1, sin: 1 });

@@ -9,8 +9,8 @@ const entry = (name: string): string =>
   `\n[[nodes]]\nname = "${name}"\nregion = "${name}"\nlink = "${name}:1"\nkey = "${
     keyText(new Uint8Array(32).fill(name.charCodeAt(0)))
   }"\n`;
-const layout = (tables: string): FileLayout =>
-  layoutIn({ config: tables + ["a", "b", "c"].map(entry).join(""), added: "" })!;
+const layout = (tables: string, added: string = ""): FileLayout =>
+  layoutIn({ config: tables + ["a", "b", "c"].map(entry).join(""), added })!;
 
 function configOf({ settings, nodes, regions, groups, owners }: FileLayout): ClusterConfig {
   return {
@@ -34,7 +34,7 @@ function outcome(before: string, file: string, cluster: string = before): string
   return editsOf(layout(before), layout(file), configOf(layout(cluster))).map(
     ({ differences, commands, obstacle }) => {
       const conflict = differences.find((one) => one.before !== one.cluster);
-      if (obstacle !== undefined) return `refused ${differences[0]!.key}`;
+      if (obstacle !== undefined) return `ignored ${differences[0]!.key}`;
       return conflict
         ? `conflict ${conflict.file} ${conflict.cluster}`
         : commands.map((words) => words.join(" ")).join("; ");
@@ -57,15 +57,16 @@ test.each([
     "",
   ],
   [two, `${two}localReads = "all"`, "regions set b --replicas all --local-reads all"],
-  [two, `${two}prefixes = ["t/"]`, "place b/ a; place t/ b"],
-  [`${two}[global]`, `${two}[global]\nprefixes = ["f/"]`, "global remove global/ --to a; global add f/"],
+  [two, `${two}prefixes = ["t/"]`, 'ignored the home of "b/"; place t/ b'],
+  [`${two}[global]`, `${two}[global]\nprefixes = ["f/"]`, 'ignored the home of "global/"; global add f/'],
+  [`${two}[global]\nprefixes = ["a/f/"]`, two, "global remove a/f/ --to a"],
   [two, `${two}[regions.c]`, "regions add c; place c/ c"],
-  [two, "[regions.a]", "refused regions.b"],
-  [two, `${two}group = "x"`, "refused regions.b.group"],
-  [two, two + entry("d"), "refused nodes.d"],
-  ["", 'cluster.merge = "rr"', "refused cluster.merge"],
+  [two, "[regions.a]", "ignored regions.b"],
+  [two, `${two}group = "x"`, "ignored regions.b.group"],
+  [two, two + entry("d"), "ignored nodes.d"],
+  ["", 'cluster.merge = "rr"', "ignored cluster.merge"],
   ["", '[groups.main]\nshape = "ring"', "groups set main --shape ring"],
-  ["", "[groups.main]\nleadMs = 5", "refused groups.main.leadMs"],
+  ["", "[groups.main]\nleadMs = 5", "ignored groups.main.leadMs"],
   [
     two,
     `${two}[groups.g]\nacceptors = ["c"]\nkeys = [{ from = "x" }]`,
@@ -83,8 +84,18 @@ test("an edit conflicts with a runtime change that it would undo, even indirectl
   expect(outcome(homes("", ""), homes('"t/"', ""), homes("", '"t/42/"'))).toBe("conflict b c");
 });
 
+test("an added region that has its policy still gets its further prefixes", () => {
+  const added = (more: string): FileLayout => layout(two, `[regions.d]\n${more}`);
+  expect(
+    editsOf(layout(two), added('prefixes = ["d/", "t/"]'), configOf(added(""))).map(({ commands }) =>
+      commands
+    ),
+  )
+    .toEqual([[["place", "t/", "d"]]]);
+});
+
 test("another order of the regions moves no data", () => {
-  expect(outcome(two, "[regions.b]\n[regions.a]")).toStartWith("refused");
+  expect(outcome(two, "[regions.b]\n[regions.a]")).toStartWith("ignored");
 });
 
 test("a setting beside a policy still needs a restart", () => {
