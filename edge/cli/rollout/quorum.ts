@@ -1,4 +1,5 @@
 /** Asks the cluster whether it can spare a node. */
+import { messageFrom } from "../../../core/reasons.ts";
 import type { StopAnswer } from "../../admin/api.ts";
 import type { ClusterConfig } from "../../cluster/document/config_view.ts";
 import { groupsOf, quorumOf } from "../../cluster/recovery/evidence.ts";
@@ -8,14 +9,15 @@ import { obstacleInSurvey } from "./older_quorum.ts";
 import { documentIn, type Survey, troubleOf } from "./survey.ts";
 import { complaintOf, quote } from "./workspace.ts";
 
-/** A rollout accepts a pause. A node may stay drained for days, and still votes during a restart. */
-const accepted: readonly string[] = ["needed", "others-drained"];
-
-/** Why the node must not stop now; null if it may. */
+/**
+ * Why the node must not stop now; null if it may, even if only with a pause. Another node may stay drained for days, and still
+ * votes. So with `warn`, a short restart relies on it.
+ */
 export async function obstacleTo(
   node: string,
   found: Survey,
   driver: Pick<Driver, "exec">,
+  warn?: (text: string) => void,
 ): Promise<string | null> {
   const via = found.responding.find(({ name }) => {
     const sighting = found.seen.get(name);
@@ -30,7 +32,11 @@ export async function obstacleTo(
   if (said?.reasons === undefined) {
     return `${via.name} gives no answer (${said?.error?.message ?? complaintOf(ran)})`;
   }
-  return said.reasons.find(({ kind }) => !accepted.includes(kind))?.text ?? null;
+  const reasons = said.reasons.filter(({ kind }) => kind !== "needed");
+  const obstacle = reasons.find(({ kind }) => kind !== "others-drained" || warn === undefined);
+  if (obstacle !== undefined) return messageFrom({ text: obstacle.text, next: obstacle.next });
+  if (reasons.length > 0) warn!(`without ${node}, ${reasons[0]!.text}`);
+  return null;
 }
 
 /**

@@ -253,7 +253,12 @@ export class Rollout {
       await this.#hold(this.#locked);
       const found = await this.look(needed);
       const isLocked = found.responding.every((one) => this.#locked.includes(one));
-      return obstacle(node.name, isLocked ? found : await this.lookAlone(needed), this.driver);
+      return obstacle(
+        node.name,
+        isLocked ? found : await this.lookAlone(needed),
+        this.driver,
+        (text) => this.say(`warning: ${text}`),
+      );
     });
   }
 

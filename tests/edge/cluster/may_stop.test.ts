@@ -153,12 +153,12 @@ test("an operator and a rollout service hosts in turn, and remove one", async ()
   });
   await cluster.settled();
   const run = (line: string) => cluster.carillon("c1", line.split(" "));
-  const rollout = async (node: string) => {
+  const rollout = async (node: string, warn?: (text: string) => void) => {
     const seen = new Map([["c1", { kind: "responds", status: await cluster.node("c1").status() }]]);
     const found = fake<Survey>({ seen, responding: [{ name: "c1" }] });
     return await obstacleTo(node, found, {
       exec: async (_, line) => fake(await run(line.replace("carillon ", ""))),
-    });
+    }, warn);
   };
   expect(await run("nodes drain a --ask --wait 5s")).toMatchObject({
     code: 0,
@@ -178,7 +178,12 @@ test("an operator and a rollout service hosts in turn, and remove one", async ()
     stderr: expect.stringContaining("b1 may not stop yet"),
   });
   await run("nodes drain b --undo");
-  await until("a rollout relies on drained nodes", async () => await rollout("b1") === null);
+  const warnings: string[] = [];
+  await until(
+    "a restart relies on drained nodes",
+    async () => await rollout("b1", (text) => warnings.push(text)) === null,
+  );
+  expect([...warnings, await rollout("b1")]).toEqual(Array(2).fill(expect.stringContaining("drained nodes")));
   cluster.kill("a1", "a2");
   expect(await rollout("b1")).toBe("group main would lose its quorum: a1 does not respond");
   await run("nodes drain a --undo");
