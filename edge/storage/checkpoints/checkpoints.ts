@@ -448,7 +448,7 @@ export class Checkpoints {
     const { wantedMs, retryMs } = this.#limits;
     const now = clock.now().mono;
     tracked.notBefore = now + (isDiskFull(error) ? Math.min(retryMs, wantedMs) : wantedMs);
-    if (now < tracked.loggedAt + wantedMs) return;
+    if (this.#closed || now < tracked.loggedAt + wantedMs) return;
     tracked.loggedAt = now;
     log(
       `Cannot write a checkpoint of replica "${tracked.replica.name}": ${

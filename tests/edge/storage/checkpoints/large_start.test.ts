@@ -1,4 +1,4 @@
-/** Starts that take long. */
+/** Starts and checkpoints that take long. */
 import { expect, spyOn, test } from "bun:test";
 import { CarillonError } from "../../../../core/errors.ts";
 import { parseTopology } from "../../../../core/topology.ts";
@@ -97,3 +97,13 @@ test.each([[1, 1], [20, 3], [120, 9]])(
     expect(files.filled).toBe(expected);
   },
 );
+
+test("a checkpoint that a stop interrupts is not reported as a failure", async () => {
+  await using cluster = await Cluster.start(withMeta(parseTopology({ nodes: [{ name: "n1" }] })));
+  const { kv, components: { checkpoints } } = cluster.node(1);
+  await kv.put("a", "1");
+  const making = checkpoints.makeAll();
+  await Promise.resolve();
+  await Promise.all([checkpoints.close(), making]);
+  expect([checkpoints.stats().made, cluster.notices]).toEqual([0, []]);
+});
