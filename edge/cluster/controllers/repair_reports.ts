@@ -25,6 +25,7 @@ const obstacles = {
   "no-room": ["no suitable node has room for the replica", "a node has room"],
   "no-spare": ["only a spare takes over from a slow member", "a node is added"],
   "other-voter": ["another voter is down, and cannot be replaced either", "that voter is back"],
+  "unknown-host": ["a node that would vote has not told its host", "that node responds"],
   "no-gain": ["no other set of voters would survive more", "a node is added on another host"],
   "no-configuration": ["the configuration group has no quorum", "that group has a quorum"],
   "overload": ["several hosts are affected, so a copy would only add load", "the others have recovered"],

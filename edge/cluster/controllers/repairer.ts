@@ -74,6 +74,8 @@ export class Repairer {
   /** The groups as of the last sample, with their members that load may have made sick. */
   #strained: readonly { readonly group: GroupSpec; readonly node: NodeId }[] = [];
   #version = 0;
+  /** The groups whose last attempt lacked the host of a voter. */
+  readonly #uninformed = new Set<GroupId>();
 
   constructor(options: RepairerOptions) {
     this.#options = options;
@@ -223,7 +225,11 @@ export class Repairer {
   async #repair(document: ClusterDocument, id: GroupId): Promise<void> {
     const { configStore, knowsHosts } = this.#options;
     const planned = this.#plan(document, id);
-    if (planned === document || await knowsHosts?.(document, planned) === false) return;
+    if (planned !== document && await knowsHosts?.(document, planned) === false) {
+      return void this.#uninformed.add(id);
+    }
+    this.#uninformed.delete(id);
+    if (planned === document) return;
     if (!await this.hasRoom(document, planned)) return;
     const membersIn = (one: ClusterDocument): string => membersOf(groupIn(one, id)!).join();
     let before: ClusterDocument | undefined;
@@ -365,6 +371,7 @@ export class Repairer {
       return "no-configuration";
     }
     if (isOverload(document, view, trouble)) return "overload";
+    if (trouble.leftMs <= 0 && this.#uninformed.has(group.id)) return "unknown-host";
     const absent = this.absentFrom(document, group);
     const successors = (
       without: readonly NodeId[],

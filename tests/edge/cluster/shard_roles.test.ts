@@ -38,7 +38,6 @@ import { runtime } from "#runtime";
 import { testSeed } from "../../harness/seed.ts";
 import { copied, joined, nodeCalled, withFields, withShard } from "./regional.ts";
 import type { Sickness } from "../../../edge/cluster/document/sickness.ts";
-import { majorityOf, weakening } from "../../../edge/cluster/document/weakening.ts";
 
 const idsOf = ({ nodes }: ClusterDocument, names: string) =>
   names.split(" ").map((name) => nodes.find((node) => node.name === name)!.id);
@@ -313,13 +312,9 @@ describe("shards", () => {
       ) {
         const free = able.filter(({ name }) => spares(document).split(" ").includes(name));
         const others = own.filter((node) => node !== lent);
-        const isSafe = ({ id }: typeof lent) =>
-          weakening(
-            document,
-            group,
-            majorityOf(group.acceptors.map((one) => one === lent.id ? id : one)),
-            [],
-          ) === null;
+        const voting = own.filter(({ id }) => group.acceptors.includes(id));
+        const isSafe = (spare: typeof lent) =>
+          countOf("zone", voting.map((node) => node === lent ? spare : node)) >= countOf("zone", voting);
         expect(
           free.filter((node) => isSafe(node) && countOf("host", [...others, node]) >= countOf("host", own)),
         ).toEqual([]);
@@ -403,7 +398,7 @@ describe("a repair", () => {
 
 describe("a shard's coordinator", () => {
   /** Node 1, which coordinates the first shard. */
-  function keeperOf(start: ClusterDocument) {
+  function keeperOf(start: ClusterDocument, knowsHosts = true) {
     const state = {
       document: start,
       coordinates: 1,
@@ -430,7 +425,16 @@ describe("a shard's coordinator", () => {
     const change = (make: Change) => Promise.resolve(state.document = make(state.document, state.down));
     // Every node has room.
     const services = { context: { peers: { call: () => Promise.resolve(null) } } } as never;
-    const keeper = new RegionKeeper({ self: 1, view, configStore: { change }, services, log() {} });
+    const reports: string[] = [];
+    const keeper = new RegionKeeper({
+      knowsHosts: () => Promise.resolve(knowsHosts),
+      reportRepairs: (all) => void reports.push(...all.map(({ kind, outlook }) => `${kind}: ${outlook}`)),
+      self: 1,
+      view,
+      configStore: { change },
+      services,
+      log() {},
+    });
     /** Returns the first shard's replicas after that time. */
     const after = async (seconds: number) => {
       for (let ms = 0; ms < 1_000 * seconds; ms += sampleMs) {
@@ -439,7 +443,7 @@ describe("a shard's coordinator", () => {
       }
       return replicas(state.document)[0];
     };
-    return { state, keeper, after };
+    return { state, keeper, after, reports };
   }
   const four = sharded("a1@x b1@y c1@z d1@y", { replaceAfterMs: 60_000 });
 
@@ -480,6 +484,13 @@ describe("a shard's coordinator", () => {
     state.down = [2];
     expect(await after(3_600)).toBe("a1 b1 c1");
     expect(await after(62)).toBe("a1 c1 h1");
+  });
+
+  test("moves no vote while a host is unknown, and reports that", async () => {
+    const { state, after, reports } = keeperOf(four, false);
+    state.down = [2];
+    expect(await after(70)).toBe("a1 b1 c1");
+    expect(reports.at(-1)).toMatch(/^repair-blocked: .* has not told its host/);
   });
 
   const slow = (node: number, ms: number): Sickness => ({ node, symptom: "slow", ms });
