@@ -16,7 +16,7 @@ import { removeNodes, type Serving } from "./rollout/removal.ts";
 import { deleteSecrets, resizedFiles } from "./rollout/resized_files.ts";
 import { type Rollout, rolloutLine } from "./rollout/rollout.ts";
 import { troubleOf } from "./rollout/survey.ts";
-import { namesOf, up as bringUp } from "./rollout/up.ts";
+import { namesOf, up as bringUp, type UpOptions } from "./rollout/up.ts";
 
 export async function up(call: Call): Promise<number> {
   const [adds, removes] = [namesIn(call, "add"), namesIn(call, "remove")];
@@ -44,8 +44,10 @@ export async function up(call: Call): Promise<number> {
     const directory = await Directory.of(call);
     await running(call, directory, (rollout) => steps(rollout, directory));
   };
-  const rollOut = (): Promise<void> =>
-    step((rollout, directory) => bringUp(rollout, { ...upOptions(call), nodes: chosenIn(directory) }));
+  const rollOut = (more: UpOptions = {}): Promise<void> =>
+    step((rollout, directory) =>
+      bringUp(rollout, { ...upOptions(call), ...more, nodes: chosenIn(directory) })
+    );
 
   if (added.length > 0) {
     await step(async (rollout, directory) =>
@@ -54,7 +56,9 @@ export async function up(call: Call): Promise<number> {
   }
   if (removed.length > 0) {
     // New machines come first, so that they take the replicas.
-    if (!call.on("dry-run") && adds.length + added.length > 0) await rollOut();
+    if (!call.on("dry-run") && adds.length + added.length > 0) {
+      await rollOut({ isInterim: true, restartsAll: false });
+    }
     await step(async (rollout, directory) => {
       const nodes = directory.nodes.filter(isLeaving);
       if (rollout.isDryRun && added.length > 0) return rollout.say(`would then remove ${namesOf(nodes)}`);

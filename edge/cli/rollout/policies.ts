@@ -63,9 +63,13 @@ export async function applyFirstEdits(rollout: Rollout, found: Survey): Promise<
 
 /**
  * Follows the restarts and invitations, because a policy may need the new release, the new nodes, or a quorum. Returns the
- * edits that are not in effect.
+ * edits that are not in effect. `remind` gets the lines that every rollout repeats.
  */
-export async function applyEdits(rollout: Rollout, first: Survey): Promise<readonly string[]> {
+export async function applyEdits(
+  rollout: Rollout,
+  first: Survey,
+  remind: Rollout["say"] = rollout.say,
+): Promise<readonly string[]> {
   const layouts = rollout.ledger.layouts?.();
   if (!layouts) return [];
   const { before, file, attempted, ignored } = layouts;
@@ -78,7 +82,7 @@ export async function applyEdits(rollout: Rollout, first: Survey): Promise<reado
     const values = drift.differences.map(({ key, file, cluster }) =>
       `${key} = ${cluster} (the file has ${file})`
     );
-    rollout.say(
+    remind(
       printable(`keeping the cluster's ${values.join(", ")}. To use the file's: ${lineOf(rollout, drift)}`),
     );
   }
@@ -95,7 +99,8 @@ export async function applyEdits(rollout: Rollout, first: Survey): Promise<reado
     const { obstacle = "an unfinished rollout may have applied the earlier edit", commands, differences } =
       edit;
     const remedy = commands.length === 0 ? "" : `. To apply it: ${lineOf(rollout, edit)}`;
-    rollout.say(
+    const say = blocked.includes(edit) ? remind : rollout.say;
+    say(
       printable(`warning: an edit is not applied, because ${obstacle}: ${valuesOf(differences)}${remedy}`),
     );
   }

@@ -39,6 +39,8 @@ export interface UpOptions {
   readonly holds?: boolean;
   /** Give the cluster the policies that were edited since the last rollout. */
   readonly appliesEdits?: boolean;
+  /** Another rollout follows in the same command, and reports the result. */
+  readonly isInterim?: boolean;
   /** Also restart nodes that are current. */
   readonly restartsAll?: boolean;
   /** A region that must get its group, and whose nodes are invited even if the cluster has removed them all. */
@@ -117,6 +119,7 @@ class Up {
     await this.#recordOthers(found, newcomers);
     await this.#addRegions(found, newcomers);
     if (found.config !== null) await setSavedRoles(rollout);
+    if (this.#options.isInterim) return void await applyEdits(rollout, found, () => {});
     const unapplied = await (appliesEdits ? applyEdits(rollout, found) : deferEdits(rollout));
     await shareClusterId(rollout, [...members, ...newcomers]);
     if (!rollout.isDryRun) await tryBackups(rollout);

@@ -119,7 +119,9 @@ test("machines come and go despite interruptions, and a restore needs no removed
   expect([restarts(site), await acceptors()]).toEqual([["restart 10.0.0.14"], "10.0.0.14,fra-2,fra-3"]);
 
   site.dead.add(site.stop("fra-2")[0]!);
-  expect(await site.must("up --add 10.0.0.15 --remove fra-2")).toContain("cannot be reached");
+  expect(await site.must("up --add 10.0.0.15 --remove fra-2")).toMatch(
+    /^(?:(?!up to date)[^])*cannot be reached[^]*up to date/,
+  );
   expect(read(site, "prometheus.yml").match(/1\d(?=:4100)/g)).toEqual(["13", "14", "15"]);
 
   // The configuration file names none of its peers any more.
