@@ -73,7 +73,7 @@ export interface AdminChanges {
   removeNode(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
   /** Transfers the node's votes and replicas to the node `by`, and removes it. */
   replaceNode(name: string, by: string, options?: ChangeOptions): Promise<ClusterConfig>;
-  /** The node hands over the groups that it coordinates, and reports itself as not ready. `name` is as for `mayStop`. */
+  /** The node hands over the groups that it coordinates, and reports itself as not ready. It also takes a host or a zone. */
   drainNode(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
   undrainNode(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
   /**

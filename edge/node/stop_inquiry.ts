@@ -13,7 +13,7 @@ import { type ClusterDocument, initialDocument } from "../cluster/document/docum
 import type { Change } from "../cluster/document/change.ts";
 import { domainsOf } from "../cluster/document/domains.ts";
 import { silentIn } from "../cluster/document/placement.ts";
-import { nodesCalled, selectedNodes } from "../cluster/document/selection.ts";
+import { nodesCalled, preferringHosts, selectedNodes } from "../cluster/document/selection.ts";
 import { type HealthView, type Sickness, symptoms } from "../cluster/document/sickness.ts";
 import { answerTo, isOutdated } from "../cluster/stop/answer.ts";
 import type { Fitness, GroupFitness, StopAnswer, Stops } from "../cluster/stop/report.ts";
@@ -187,7 +187,7 @@ function fitnessIn(status: ClusterStatus): Fitness {
 
 function idsOf(document: ClusterDocument, names: string): NodeId[] {
   try {
-    return selectedNodes(document, names).map(({ id }) => id);
+    return selectedNodes(document, preferringHosts(document, names)).map(({ id }) => id);
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
     throw reworded(error, { action: "tell whether nodes may stop", remark: undefined });

@@ -117,7 +117,7 @@ export async function configForNames(call: Call): Promise<ClusterConfig> {
       .map((node) => node.name).filter((other) => !call.operands.includes(other));
     if (others.length === 0) continue;
     await call.output.note(
-      `warning: ${name} means only that node. The host ${name} also has ${
+      `warning: this changes only the node ${name}. The host ${name} also has ${
         others.join(", ")
       }; for all of it, write host:${name}`,
     );

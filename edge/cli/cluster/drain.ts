@@ -29,8 +29,6 @@ export async function drain(call: Call): Promise<number> {
   const name = call.operands.join();
   if (call.on("ask")) {
     const found = await answerWithin(call, name, waitMs ?? 0);
-    // Only for its warning.
-    if (output.format === "text") await configForNames(call).catch(() => {});
     await (output.format === "text" ? output.line(textOf(found)) : output.json(found));
     return exitCodes[found.answer];
   }

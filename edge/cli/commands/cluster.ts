@@ -45,7 +45,7 @@ const policy: readonly Flag[] = [
 const notes = [
   "The command reports what it is waiting for. It is safe to interrupt and repeat: the cluster continues the change.",
 ];
-const hostNote = "If a node has the same name as a host, write host:NAME for the host.";
+const hostNote = "If a node has the same name as a host, write node:NAME or host:NAME.";
 
 const noPin: Flag = { name: "no-pin", help: "let the balancer move them out of the named shard again" };
 const oneLog = { name: "LOG", help: "one log, with its dead-letter log LOG-failed", optional: true };

@@ -25,7 +25,7 @@ export async function obstacleTo(
       troubleOf(sighting) === null;
   });
   if (via === undefined) return obstacleInSurvey(node, found);
-  const ran = await driver.exec(via, `carillon nodes drain ${quote(node)} --ask --ndjson`);
+  const ran = await driver.exec(via, `carillon nodes drain ${quote(`node:${node}`)} --ask --ndjson`);
   // A rollback has installed an older executable already, or the node is no longer a member.
   if (ran.code === exits.usage) return obstacleInSurvey(node, found);
   const said = documentIn(ran) as Partial<StopAnswer & { error: { message: string } }> | null;

@@ -1,6 +1,6 @@
 /**
  * The nodes that an operator means: names of nodes, hosts or zones, separated by commas. A node's name takes precedence,
- * so `host:NAME` and `zone:NAME` say which is meant, and `host:REGION:NAME` in which region.
+ * so `node:NAME`, `host:NAME` and `zone:NAME` say which is meant, and `host:REGION:NAME` in which region.
  */
 import type { ClusterDocument, ClusterNode } from "./document.ts";
 import { located } from "./domains.ts";
@@ -15,6 +15,14 @@ export function selectedNodes(document: ClusterDocument, names: string): readonl
     return nodes.length > 0 ? nodes : nodeNamed(document, name);
   });
   return [...new Set(all)];
+}
+
+/** For a question, a name that a node shares with its host means the host. A yes for one node would be taken for the machine. */
+export function preferringHosts({ nodes }: ClusterDocument, names: string): string {
+  return names.split(",").map((name) => {
+    const node = nodes.find((one) => one.name === name && (one.host ?? name) === name);
+    return node === undefined ? name : `host:${node.region}:${name}`;
+  }).join();
 }
 
 /** Ignores unknown names. The repetition of a node's removal must not remove a host that has the same name. */
@@ -34,7 +42,7 @@ export function nodesCalled<Node extends Named>(
   name: string,
   domains: readonly ("host" | "zone")[] = ["host", "zone"],
 ): readonly Node[] {
-  const node = nodes.find((one) => one.name === name);
+  const node = nodes.find((one) => [one.name, `node:${one.name}`].includes(name));
   if (node !== undefined) return [node];
   const places = located(nodes);
   for (const domain of domains) {

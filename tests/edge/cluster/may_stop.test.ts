@@ -157,7 +157,7 @@ test("an operator and a rollout service hosts in turn, and remove one", async ()
     const seen = new Map([["c1", { kind: "responds", status: await cluster.node("c1").status() }]]);
     const found = fake<Survey>({ seen, responding: [{ name: "c1" }] });
     return await obstacleTo(node, found, {
-      exec: async (_, line) => fake(await run(line.replace("carillon ", ""))),
+      exec: async (_, line) => fake(await run(line.replace(/carillon |'/g, ""))),
     }, warn);
   };
   expect(await run("nodes drain a --ask --wait 5s")).toMatchObject({
@@ -231,13 +231,17 @@ test("a node that keeps freezing does not count while it is awake", async () => 
   expect((await admin.mayStop("c1")).answer).toBe("yes");
 });
 
-test("a name that a node shares with its host gets a warning", async () => {
+test("a name that a node shares with its host is answered for the host", async () => {
   await using cluster = await Cluster.start(topologyOf("a a2"), { options: () => ({ host: "a" }) });
   await cluster.settled();
+  const { admin } = cluster.node("a");
+  expect([(await admin.mayStop("a")).nodes, (await admin.mayStop("node:a")).nodes]).toEqual([["a", "a2"], [
+    "a",
+  ]]);
   expect((await cluster.carillon("a", ["nodes", "drain", "host:a"])).stdout).toStartWith(
     "Drained nodes a, a2",
   );
-  expect((await cluster.carillon("a", ["nodes", "drain", "a", "--ask"])).stderr).toContain("write host:a");
+  expect((await cluster.carillon("a", ["nodes", "drain", "a", "--undo"])).stderr).toContain("write host:a");
 });
 
 test("a node that has yet to learn the hosts does not call one unknown", async () => {

@@ -1,6 +1,7 @@
 /** Whole hosts are serviced in turn, or lose their disks, while a client writes (docs/design/testing.md#whole-hosts). */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
+import { drainNode } from "../../../edge/cluster/changes/membership.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Prng } from "../../sim/prng.ts";
@@ -30,6 +31,16 @@ export async function checkMaintenance(world: World, prng: Prng): Promise<void> 
   const writer = new Writer(world, "maintenance");
   const away = new Set<Host>();
   let [stoppedAt, returnedAt] = [0, queue.now];
+  const drained = hosts.filter(() => prng.chance(0.4));
+  const setDrained = async (host: Host, isDrained: boolean): Promise<void> => {
+    if (!drained.includes(host)) return;
+    await world.operator.until("the drain", () => {
+      // A node that has just returned empty knows no hosts, and the call of one that stops never ends.
+      const { id } = prng.pick(host.machines);
+      const names = host.machines.map((machine) => `n${machine.id}`).join();
+      return world.operator.at(id).components.agent.control.change(drainNode(names, isDrained), false);
+    });
+  };
   const untilYes = async ({ name }: Host): Promise<void> => {
     for (;; await loop.sleep(pollMs)) {
       const { id } = prng.pick([...world.machines.values()].filter(({ incarnation }) => incarnation?.up));
@@ -55,11 +66,13 @@ export async function checkMaintenance(world: World, prng: Prng): Promise<void> 
     bringBack(world, host);
     away.delete(host);
     returnedAt = queue.now;
+    await setDrained(host, false);
     coverage.add("hosts: serviced");
   };
   const long = prng.int(hosts.length - 1);
   const services: Promise<void>[] = [];
   for (const [turn, host] of hosts.entries()) {
+    await setDrained(host, true);
     await untilYes(host);
     services.push(service(host, turn === long ? prng.range(0.5, 1) * longMs : prng.range(0, 1_000)));
   }
