@@ -32,8 +32,13 @@ export async function drain(call: Call): Promise<number> {
     await (output.format === "text" ? output.line(textOf(found)) : output.json(found));
     return exitCodes[found.answer];
   }
-  const isOlder = (await configForNames(call)).pendingReasons === undefined;
-  if (isOlder && asks) throw unsupported();
+  // With --wait, it drains all nodes that the answer is about.
+  const first = asks ? await answerWithin(call, name, waitMs!, ({ nodes }) => nodes.length > 0) : null;
+  if (first?.nodes.length === 0) {
+    await output.note(textOf(first));
+    return exitCodes[first.answer];
+  }
+  const isOlder = !asks && (await configForNames(call)).pendingReasons === undefined;
   if (call.on("undo")) {
     return await change(
       call,
@@ -41,13 +46,17 @@ export async function drain(call: Call): Promise<number> {
       (now, asked) => nodeUndrained(namedIn(call, asked))(now, asked),
     );
   }
-  const code = await change(call, (admin, options) => admin.drainNode(name, options), async (now, asked) => {
-    const nodes = namedIn(call, asked);
-    // The drain is complete whether or not the node still responds.
-    const status = await withFewRanges(call, (carillon) => carillon.status()).catch(() => null);
-    const led = status?.groups.filter(({ coordinator }) => nodes.includes(coordinator!)) ?? [];
-    return nodeDrained(now, nodes, led.map((group) => group.name));
-  });
+  const code = await change(
+    call,
+    (admin, options) => admin.drainNode(first?.nodes.join() ?? name, options),
+    async (now, asked) => {
+      const nodes = first?.nodes ?? namedIn(call, asked);
+      // The drain is complete whether or not the node still responds.
+      const status = await withFewRanges(call, (carillon) => carillon.status()).catch(() => null);
+      const led = status?.groups.filter(({ coordinator }) => nodes.includes(coordinator!)) ?? [];
+      return nodeDrained(now, nodes, led.map((group) => group.name));
+    },
+  );
   if (code !== exits.fine || isOlder) return code;
   // Without --wait, scripts take the exit code for that of the drain alone.
   const found = await answerWithin(call, name, waitMs ?? settleMs).catch((error) => {
@@ -58,8 +67,13 @@ export async function drain(call: Call): Promise<number> {
   return asks ? exitCodes[found!.answer] : code;
 }
 
-/** Asks again while the answer is `not-yet`, or no node responds. */
-function answerWithin(call: Call, name: string, waitMs: number): Promise<StopAnswer> {
+/** Asks again until a node gives an answer that suffices. */
+function answerWithin(
+  call: Call,
+  name: string,
+  waitMs: number,
+  suffices: (found: StopAnswer) => boolean = ({ answer }) => answer !== "not-yet",
+): Promise<StopAnswer> {
   const end = call.clock.mono() + waitMs;
   const poll = async (admin: Admin): Promise<StopAnswer> => {
     for (let told = "";; await sleep(call.clock, pollMs)) {
@@ -68,7 +82,7 @@ function answerWithin(call: Call, name: string, waitMs: number): Promise<StopAns
         if (!error.retryable || call.clock.mono() >= end) throw error;
         return null;
       });
-      if (found !== null && (found.answer !== "not-yet" || call.clock.mono() >= end)) return found;
+      if (found !== null && (suffices(found) || call.clock.mono() >= end)) return found;
       const state = found?.reasons.find(({ kind }) => kind !== "needed")?.text ?? "no node responds";
       if (state !== told && waitMs > settleMs && call.output.format === "text") {
         await call.output.note(`… ${state}`);

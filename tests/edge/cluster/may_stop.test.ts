@@ -238,9 +238,10 @@ test("a name that a node shares with its host is answered for the host", async (
   expect([(await admin.mayStop("a")).nodes, (await admin.mayStop("node:a")).nodes]).toEqual([["a", "a2"], [
     "a",
   ]]);
-  expect((await cluster.carillon("a", ["nodes", "drain", "host:a"])).stdout).toStartWith(
+  expect((await cluster.carillon("a", ["nodes", "drain", "a", "--wait", "5s"])).stdout).toStartWith(
     "Drained nodes a, a2",
   );
+  await until("the hosts are stored", async () => (await admin.config()).nodes.every(({ host }) => host));
   expect((await cluster.carillon("a", ["nodes", "drain", "a", "--undo"])).stderr).toContain("write host:a");
 });
 
