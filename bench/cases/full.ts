@@ -12,7 +12,7 @@ import { flag, parseFlags } from "../command/flags.ts";
 import { callAll } from "../load/callers.ts";
 import { printLine, printTable, progress } from "../report/results.ts";
 import { decimal } from "../report/table.ts";
-import { fills, groupsFor, type Kind, patient } from "../scenarios/full.ts";
+import { fills, groupsFor, type Kind, patient, selfLimiting } from "../scenarios/full.ts";
 import { writableHierarchy } from "../systems/cpu_caps.ts";
 import { onExit } from "../systems/processes.ts";
 
@@ -103,6 +103,11 @@ async function caughtUp(node: RealNode, version: string): Promise<void> {
   await node.ready(withinMs);
 }
 
+async function keysAt({ url }: RealNode): Promise<number> {
+  await using client = await open(url);
+  return (await withRetries(() => client.kv.count({ prefix: "key/", ...patient }))).count;
+}
+
 async function run(kind: Kind, row: string[]): Promise<void> {
   await using stack = new AsyncDisposableStack();
   const cluster = await startLimited(stack, kind, options.megabytes);
@@ -120,10 +125,18 @@ async function run(kind: Kind, row: string[]): Promise<void> {
         kindsText((await client.status()).memory!.stateBytes!)
       }]`,
     );
+    if (refusal === null && !selfLimiting.includes(kind)) {
+      throw new Error("Cannot fill the nodes: nothing was refused");
+    }
     row.push(`${count}`);
   });
   row.push(fill);
 
+  const keys = await keysAt(first);
+  const checkKeys = async (node: RealNode): Promise<void> => {
+    const found = await keysAt(node);
+    if (found !== keys) throw new Error(`Cannot continue: ${node.name} has ${found} of ${keys} keys`);
+  };
   const latest = async (): Promise<string> => (await client.status()).position;
   const steps = {
     // A running replica keeps its old state until it has loaded the new one.
@@ -159,10 +172,15 @@ async function run(kind: Kind, row: string[]): Promise<void> {
     async restore(): Promise<string> {
       if (!existsSync(file)) await steps.backup();
       const target = await startLimited(stack, kind, 2 * options.megabytes);
-      return await measured("restore", target, () => backup("restore", file, target));
+      const cell = await measured("restore", target, () => backup("restore", file, target));
+      await checkKeys(target.nodes[0]!);
+      return cell;
     },
   };
-  for (const step of options.steps) row.push(await steps[step]());
+  for (const step of options.steps) {
+    row.push(await steps[step]());
+    await checkKeys(third);
+  }
 }
 
 const head = ["kind", "accepted", "fill", ...options.steps];

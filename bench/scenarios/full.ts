@@ -35,6 +35,13 @@ export const fills = {
     await callAll(defaultServiceLimits.idempotencyKeys, (n) => withRetries(() => put(n)), 256);
     return await fillKeys(client, {});
   },
+  /** Large idempotency records. */
+  transactions: (client) =>
+    untilRefused(1, 2, () => {
+      const txn = client.txn();
+      for (let n = 0; n < 1_000; n++) txn.put(`${n}/`.padEnd(250, "t"), "");
+      return txn.commit({ ...patient, idempotencyKey: randomName() });
+    }, 1_000),
   counters: (client) =>
     untilRefused(batch, 4, () => {
       const txn = client.txn();
@@ -63,6 +70,9 @@ export const fills = {
     const log = client.log("jobs");
     await log.create(patient);
     for (let n = 0; n < 10; n++) await log.appendAll(records, patient);
+    // Only consumers that exist can fill the reserve too.
+    const consumers = Math.ceil((await client.status()).memory!.keyBytesMax / 500_000);
+    await callAll(consumers, (n) => log.consumer(`c${n}`).seek(0, patient));
     const taking = { ...patient, limit: records.length, leaseMs: dayMs };
     return await untilRefused(records.length, 4, (n) => log.consumer(`c${Math.floor(n / 10)}`).take(taking));
   },
@@ -92,6 +102,9 @@ export const fills = {
 } satisfies Record<string, Fill>;
 
 export type Kind = keyof typeof fills;
+
+/** Eviction, sweeps or the admission of requests may bound these before anything is refused. */
+export const selfLimiting: readonly Kind[] = ["transactions", "tombstones", "parked"];
 
 export function groupsFor(kind: Kind): string[] {
   if (kind !== "ranges" && kind !== "parked") return ['[groups.main]\nkeys = { from = "" }'];

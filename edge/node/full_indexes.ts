@@ -26,6 +26,7 @@ export interface FullIndexesOptions {
   readonly limits: StateLimits;
   /** Of all groups of this node. */
   readonly measure: () => StateBytes;
+  readonly largeRecordBytes: () => number;
   readonly commandLevel: () => number;
   readonly send: (to: readonly NodeId[], message: AdvisoryOn<"index" | "memory">) => void;
   readonly log: (message: string) => void;
@@ -96,9 +97,14 @@ export class FullIndexes implements KeySpace {
 
   /** Returns the bytes until the next refusal. */
   #assess(): number {
-    const { self, topology, clock, limits, measure, commandLevel, log } = this.#options;
+    const { self, topology, clock, limits, measure, commandLevel, largeRecordBytes, log } = this.#options;
     const before = this.own;
-    const { shortfalls, roomBytes } = assess(measure(), limits, before, commandLevel());
+    const { shortfalls, roomBytes } = assess(
+      measure(),
+      limits,
+      before,
+      commandLevel() < 5 ? largeRecordBytes() : 0,
+    );
     this.own = shortfalls;
     this.isShort = shortfalls.length > 0 || this.#peers.size > 0;
     const added = shortfalls.filter(({ growth }) => before.every((one) => one.growth !== growth));

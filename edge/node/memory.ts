@@ -1,7 +1,7 @@
 /** Enforces a node's memory budget while it runs, and reports its use. */
 import type { MemoryStatus, StateBytes } from "../../services/api/status.ts";
 import { sharedBytes } from "../../services/call/key_space.ts";
-import { blockedBytes, heldBytes } from "../../services/replica/held.ts";
+import { blockedBytes, heldBytes, largeRecordBytes } from "../../services/replica/held.ts";
 import type { Services } from "../../services/services.ts";
 import { CounterTrimmer } from "../../services/dispatch/txn/counter_trimmer.ts";
 import type { Admission } from "../access/admission.ts";
@@ -58,6 +58,7 @@ export class NodeMemory {
         );
         return { ...state, parked: state.parked - blocked };
       },
+      largeRecordBytes: () => largeRecordBytes(services().context.replicas),
       commandLevel: () => services().commandLevel(),
       send: (to, message) => node.link?.send({ to, message }),
       log,

@@ -27,7 +27,7 @@ export function assess(
   state: StateBytes,
   limits: StateLimits,
   before: readonly Shortfall[],
-  commandLevel: number,
+  largeRecordBytes: number,
 ): Assessment {
   const shortfalls: Shortfall[] = [];
   let roomBytes = Infinity;
@@ -52,7 +52,7 @@ export function assess(
     if (isOver && state.queues >= reserveBytes) check("leases", "queues", extended, share + reserveBytes);
   }
   check("parked", "parked", state.parked, limits.parkedBytes);
-  if (commandLevel < 5) check("records", "idempotency", state.idempotency, limits.recordBytes);
+  if (largeRecordBytes > 0) check("records", "idempotency", largeRecordBytes, limits.recordBytes);
   if (state.values > 0) check("values", "values", used + state.values, limits.valueBytes);
   return { shortfalls, roomBytes };
 }

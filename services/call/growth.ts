@@ -23,8 +23,8 @@ type Growths = readonly Growth[];
 const ofNewEntry: Growths = ["entries", "values", "parked"];
 const ofAppend: Growths = ["extensions", "values", "parked"];
 
-/** The idempotency record of a transaction with more operations is several times the usual size. */
-const smallTxnOperations = 16;
+/** The idempotency record of a transaction whose keys total more is several times the usual size. */
+const smallNamesBytes = 512;
 
 /** The reader is at the command's body. */
 export function growthOf(
@@ -42,7 +42,8 @@ export function growthOf(
     case txnService: {
       const own = readTxn(reader)?.filter((one) => one.group === group) ?? [];
       const growths = own.flatMap((one) => ofOperation(store, one));
-      const hasLargeRecord = isKeyed && growths.length > 0 && own.length > smallTxnOperations;
+      const hasLargeRecord = isKeyed && growths.length > 0 &&
+        own.reduce((sum, { key }) => sum + key.length, 0) > smallNamesBytes;
       return hasLargeRecord ? [...growths, "records", "values"] : growths;
     }
     case logService:

@@ -149,7 +149,10 @@ test("the catalog fills a node that has none of the logs", async () => {
   expect(failure).toMatchObject(refused("catalog"));
   expect(failure.message).toContain("Delete logs");
   await log(0).append("record");
-  await log(0).delete();
+  for (let at = 0; at < 1_500; at += 250) {
+    await Promise.all(Array.from({ length: 250 }, (_, n) => log(at + n).delete()));
+  }
+  await until("there is room", async () => await failureOf(log(-1).create({ group: "rest" })) === null);
 });
 
 test("unfinished jobs fill a node, and their queue can still be drained", async () => {
@@ -210,7 +213,7 @@ test("a node without a disk refuses more data, but not its replacement", async (
   await kv.put("value/0", value);
   const txn = () =>
     Array.from({ length: 20 }).reduce<Txn>(
-      (txn, _, n) => txn.delete(`absent/${n}`),
+      (txn, _, n) => txn.delete(long("absent/", n, 40)),
       cluster.node("large").txn(),
     );
   expect(await failureOf(txn().put("short", "").commit({ idempotencyKey: "large record" }))).toMatchObject(

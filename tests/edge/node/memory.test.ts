@@ -163,12 +163,12 @@ test.each<[Partial<StateBytes>, string]>([
   [{ parked: 10 }, "parked: parked"],
   [{ keys: 50, values: 350 }, "values: values"],
 ])("a node with %j refuses [%s]", (state, refused) => {
-  const { shortfalls } = assess({ ...empty, ...state }, limits, [], 5);
+  const { shortfalls } = assess({ ...empty, ...state }, limits, [], 0);
   expect(shortfalls.map(({ growth, kind }) => `${growth}: ${kind}`).join(", ")).toBe(refused);
 });
 
 test("large idempotency records are refused while an unfinished upgrade keeps them in memory", () => {
-  expect(assess({ ...empty, idempotency: 20 }, limits, [], 4).shortfalls).toEqual([{
+  expect(assess({ ...empty, idempotency: 20 }, limits, [], 20).shortfalls).toEqual([{
     growth: "records",
     kind: "idempotency",
     limitBytes: 20,
@@ -193,7 +193,15 @@ test.each([4, 5])(
       usedBytes: () => number,
       send: (message: AdvisoryOn<"index" | "memory">) => void,
     ): FullIndexes => {
-      const options = { self, topology, clock, limits, commandLevel: () => level, log: () => {} };
+      const options = {
+        self,
+        topology,
+        clock,
+        limits,
+        commandLevel: () => level,
+        largeRecordBytes: () => 0,
+        log: () => {},
+      };
       const measure = (): StateBytes => ({ ...empty, keys: usedBytes() });
       return new FullIndexes({ ...options, measure, send: (_, message) => send(message) });
     };
