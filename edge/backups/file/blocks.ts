@@ -91,7 +91,9 @@ async function* blocksIn(input: Input, name: string): AsyncGenerator<Block> {
     if (check === null) throw tooShort(name);
     sum = runtime.crc32(body!, runtime.crc32(head!, sum));
     if (readU32(check, 0) !== sum) throw damaged(name, at);
-    yield { kind, items: Array.from(cborItems(body!), kind === "head" ? decodeLargeCbor : decodeCbor) };
+    // These list key ranges, delays or unfinished jobs by the ten thousand.
+    const isLarge = kind === "head" || kind === "log" || kind === "consumer";
+    yield { kind, items: Array.from(cborItems(body!), isLarge ? decodeLargeCbor : decodeCbor) };
   }
 }
 
