@@ -84,6 +84,7 @@ export function failureOf(
 }
 
 function nextFor(error: CarillonError, words: readonly string[], operands: readonly string[]): string | null {
+  if ("fullNode" in error.facts) return "carillon doctor   (shows what takes the memory)";
   switch (error.code) {
     case "unreachable":
       if ("endpoint" in error.facts) return null;

@@ -102,6 +102,9 @@ test("every node refuses growth of a full replica, also after its restart, until
     expect((await log.consumer("old").settle({ fail: [job!.id] })).lost).toEqual([]);
   }
   expect(await cluster.node("other").kv.get("x/new")).toBeNull();
+  expect((await cluster.carillon("large", ["kv", "put", "new", "1"])).stderr).toContain(
+    "try: carillon doctor",
+  );
   expect((await cluster.carillon("large", ["doctor"])).stdout).toMatch(/small refuses new keys: .*\(keys 1/);
   expect(await (await fetch(`${cluster.url("small")}/metrics`)).text()).toMatch(
     /state_bytes\{kind="keys"\} \d{7}/,
