@@ -26,6 +26,8 @@ export interface Wait {
 export class Stalls {
   readonly #local: LocalVotes;
   readonly #ledger: Ledger;
+  /** Only for these does a missing vote show that a group is silent. For a younger command, it may not even have been asked. */
+  readonly #overdue = new WeakSet<Parked>();
 
   constructor(local: LocalVotes, ledger: Ledger) {
     this.#local = local;
@@ -45,7 +47,8 @@ export class Stalls {
       parked.isCongested ||= earlier.isCongested;
       followsBlocked ||= earlier.blockedBy !== null;
     }
-    if (parked.blockedBy === null && !followsBlocked && !this.#isOverdue(replica, parked, wait)) return;
+    if (this.#isOverdue(replica, parked, wait)) this.#overdue.add(parked);
+    else if (parked.blockedBy === null && !followsBlocked) return;
     const missing = this.#missingFor(replica, parked, known);
     known.set(parked, missing);
     if (missing.length > 0) wait.missedMs = nowMs;
@@ -108,7 +111,7 @@ export class Stalls {
         // A group that still responds is not the cause.
         else if (report?.status === status && ledger.nowMs - report.atMs < blockedMs) {
           for (const cause of status.blockedBy ?? []) found.add(cause);
-        } else found.add(group);
+        } else if (this.#overdue.has(parked) || this.#local.isLeaderless(group)) found.add(group);
       }
     }
     found.delete(replica.home);

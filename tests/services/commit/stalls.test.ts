@@ -43,6 +43,26 @@ test("a group without a quorum is blamed although its replicas respond", () => {
   expect(blamed(0, [2])).toEqual([2]);
 });
 
+test("behind a blocked command, a group is blamed only once its own vote is overdue", () => {
+  const parkedWith = (group: GroupId) => {
+    const command = { position: start, origin: group, participants: [1, group], bytes };
+    return readParked({ ...command, isShared: false, isDelegated: true }, null, new Reader())!;
+  };
+  const parked = parkedWith(3);
+  parked.waitsFor.add(Object.assign(parkedWith(2), { blockedBy: [2] }));
+  const parking = { block: (_: unknown, groups: GroupId[] | null) => parked.blockedBy = groups };
+  const replica = { home: 1, applied: start, parking } as unknown as Replica;
+  const local = { isLeaderless: () => false, healthy: () => undefined };
+  const ledger = { nowMs: 0, of: () => ({}), statusOf: () => unknown, reportOf: () => undefined };
+  const stalls = new Stalls(local as unknown as LocalVotes, ledger as unknown as Ledger);
+  const blamedAt = (nowMs: number) => {
+    ledger.nowMs = nowMs;
+    stalls.mark(replica, parked, { sinceMs: 0, missedMs: 0 }, false, new Map());
+    return parked.blockedBy;
+  };
+  expect([blamedAt(450), blamedAt(blockedMs)]).toEqual([[2], [3, 2]]);
+});
+
 test("a group whose old vote is dropped gets time to respond again", () => {
   const command = { position: start, origin: 7, participants: [1, 2, 3], bytes };
   const parked = readParked({ ...command, isShared: false, isDelegated: true }, null, new Reader())!;
