@@ -34,6 +34,7 @@ export class RetainedItems {
 
   /** The first item with the version and key at these offsets, claimed or not; negative if there is none. */
   find(bytes: Uint8Array, versionAt: number, keyAt: number, length: number): number {
+    if (this.#addresses.length === 0) return none;
     if (this.#buckets.length === 0) this.#index();
     return this.#match(
       this.#buckets[this.#bucket(bytes, versionAt, keyAt, length)]!,

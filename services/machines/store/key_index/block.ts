@@ -6,9 +6,10 @@
  */
 import type { Micros } from "../../../../core/ids.ts";
 import { readU32, writeU53 } from "../../../memory/bytes.ts";
-import { expiryBytes, versionAt, writeExpiry } from "./page.ts";
+import { copyPart } from "../../../memory/copy.ts";
+import { expiryBytes, keyAt, keyBytes, versionAt, writeExpiry } from "./page.ts";
 
-/** Free after the last record, for its expiry, and for reads and writes of whole words. */
+/** Free after the last record, for its expiry, and for reads of whole words. */
 export const slackBytes: number = expiryBytes + 4;
 const flagAt = versionAt + 6;
 const deadlineFlag = 0x80;
@@ -46,17 +47,8 @@ export class Block {
     return this.last;
   }
 
-  write(at: number, source: DataView, from: number, length: number): void {
-    const { view } = this;
-    let i = 0;
-    for (; i + 4 <= length; i += 4) view.setInt32(at + i, source.getInt32(from + i, true), true);
-    for (; i < length; i++) view.setUint8(at + i, source.getUint8(from + i));
-  }
-
-  addCopy({ view: source }: Block, start: number, size: number): void {
-    const { view } = this;
-    const at = this.add(size);
-    for (let i = 0; i < size; i += 4) view.setInt32(at + i, source.getInt32(start + i, true), true);
+  addCopy({ bytes }: Block, start: number, size: number): void {
+    copyPart(bytes, start, start + size, this.bytes, this.add(size));
   }
 
   /** Gives the last record, which must be an entry without one, its expiry. */
@@ -79,4 +71,11 @@ export class Block {
       (this.bytes[start + flagAt]! & ~deadlineFlag) << 16;
     return high * 2 ** 32 + readU32(this.bytes, start + versionAt);
   }
+}
+
+/** Four bytes of a record's key times 8, plus how many of them the key has. Words sort like the keys. */
+export function wordAt({ bytes, view }: Block, start: number, offset: number): number {
+  const left = keyBytes(bytes, start | 0) - offset | 0;
+  const word = view.getInt32(start + keyAt + offset | 0);
+  return left >= 4 ? (word >>> 0) * 8 + 4 : ((word & ~(-1 >>> 8 * left)) >>> 0) * 8 + left;
 }

@@ -3,9 +3,12 @@
  * dozens of times. So batches that fit into the cache are sorted into runs, and one merge of all runs fills the leaves. The blocks
  * that the merge has read become the next leaves, so the keys are in memory only once.
  */
+import { assert } from "../../../../core/assert.ts";
 import type { Micros } from "../../../../core/ids.ts";
 import { positionBytes } from "../../../memory/bytes.ts";
+import { copyPart } from "../../../memory/copy.ts";
 import { corrupt } from "../../restore.ts";
+import { eachInOrder, recordsEnd } from "./batch_order.ts";
 import { Block, slackBytes } from "./block.ts";
 import {
   addKey,
@@ -30,6 +33,7 @@ import { Tournament } from "./tournament.ts";
 /** Batches start small, since most groups are. The first has room for the longest key. */
 const batchBytesMin = 32 << 10;
 const batchBytesMax = 512 << 10;
+assert(batchBytesMax / keyAt < recordsEnd, "Cannot start: a batch has too many records to sort");
 /** The bytes of records that are merged between two yields. */
 export const mergedBytesPerStep: number = 512 << 10;
 /** About a hundred usual entries. */
@@ -47,7 +51,6 @@ export class IndexBuilder {
   #source: Uint8Array | null = null;
   #sourceView: DataView = new DataView(new ArrayBuffer(0));
   #batch = new Block(0);
-  #sorter = new Tournament(0);
   /** The first block of each run. */
   readonly #runs: Block[] = [];
   readonly #spare: Block[] = [];
@@ -59,7 +62,7 @@ export class IndexBuilder {
   /** The key is in the `length` bytes at `from`, and a valid version directly precedes it. */
   add(source: Uint8Array, from: number, length: number, address: number): void {
     const at = this.#stage(source, from, length, address) + versionAt;
-    this.#batch.write(at, this.#viewOf(source), from - positionBytes, positionBytes);
+    copyPart(source, from - positionBytes, from, this.#batch.bytes, at);
     this.size++;
     this.keyBytes += length;
   }
@@ -78,7 +81,6 @@ export class IndexBuilder {
   *build(): Generator<void, Page> {
     this.#sortBatch();
     const merge = new Tournament(this.#runs.length);
-    merge.begin(this.#runs.length);
     this.#runs.splice(0).forEach((block, run) => merge.enter(run, block, 0));
     while (this.#mergeSome(merge)) yield;
     if (this.#output !== null) this.#addLeaf(this.#output);
@@ -92,7 +94,7 @@ export class IndexBuilder {
     bytes[start] = length;
     bytes[start + 1] = length >>> 8;
     writeU48(bytes, start + addressAt, address);
-    this.#batch.write(start + keyAt, this.#viewOf(source), from, length);
+    copyPart(source, from, from + length, bytes, start + keyAt);
     return start;
   }
 
@@ -107,20 +109,12 @@ export class IndexBuilder {
   #nextBatch(): void {
     this.#sortBatch();
     const size = Math.max(2 * this.#batch.bytes.length, batchBytesMin);
-    if (size > batchBytesMax) return;
-    this.#batch = new Block(size);
-    this.#sorter = new Tournament(Math.ceil(size / keyAt));
+    if (size <= batchBytesMax) this.#batch = new Block(size);
   }
 
-  /** Each record enters as a sequence of its own. */
   #sortBatch(): void {
     const batch = this.#batch;
-    const sorter = this.#sorter;
-    sorter.begin(batch.count);
-    for (let record = 0, start = 0; record < batch.count; record++, start += sizeAt(batch.bytes, start)) {
-      sorter.enter(record, batch, start);
-    }
-    for (; !sorter.isOver; sorter.retire()) this.#emit(sorter, false);
+    eachInOrder(batch, (start, isRepeat) => this.#emit(batch, start, isRepeat, false));
     this.#output = null;
     batch.clear();
   }
@@ -129,7 +123,7 @@ export class IndexBuilder {
   #mergeSome(merge: Tournament): boolean {
     for (let merged = 0; merged < mergedBytesPerStep && !merge.isOver;) {
       const { block, start } = merge;
-      const size = this.#emit(merge, true);
+      const size = this.#emit(block, start, merge.isRepeat, true);
       merged += size;
       if (start !== block.last) {
         merge.advance(block, start + size);
@@ -142,8 +136,8 @@ export class IndexBuilder {
     return !merge.isOver;
   }
 
-  /** Appends the winner to the current run, or to the leaves. Returns its size. */
-  #emit({ block, start, isRepeat }: Tournament, isFinal: boolean): number {
+  /** Appends a record to the current run, or to the leaves. Returns its size. */
+  #emit(block: Block, start: number, isRepeat: boolean, isFinal: boolean): number {
     const size = sizeAt(block.bytes, start);
     let output = this.#output;
     if (isRepeat) {
@@ -217,7 +211,7 @@ function endsWith({ bytes, view, last }: Block, key: DataView, from: number, len
   if (keyBytes(bytes, last) !== length) return false;
   let i = 0;
   for (; i + 4 <= length; i += 4) {
-    if (view.getInt32(last + keyAt + i) !== key.getInt32(from + i)) return false;
+    if (view.getInt32(last + keyAt + i | 0) !== key.getInt32(from + i | 0)) return false;
   }
   for (; i < length; i++) if (bytes[last + keyAt + i] !== key.getUint8(from + i)) return false;
   return true;

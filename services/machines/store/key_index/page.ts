@@ -171,7 +171,10 @@ export function search(
   length: number,
   low = 0,
 ): number {
-  let high = count;
+  // The executable would otherwise compute the offsets in floating point.
+  from |= 0;
+  length |= 0;
+  let high = count | 0;
   // A prefix that the key shares with both bounds is also shared with every entry between them.
   let sharedLow = 0;
   let sharedHigh = 0;

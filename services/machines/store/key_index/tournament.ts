@@ -4,10 +4,10 @@
  * Each loser has a code: where its key first differs from the key that beat it, and its four bytes there. Of two codes against
  * the same key, the smaller has the smaller key. So most matches compare two numbers, however long a prefix the keys share.
  */
-import type { Block } from "./block.ts";
+import { type Block, wordAt } from "./block.ts";
 import { keyAt, keyBytes } from "./page.ts";
 
-/** A code is `(offsetEnd − offset) * offsetUnit + four bytes * 8 + how many of them the key has`. */
+/** A code is `(offsetEnd − offset) * offsetUnit + the word there`. */
 const offsetUnit = 2 ** 35;
 const offsetEnd = 2 ** 15;
 const equal = 0;
@@ -20,18 +20,14 @@ export class Tournament {
   /** By node: the sequence that has lost there, and its code. Node 0 has the winner, and the children of n are 2n and 2n + 1. */
   readonly #losers: Int32Array;
   readonly #codes: Float64Array;
-  #count = 0;
-
-  constructor(sequencesMax: number) {
-    this.#starts = new Int32Array(sequencesMax);
-    this.#losers = new Int32Array(sequencesMax + 1);
-    this.#codes = new Float64Array(sequencesMax + 1);
-  }
+  readonly #count: number;
 
   /** `enter` must follow for each of the sequences. */
-  begin(sequences: number): void {
+  constructor(sequences: number) {
     this.#count = sequences;
-    this.#losers.fill(-1);
+    this.#starts = new Int32Array(sequences);
+    this.#losers = new Int32Array(sequences + 1).fill(-1);
+    this.#codes = new Float64Array(sequences + 1);
     this.#codes[0] = ended;
   }
 
@@ -115,13 +111,12 @@ export class Tournament {
 function sharedBytes(a: Block, aStart: number, b: Block, bStart: number, offset: number): number {
   const last = Math.min(keyBytes(a.bytes, aStart), keyBytes(b.bytes, bStart)) - 4;
   while (
-    offset <= last && a.view.getInt32(aStart + keyAt + offset) === b.view.getInt32(bStart + keyAt + offset)
+    offset <= last &&
+    a.view.getInt32(aStart + keyAt + offset | 0) === b.view.getInt32(bStart + keyAt + offset | 0)
   ) offset += 4;
   return offset;
 }
 
-function codeAt({ bytes, view }: Block, start: number, offset: number): number {
-  const length = Math.min(keyBytes(bytes, start) - offset, 4);
-  const word = view.getInt32(start + keyAt + offset) & (length === 4 ? -1 : ~(-1 >>> 8 * length));
-  return (offsetEnd - offset) * offsetUnit + (word >>> 0) * 8 + length;
+function codeAt(block: Block, start: number, offset: number): number {
+  return (offsetEnd - offset) * offsetUnit + wordAt(block, start, offset);
 }
