@@ -25,7 +25,7 @@ const table: readonly (readonly [RegExp, string])[] = [
   [/^POST \/v1\/multicast$/, "groups send"],
   [/^GET \/v1\/deliveries$/, "groups listen"],
   [
-    /^GET \/(metrics|v1\/(cluster|nodes|groups|links|events|config|recovery|check|balance))$/,
+    /^GET \/(metrics|v1\/(cluster|nodes|groups|links|events|config|recovery|check|balance|unmet|nodes\/\{node\}\/may-stop))$/,
     "cluster observe",
   ],
   [/./, "cluster admin"],
