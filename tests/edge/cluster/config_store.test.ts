@@ -53,6 +53,7 @@ test("a node shows a change that was made through it, even before its watch has 
     check: null!,
     restores: null!,
     reports: null!,
+    stops: null!,
     after: runtime.clock.after,
     ...parts,
     configStore,

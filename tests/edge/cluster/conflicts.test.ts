@@ -49,6 +49,7 @@ function controlOn(kv: Kv, groups: readonly object[] = []): ClusterControl {
     check: null!,
     restores: null!,
     reports: null!,
+    stops: null!,
     after: runtime.clock.after,
     ...parts,
     configStore,
