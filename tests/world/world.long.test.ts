@@ -16,7 +16,8 @@ test("a failure is shrunk to the faults it needs", async () => {
     kind: "slow-path",
     from: 1,
     to: 2,
-    byMs: 1,
+    // A real delay could change which oracle notices the loss first, and would then count as needed.
+    byMs: 0,
     lastsMs: 50,
   }));
   // All nodes are diskless and crash together, so no state is left to recover from.
