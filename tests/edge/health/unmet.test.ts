@@ -48,7 +48,9 @@ test("a missing replica ages through a restart, yields to a peer's report, and i
   report([blocked]);
   expect(await listed(cluster, "n1")).toEqual(["repair-blocked main", "replica-missing +cluster"]);
   expect((await cluster.carillon("n1", ["doctor"])).stdout)
-    .toMatch(/^!\trepair\tno node can replace n3 \(for 3\.\d s\); it waits for a new one$/m);
+    .toMatch(
+      /^!\trepair\tno node can replace n3 \(for 3\.\d s\); it waits for a new one\tbring that node back/m,
+    );
   report([]);
 
   cluster.kill("n2");
