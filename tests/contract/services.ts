@@ -53,10 +53,10 @@ export function services(): void {
         "eu/messages": "a66825177a690fc8",
         "us/messages": "1a1362fca9960df2",
         "world/messages": "1a1362fca9960df2",
-        "eu/sessions": "ce5c8a75bc7afe76",
-        "eu/log-sessions": "3e6292542b81481b",
-        "us/sessions": "5deb1a6ec017cb30",
-        "us/log-sessions": "fc8ee099405f6f2f",
+        "eu/sessions": "2308adca3b2ae356",
+        "eu/log-sessions": "6d29268239238d42",
+        "us/sessions": "eda0a7d5bf0e179a",
+        "us/log-sessions": "81d01f117c4df27a",
         "world/sessions": "22c5fe47564fc805",
       }, "state");
     }));
