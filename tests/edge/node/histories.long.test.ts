@@ -58,12 +58,17 @@ test(
       for (const node of [...quorum, third]) {
         expect([group(node).divergent, group(node).isDiverged]).toEqual([[], false]);
       }
+      const expected = digests(third);
       for (const node of [...quorum, third]) await node.stop();
 
       // Nothing that was rolled back remains on its disk either.
       const restarted = await Promise.all([1, 2, 3].map(start));
       for (const node of restarted) expect(await again(() => node.services.kv.get("lost"))).toBe(null);
-      expect(digests(restarted[2]!)).toEqual(digests(restarted[0]!));
+      // A peer serves the reads of a node that has yet to learn its last decision again.
+      await until(
+        "all have their state back",
+        () => restarted.every((node) => Bun.deepEquals(digests(node), expected)),
+      );
       for (const node of restarted) await node.stop();
     });
   },
