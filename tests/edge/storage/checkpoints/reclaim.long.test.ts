@@ -94,8 +94,9 @@ test("space comes back when a log is trimmed, and when it is deleted", async () 
     await log.create();
     await each(() => log.append(value));
     await node.checkpoints.makeAll();
-    await log.trim(count - 30);
-    await until("the trimmed records are gone", () => stored(directory) < 5 * fileBytes);
+    // The first file also has the catalog entry, so it goes only once over a quarter of all bytes are dead.
+    await log.trim(count - 20);
+    await until("the trimmed records are gone", () => stored(directory) < 4 * fileBytes);
     await log.delete();
     await until("the log is gone", () => stored(directory) < value.length);
     await node.stop();
