@@ -36,11 +36,12 @@ async function behind(body: (story: Story) => Promise<void>): Promise<void> {
     await write(one!, 0, 20);
     await three!.services.kv.get("key/1");
     await three!.stop();
-    // Values lie in data files. Idempotency keys are in the checkpoint itself, and make it large.
-    for (let from = 0; from < 8_000; from += 200) {
-      const keys = Array.from({ length: 200 }, (_, n) => `${from + n}`.padStart(250, "k"));
-      await Promise.all(keys.map((idempotencyKey) => one!.services.kv.put("once", "y", { idempotencyKey })));
-    }
+    // Unfinished jobs are in the checkpoint itself, and make it large without filling a data file.
+    const log = one!.services.log("jobs");
+    const unfinished = Array.from({ length: 1_000 }, (_, offset) => offset);
+    await log.create();
+    await log.appendAll(unfinished.map(() => ""));
+    for (let n = 0; n < 110; n++) await log.consumer(`c${n}`).seek(unfinished.length, { unfinished });
     // The previous checkpoint determines the trim point.
     for (let round = 0; round < 2; round++) {
       await write(one!, 20, 100);
