@@ -104,15 +104,22 @@ test(
 );
 
 test("the table of keys follows from the memory budget, and from what keys take in the index", async () => {
-  const rows = Array.from(page.matchAll(/^\| (\d+) \| ([\d ]+) \|$/gm), ([, mb, keys]) => [mb!, keys!]);
+  const rows = Array.from(
+    page.matchAll(/^\| (\d+) \| ([\d ]+) \| ([\d ]+) \|$/gm),
+    (row) => row.slice(1).map((text) => Number(text.replaceAll(" ", ""))),
+  );
   expect(rows.length).toBe(3);
-  for (const [memoryMb, keys] of rows.map((row) => row.map((text) => Number(text.replaceAll(" ", ""))))) {
+  const cells = rows.flatMap(([memoryMb, plain, expiring]) => [
+    { memoryMb, keys: plain, options: {} },
+    { memoryMb, keys: expiring, options: { ttlMs: 86_400_000 } },
+  ]);
+  for (const { memoryMb, keys, options } of cells) {
     await using node = await open({ memoryMb: memoryMb! });
     const used = async (): Promise<number> => (await node.status()).memory!.keyBytes;
     const [empty, count] = [await used(), 20_000];
     for (let from = 0; from < count; from += 2_000) {
       const key = (at: number): string => `${Math.imul(from + at, 2_654_435_761) >>> 0}/`.padEnd(40, "x");
-      await Promise.all(Array.from({ length: 2_000 }, (_, at) => node.kv.put(key(at), "")));
+      await Promise.all(Array.from({ length: 2_000 }, (_, at) => node.kv.put(key(at), "", options)));
     }
     const keyBytes = await until("the index is measured", async () => await used() - empty);
     const fitting = (await node.status()).memory!.keyBytesMax / (keyBytes / count);
