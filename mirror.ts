@@ -14,7 +14,7 @@
  */
 import type { Mirror, MirrorOptions, MirrorSink } from "./edge/mirror/api.ts";
 import { RunningMirror } from "./edge/mirror/mirror.ts";
-import { globalPlatform } from "./edge/requests/platform.ts";
+import { globalPlatform, inBrowser, inWorkerd } from "./edge/requests/platform.ts";
 import type { Carillon, Entry, WatchRange } from "./services/api.ts";
 
 export { CarillonError } from "./core/errors.ts";
@@ -39,5 +39,6 @@ export function mirror(
   sink: MirrorSink | Map<string, Entry>,
   options: MirrorOptions = {},
 ): Mirror {
-  return new RunningMirror(globalPlatform, carillon, range, sink, options);
+  const host = inWorkerd ? "workers" : inBrowser ? "browser" : "process";
+  return new RunningMirror(globalPlatform, carillon, range, sink, options, host);
 }

@@ -39,7 +39,7 @@ export interface MirrorOptions {
   readonly onChange?: (changes: readonly MirrorChange[] | null) => void;
   /** Called when the state changes, and when a new load begins. */
   readonly onStatus?: (status: MirrorStatus) => void;
-  /** A mirror that has received nothing for this long checks that it is still current. Default 30 000, at least 100. */
+  /** How often the mirror confirms that it is still current. Default 30 000, at least 100. */
   readonly heartbeatMs?: number;
   /** Stops the mirror, like `close`. */
   readonly signal?: AbortSignal;
@@ -48,8 +48,8 @@ export interface MirrorOptions {
 export interface MirrorStatus {
   /**
    * - `loading`: it loads the range, or catches up from the sink's cursor.
-   * - `live`: it has caught up, and follows the changes.
-   * - `stalled`: it cannot reach a node or a group, and keeps trying. The sink is consistent, but may be stale.
+   * - `live`: it follows the changes, and the sink has every write that is older than `heartbeatMs` plus five seconds.
+   * - `stalled`: it cannot reach a node or a group, has fallen behind, or was suspended. The sink is consistent, but may be stale.
    * - `stopped`: it was closed, or has failed.
    */
   readonly state: "loading" | "live" | "stalled" | "stopped";
@@ -67,7 +67,7 @@ export interface SyncOptions {
 
 /** A running mirror. */
 export interface Mirror extends AsyncDisposable {
-  /** Resolves when the mirror is live for the first time. Rejects if it stops before. */
+  /** Resolves when the mirror has caught up for the first time. Rejects if it stops before. */
   readonly ready: Promise<void>;
   /** Resolves when the mirror has been closed, and rejects with the error if it has failed. */
   readonly done: Promise<void>;
@@ -77,6 +77,9 @@ export interface Mirror extends AsyncDisposable {
   readonly position: Version | null;
   /** Waits until the sink reflects every write that completed before this call. Do not await it inside the sink. */
   sync(options?: SyncOptions): Promise<void>;
-  /** Stops the mirror. Resolves once the sink's last call has ended, so do not await it inside the sink. Never throws. */
+  /**
+   * Stops the mirror. Resolves once the sink's last call has ended, so do not await it inside the sink. Never throws. The next
+   * mirror of the sink may be started immediately, and waits for that call.
+   */
   close(): Promise<void>;
 }

@@ -19,7 +19,10 @@ export interface Copying {
   readonly kv: Kv;
   readonly range: WatchRange;
   readonly sink: MirrorSink;
+  /** Makes a call of the sink, or throws if the mirror has been stopped. */
+  readonly enter: <T>(call: () => T | Promise<T>) => Promise<T>;
   readonly platform: Platform;
+  readonly now: () => number;
   readonly heartbeatMs: number;
   readonly signal: AbortSignal;
   readonly onStatus: (status: MirrorStatus) => void;
@@ -37,6 +40,8 @@ export class Copier {
   position: Version | null = null;
   /** The committed copy includes every write that completed before the `confirm` that returned this number. */
   confirmed = -1;
+  /** It also includes every write that completed before this time of `Copying.now`. */
+  currentAt = -Infinity;
   readonly #given: Copying;
   readonly #backoff: Backoff;
   readonly #digest: string;
@@ -55,6 +60,11 @@ export class Copier {
     this.#backoff = new Backoff(given.platform, policies.mirror);
     this.#digest = digestOf(given.range);
     given.signal.addEventListener("abort", () => this.#wake());
+  }
+
+  /** Why the watch is not current. `onStatus` reports that only between two calls of the sink. */
+  get problem(): Error | null {
+    return this.#follower?.problem ?? null;
   }
 
   /** See `confirmed`. */
@@ -85,8 +95,8 @@ export class Copier {
 
   /** Returns false if the sink has nothing to resume from. */
   async #resume(): Promise<boolean> {
-    const { sink } = this.#given;
-    const text = await sink.cursor?.();
+    const { sink, enter } = this.#given;
+    const text = await enter(() => sink.cursor?.());
     if (text === undefined || text === null) return false;
     const { position, witness } = await this.#read(() => Promise.resolve(parseCursor(text, this.#digest)));
     if (witness === null) return false;
@@ -115,10 +125,9 @@ export class Copier {
   }
 
   async #load(): Promise<void> {
-    const { sink, signal, onCommit } = this.#given;
+    const { sink, enter, onCommit } = this.#given;
     let page = await this.#read(() => this.#page({ consistency: "linearizable" }));
-    signal.throwIfAborted();
-    const load = await sink.beginLoad();
+    const load = await enter(() => sink.beginLoad());
     if (typeof load?.write !== "function" || typeof load.commit !== "function") {
       throw new CarillonError(
         "bad-request",
@@ -126,9 +135,8 @@ export class Copier {
       );
     }
     const write = async (changes: readonly MirrorChange[]): Promise<void> => {
-      signal.throwIfAborted();
       this.#noteWitness(changes);
-      if (changes.length > 0) await load.write(changes);
+      if (changes.length > 0) await enter(() => load.write(changes));
     };
     this.#witness = null;
     const follower = this.#watchAfter(page.position);
@@ -154,19 +162,20 @@ export class Copier {
       await write(batch.changes);
       if (batch.confirmed < needed) continue;
       const cursor = await this.#cursorAt(batch.position);
-      await load.commit(cursor);
+      await enter(() => load.commit(cursor));
       this.#committed(batch);
       return onCommit(null);
     }
   }
 
   async #follow(): Promise<never> {
-    const { sink, onCommit } = this.#given;
+    const { sink, enter, onCommit } = this.#given;
     for (this.#reason = undefined;;) {
       const batch = await this.#next(true);
       if (batch.changes.length > 0 || batch.position !== this.position) {
         this.#noteWitness(batch.changes);
-        await sink.apply(batch.changes, await this.#cursorAt(batch.position));
+        const cursor = await this.#cursorAt(batch.position);
+        await enter(() => sink.apply(batch.changes, cursor));
       }
       this.#committed(batch);
       onCommit(batch.changes);
@@ -174,16 +183,16 @@ export class Copier {
   }
 
   #watchAfter(position: Version): Follower {
-    const { kv, range, platform, heartbeatMs } = this.#given;
+    const { kv, range, platform, now, heartbeatMs } = this.#given;
     this.#requests.clear();
     this.#requests.set(0, this.#requested);
     const wake = (): void => this.#wake();
-    const given = { kv, range, clock: platform.clock, backoff: this.#backoff, heartbeatMs, wake };
+    const given = { kv, range, clock: platform.clock, now, backoff: this.#backoff, heartbeatMs, wake };
     return this.#follower = new Follower(given, position);
   }
 
-  #committed({ position, confirmed }: Batch): void {
-    this.position = position;
+  #committed({ position, confirmed, currentAt }: Batch): void {
+    [this.position, this.currentAt] = [position, currentAt];
     for (const [number, request] of this.#requests) {
       if (number > confirmed) break;
       this.confirmed = request;
@@ -272,7 +281,6 @@ export class Copier {
         () => undefined,
       );
     }
-    this.#given.signal.throwIfAborted();
     return formatCursor({ position, witness: this.#witness ?? null }, this.#digest);
   }
 }

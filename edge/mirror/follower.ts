@@ -4,24 +4,28 @@ import type { Kv, Stall, Version, WatchRange } from "../../services/api.ts";
 import { type Backoff, isTemporary, policies } from "../../services/call/retry.ts";
 import type { Timers } from "../util/timer.ts";
 import type { MirrorChange } from "./api.ts";
+import { silenceMs, unconfirmed } from "./freshness.ts";
 
 /** The buffer is full at either bound, but a transaction is never split. */
 const changesMax = 1_000;
 const bytesMax = 1 << 20;
-/** A watch that sends nothing for this long, although it owes a `caught-up`, counts as stalled. */
-const silenceMs = 5_000;
+/** A heartbeat is delayed by the time that the last one took, up to this, so that a distant watch is not always reopening. */
+const delayMsMax = 1_000;
 
 export interface Batch {
   readonly changes: readonly MirrorChange[];
   readonly position: Version;
   /** It includes every write that completed before the `confirm` that returned this number; -1 if that holds for none. */
   readonly confirmed: number;
+  /** It includes every write that completed before this time of `Following.now`. */
+  readonly currentAt: number;
 }
 
 export interface Following {
   readonly kv: Kv;
   readonly range: WatchRange;
   readonly clock: Timers;
+  readonly now: () => number;
   readonly backoff: Backoff;
   readonly heartbeatMs: number;
   /** There is a batch or a failure to take, or `problem` has changed. */
@@ -45,6 +49,7 @@ export class Follower {
   /** `#requested` when the last watch was opened. */
   #opened = 0;
   #confirmed = -1;
+  #currentAt = -Infinity;
   #isCaughtUp = false;
   #heardAt = 0;
   #isFull = false;
@@ -65,7 +70,12 @@ export class Follower {
       if (this.#failure !== null) throw this.#failure.error;
       return null;
     }
-    const batch = { changes: this.#changes, position: this.#position, confirmed: this.#confirmed };
+    const batch = {
+      changes: this.#changes,
+      position: this.#position,
+      confirmed: this.#confirmed,
+      currentAt: this.#currentAt,
+    };
     [this.#changes, this.#bytes, this.#hasNews] = [[], 0, false];
     this.#resume();
     return batch;
@@ -106,7 +116,8 @@ export class Follower {
 
   /** Returns once the signal has aborted, or another watch is needed. */
   async #follow(signal: AbortSignal): Promise<void> {
-    const { kv, range, clock, backoff, wake } = this.#given;
+    const { kv, range, clock, now, backoff, heartbeatMs, wake } = this.#given;
+    const openedAt = now();
     const requested = this.#opened = this.#requested;
     const onReconnect = (error: Error): void => this.#report(error);
     const onStalled = (stall: Stall): void => {
@@ -122,7 +133,13 @@ export class Follower {
       if (signal.aborted) return;
       this.#heardAt = clock.mono();
       if (event.kind === "caught-up") {
-        this.#position = event.position;
+        if (!this.#isCaughtUp) {
+          // An idle watch cannot tell whether its node is cut off, nor a busy one how old its events are.
+          const leftMs = heartbeatMs - Math.max(0, now() - openedAt - delayMsMax);
+          this.#cancelPoll();
+          this.#cancelPoll = clock.after(Math.max(0, leftMs), () => this.confirm());
+        }
+        [this.#position, this.#currentAt] = [event.position, openedAt];
         [this.#confirmed, this.#isCaughtUp, this.problem] = [requested, true, null];
         backoff.reset();
       } else if (event.kind === "renew") {
@@ -154,19 +171,12 @@ export class Follower {
       : change.key.length;
   }
 
-  /** An idle watch cannot tell whether its node is cut off. */
+  /** Reports a watch that is silent although it owes a `caught-up`. */
   #poll(): void {
-    const { clock, heartbeatMs } = this.#given;
-    const limitMs = this.#isCaughtUp ? heartbeatMs : silenceMs;
-    const leftMs = this.#isFull ? limitMs : this.#heardAt + limitMs - clock.mono();
-    this.#cancelPoll = clock.after(Math.min(leftMs > 0 ? leftMs : limitMs, heartbeatMs), () => this.#poll());
-    if (leftMs > 0) return;
-    if (this.#isCaughtUp) this.confirm();
-    else if (this.problem === null) {
-      const message =
-        `Cannot confirm that the mirror is current: no response in ${silenceMs} ms; it keeps waiting`;
-      this.#report(new CarillonError("timeout", message, { retryable: true }));
-    }
+    const { clock } = this.#given;
+    const leftMs = this.#isFull ? silenceMs : this.#heardAt + silenceMs - clock.mono();
+    this.#cancelPoll = clock.after(leftMs > 0 ? leftMs : silenceMs, () => this.#poll());
+    if (leftMs <= 0 && this.problem === null) this.#report(unconfirmed(`no response in ${silenceMs} ms`));
   }
 
   #report(problem: Error): void {

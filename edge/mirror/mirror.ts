@@ -2,17 +2,23 @@
 import { CarillonError } from "../../core/errors.ts";
 import { extended } from "../../core/reasons.ts";
 import type { Carillon, Entry, Version, WatchRange } from "../../services/api.ts";
-import type { Platform } from "../util/timer.ts";
+import { every, type Platform, sleep } from "../util/timer.ts";
 import { checkOptions, warnOnce } from "../util/warnings.ts";
 import type { Mirror, MirrorOptions, MirrorSink, MirrorStatus, SyncOptions } from "./api.ts";
 import { Copier } from "./copier.ts";
+import { Freshness, type Host, otherRequest, pulseMs, silenceMs, unconfirmed } from "./freshness.ts";
 import { mapSink } from "./map_sink.ts";
+import { onStart, type Startable, type Writer, writersOf } from "./writers.ts";
 
 /** A write in the range arrives by itself within this time. For any other, `sync` then asks the cluster. */
 const arrivalMs = 100;
+/** How often a mirror checks whether one that is closing has ended. */
+const closingPollMs = 10;
 
-/** The stop signal of each sink's latest mirror. A load replaces the whole copy, so two mirrors would erase each other's keys. */
-const owners = new WeakMap<object, AbortSignal>();
+/** Each sink's latest mirror. A load replaces the whole copy, so two mirrors would erase each other's keys. */
+const owners = new WeakMap<object, Writer>();
+
+const stopped: MirrorStatus = { state: "stopped" };
 
 /** A pending `sync`. */
 interface Waiter {
@@ -27,9 +33,21 @@ export class RunningMirror implements Mirror {
   readonly #platform: Platform;
   readonly #options: MirrorOptions;
   readonly #copier: Copier;
+  readonly #host: Host;
+  readonly #freshness: Freshness;
   readonly #stop = new AbortController();
   readonly #waiters = new Set<Waiter>();
-  #status: MirrorStatus = { state: "loading" };
+  /** What the copier has last reported. `status` checks whether it still holds. */
+  #claimed: MirrorStatus = { state: "loading" };
+  /** What `onStatus` has been told. */
+  #reported: MirrorStatus = this.#claimed;
+  /** The last `status`, which stays the same object until it changes. */
+  #status: MirrorStatus = this.#claimed;
+  /** Why it stops. On Workers, other requests cannot use `#stop`. */
+  #ending: { readonly error: unknown; readonly isClosed: boolean } | null = null;
+  #isInSink = false;
+  /** The last confirmation that was requested because the copy was too old. */
+  #recheck = -1;
   /** Whether the program learns of a failure. */
   #isObserved: boolean;
   #resolveReady = (): void => {};
@@ -42,6 +60,7 @@ export class RunningMirror implements Mirror {
     range: WatchRange,
     sink: MirrorSink | Map<string, Entry>,
     options: MirrorOptions,
+    host: Host = "process",
   ) {
     checkOptions("mirror", options, { onChange: true, onStatus: true, heartbeatMs: true, signal: true });
     const { heartbeatMs = 30_000, onStatus, signal } = options;
@@ -50,11 +69,19 @@ export class RunningMirror implements Mirror {
     this.#platform = platform;
     this.#options = options;
     this.#isObserved = onStatus !== undefined;
+    this.#host = host;
+    this.#freshness = new Freshness(platform.clock, host, heartbeatMs);
     this.#copier = new Copier({
       kv: carillon.kv,
       range: parseRange(range),
       sink: parseSink(sink),
+      enter: (call) => {
+        // A mirror that seemed frozen, but was only delayed, must not write beside its successor.
+        if (owners.get(sink) !== writer) this.#abort();
+        return this.#enter(call);
+      },
       platform,
+      now: () => this.#freshness.now(),
       heartbeatMs,
       signal: this.#stop.signal,
       onStatus: (status) => this.#report(status),
@@ -63,17 +90,23 @@ export class RunningMirror implements Mirror {
         for (const waiter of this.#waiters) if (waiter.isReached()) waiter.end();
       },
     });
-    if (owners.get(sink)?.aborted === false) {
+    if (owners.get(sink)?.state() === "running") {
       throw invalid("another mirror writes to this sink; close that one first, or give each its own");
     }
-    owners.set(sink, this.#stop.signal);
+    const writer: Writer = { sink, state: () => this.#writerState() };
+    owners.set(sink, writer);
+    const lists = (sink instanceof Map ? [sink] : [sink, carillon]).map(writersOf);
+    const closing = lists.flatMap((list) => [...list]).filter((other) => other.state() === "closing");
+    for (const list of lists) list.add(writer);
     this.ready = new Promise((resolve, reject) =>
       [this.#resolveReady, this.#rejectReady] = [resolve, reject]
     );
     signal?.addEventListener("abort", this.#abort);
     if (signal?.aborted) this.#abort();
     // The sink and the callbacks may refer to the handle, so they are not called before it is returned.
-    this.#ended = Promise.resolve().then(() => this.#run());
+    this.#ended = Promise.resolve().then(() => this.#run(sink, closing.splice(0))).finally(() => {
+      for (const list of lists) list.delete(writer);
+    });
     // A program need not await either.
     for (const promise of [this.ready, this.#ended]) promise.catch(() => {});
   }
@@ -84,7 +117,12 @@ export class RunningMirror implements Mirror {
   }
 
   get status(): MirrorStatus {
-    return this.#status;
+    const status = this.#currentStatus();
+    const isSame = status.state === this.#status.state &&
+      (status.state === "stalled"
+        ? String(status.error) === String(this.#status.error)
+        : status.error === this.#status.error);
+    return isSame ? this.#status : this.#status = status;
   }
 
   get position(): Version | null {
@@ -102,14 +140,20 @@ export class RunningMirror implements Mirror {
       if (!(timeoutMs >= 0)) {
         throw unsynced("bad-request", `timeoutMs is ${timeoutMs}, and must be a duration`);
       }
-      if (this.#status.state === "stopped") throw this.#status.error ?? closed();
-      let needed = after === undefined ? copier.confirm() : Infinity;
-      const cancelConfirm = clock.after(
-        after === undefined ? Infinity : arrivalMs,
-        () => needed = copier.confirm(),
-      );
+      if (this.#claimed.state === "stopped") throw this.#claimed.error ?? closed();
+      const { frozen } = this.#freshness;
+      if (frozen !== null) throw frozen;
+      let needed = Infinity;
+      const confirm = (): void => {
+        try {
+          needed = copier.confirm();
+        } catch (error) {
+          waiter.end({ error: this.#host === "workers" ? otherRequest(error) : error });
+        }
+      };
+      const cancelConfirm = clock.after(after === undefined ? Infinity : arrivalMs, confirm);
       const cancelTimeout = clock.after(timeoutMs, () => {
-        const { state, error } = this.#status;
+        const { state, error } = this.status;
         const why = `it is still ${state === "live" ? "catching up" : state} after ${timeoutMs} ms`;
         waiter.end({ error: unsynced("timeout", error ? `${why} (${error.message})` : why, error) });
       });
@@ -128,24 +172,82 @@ export class RunningMirror implements Mirror {
       this.#waiters.add(waiter);
       signal?.addEventListener("abort", cancel);
       if (signal?.aborted) cancel();
+      else if (after === undefined) confirm();
       else if (waiter.isReached()) waiter.end();
     });
   }
 
-  close(): Promise<void> {
+  async close(): Promise<void> {
     this.#abort();
-    return this.#ended.catch(() => {});
+    // On Workers, `#ended` never settles if the mirror's request ends first.
+    if (this.#host !== "workers") return await this.#ended.catch(() => {});
+    do await sleep(this.#platform.clock, closingPollMs); while (this.#writerState() !== "ended");
+    if (this.#claimed.state !== "stopped") this.#claimed = stopped;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
 
-  readonly #abort = (): void => this.#stop.abort(closed());
+  readonly #abort = (): void => this.#end(closed(), true);
 
-  async #run(): Promise<void> {
-    const thrown: unknown = await this.#copier.run().catch((error: unknown) => error);
-    const isClosed = this.#stop.signal.aborted && thrown === this.#stop.signal.reason;
+  #end(error: unknown, isClosed: boolean): void {
+    this.#ending ??= { error, isClosed };
+    try {
+      this.#stop.abort(this.#ending.error);
+    } catch {
+      // Workers refuse this in another request. If the mirror's own still runs, its next pulse aborts.
+    }
+  }
+
+  #writerState(): ReturnType<Writer["state"]> {
+    if (this.#claimed.state === "stopped" || this.#freshness.frozen !== null) return "ended";
+    if (this.#ending === null) return "running";
+    return this.#host === "workers" && !this.#isInSink ? "ended" : "closing";
+  }
+
+  async #enter<T>(call: () => T | Promise<T>): Promise<T> {
+    if (this.#ending !== null) throw this.#ending.error;
+    this.#isInSink = true;
+    try {
+      return await call();
+    } finally {
+      this.#isInSink = false;
+    }
+  }
+
+  /** Another sink object may wrap the same store. That is a guess, so its mirror is awaited only for a while. */
+  async #copyAfter(sink: object & Startable, closing: Writer[]): Promise<never> {
+    for (;; await sleep(this.#platform.clock, closingPollMs)) {
+      const isLate = this.#freshness.now() >= silenceMs;
+      closing = closing.filter((other) => other.state() !== "ended" && (other.sink === sink || !isLate));
+      if (closing.length === 0) break;
+      if (isLate && this.#claimed.state !== "stalled") {
+        this.#report({
+          state: "stalled",
+          error: unconfirmed("the previous mirror is still in a call of the sink"),
+        });
+      }
+    }
+    sink[onStart]?.(this.#stop.signal);
+    return this.#copier.run();
+  }
+
+  #pulse(): void {
+    this.#freshness.pulse();
+    if (this.#ending !== null) return this.#abort();
+    try {
+      this.#report(this.#claimed);
+    } catch (error) {
+      this.#end(error, false);
+    }
+  }
+
+  async #run(sink: object, closing: Writer[]): Promise<void> {
+    const cancelPulse = every(this.#platform.clock, pulseMs, () => this.#pulse());
+    const thrown: unknown = await this.#copyAfter(sink, closing.splice(0)).catch((error: unknown) => error);
+    cancelPulse();
+    const isClosed = this.#ending?.isClosed === true && thrown === this.#ending.error;
     const error = thrown instanceof Error ? advised(thrown) : new Error(String(thrown), { cause: thrown });
     this.#abort();
     this.#options.signal?.removeEventListener("abort", this.#abort);
@@ -153,16 +255,35 @@ export class RunningMirror implements Mirror {
     for (const waiter of this.#waiters) waiter.end({ error });
     const isExpected = error instanceof CarillonError && error.code === "closed";
     if (!isExpected && !this.#isObserved) warnOnce(`a mirror has stopped: ${error.message}`);
-    this.#report(isClosed ? { state: "stopped" } : { state: "stopped", error });
+    this.#report(isClosed ? stopped : { state: "stopped", error });
     if (!isClosed) throw error;
   }
 
-  #report(status: MirrorStatus): void {
+  #currentStatus(): MirrorStatus {
+    const claimed = this.#claimed;
+    if (claimed.state === "stopped") return claimed;
+    if (this.#ending?.isClosed) return stopped;
+    const { frozen } = this.#freshness;
+    if (frozen !== null) return { state: "stalled", error: frozen };
+    if (claimed.state !== "live") return claimed;
+    const error = this.#copier.problem ?? this.#freshness.problem(this.#copier.currentAt);
+    if (error === null) return claimed;
+    // A long load is followed by one more confirmation, which is no outage.
+    return this.#reported.state === "loading" ? this.#reported : { state: "stalled", error };
+  }
+
+  #report(claimed: MirrorStatus): void {
+    if (this.#ending !== null && claimed.state !== "stopped") return;
+    this.#claimed = claimed;
+    const { status } = this;
     const { state, error } = status;
-    const isNew = state !== this.#status.state || state === "loading" && error !== this.#status.error;
-    this.#status = status;
+    if (claimed.state === "live") {
+      this.#resolveReady();
+      if (state !== "live" && this.#copier.confirmed >= this.#recheck) this.#recheck = this.#copier.confirm();
+    }
+    const isNew = state !== this.#reported.state || state === "loading" && error !== this.#reported.error;
+    this.#reported = status;
     if (!isNew) return;
-    if (state === "live") this.#resolveReady();
     const { onStatus } = this.#options;
     if (onStatus !== undefined) onStatus(status);
     else if (error instanceof CarillonError && error.code === "bad-cursor") warnOnce(error.message);

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import type { MirrorSink } from "../../../edge/mirror/api.ts";
 import { digestOf, formatCursor } from "../../../edge/mirror/cursor.ts";
+import type { Host } from "../../../edge/mirror/freshness.ts";
 import { mapSink } from "../../../edge/mirror/map_sink.ts";
 import { RunningMirror } from "../../../edge/mirror/mirror.ts";
 import type { Entry, ScanOptions } from "../../../services/api.ts";
@@ -25,7 +26,7 @@ const put = (key: string, version: number, more = false) => ({
 const caughtUp = (position: number) => ({ kind: "caught-up", position: at(position) });
 const onePage = () => ({ entries: [entry("a", 1)], cursor: null, position: at(1) });
 
-function mirrorOf(scan: (options: ScanOptions) => object = onePage, sink?: MirrorSink) {
+function mirrorOf(scan: (options: ScanOptions) => object = onePage, sink?: MirrorSink, host?: Host) {
   const clock = new ManualClock();
   const map = new Map<string, Entry>();
   let latest: ReadableStreamDefaultController<object>;
@@ -36,9 +37,29 @@ function mirrorOf(scan: (options: ScanOptions) => object = onePage, sink?: Mirro
         signal.addEventListener("abort", () => controller.error(signal.reason));
       },
     });
-  const mirror = new RunningMirror(platformOn(clock), fake({ kv: { scan, watch } }), {}, sink ?? map, {
-    onStatus() {},
-  });
+  /** Time that passes without any timer firing. */
+  const skipped = { mono: 0, unixMs: 0 };
+  const timers = platformOn(clock).clock;
+  const platform = {
+    ...platformOn(clock),
+    clock: {
+      ...timers,
+      mono: () => timers.mono() + skipped.mono,
+      unixMs: () => timers.unixMs() + skipped.unixMs,
+    },
+  };
+  const carillon = { kv: { scan, watch } };
+  const states: string[] = [];
+  const another = (into: MirrorSink | typeof map = sink ?? map) =>
+    new RunningMirror(
+      platform,
+      fake(carillon),
+      {},
+      into,
+      { onStatus: ({ state }) => states.push(state) },
+      host,
+    );
+  const mirror = another();
   /** The latest watch delivers these events. Returns the committed keys with their versions. */
   const deliver = async (...events: object[]) => {
     await clock.pass(0);
@@ -46,7 +67,7 @@ function mirrorOf(scan: (options: ScanOptions) => object = onePage, sink?: Mirro
     await clock.pass(0);
     return [...map].map(([key, { version }]) => `${key}${Number(version)}`).sort();
   };
-  return Object.assign(mirror, { clock, deliver });
+  return Object.assign(mirror, { clock, deliver, skipped, states, another });
 }
 
 /** A transaction at 2 writes both keys after the first page. A replica that lags has yet to apply it. */
@@ -119,4 +140,99 @@ test("wrong arguments are refused, and bounds may be bytes", async () => {
   await using mirror = create(carillon, { prefix: new Uint8Array(1) }, { signal: AbortSignal.abort() });
   await expect(mirror.sync({ after: "1" })).rejects.toThrow("after is not a position");
   await expect(mirror.sync({ timeoutMs: NaN })).rejects.toThrow("must be a duration");
+});
+
+for (
+  const [host, name, ms] of [["process", "mono", 6_000], ["process", "unixMs", 6_000], [
+    "browser",
+    "unixMs",
+    36_000,
+  ]] as const
+) {
+  test(`a ${host} that was suspended, by ${name}, is not live until a new watch has caught up`, async () => {
+    await using mirror = mirrorOf(onePage, undefined, host);
+    await mirror.deliver(caughtUp(1));
+    mirror.skipped[name] += ms;
+    expect(mirror.status.state).toBe("stalled");
+    expect(mirror.status).toBe(mirror.status);
+    await mirror.clock.pass(1_000);
+    await mirror.deliver(put("a", 2));
+    expect(mirror.states).toEqual(["live", "stalled"]);
+    await mirror.deliver(caughtUp(2));
+    expect(mirror.states).toEqual(["live", "stalled", "live"]);
+  });
+}
+
+test("a trickle of old changes does not keep a mirror live, but confirmations do", async () => {
+  await using mirror = mirrorOf();
+  for (let second = 1; second < 100; second += 2) {
+    await mirror.deliver(second < 62 ? caughtUp(second) : put("a", second));
+    await mirror.clock.pass(2_000);
+    expect(mirror.states).toEqual(second < 95 ? ["live"] : ["live", "stalled"]);
+  }
+});
+
+test("on Workers, a mirror whose timers have ended says so, and gives up its sink", async () => {
+  const mirror = mirrorOf(onePage, undefined, "workers");
+  await mirror.deliver(caughtUp(1));
+  mirror.skipped.unixMs += 2_001;
+  expect(mirror.status).toMatchObject({ state: "stalled", error: { code: "closed" } });
+  await expect(mirror.sync()).rejects.toThrow("Durable Object");
+  const next = mirror.another();
+  expect(await mirror.deliver(put("a", 2), caughtUp(2))).toEqual(["a2"]);
+  await Promise.all([mirror.close(), next.close(), mirror.clock.pass(10)]);
+});
+
+/** A live mirror whose sink is in a call of `apply` until `finish`. */
+async function blockedMirror() {
+  const { promise, resolve: finish } = Promise.withResolvers<void>();
+  const calls: string[] = [];
+  const sink: MirrorSink = {
+    ...mapSink(new Map()),
+    cursor: () => void calls.push("cursor"),
+    apply: () => promise.then(() => void calls.push("applied")),
+  };
+  const mirror = mirrorOf(onePage, sink);
+  await mirror.deliver(caughtUp(1));
+  await mirror.deliver(put("a", 2));
+  return { mirror, sink, calls, finish };
+}
+
+test("a mirror whose sink hangs is not live", async () => {
+  const { mirror, finish } = await blockedMirror();
+  await mirror.clock.pass(30_000);
+  await mirror.deliver(caughtUp(2));
+  await mirror.clock.pass(6_000);
+  expect(mirror.states).toEqual(["live", "stalled"]);
+  finish();
+  await mirror.deliver();
+  expect(mirror.status.state).toBe("live");
+  await mirror.close();
+});
+
+test("a successor waits for the last call of all its predecessors", async () => {
+  const { mirror, calls, finish } = await blockedMirror();
+  void mirror.close();
+  expect(mirror.status.state).toBe("stopped");
+  void mirror.another().close();
+  await using last = mirror.another();
+  await mirror.clock.pass(6_000);
+  const { error } = last.status;
+  finish();
+  await mirror.clock.pass(20);
+  await mirror.deliver(caughtUp(2));
+  expect(calls).toEqual(["cursor", "applied", "cursor"]);
+  expect(error?.message).toContain("the previous mirror");
+  expect(mirror.states).toEqual(["live", "stalled", "stopped", "stopped", "loading", "live"]);
+});
+
+test("a successor with another sink object waits too, but only for five seconds", async () => {
+  const { mirror, sink, calls, finish } = await blockedMirror();
+  void mirror.close();
+  await using _ = mirror.another({ ...sink });
+  await mirror.clock.pass(4_990);
+  const before = [...calls];
+  await mirror.clock.pass(10);
+  expect([before, calls]).toEqual([["cursor"], ["cursor", "cursor"]]);
+  finish();
 });
