@@ -118,6 +118,21 @@ export class Deadlines {
     this.#index.clearDeadline();
   }
 
+  /** Like `deleteFound`, for an entry that is about to leave the index. */
+  releaseFound(): void {
+    if (this.#index.deadline !== null) this.#release();
+  }
+
+  /** Visits the deadlines of a range, in key order. */
+  each({ from, to }: KeyRange, visit: (at: Micros) => void): void {
+    if (this.size === 0) return;
+    this.#index.walk(from, to, false, () => {
+      const { deadline } = this.#index;
+      if (deadline !== null) visit(deadline);
+      return true;
+    });
+  }
+
   /** Adds a deadline's item, and returns its address. */
   store(at: Micros, key: Uint8Array, from: number, length: number): number {
     const files = this.#files;

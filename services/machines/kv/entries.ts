@@ -5,7 +5,7 @@
  *   item: head length u16 · service u8 · version 10 bytes · key · type · value
  */
 import type { Micros } from "../../../core/ids.ts";
-import { comparePositions, type Position } from "../../../core/position.ts";
+import type { Position } from "../../../core/position.ts";
 import { positionBytes, Reader, writePosition } from "../../memory/bytes.ts";
 import { readType } from "../../memory/content.ts";
 import type { Hash } from "../../memory/hash.ts";
@@ -89,10 +89,15 @@ export class Entries {
 
   /** Deletes the entry that the index has found. */
   delete(): void {
-    if (!this.digests.isEmpty) this.digests.touch(this.index.key);
-    this.deadlines.deleteFound();
-    this.#subtract();
+    this.release();
     this.index.remove();
+  }
+
+  /** Like `delete`, if the caller removes it from the index. */
+  release(): void {
+    if (!this.digests.isEmpty) this.digests.touch(this.index.key);
+    this.deadlines.releaseFound();
+    this.#subtract();
   }
 
   /** Counts a restored item of this size. */
@@ -160,8 +165,7 @@ export class Entries {
     const { index } = this;
     let newest: Position | null = null;
     index.walk(from, to, false, () => {
-      const { version } = index;
-      if (newest === null || comparePositions(version, newest) > 0) newest = version;
+      if (newest === null || index.isAfter(newest)) newest = index.version;
       return true;
     });
     return newest;

@@ -323,6 +323,11 @@ export class History {
     entries.delete();
   }
 
+  /** Like `delete`, if the caller removes the entry. */
+  noteDeletion(entries: Entries, position: Position, key: Uint8Array, from: number, length: number): void {
+    this.#add(deleteKind, position, key, from, length, entries, null);
+  }
+
   /**
    * Call before the entry that the index has found is replaced or deleted without a change that watches see. Frees its
    * item, unless a retained change has written it.

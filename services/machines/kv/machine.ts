@@ -48,6 +48,7 @@ import { MoveSteps } from "./move_steps.ts";
 import { type MoveOp, Moves } from "./moves.ts";
 import { kvOutcomes, type KvResult, type Stored } from "./outcome.ts";
 import { type Former, HistoricalEntries } from "./historical_entries.ts";
+import { eraseRange } from "./range_deletion.ts";
 import { KvLoader, type KvState, OldKvLoader } from "./restore.ts";
 import { KvItems } from "./snapshot.ts";
 import { refuseUnretained } from "./unretained.ts";
@@ -241,9 +242,7 @@ export class KvMachine implements Machine {
 
   /** Deletes the entries from `from` up to `to` (null: no end), or the first of them. Returns how many. */
   eraseRange(position: Position, from: string, to: string | null, limit: number = Infinity): number {
-    const keys = this.keys({ from, to }, limit);
-    for (const key of keys) this.erase(position, key);
-    return keys.length;
+    return eraseRange(this, this.#entries, position, { from, to }, limit);
   }
 
   /** Notifies watchers of the changes since the last call. */

@@ -161,6 +161,8 @@ export interface CommitVote extends CertainVote {
   readonly result: object;
   /** Keyed by the `from` of the claims. They take effect only if the command is executed. */
   readonly changes?: readonly (readonly [string, Drafted])[];
+  /** The ranges whose other entries it deletes. Such a vote is never computed on a draft. */
+  readonly erased?: readonly Claim[];
 }
 
 /** A vote on one attempt of a request. */

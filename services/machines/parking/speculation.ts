@@ -7,6 +7,7 @@
  * Nothing here is replicated state. The vote equals the one computed at the head, because no command that overtakes
  * it touches what it reads.
  */
+import { contains } from "../keys.ts";
 import type { CommitVote, Draft, Drafted, Parked } from "./parked.ts";
 
 export interface SpeculationHost {
@@ -20,7 +21,9 @@ export class Speculation {
   readonly #host: SpeculationHost;
   /** The last change to each key and log among the speculated commands. */
   readonly #drafts = new Map<string, { readonly owner: Parked; readonly drafted: Drafted }>();
-  readonly #draft: Draft = (name) => this.#drafts.get(name)?.drafted;
+  /** The speculated commands that delete ranges. Their votes have used no draft, so any draft in those ranges is later. */
+  readonly #erasing = new Set<Parked>();
+  readonly #draft: Draft = (name) => this.#drafts.get(name)?.drafted ?? this.#erased(name);
 
   constructor(host: SpeculationHost) {
     this.#host = host;
@@ -36,6 +39,7 @@ export class Speculation {
 
   /** Called after a release: the state now contains the command's changes, if any. */
   forget(parked: Parked): void {
+    this.#erasing.delete(parked);
     for (const [name] of parked.vote?.changes ?? []) {
       if (this.#drafts.get(name)?.owner === parked) this.#drafts.delete(name);
     }
@@ -44,6 +48,7 @@ export class Speculation {
   /** Discards all speculation and starts over with these commands. */
   restart(commands: readonly Parked[]): void {
     this.#drafts.clear();
+    this.#erasing.clear();
     const unknown = {
       vote: null,
       certainVote: null,
@@ -56,6 +61,13 @@ export class Speculation {
     this.advance(commands.toReversed());
   }
 
+  #erased(name: string): Drafted | undefined {
+    for (const { vote } of this.#erasing) {
+      if (vote?.erased?.some((claim) => contains(claim, name))) return { version: null };
+    }
+    return undefined;
+  }
+
   #speculate(parked: Parked): boolean {
     if (parked.isSpeculated) return false;
     for (const earlier of parked.waitsFor) if (!earlier.isSpeculated) return false;
@@ -66,6 +78,7 @@ export class Speculation {
     const commits = willCommit(parked);
     if (commits === null || parked.vote === null && parked.outcome !== "superseded") return false;
     if (commits) {
+      if (parked.vote!.erased?.length) this.#erasing.add(parked);
       for (const [name, drafted] of parked.vote!.changes ?? []) {
         this.#drafts.set(name, { owner: parked, drafted });
       }

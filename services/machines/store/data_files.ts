@@ -45,6 +45,8 @@ export interface DataFilesOptions {
 
 /** An address is `slot * itemsMax + item`, and is below 2^48. */
 export const itemsMax = 2 ** 24;
+/** The remainder of a number this large would take a floating-point division. */
+const itemMask = itemsMax - 1;
 const noBytes = new Uint8Array(0);
 const usualBytes = 16 << 20;
 
@@ -170,7 +172,7 @@ export class DataFiles implements Room {
   }
 
   size(address: number): number {
-    return this.fileOf(address).size(address % itemsMax);
+    return this.fileOf(address).size(address & itemMask);
   }
 
   /** An item that is not in memory. */
@@ -211,19 +213,19 @@ export class DataFiles implements Room {
 
   /** Takes a live item out of the state, and keeps it for the history. */
   retain(address: number): void {
-    this.fileOf(address).retain(address % itemsMax);
+    this.fileOf(address).retain(address & itemMask);
   }
 
   /** The present address of an item that a running compaction may have copied. */
   follow(address: number): number {
-    const copy = this.fileOf(address).copies?.[address % itemsMax] ?? -1;
+    const copy = this.fileOf(address).copies?.[address & itemMask] ?? -1;
     return copy < 0 ? address : copy;
   }
 
   /** Marks the item as dead. */
   free(address: number): void {
     this.#freed += this.size(address);
-    this.fileOf(address).free(address % itemsMax);
+    this.fileOf(address).free(address & itemMask);
   }
 
   /** To be called after each command. */

@@ -5,7 +5,7 @@
  */
 import type { Micros, Millis } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
-import { binaryBytes, positionBytes, readU53, Writer, writeU53 } from "../../memory/bytes.ts";
+import { binaryBytes, isAfter, positionBytes, readU53, Writer, writeU53 } from "../../memory/bytes.ts";
 import type { IndexBuilder } from "./key_index/builder.ts";
 import { DeadlineOrder, walkExpiring } from "./key_index/expiring.ts";
 import {
@@ -39,6 +39,7 @@ import {
   replace,
   roomFor,
   search,
+  sizeAt,
   spanOf,
   stale,
   versionAt,
@@ -202,6 +203,10 @@ export class KeyIndex {
       bytes[at + 9] === minor;
   }
 
+  isAfter(position: Position): boolean {
+    return isAfter(this.#leaf.bytes, this.#leaf.starts[this.#at]! + versionAt, position);
+  }
+
   get key(): string {
     return keyOf(this.#leaf, this.#at);
   }
@@ -335,6 +340,47 @@ export class KeyIndex {
       page = parent;
     }
     if (this.#root.children?.length === 1) this.#root = this.#root.children[0]!;
+  }
+
+  /**
+   * Removes the first `limit` entries `from ≤ key < to`, a leaf at a time, and returns their number. `visit` first gets the key
+   * of each, as if it had just been found. It may use only the accessors of that entry.
+   */
+  removeRange(
+    from: string,
+    to: string | null,
+    limit: number,
+    visit: (key: Uint8Array, from: number, length: number) => void,
+  ): number {
+    const [first, bound] = [binaryBytes(from), to === null ? null : binaryBytes(to)];
+    let count = 0;
+    while (count < limit && !this.#walk(this.#root, first, bound, false, () => false)) {
+      const [leaf, begin] = [this.#leaf, this.#at];
+      const { bytes, starts } = leaf;
+      const last = Math.min(spanOf(leaf, first, bound).end, begin + limit - count) - 1;
+      for (let at = begin;; at++) {
+        const start = starts[this.#at = at]!;
+        const length = keyBytes(bytes, start);
+        visit(bytes, start + keyAt, length);
+        if (at === last) break;
+        if (hasExpiry(bytes, start)) this.#expiring--;
+        this.#keyBytes -= length;
+        leaf.dead += sizeAt(bytes, start);
+      }
+      starts.copyWithin(begin, last, leaf.count);
+      leaf.count -= last - begin;
+      this.#size -= last - begin;
+      count += last - begin + 1;
+      // The last one leaves as usual, which joins the pages.
+      this.#at = begin;
+      this.#hasPath = this.#isLast = false;
+      if (leaf.earliest !== Infinity) {
+        refresh(leaf);
+        this.#markPathStale();
+      }
+      this.remove();
+    }
+    return count;
   }
 
   /**

@@ -11,11 +11,12 @@ import { contains } from "../keys.ts";
 import type { KvMachine, KvPage } from "../kv/machine.ts";
 import type { Stored } from "../kv/outcome.ts";
 import type { Content } from "../../memory/content.ts";
-import { type Claim, keyClaim, logUpdateClaim, rangeClaim } from "../parking/claims.ts";
-import type { Draft, Drafted } from "../parking/parked.ts";
+import { type Claim, keyClaim, keysOf, logUpdateClaim, rangeClaim } from "../parking/claims.ts";
+import type { CommitVote, Draft, Drafted } from "../parking/parked.ts";
 import type { Operation } from "./command.ts";
 import { type Computed, numberContent } from "./counters.ts";
 import type { Done } from "./machine.ts";
+import { deletedCount } from "./ranges.ts";
 import { isRead } from "./reads.ts";
 import { headOf, ruleNames } from "./updates.ts";
 
@@ -76,8 +77,11 @@ export function dryRun(
   operations: readonly Operation[],
   claims: readonly Claim[],
   { kv, draft, loadsValues, countedBy, updatedBy, nextOf }: DryRunContext,
-): { readonly done: readonly Done[]; readonly changes: readonly (readonly [string, Drafted])[] } {
+): { readonly done: readonly Done[] } & Required<Pick<CommitVote, "changes" | "erased">> {
   const changes = new Map<string, Drafted>();
+  const erased: Claim[] = [];
+  const isChanged = (key: string, name: string): boolean =>
+    changes.has(name) || erased.some((claim) => contains(claim, name)) && !kv.revisions.isPinned(key);
   const done: Done[] = [];
   /** Reads see the earlier writes of their transaction. Null if there is nothing to read. */
   const written = loadsValues && operations.some(isRead) ? new Map<string, Stored | null>() : null;
@@ -94,11 +98,11 @@ export function dryRun(
       case "unchanged":
         break;
       case "erase": {
-        const keys = kv.keys({ from: key, to: operation.to }).filter((one) =>
-          !changes.has(keyClaim(one).from)
-        );
-        for (const one of keys) changes.set(keyClaim(one).from, { version: null });
-        done.push({ kind, number, deleted: keys.length, ...operation.part && { part: operation.part } });
+        const range = { from: key, to: operation.to };
+        const changed = claims.slice(0, index).flatMap((claim) => claim.writes && keysOf(claim) || []);
+        const deleted = deletedCount(kv, range, changed);
+        erased.push(claims[index]!);
+        done.push({ kind, number, deleted, ...operation.part && { part: operation.part } });
         break;
       }
       case "put":
@@ -106,7 +110,9 @@ export function dryRun(
         const { micros } = operation;
         const content = kind === "put" ? operation.content : updatedBy(operation);
         // An earlier change of the key is its deletion with a range.
-        const kept = "keepTtl" in operation && !changes.has(name) ? draftedIn(kv, draft, key).deadline : null;
+        const kept = "keepTtl" in operation && !isChanged(key, name)
+          ? draftedIn(kv, draft, key).deadline
+          : null;
         const deadline = kept ?? (micros === 0 ? null : deadlineAfter(version, micros));
         changes.set(
           name,
@@ -120,7 +126,7 @@ export function dryRun(
         done.push({
           kind,
           number,
-          existed: !changes.has(name) && draftedIn(kv, draft, key).version !== null,
+          existed: !isChanged(key, name) && draftedIn(kv, draft, key).version !== null,
         });
         changes.set(name, { version: null });
         written?.set(key, null);
@@ -146,7 +152,7 @@ export function dryRun(
         if (written !== null) done.push({ kind, number, page: handled(listed(kv, operation, written)) });
     }
   }
-  return { done, changes: [...changes] };
+  return { done, changes: [...changes], erased };
 }
 
 function listed(

@@ -158,7 +158,7 @@ export class TxnMachine implements Machine {
     const budget = new ReadBudget(bytesMax ?? this.#readBytesMax);
     const fits = budget.spend(this.kv, own);
     if (!fits && bytesMax !== null) return { isYes: false, result: { kind: "too-large" } };
-    const { done, changes } = dryRun(position, own, claims, {
+    const { done, changes, erased } = dryRun(position, own, claims, {
       kv: this.kv,
       draft,
       loadsValues: loadsValues && fits,
@@ -167,8 +167,8 @@ export class TxnMachine implements Machine {
       nextOf: (log) => this.#logs!.nextIn(draft, log),
     });
     const result: TxnResult = fits ? { kind: "done", done } : { kind: "done", done, unread: true };
-    if (bytesMax === null) return { isYes: true, result, changes };
-    return { isYes: true, result, changes, reads: { ...budget.spent, bytesMax } };
+    if (bytesMax === null) return { isYes: true, result, changes, erased };
+    return { isYes: true, result, changes, erased, reads: { ...budget.spent, bytesMax } };
   }
 
   certainVote(

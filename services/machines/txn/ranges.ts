@@ -1,6 +1,8 @@
 /** The operations of a transaction that cover a key range. */
 import { comparePositions, type Position } from "../../../core/position.ts";
-import { contains, type KeyRange } from "../keys.ts";
+import { contains, type KeyRange, overlap, within } from "../keys.ts";
+import { counterKey } from "../kv/etcd_layout.ts";
+import { RangeSet } from "../sorted_ranges.ts";
 import type { KvMachine } from "../kv/machine.ts";
 import type { Operation } from "./command.ts";
 import type { Failed } from "./decision.ts";
@@ -53,8 +55,14 @@ export const impossibleSum: number = 2 ** 52;
 
 /** A renewal only raises a deadline, so it changes this sum over the same entries. */
 export function deadlineSum(kv: KvMachine, range: KeyRange): number {
-  return kv.keys(range).reduce(
-    (sum, key) => (sum + (kv.deadlines.of(key) ?? 0) % impossibleSum) % impossibleSum,
-    0,
-  );
+  let sum = 0;
+  kv.deadlines.each(range, (at) => sum = (sum + at % impossibleSum) % impossibleSum);
+  return sum;
+}
+
+/** How many entries the deletion of a range finds outside the keys that are `taken` already. It visits pages, not entries. */
+export function deletedCount(kv: KvMachine, range: KeyRange, taken: readonly KeyRange[]): number {
+  const pinned = kv.revisions.isPinned(counterKey) ? [{ from: counterKey, to: `${counterKey}\0` }] : [];
+  return new RangeSet([...taken, ...pinned].filter((one) => overlap(one, range))).ranges
+    .reduce((count, one) => count - kv.count(within(one, range)), kv.count(range));
 }

@@ -210,3 +210,26 @@ test("a certain vote is the vote after the earlier decisions, whichever they are
   }
   expect(Math.min(early.yes, early.no)).toBeGreaterThan(100);
 });
+
+test("the vote on a range deletion has no draft for each key, and later votes still see it", () => {
+  const group = new Group();
+  const put = (key: string): Uint8Array => kvCommand.encodePutFor(key, "", new Uint8Array(1), "always", 1e6);
+  for (const key of keys) group.order(kvService, put(key), false);
+  const erase = (to: string, number: number): Operation => ({
+    kind: "erase",
+    number,
+    group: 1,
+    key: "a",
+    to,
+  });
+  group.order(txnService, encodeTxn(["b", "c"].map(erase)), true);
+  group.order(
+    txnService,
+    encodeTxn(keys.map((key, number) => ({ kind: "delete", number, group: 1, key }))),
+    true,
+  );
+  const [first, second] = group.parking.all;
+  expect(first!.vote).toMatchObject({ changes: [], result: { done: [{ deleted: 1 }, { deleted: 1 }] } });
+  group.parking.decide(first!, true, false);
+  expect(second!.vote!.result).toMatchObject({ done: [false, false, true].map((existed) => ({ existed })) });
+});

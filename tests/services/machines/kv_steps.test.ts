@@ -9,6 +9,7 @@ import { purgedRunsPerStep } from "../../../services/machines/kv/history.ts";
 import { expiredPerCommand, KvMachine } from "../../../services/machines/kv/machine.ts";
 import { encodeConcurrentStep, opHandOver } from "../../../services/machines/kv/moves.ts";
 import { evictedPerStep } from "../../../services/machines/kv/retention.ts";
+import { KeyIndex } from "../../../services/machines/store/key_index.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import type { Hosted } from "../../../services/replica/replicas.ts";
 
@@ -40,6 +41,23 @@ test("an expiry examines only the keys that it deletes, however many are due or 
   apply(encodeExpire(2));
   expect(examined).toHaveBeenCalledTimes(expiredPerCommand + 1);
   expect(kv.keys({ from: "b", to: null })).toEqual(own.slice(expiredPerCommand));
+});
+
+test("the deletion of a range neither lists nor searches its keys", () => {
+  const { kv, write } = open();
+  write(3_000, (n) => `a${n}`, 1);
+  write(1, () => "b", 2);
+  using searched = spyOn(KeyIndex.prototype, "findBytes");
+  expect(kv.eraseRange(at(1e6), "a", "b")).toBe(3_000);
+  expect([searched.mock.calls.length, kv.firstDeadline, kv.history.stats().changes]).toEqual([0, 2, 6_001]);
+});
+
+test("the deletion of etcd's keys continues after each page, and skips the counter", () => {
+  const { kv, write } = open();
+  write(3_000, (n) => `etcd/keys/${n}`);
+  kv.revisions.begin(at(1e6), 1);
+  expect([kv.eraseRange(at(2e6), "", null, 1_000), kv.eraseRange(at(3e6), "", null)]).toEqual([1_000, 2_000]);
+  expect(kv.stats().entries).toBe(1);
 });
 
 test.each(["bounded", "shed"])("a long history that is %s shrinks in steps", (how) => {

@@ -293,6 +293,17 @@ export function joins(left: Page, right: Page): boolean {
 export function join(parent: Page, at: number): void {
   const left = parent.children![at]!;
   const right = parent.children![at + 1]!;
+  if (left.children !== null || left.count > 0 && right.count > 0) replace(left, joinedAt(parent, at));
+  else if (left.count === 0) replace(left, right);
+  // A `Place` may still refer to it.
+  right.count = 0;
+  removeAt(parent, at);
+  parent.children!.splice(at + 1, 1);
+}
+
+function joinedAt(parent: Page, at: number): Page {
+  const left = parent.children![at]!;
+  const right = parent.children![at + 1]!;
   const joined = part(left, 0, left.count, right.used - right.dead + entryBytes(parent, at));
   const starts = new Uint16Array(Math.max(left.count + right.count, widthMax) + 1);
   starts.set(joined.starts.subarray(0, joined.count));
@@ -303,9 +314,5 @@ export function join(parent: Page, at: number): void {
   }
   for (let i = 0; i < right.count; i++) addEntry(joined, right, i);
   if (left.children === null) joined.earliest = Math.min(left.earliest, right.earliest);
-  replace(left, joined);
-  // A `Place` may still refer to it.
-  right.count = 0;
-  removeAt(parent, at);
-  parent.children!.splice(at + 1, 1);
+  return joined;
 }

@@ -96,6 +96,16 @@ test.each([...shapes])(
       if (n % 16 === 0) index.byDeadline();
     }
     compare(index, model, below);
+    for (const limit of [0, 1, 100, 1_000, Infinity]) {
+      const [from = "", to = ""] = [keys[below(keys.length)], keys[below(keys.length)]].sort();
+      const doomed = [...model.keys()].filter((key) => key >= from && key < to).sort().slice(0, limit);
+      const visited: string[] = [];
+      index.byDeadline();
+      expect(index.removeRange(from, to, limit, () => visited.push(index.key))).toBe(doomed.length);
+      expect(visited).toEqual(doomed);
+      for (const key of doomed) model.delete(key);
+    }
+    compare(index, model, below);
     for (const kept of [0.2, 0]) {
       for (const key of model.keys()) {
         if (below(100) < 100 * kept) continue;
