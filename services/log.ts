@@ -153,7 +153,7 @@ export class OneLog implements Omit<Log, "create" | "retain" | "delete" | "tail"
     parseOffset(offset, "offset");
     const what = () => `trim log "${this.name}"`;
     const encode = (log: Homed) => encodeTrim(log, offset);
-    const { log, reply } = await orderFor(context, this.name, { encode, what, options });
+    const { log, reply } = await orderFor(context, this.name, { encode, trims: offset, what, options });
     const { result, position } = reply;
     if (result.kind === "past-tail") {
       throw pastTail(this.name, `trim log "${this.name}" to`, offset, result.tail, {

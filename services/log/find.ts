@@ -20,6 +20,7 @@ import { closedSuccessor } from "../call/restoring.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
 import type { LogResult, Refusal } from "../machines/log/outcome.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
+import { firstStep, trimAhead, type TrimEnd } from "./large_trim.ts";
 
 /** A log, and this node's replica of its group. */
 export interface Found extends Homed, Hosted<LogMachine> {}
@@ -197,6 +198,7 @@ export interface LogCommand {
   readonly service?: number;
   /** See `Command`. */
   readonly isAdmitted?: boolean | undefined;
+  readonly trims?: TrimEnd;
   readonly encode: (log: Homed) => Uint8Array;
   readonly what: () => string;
   readonly options: (IdempotentOptions & GenerationOptions) | undefined;
@@ -238,21 +240,18 @@ export async function orderAnywhere<R extends { readonly kind: string } = LogRes
 export function orderIn<R extends { readonly kind: string } = LogResult>(
   context: Context,
   log: Homed,
-  { service = logService, encode, isAdmitted, what, options }: LogCommand,
+  { service = logService, encode, isAdmitted, trims, what, options }: LogCommand,
 ): Promise<Reply<Exclude<R, BadRequest>>> {
   const bytes = encode(log);
   const identity = log.moved === undefined || options?.idempotencyKey === undefined
     ? bytes
     : encode(asCreated(log));
-  return context.anywhere.orderForLog<R>({
-    service,
-    group: log.home,
-    bytes,
-    identity,
-    isAdmitted,
-    what,
-    options,
-  });
+  const command = { service, group: log.home, bytes, identity, isAdmitted, what, options };
+  if (trims === undefined || firstStep(context, log, trims) === null) {
+    return context.anywhere.orderForLog<R>(command);
+  }
+  return trimAhead(context, log, trims, command, withoutConsistency(options))
+    .then(() => context.anywhere.orderForLog<R>(command));
 }
 
 function isRefusal(result: { readonly kind: string }): result is Refusal {

@@ -63,7 +63,12 @@ function deleteInGroup(
 ): Promise<Reply<LogResult>> {
   let deletion: Reply<LogResult> | undefined;
   const step = async (): Promise<Reply<LogResult>> => {
-    const reply: Reply<LogResult> = await orderIn(context, log, { encode: encodeDeleteLog, what, options });
+    const reply: Reply<LogResult> = await orderIn(context, log, {
+      encode: encodeDeleteLog,
+      trims: "all",
+      what,
+      options,
+    });
     // A repetition finds the log deleted.
     return reply.result.kind === "deleted" ? deletion ??= reply : reply;
   };

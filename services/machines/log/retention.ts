@@ -13,7 +13,7 @@ export interface Piece {
   readonly major: number;
 }
 
-/** One trim by retention frees at most this many pieces, which is about 1 GiB. */
+/** One trim frees at most this many pieces, which is about 1 GiB. */
 export const piecesPerTrim = 16_384;
 
 export function sameRetention(a: Retention | null, b: Retention | null): boolean {

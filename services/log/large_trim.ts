@@ -1,0 +1,62 @@
+/** Freeing the runs of a huge log in one command would block its replicas, so trims of bounded size precede that command. */
+import { start } from "../../core/position.ts";
+import type { CallOptions } from "../api.ts";
+import type { Context } from "../call/context.ts";
+import { parseScopedKey } from "../call/idempotency.ts";
+import { type Command, order } from "../call/order.ts";
+import { ready } from "../call/ready.ts";
+import { checkStrict } from "../call/strict.ts";
+import { headerBytes, logService, readKey, withKey } from "../machines/command.ts";
+import { plainKey } from "../machines/idempotency/tenant.ts";
+import { encodeTrim, type Homed } from "../machines/log/command.ts";
+import type { LogResult } from "../machines/log/outcome.ts";
+import { piecesPerTrim } from "../machines/log/retention.ts";
+import { Reader } from "../memory/bytes.ts";
+import type { Replica } from "../replica/replica.ts";
+
+/** The offset below which a command deletes the records. */
+export type TrimEnd = number | "all";
+
+/** Where the first of several steps ends. Null if one command suffices, or will be refused. */
+export function firstStep({ replicas }: Context, { name, home }: Homed, end: TrimEnd): number | null {
+  const machine = replicas.logs.get(home)?.machine;
+  if (machine === undefined) return null;
+  const { first, next } = machine.extent(name);
+  const offset = end === "all" ? next : end;
+  if (offset > next || offset - first <= piecesPerTrim) return null;
+  const kept = machine.firstKept(name, { records: next - offset }, 0);
+  return kept > first && kept < offset ? kept : null;
+}
+
+/** Leaves the last step to `command`, which also reports a log that has moved or been deleted. */
+export async function trimAhead(
+  context: Context,
+  log: Homed,
+  end: TrimEnd,
+  command: Command,
+  options: CallOptions | undefined,
+): Promise<void> {
+  const { group, what } = command;
+  const { replica } = context.replicas.log(group);
+  checkStrict(context, command.options);
+  await ready(context, replica, options, what);
+  if (isRepeated(replica, command)) return;
+  for (let offset; (offset = firstStep(context, log, end)) !== null;) {
+    const step = { service: logService, group, bytes: encodeTrim(log, offset), what, options };
+    if ((await order<LogResult>(context, step)).result.kind !== "trimmed") return;
+  }
+}
+
+/** A used idempotency key must delete nothing, even if its first request was refused or was for an earlier log. */
+function isRepeated(
+  { parking, idempotency }: Replica,
+  { service, group, bytes, identity = bytes, options }: Command,
+): boolean {
+  if (options?.idempotencyKey === undefined) return false;
+  const scoped = parseScopedKey(options.idempotencyKey);
+  return [scoped, plainKey(scoped)].some((key) => {
+    const keyed = readKey(new Reader().reset(withKey(bytes, service, key, identity), headerBytes))!;
+    // A lookup at the start of time evicts no record.
+    return parking.holderOf(key) !== undefined || idempotency.find(keyed, { ...start, group }).length > 0;
+  });
+}
