@@ -19,7 +19,8 @@ import type { CatalogEntry } from "../../../services/machines/log/catalog_items.
 import { encodeDeleteLog, generationOf, storedName } from "../../../services/machines/log/command.ts";
 import { quote } from "../document/refusals.ts";
 import type { Invariant, Pass, Violation } from "./invariant.ts";
-import { type LogCopy, type LogDispute, type Misplaced, surveyLogs } from "./log_survey.ts";
+import type { LogCopy } from "./packed_logs.ts";
+import { type LogDispute, type Misplaced, surveyLogs } from "./log_survey.ts";
 import { pastFence } from "../../../services/log/fences.ts";
 
 const what = "repair these logs";

@@ -4,22 +4,15 @@ import { metaId } from "../../../core/topology.ts";
 import type { FactsCall } from "../../../services/call/facts.ts";
 import { closedSuccessor } from "../../../services/call/restoring.ts";
 import { catalogGroup } from "../../../services/log/catalog_calls.ts";
-import {
-  catalogCall,
-  type HeldLog,
-  heldLogsCall,
-  logsPerPage,
-} from "../../../services/move/logs/holdings.ts";
+import { catalogCall, heldLogsCall, logsPerPage } from "../../../services/move/logs/holdings.ts";
 import { type CatalogEntry, floorName } from "../../../services/machines/log/catalog_items.ts";
-import { generationOf, plainName, storedName } from "../../../services/machines/log/command.ts";
-import { groupedBy } from "../../../services/memory/grouped.ts";
+import { generationOf, storedName } from "../../../services/machines/log/command.ts";
+import { sortedUnion } from "../../../services/memory/sorted_union.ts";
+import { stepwise } from "../../../services/call/stepwise.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import type { Pass } from "./invariant.ts";
 import { floorKey } from "../../../services/machines/log/floor.ts";
-
-export interface LogCopy extends HeldLog {
-  readonly group: GroupId;
-}
+import { type LogCopy, PackedCatalog, PackedCopies } from "./packed_logs.ts";
 
 export type LogDispute =
   /** `floor`: below this generation, the catalog cannot tell a deleted log from one whose creation it has lost. */
@@ -54,38 +47,41 @@ export interface LogSurvey {
 export async function surveyLogs(pass: Pass): Promise<LogSurvey> {
   const { document, context } = pass;
   const groups = document.groups.filter(({ spans }) => spans.length === 0).map(({ id }) => id);
-  const readCatalog = async (): Promise<ReadonlyMap<string, CatalogEntry> | null> => {
-    const entries = await allPages(pass, catalogCall, catalogGroup(context) ?? metaId);
-    if (entries === null) {
-      for (const group of groups) {
-        pass.skip(group, "the catalog of logs cannot be read");
-      }
-    }
-    return entries && new Map(entries.map((entry) => [entry.name, entry]));
+  const readCatalog = async (): Promise<PackedCatalog | null> => {
+    const catalog = new PackedCatalog();
+    const home = catalogGroup(context) ?? metaId;
+    if (await readPages(pass, catalogCall, home, (entry) => catalog.add(entry))) return catalog;
+    for (const group of groups) pass.skip(group, "the catalog of logs cannot be read");
+    return null;
   };
   const before = await readCatalog();
   if (before === null) return { disputes: [], isComplete: false };
-  const held = await Promise.all(groups.map((group) => allPages(pass, heldLogsCall, group)));
-  const checked = groups.filter((_, at) => held[at] !== null);
-  const copies = groupedBy(
-    groups.flatMap((group, at) => held[at]?.map((log) => ({ ...log, group })) ?? []),
-    ({ name }) => plainName(name),
+  const copies = new PackedCopies();
+  const isRead = await Promise.all(
+    groups.map((group) => readPages(pass, heldLogsCall, group, (log) => copies.add(group, log))),
   );
+  const checked = groups.filter((_, at) => isRead[at]);
+  const copiesOf = (name: string): LogCopy[] =>
+    copies.of(name).filter(({ group }) => checked.includes(group));
   const floor = before.get(floorName)?.generations ?? 0;
-  const disputes: LogDispute[] = [...new Set([...before.keys(), ...copies.keys()])].flatMap((name) => {
+  const disputesAbout = (name: string): LogDispute[] => {
     const stored = before.get(name) ?? { name, home: 0, retention: null, generations: 0 };
     const entry = stored.home > 0 ? stored : { ...stored, generations: Math.max(stored.generations, floor) };
     // A name that is reserved for a restore stands for a deleted log.
     const asDeleted = closedSuccessor(document, entry.home) &&
       { ...entry, home: 0, generations: entry.generations + 1 };
-    return disputesOf(document, checked, asDeleted ?? entry, copies.get(name) ?? []).map((dispute) =>
+    return disputesOf(document, checked, asDeleted ?? entry, copiesOf(name)).map((dispute) =>
       floor > 0 ? { ...dispute, floor } : dispute
     );
-  });
+  };
+  const disputes: LogDispute[] = [];
+  for await (const names of stepwise(context, sortedUnion([before.names(), copies.names()]))) {
+    disputes.push(...names.flatMap(disputesAbout));
+  }
   // Logs below the floor could not be listed afterwards.
   if (!disputes.some(({ kind }) => kind === "unlisted")) {
     const entry = { name: floorName, home: 0, retention: null, generations: floor };
-    for (const copy of copies.get(floorKey) ?? []) {
+    for (const copy of copiesOf(floorKey)) {
       if (copy.next > floor) disputes.push({ kind: "swept", entry, copy });
     }
   }
@@ -139,15 +135,18 @@ function disputesOf(
   return [...deleted, { kind: "misplaced", entry, home, isHomeIntact, strays, moves }];
 }
 
-async function allPages<Item extends { readonly name: string }>(
+/** Returns false if the group has not responded to the end. */
+async function readPages<Item extends { readonly name: string }>(
   pass: Pass,
   call: FactsCall<string, Item[]>,
   group: GroupId,
-): Promise<Item[] | null> {
-  for (const all: Item[] = [];;) {
-    const page = await pass.ask(call, group, all.at(-1)?.name ?? "");
-    if (page === null) return null;
-    all.push(...page);
-    if (page.length < logsPerPage) return all;
+  take: (item: Item) => void,
+): Promise<boolean> {
+  for (let after = "";;) {
+    const page = await pass.ask(call, group, after);
+    if (page === null) return false;
+    for await (const items of stepwise(pass.context, page)) items.forEach(take);
+    if (page.length < logsPerPage) return true;
+    after = page.at(-1)!.name;
   }
 }

@@ -37,7 +37,7 @@ export interface CatalogState {
   hasMoved: boolean;
 }
 
-const layout: Layout<CatalogEntry> = {
+export const catalogLayout: Layout<CatalogEntry> = {
   tag: catalogTag,
   pack: (
     { home, generations, moved, retention },
@@ -52,7 +52,7 @@ const layout: Layout<CatalogEntry> = {
 };
 
 export function emptyCatalog(files: DataFiles): CatalogState {
-  return { entries: new StoredMap(layout, files), mayRetain: false, hasMoved: false };
+  return { entries: new StoredMap(catalogLayout, files), mayRetain: false, hasMoved: false };
 }
 
 export interface CatalogEntry {

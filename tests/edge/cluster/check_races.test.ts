@@ -17,6 +17,7 @@ import { RestoreSteps } from "../../../edge/cluster/controllers/restore_steps.ts
 import { affectedCall, undecidedCall } from "../../../services/losses/decisions.ts";
 import { storedName } from "../../../services/machines/log/command.ts";
 import type { HeldLog } from "../../../services/move/logs/holdings.ts";
+import { logsPerStep } from "../../../services/call/stepwise.ts";
 import { failure } from "../../harness/failure.ts";
 import { fake } from "../../harness/fakes.ts";
 import { moving, plain, roundRobin, Store, viewOf } from "./documents.ts";
@@ -69,6 +70,25 @@ test.each<[string, Responses, ClusterDocument, string[]]>([
 ])("the disputes about a log that %s", async (_, responses, document, kinds) => {
   const { disputes } = await surveyLogs(passWith(responses, document));
   expect<string[]>(disputes.map(({ kind }) => kind)).toEqual(kinds);
+});
+
+test("many logs are compared in several ticks", async () => {
+  const names = Array.from({ length: 2 * logsPerStep }, (_, n) => `l${n}`);
+  const pass = passWith({
+    "check.catalog": () => names.slice(1).map((name) => ({ name, home: 1, retention: null, generations: 2 })),
+    "check.logs": (group) =>
+      group !== 1 ? [] : names.map((name) => ({
+        name: storedName(name, 2),
+        data: "live",
+        moves: 0,
+        next: 1,
+        isDeleted: false,
+      })),
+  });
+  let ticks = 0;
+  Object.assign(pass.context, { after: (_: number, tick: () => void) => void (ticks++, tick()) });
+  expect((await surveyLogs(pass)).disputes).toMatchObject([{ kind: "unlisted", copy: { name: "l0~2" } }]);
+  expect(ticks).toBe(6);
 });
 
 test("no log is repaired once a log move has begun, or the catalog has moved", async () => {
