@@ -57,6 +57,8 @@ export class Records {
   tailKey: string | null = null;
   /** The address of the item with its first offset; −1 if there is none. */
   firstAddress: number;
+  /** The result of `extract` until the next change. Most tails stay the same between two checkpoints. */
+  extracted: ReturnType<Records["extract"]> | null = null;
   readonly #host: RecordsHost;
   /** Its number in the index of runs. It changes when offsets may be used again. */
   #id: number;

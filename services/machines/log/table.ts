@@ -73,6 +73,7 @@ export class LogTable implements RecordsHost {
     const { tail, tail: { count } } = log;
     this.count(log, -1);
     act(log);
+    log.extracted = null;
     this.count(log, 1);
     if (log.tail !== tail || count === 0) this.put(log);
   }

@@ -35,7 +35,7 @@ export class LogsView {
     this.floor = floor;
     this.#runs = runs;
     this.#isTimed = isTimed;
-    for (const log of open) if (log.tail.count > 0) this.#open.set(log.name, log.extract());
+    for (const log of open) if (log.tail.count > 0) this.#open.set(log.name, log.extracted ??= log.extract());
   }
 
   /** The logs that have been written or deleted, sorted. */
@@ -50,7 +50,9 @@ export class LogsView {
   extract(name: string): LogExtract | undefined {
     const open = this.#open.get(name);
     if (open !== undefined) {
-      return { ...open, tail: { ...open.tail, data: open.tail.data.subarray(0, open.used) } };
+      const { id, first, next, roughBytes, tail, used } = open;
+      const data = tail.data.subarray(0, used);
+      return { id, first, next, roughBytes, tail: { first: tail.first, count: tail.count, data } };
     }
     const row = this.#rows.get(name);
     return row && extractOfRow(row);
