@@ -4,6 +4,7 @@ import type { Backup, BackupOptions } from "../../services/backup/backup.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import type { Services } from "../../services/services.ts";
 import { readTimeoutMs } from "../admin/api.ts";
+import { inChunks } from "../backups/file/blocks.ts";
 import { type BackupFile, writeBackup } from "../backups/file/content.ts";
 import { savedLayout, type Settings } from "../backups/file/layout.ts";
 import type { ClusterControl } from "../cluster/control.ts";
@@ -66,7 +67,7 @@ export async function backupFile(
   return {
     position: backup.position,
     isPartial: lacksRequested(backup, options),
-    chunks: (end = () => {}) => writeBackup(backup, at, end, settings),
+    chunks: (end = () => {}) => inChunks(writeBackup(backup, at, end, settings)),
     close: () => backup.close(),
   };
 }

@@ -9,6 +9,7 @@ import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { type PeerStream, peerStream } from "../call/peers/operations.ts";
 import { ready } from "../call/ready.ts";
+import { optional } from "../machines/kv/entries.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -87,6 +88,8 @@ const sourcesMax = 8;
 const batchBytes = 256 << 10;
 const bytesPerStep = 1 << 20;
 const stepMs = 10;
+/** Each holds one batch, which may end with a record of the largest size. */
+const logsAhead = 8;
 
 const openSources = new WeakMap<Replica, number>();
 
@@ -195,10 +198,10 @@ async function* respond(source: Source, requests: AsyncIterable<Pending>): Async
     }
     const { keys } = viewWith(cuts, "keys")!;
     const sections = request.kind === "keys"
-      ? [() => keys!.entries(request.copies.map((index) => source.omissible[index]!))]
-      : request.logs.map((name) => () => viewWith(cuts, "logs")!.records(name));
+      ? [inBatches(keys!.entries(request.copies.map((index) => source.omissible[index]!)))]
+      : readAhead(request.logs, (name) => inBatches(viewWith(cuts, "logs")!.records(name)));
     for (const section of sections) {
-      for await (const item of inBatches(section())) {
+      for await (const item of section) {
         // Files in memory are read without a wait, and a reader on this node may not wait either.
         if (item.kind === "batch") { for (const one of item.items) sentBytes += weightOf(one); }
         if (sentBytes >= bytesPerStep && source.context.mono() - pausedAt >= stepMs) {
@@ -304,6 +307,20 @@ async function reachAll(
   if (absences[0] !== null) throw unavailable(found, false);
   replicas.pop();
   source.absentLogs = { groups: found[0]!.groups, isDown: found[0]!.isDown };
+}
+
+/** Begins several logs together. Each needs a read from the disk, and a small one would mostly wait for that. */
+function* readAhead(
+  names: readonly string[],
+  itemsOf: (name: string) => AsyncIterator<SourceItem>,
+): Generator<AsyncIterable<SourceItem>, void> {
+  for (let at = 0; at < names.length; at += logsAhead) {
+    yield* names.slice(at, at + logsAhead).map((name) => {
+      const items = itemsOf(name);
+      const begun = [optional(items.next())];
+      return { [Symbol.asyncIterator]: () => ({ next: () => begun.pop() ?? items.next() }) };
+    });
+  }
 }
 
 async function* inBatches(

@@ -1,6 +1,7 @@
 /** Backups as files: any truncation or corruption is detected. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
+import { inChunks } from "../../edge/backups/file/blocks.ts";
 import { type BackupSection, readBackup, writeBackup } from "../../edge/backups/file/content.ts";
 import type { Backup } from "../../services/backup/backup.ts";
 import { startNodes } from "../edge/protocols/http/nodes.ts";
@@ -156,4 +157,14 @@ test("the source is closed if its file is refused", async () => {
   }
   await expect(readBackup(chunks(), "it").next()).rejects.toThrow("it is not a Carillon backup");
   expect(isClosed).toBe(true);
+});
+
+test("small blocks are sent in few chunks, and the first alone", async () => {
+  const blocks = Array.from({ length: 5_000 }, (_, n) => new Uint8Array(100).fill(n));
+  async function* source(): AsyncGenerator<Uint8Array> {
+    yield* blocks;
+  }
+  const chunks = await Array.fromAsync(inChunks(source()));
+  expect([chunks[0], Buffer.concat(chunks)]).toEqual([blocks[0], Buffer.concat(blocks)]);
+  expect(chunks.length).toBeLessThan(120);
 });

@@ -8,7 +8,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { readU32, writeU32 } from "../../../services/memory/bytes.ts";
 import { decodeCbor, decodeLargeCbor } from "../../codec/cbor.ts";
-import { encodeResponse } from "../../codec/cbor_response.ts";
+import { encodeSequence } from "../../codec/cbor_response.ts";
 import { backupType, brace, firstLine, headBytes, lineFeed, sumBytes } from "../../formats/backup_frame.ts";
 import { cborItems } from "../../formats/cbor_items.ts";
 import { joined } from "../../util/text.ts";
@@ -31,6 +31,8 @@ const contentBytesMax = 16 << 20;
 /** The head has the key ranges of the layout, and those that a partial backup lacks. */
 const headBytesMax = 128 << 20;
 
+const chunkBytesEnough = 32 << 10;
+
 const utf8 = new TextEncoder();
 
 export class BlockWriter {
@@ -43,7 +45,7 @@ export class BlockWriter {
 
   /** The first block is prefixed with the header line. */
   block(kind: BlockKind, items: readonly unknown[]): Uint8Array {
-    const body = joined(items.map(encodeResponse));
+    const body = encodeSequence(items);
     const begin = this.#sum === 0 ? this.#begin : new Uint8Array(0);
     const out = new Uint8Array(begin.byteLength + headBytes + body.byteLength + sumBytes);
     const at = begin.byteLength;
@@ -56,6 +58,19 @@ export class BlockWriter {
     writeU32(out, end, this.#sum);
     return out;
   }
+}
+
+/** Joins small blocks: each log has two, and each chunk costs a write. Chunks start small, so that the head is not delayed. */
+export async function* inChunks(blocks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  const pending: Uint8Array[] = [];
+  let [bytes, sentBytes] = [0, 0];
+  for await (const block of blocks) {
+    pending.push(block);
+    if ((bytes += block.byteLength) < Math.min(sentBytes / 16, chunkBytesEnough)) continue;
+    yield joined(pending.splice(0));
+    [bytes, sentBytes] = [0, sentBytes + bytes];
+  }
+  if (pending.length > 0) yield joined(pending);
 }
 
 /** Yields the blocks of a streamed file. Throws CarillonError `corrupt`, also if the file ends with an error. */
