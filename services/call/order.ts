@@ -1,6 +1,7 @@
 /** Proposes a command, and returns its result once a local replica has applied it, or all its groups have voted. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { reworded } from "../../core/reasons.ts";
 import type { IdempotentOptions } from "../api.ts";
 import { currentLevel, levelOf } from "./command_levels.ts";
 import type { Context } from "./context.ts";
@@ -185,7 +186,8 @@ function send<T>(context: Context, command: Command, parts: number): Promise<T> 
     if (isMultiGroup(command)) {
       end = commit.propose({ request, what, service, timeoutMs, groups: groups!, bytes, partOf });
     } else {
-      const refused = (error: CarillonError): void => requests.fail(request, error);
+      const refused = (error: CarillonError): void =>
+        requests.fail(request, error.code === "timeout" ? reworded(error, { action: what() }) : error);
       orderer.propose(group, stamp(bytes, service, request), refused, timeoutMs);
     }
   });

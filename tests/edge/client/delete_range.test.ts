@@ -1,5 +1,6 @@
 /** The deletion of a range that takes longer than one request may. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import { errorFrom } from "../../../core/reasons.ts";
 import { erasedPerCommand } from "../../../services/machines/kv/machine.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -34,4 +35,17 @@ test("a page ends early, a timeout says how far it got, and the command finishes
     { code: 0, stdout: `${rest}\n` },
   );
   expect(await left()).toBe(0);
+});
+
+test("a timeout before the first step names the deletion", async () => {
+  await using cluster = await startRegional({ regions: { eu: 1 } });
+  using _ = spyOn(cluster.at("eu1").context.orderer, "propose").mockImplementationOnce((
+    _group,
+    _bytes,
+    refused,
+  ) => refused(errorFrom("timeout", { action: "order a command", text: "its deadline passed" })));
+  expect(await cluster.node("eu1").kv.deleteRange(range).catch((error) => error)).toMatchObject({
+    outcome: "none",
+    message: "Cannot delete a range of keys: its deadline passed",
+  });
 });
