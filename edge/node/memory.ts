@@ -19,6 +19,8 @@ export interface NodeMemoryOptions extends Pick<ResolvedOptions, "self" | "topol
   readonly admission: Admission;
   /** They are created later, because they need `indexes`. */
   readonly services: () => Services;
+  /** A state transfer needs their room for the second copy of the indexes. */
+  readonly dropCaches: () => void;
   readonly log: (message: string) => void;
 }
 
@@ -37,7 +39,9 @@ export class NodeMemory {
   readonly #measure: () => StateBytes;
   readonly #residentBytes: () => number;
 
-  constructor({ runtime, self, topology, budget, node, admission, services, log }: NodeMemoryOptions) {
+  constructor(
+    { runtime, self, topology, budget, node, admission, services, dropCaches, log }: NodeMemoryOptions,
+  ) {
     const { clock, resources: { residentBytes } } = runtime;
     this.#residentBytes = residentBytes;
     this.#budget = budget;
@@ -74,6 +78,7 @@ export class NodeMemory {
       collect: () => runtime.giveMemoryBack(),
       onPressure(isOn): void {
         admission.restrict(isOn);
+        if (isOn) dropCaches();
         if (!isOn || clock.now().mono < noticedAt + noticeEveryMs) return;
         noticedAt = clock.now().mono;
         log(

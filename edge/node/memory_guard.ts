@@ -11,6 +11,8 @@ const collectAbove = 0.65;
 const pressureAbove = 0.8;
 /** A collection is repeated only after this much growth, since it cannot free what is in use. */
 const growthMin = 1 / 16;
+/** Close to the budget it is half of the remaining room, but at least this. */
+const growthNearBudget = 1 / 64;
 /** About the fastest that a node allocates. The guard looks again before that could reach its threshold. */
 const bytesPerMs = 1 << 20;
 const pollMsMin: Millis = 4;
@@ -51,7 +53,10 @@ export class MemoryGuard {
 
   get #threshold(): number {
     const { budgetBytes } = this.#options;
-    return Math.max(collectAbove * budgetBytes, this.#least + growthMin * budgetBytes);
+    const room = 1 - this.#least / budgetBytes;
+    // A process that lives beyond its budget has no hard limit.
+    const growth = room <= 0 ? growthMin : Math.min(growthMin, Math.max(room / 2, growthNearBudget));
+    return Math.max(collectAbove * budgetBytes, this.#least + growth * budgetBytes);
   }
 
   #poll(): void {

@@ -126,7 +126,8 @@ export class LocalNode implements LocalCarillon, Placement {
     );
     this.#shared = sharedByApps(runtime.clock, budget);
     const services = (): Services => this.#services;
-    this.#memory = new NodeMemory({ ...resolved, node, admission: this.#admission, services, log });
+    const [admission, dropCaches] = [this.#admission, (): void => this.#checkpoints.dropCaches()];
+    this.#memory = new NodeMemory({ ...resolved, node, admission, services, dropCaches, log });
     this.#services = servicesOf(
       runtime,
       node,

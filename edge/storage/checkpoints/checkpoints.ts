@@ -255,6 +255,10 @@ export class Checkpoints {
     await this.#round;
   }
 
+  dropCaches(): void {
+    this.#data.dropCaches();
+  }
+
   stats(): CheckpointStats {
     const now = this.#options.clock.now().mono;
     return {

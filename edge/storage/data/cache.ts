@@ -46,6 +46,12 @@ export class Cache {
     if (item.byteLength <= this.#bytesMax / 8 && !this.has(key)) this.#add(key, item);
   }
 
+  clear(): void {
+    this.#young.clear();
+    this.#old.clear();
+    this.#youngBytes = this.#oldBytes = 0;
+  }
+
   #add(key: number, item: Uint8Array): void {
     const bytes = entryBytes + item.byteLength;
     if (this.#youngBytes + bytes > this.#bytesMax / 2) {

@@ -92,6 +92,13 @@ export class DataStore extends DataDirectory implements Storage {
     return { files: this.ids.length, bytes: this.bytes, cachedBytes: bytes + this.#memory, hits, misses };
   }
 
+  /** Frees the memory of everything that can be read from the disk again. */
+  dropCaches(): void {
+    this.#cache.clear();
+    for (const { file } of this.#inMemory.splice(0)) file.release();
+    this.#memory = 0;
+  }
+
   override async close(): Promise<void> {
     this.#closed = true;
     await this.#written;

@@ -120,6 +120,9 @@ test("the guard collects near the budget, and restricts admission only if that d
   await after({ live: 100, garbage: 120 });
   await clock.pass(500);
   expect(await after({})).toEqual([3, 96]);
+  // The usual growth would exceed the budget.
+  expect(await after({ live: 244 })).toEqual([4, 32]);
+  expect(await after({ garbage: 8 })).toEqual([5, 32]);
 });
 
 test("large reads are spread over ticks, in order", async () => {
