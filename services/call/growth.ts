@@ -1,6 +1,6 @@
 /**
- * Tells how a command would grow a group's memory, by this node's replica. Deletions, renewals and settlements never count.
- * Moves reserve their room instead (room.ts).
+ * Tells how a command would grow a group's memory, by this node's replica. Deletions, renewals and settlements add nothing
+ * but their idempotency records. Moves reserve their room instead (room.ts).
  */
 import type { Growth } from "../../core/advisory.ts";
 import type { GroupId } from "../../core/ids.ts";
@@ -42,9 +42,7 @@ export function growthOf(
     case txnService: {
       const own = readTxn(reader)?.filter((one) => one.group === group) ?? [];
       const growths = own.flatMap((one) => ofOperation(store, one));
-      const hasLargeRecord = isKeyed && growths.length > 0 &&
-        own.reduce((sum, { key }) => sum + key.length, 0) > smallNamesBytes;
-      return hasLargeRecord ? [...growths, "records", "values"] : growths;
+      return isKeyed ? [...growths, ...ofRecord(store, own, growths.length > 0)] : growths;
     }
     case logService:
       return [log.opAppend, log.opAppendDated, log.opBegin].includes(reader.u8()) ? ofAppend : [];
@@ -55,6 +53,19 @@ export function growthOf(
     default:
       return [];
   }
+}
+
+/** Without a disk, a deleted entry frees more than its name takes in the record, so such deletions stay the remedy. */
+function ofRecord(store: Store, operations: readonly Operation[], writes: boolean): Growths {
+  const isLarge = (some: readonly Operation[]): boolean =>
+    some.reduce((sum, { key }) => sum + key.length, 0) > smallNamesBytes;
+  if (writes) return isLarge(operations) ? ["records", "values"] : [];
+  const deletions = operations.filter(({ kind }) => kind === "delete" || kind === "erase");
+  if (!isLarge(deletions)) return [];
+  const isIdle = (one: Operation): boolean =>
+    "to" in one ? store.machine.keys({ from: one.key, to: one.to }, 1).length === 0 : !exists(store, one.key);
+  const idle = deletions.filter(isIdle);
+  return 2 * idle.length > deletions.length && isLarge(idle) ? ["records", "values"] : ["records"];
 }
 
 function ofKv(store: Store, reader: Reader): Growths {

@@ -4,6 +4,8 @@ import type { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { StateBytes, Txn } from "../../../services/api.ts";
+import { DataStore } from "../../../edge/storage/data/store.ts";
+import { DataFile } from "../../../services/machines/store/data_file.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 
@@ -211,6 +213,7 @@ test("a node without a disk refuses more data, but not its replacement", async (
   const { kv } = cluster.node("large");
   const value = new Uint8Array(256 << 10);
   await kv.put("short", "");
+  await kv.put(long("present/", 0), "");
   expect(await fill(cluster, 2, (n) => kv.put(`value/${n}`, value))).toMatchObject(refused("values"));
   expect(await failureOf(kv.put("short", value))).toMatchObject(refused("values"));
   await kv.put("value/0", value);
@@ -222,13 +225,50 @@ test("a node without a disk refuses more data, but not its replacement", async (
   expect(await failureOf(txn().put("short", "").commit({ idempotencyKey: "large record" }))).toMatchObject(
     refused("values"),
   );
-  await txn().commit({ idempotencyKey: "only deletions" });
+  expect(await failureOf(txn().commit({ idempotencyKey: "frees nothing" }))).toMatchObject(refused("values"));
+  await txn().commit();
+  await cluster.node("large").txn().delete(long("present/", 0)).commit({ idempotencyKey: "frees a key" });
   expect(await failureOf(kv.put("new", "", { idempotencyKey: "dead-letter 1" }))).toMatchObject(
     refused("values"),
   );
   await kv.deleteRange({ prefix: "value/" });
   await cluster.sleep(400);
   await kv.put("short", value);
+});
+
+test("a full table of large records also refuses those of deletions", async () => {
+  await using cluster = await start();
+  const [node, key] = [cluster.node("large"), long("present/", 0)];
+  await node.kv.put(key, "");
+  const { keySpace } = cluster.at("large").context;
+  Object.defineProperty(keySpace, "isShort", { get: () => true, set() {} });
+  using _ = spyOn(keySpace, "fullIndexOf").mockImplementation((_, growth) =>
+    growth === "records" ? { growth, kind: "idempotency", limitBytes: 1, node: "small" } : null
+  );
+  expect(await failureOf(node.txn().delete(key).commit({ idempotencyKey: "k" }))).toMatchObject(
+    refused("idempotency"),
+  );
+  expect((await node.txn().delete(key).commit()).ok).toBe(true);
+});
+
+test("a node that is short of memory drops the data files that it has cached", async () => {
+  let resident = 0;
+  await using cluster = await start({
+    runtime: (runtime) => ({
+      ...runtime,
+      giveMemoryBack() {},
+      resources: { ...runtime.resources, residentBytes: () => resident },
+    }),
+  });
+  const { kv } = cluster.node("other");
+  using dropped = spyOn(DataStore.prototype, "dropCaches");
+  using released = spyOn(DataFile.prototype, "release");
+  for (let n = 0; n < 17; n++) await kv.put(`x/${n}`, new Uint8Array(1 << 20));
+  await cluster.sleep(2_000);
+  expect([dropped.mock.calls.length, released.mock.calls.length]).toEqual([0, 0]);
+  resident = 900 << 20;
+  await until("a file is released", () => released.mock.calls.length > 0);
+  expect((await kv.get("x/0"))!.bytes().length).toBe(1 << 20);
 });
 
 test("parked commands refuse further ones until they are decided or blocked", async () => {
