@@ -32,8 +32,10 @@ export async function drain(call: Call): Promise<number> {
     await (output.format === "text" ? output.line(textOf(found)) : output.json(found));
     return exitCodes[found.answer];
   }
+  const askedAt = call.clock.mono();
   // With --wait, it drains all nodes that the answer is about.
   const first = asks ? await answerWithin(call, name, waitMs!, ({ nodes }) => nodes.length > 0) : null;
+  const leftMs = asks ? Math.max(0, waitMs! - (call.clock.mono() - askedAt)) : settleMs;
   if (first?.nodes.length === 0) {
     await output.note(textOf(first));
     return exitCodes[first.answer];
@@ -59,7 +61,7 @@ export async function drain(call: Call): Promise<number> {
   );
   if (code !== exits.fine || isOlder) return code;
   // Without --wait, scripts take the exit code for that of the drain alone.
-  const found = await answerWithin(call, name, waitMs ?? settleMs).catch((error) => {
+  const found = await answerWithin(call, name, leftMs).catch((error) => {
     if (asks || !(error instanceof CarillonError)) throw error;
     return null;
   });
