@@ -10,6 +10,7 @@ import { fromLevel3, toLevel3 } from "../../../../edge/network/link/level_3_advi
 import { ReleaseGate } from "../../../../edge/network/link/release_gate.ts";
 import { currentLevel } from "../../../../services/call/command_levels.ts";
 import written from "../../../data/advisories_4.json";
+import ofMemory from "../../../data/advisories_5.json";
 import { Cluster } from "../../../harness/cluster.ts";
 
 const kind = "advisory";
@@ -36,6 +37,14 @@ test.each(Object.keys(advisories) as (keyof typeof advisories)[])(
     const [advisory, { level3, level4 }] = [advisories[name], written[name]];
     expect([hexOf(toLevel3(advisory)), hexOf(advisory)]).toEqual([level3, level4]);
     expect([fromLevel3(decode(level3)), decode(level4)]).toEqual([advisory, advisory]);
+  },
+);
+
+test.each(ofMemory)(
+  "memory keeps its bytes, with every growth and kind of state: %#",
+  ({ shortfalls, level5 }) => {
+    const advisory = { kind, topic: "memory", shortfalls } as Advisory;
+    expect([hexOf(advisory), decode(level5)]).toEqual([level5, advisory]);
   },
 );
 
