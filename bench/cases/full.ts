@@ -5,14 +5,16 @@ import process from "node:process";
 import { withRetries } from "../../edge/backups/restore/retry.ts";
 import { kindsText } from "../../edge/health/memory_text.ts";
 import { open } from "../../edge/open.ts";
+import type { ClusterStatus } from "../../services/api/status.ts";
 import { limitedCgroup } from "../../tests/harness/cgroup.ts";
 import { fastestCommand, RealCluster, type RealNode } from "../../tests/harness/real_cluster.ts";
 import { until } from "../../tests/harness/until.ts";
 import { flag, parseFlags } from "../command/flags.ts";
+import { executableOf } from "../compare/builds.ts";
 import { callAll } from "../load/callers.ts";
 import { printLine, printTable, progress } from "../report/results.ts";
 import { decimal } from "../report/table.ts";
-import { fills, groupsFor, type Kind, patient, selfLimiting } from "../scenarios/full.ts";
+import { fills, type Kind, layoutFor, patient, selfLimiting } from "../scenarios/full.ts";
 import { writableHierarchy } from "../systems/cpu_caps.ts";
 import { onExit } from "../systems/processes.ts";
 
@@ -22,6 +24,8 @@ const options = parseFlags(
     megabytes: flag.count("memory limit and budget of each node, in MiB", 256),
     kinds: flag.choices(Object.keys(fills) as Kind[], "what fills the nodes", undefined, "keys"),
     steps: flag.choices(["transfer", "restart", "replace", "backup", "restore"], "what follows"),
+    "key-bytes": flag.count("length of keys and sessions, from 40; longer ones fill the nodes sooner", 40),
+    binary: flag.binary,
     dir: flag.directory,
   },
   `Fills three nodes in cgroups until they refuse more. Then a paused node needs a state transfer, all restart, one gets an
@@ -29,7 +33,7 @@ empty disk, and a backup is saved. It is restored into a cluster with twice the 
 the writes that were in flight. Exits with 1 if a node is killed or a step fails. Needs Linux and root.`,
 );
 const withinMs = 1_800_000;
-const command = fastestCommand();
+const command = options.binary === undefined ? fastestCommand() : [await executableOf(options.binary)];
 const transferred = "resumes from a checkpoint of another node";
 
 /** The nodes take their budget from their cgroups. */
@@ -47,7 +51,7 @@ async function startLimited(
   });
   const commands = cgroups.map((cgroup) => cgroup.wrap(command));
   const cluster = stack.use(
-    await RealCluster.start({ parent: options.dir, commands, groups: groupsFor(kind) }),
+    await RealCluster.start({ parent: options.dir, commands, ...layoutFor(kind) }),
   );
   stack.defer(onExit(() => {
     for (const node of cluster.nodes) node.signal("SIGKILL");
@@ -116,10 +120,11 @@ async function run(kind: Kind, row: string[]): Promise<void> {
   const file = join(cluster.directory, "full.backup");
   await client.kv.put("filler", "", patient);
   const fill = await measured("fill", cluster, async () => {
-    const { count, refusal } = await fills[kind](
-      client,
-      cluster,
-    );
+    const report = ({ memory }: ClusterStatus): void =>
+      progress(`${kind}: ${kindsText(memory!.stateBytes!)}`);
+    const reporting = setInterval(() => client.status().then(report, () => {}), 30_000);
+    const { count, refusal } = await fills[kind](client, cluster, options["key-bytes"])
+      .finally(() => clearInterval(reporting));
     printLine(
       `${kind}: ${refusal?.message.replace(/"[^"]{60,}"/g, '"…"') ?? "no refusal for memory"} [${
         kindsText((await client.status()).memory!.stateBytes!)
@@ -192,6 +197,7 @@ for (const kind of options.kinds) {
     process.exitCode = 1;
   });
   rows.push(head.map((_, at) => row[at] ?? "failed"));
+  progress(rows.at(-1)!.join(" | "));
 }
 printLine(`Seconds, and the highest private MiB since the nodes' start, of ${options.megabytes}:`);
 printTable(head, rows);

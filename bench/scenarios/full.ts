@@ -2,9 +2,10 @@
 import { CarillonError } from "../../core/errors.ts";
 import { reasonOf } from "../../core/reasons.ts";
 import { withRetries } from "../../edge/backups/restore/retry.ts";
+import { open } from "../../edge/open.ts";
 import type { Carillon, Placement } from "../../services/api.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
-import type { RealCluster } from "../../tests/harness/real_cluster.ts";
+import type { ClusterOptions, RealCluster } from "../../tests/harness/real_cluster.ts";
 import { callAll } from "../load/callers.ts";
 
 export interface Filled {
@@ -14,10 +15,11 @@ export interface Filled {
   readonly refusal: CarillonError | null;
 }
 
-type Fill = (client: Carillon & Placement, cluster: RealCluster) => Promise<Filled>;
+type Fill = (client: Carillon & Placement, cluster: RealCluster, keyBytes: number) => Promise<Filled>;
 
 export const patient = { timeoutMs: 120_000 } as const;
 const dayMs = 86_400_000;
+const farMs = 400;
 const batch = 250;
 const value = "v".repeat(100);
 const records = Array<string>(1_000).fill("job");
@@ -26,22 +28,24 @@ const records = Array<string>(1_000).fill("job");
 const randomName = (): string => `key/${crypto.randomUUID()}`;
 
 export const fills = {
-  keys: (client) => fillKeys(client, {}),
-  sessions: (client) => fillKeys(client, { ttlMs: dayMs }),
+  keys: (client, _, keyBytes) => fillKeys(client, keyBytes, {}),
+  sessions: (client, _, keyBytes) => fillKeys(client, keyBytes, { ttlMs: dayMs }),
   /** A full table of idempotency records, and then keys. */
-  async records(client) {
+  async records(client, _, keyBytes) {
     const put = (n: number) =>
       client.kv.put(`same/${n % 100}`, "", { ...patient, idempotencyKey: randomName() });
     await callAll(defaultServiceLimits.idempotencyKeys, (n) => withRetries(() => put(n)), 256);
-    return await fillKeys(client, {});
+    return await fillKeys(client, keyBytes, {});
   },
-  /** Large idempotency records. */
-  transactions: (client) =>
-    untilRefused(1, 2, () => {
-      const txn = client.txn();
-      for (let n = 0; n < 1_000; n++) txn.put(`${n}/`.padEnd(250, "t"), "");
+  /** Large idempotency records, whose names total half of the least budget. A deletion has the record of a put, and costs less. */
+  transactions(client) {
+    const keys = Array.from({ length: 1_000 }, (_, n) => `${n}/`.padEnd(250, "t"));
+    return untilRefused(1, 2, () => {
+      const txn = client.txn().put(keys[0]!, "");
+      for (const key of keys.slice(1)) txn.delete(key);
       return txn.commit({ ...patient, idempotencyKey: randomName() });
-    }, 1_000),
+    }, 540);
+  },
   counters: (client) =>
     untilRefused(batch, 4, () => {
       const txn = client.txn();
@@ -84,38 +88,45 @@ export const fills = {
     }),
   ranges: (client) =>
     untilRefused(1, 64, () => client.place(`${randomName().padEnd(500, "r")}/`, "second", patient)),
-  /** The second group stops while transactions arrive. */
-  async parked(client, { nodes: [, second] }) {
-    const large = new Uint8Array(512 << 10);
-    const write = (n: number) =>
-      client.txn().put(`a/${n}`, large).put(`~/${n}`, "").commit({ timeoutMs: 5_000 });
-    await withRetries(() => write(0));
-    second!.signal("SIGSTOP");
-    const results = await Promise.allSettled(Array.from({ length: 256 }, (_, n) => write(n)));
-    second!.signal("SIGCONT");
-    const errors = results.flatMap((one) => one.status === "rejected" ? [one.reason] : []);
-    return {
-      count: errors.filter(({ outcome }) => outcome !== "none").length,
-      refusal: errors.find(isFull) ?? null,
-    };
+  /** The second group is far away. The transactions have many keys, since admission would bound large bodies first. */
+  async parked(client, { nodes: [, , third] }) {
+    await using other = await open(third!.url);
+    const large = new Uint8Array(32 << 10);
+    const callers = Math.ceil((await client.status()).memory!.budgetBytes / (2 << 20));
+    return await untilRefused(1, callers, async (n) => {
+      // Some must arrive while others are parked.
+      await Bun.sleep(Math.random() * 2 * farMs);
+      const txn = (n % 2 === 0 ? client : other).txn().put(`~/${n}`, "").put(`${n}`, large);
+      for (let key = 0; key < 900; key++) txn.delete(`${n}/${key}`);
+      return txn.commit(patient);
+    }, 10 * callers);
   },
 } satisfies Record<string, Fill>;
 
 export type Kind = keyof typeof fills;
 
-/** Eviction, sweeps or the admission of requests may bound these before anything is refused. */
-export const selfLimiting: readonly Kind[] = ["transactions", "tombstones", "parked"];
+/** Eviction and sweeps bound these, so nothing is refused. */
+export const selfLimiting: readonly Kind[] = ["transactions", "tombstones"];
 
-export function groupsFor(kind: Kind): string[] {
-  if (kind !== "ranges" && kind !== "parked") return ['[groups.main]\nkeys = { from = "" }'];
-  const roles = kind === "parked" ? '\nacceptors = ["n2"]\nlearners = ["n1", "n2", "n3"]' : "";
-  return ['[groups.main]\nkeys = { from = "", to = "~" }', `[groups.second]\nkeys = { from = "~" }${roles}`];
+export function layoutFor(kind: Kind): ClusterOptions {
+  const distant = { regions: ["near", "far", "near"], delays: new Map([["near-far", farMs]]) };
+  return { groups: groupsFor(kind), ...kind === "parked" && distant };
 }
 
-function fillKeys(client: Carillon, options: { readonly ttlMs?: number }): Promise<Filled> {
+function groupsFor(kind: Kind): string[] {
+  if (kind !== "ranges" && kind !== "parked") return ['[groups.main]\nkeys = { from = "" }'];
+  const roles = (voter: string): string =>
+    kind === "parked" ? `\nacceptors = ["${voter}"]\nlearners = ["n1", "n2", "n3"]` : "";
+  return [
+    `[groups.main]\nkeys = { from = "", to = "~" }${roles("n1")}`,
+    `[groups.second]\nkeys = { from = "~" }${roles("n2")}`,
+  ];
+}
+
+function fillKeys(client: Carillon, keyBytes: number, options: { readonly ttlMs?: number }): Promise<Filled> {
   return untilRefused(batch, 4, () => {
     const txn = client.txn();
-    for (let n = 0; n < batch; n++) txn.put(randomName(), value, options);
+    for (let n = 0; n < batch; n++) txn.put(randomName().padEnd(keyBytes, "k"), value, options);
     return txn.commit(patient);
   });
 }
@@ -132,8 +143,8 @@ async function untilRefused(
   await Promise.all(Array.from({ length: callers }, async () => {
     while (filled.refusal === null && next < callsMax) {
       const n = next++;
-      await withRetries(() =>
-        grow(n).then(() => filled.count += items, (error) => {
+      await withRetries(async () =>
+        filled.refusal ?? await grow(n).then(() => filled.count += items, (error) => {
           if (!isFull(error)) throw error;
           filled.refusal ??= error;
         })
