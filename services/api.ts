@@ -64,7 +64,7 @@ export interface Carillon extends AsyncDisposable {
    * Runs `body` as a strictly serializable transaction, and resolves to its result. If what it has read changes before
    * the commit, it runs again after a pause, so it should have no other effects. Its writes are applied at most once.
    * If it throws on a consistent view, nothing is written and this call throws the same. `timeoutMs` covers all runs, and
-   * is 30 000 by default.
+   * is 30 000 by default. It and `signal` also end a call whose `body` hangs, which then commits nothing.
    */
   transact<T>(body: (tx: Transaction) => T | Promise<T>, options?: CallOptions): Promise<T>;
   /**

@@ -2,11 +2,9 @@
 import { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import type * as api from "../../services/api.ts";
-import { checkDuration } from "../../services/call/duration.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import { refuseIdempotencyKey } from "../../services/call/idempotency.ts";
 import { parseCount } from "../../services/call/parse.ts";
-import { RatePacer } from "../../services/call/rate_pacer.ts";
 import { isTemporary } from "../../services/call/retry.ts";
 import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { getMany } from "../../services/kv/get_many.ts";
@@ -24,7 +22,8 @@ import { binaryText } from "../../services/memory/text.ts";
 import { hasCode } from "../util/errors.ts";
 import { type Platform, randomFraction, randomId, type Timers } from "../util/timer.ts";
 import { warnOnce } from "../util/warnings.ts";
-import { continuations, Nesting, Read } from "./transact_misuse.ts";
+import { Deadline } from "./transact_deadline.ts";
+import { continuations, type Fate, lateUse, Nesting, Read } from "./transact_misuse.ts";
 import { leadingPart, reached, type Scan, scanAt, scanCurrent } from "./transact_scans.ts";
 import { covers, ReadSet, type Snapshot } from "./transact_snapshots.ts";
 import { type AddTo, entryAfter, Writes } from "./transact_writes.ts";
@@ -40,8 +39,6 @@ interface Check {
   addTo(txn: api.Txn, options: api.CheckOptions): void;
 }
 
-/** Three times that of one call, which leaves time to learn the outcome of a commit that has timed out. */
-const defaultTimeoutMs = 30_000;
 const pauseMsMax = 2_000;
 const resendMs = 100;
 
@@ -72,7 +69,7 @@ export async function transact<T>(
       (snapshot) => new Run(store, platform.clock, deadline, nesting, snapshot),
       platform,
       deadline,
-      (tx) => nesting.run(() => body(tx)),
+      body,
     );
   } catch (error) {
     throw nesting.correct(error);
@@ -84,7 +81,7 @@ async function retrying<T>(
   newRun: (snapshot: Snapshot | null) => Run,
   platform: Platform,
   deadline: Deadline,
-  body: (tx: api.Transaction) => Promise<T>,
+  body: (tx: api.Transaction) => T | Promise<T>,
 ): Promise<T> {
   const { clock } = platform;
   const readSet = new ReadSet();
@@ -95,7 +92,7 @@ async function retrying<T>(
     const run = newRun(snapshot);
     let result: { readonly value: T } | { readonly thrown: unknown };
     try {
-      result = { value: await body(run) };
+      result = { value: await run.execute(body) };
     } catch (thrown) {
       result = { thrown };
     }
@@ -142,8 +139,9 @@ class Run implements api.Transaction {
   readonly #failedReads = new Set<unknown>();
   /** A range whose snapshot was lost between two pages. */
   #lost: string | null = null;
-  /** `returned`: the function has, but the commit has not begun. `unfinished`: it has left work behind, so there is none. */
+  /** `returned`: the function has, but the commit has not begun. `unfinished`: some of its code outlasts the call, so there is none. */
   #state: "running" | "returned" | "unfinished" | "over" = "running";
+  #fate: Fate = "discarded";
   #checksRenewals = true;
 
   constructor(store: Store, clock: Timers, deadline: Deadline, nesting: Nesting, snapshot: Snapshot | null) {
@@ -157,6 +155,17 @@ class Run implements api.Transaction {
 
   get isReadOnly(): boolean {
     return this.#writes.isEmpty;
+  }
+
+  execute<T>(body: (tx: api.Transaction) => T | Promise<T>): Promise<T> {
+    return this.#nesting.run(() =>
+      this.#deadline.limit(body(this), async () => {
+        // The reads end now too, and their errors name the cause, such as a group without a quorum.
+        await Promise.all(this.#pending.values());
+        await continuations();
+        if (this.#state === "running") this.#state = "unfinished";
+      })
+    );
   }
 
   get(key: api.Key): Promise<api.Entry | null> {
@@ -305,9 +314,11 @@ class Run implements api.Transaction {
   async commit(idempotencyKey: string): Promise<string | null> {
     await this.#finish();
     if (this.isReadOnly || this.#lost !== null) return await this.#validate();
+    this.#fate = "sent";
     for (let isDoubtful = false;;) {
       try {
         const conflict = await this.#send(this.#writes.addTo, { idempotencyKey });
+        this.#fate = conflict === null ? "committed" : "discarded";
         if (conflict === null) this.#nesting.noteCommit();
         return conflict;
       } catch (error) {
@@ -317,6 +328,7 @@ class Run implements api.Transaction {
         const resends = isDoubtful ? isTemporary(error) : error.code === "overloaded";
         if (resends && await this.#deadline.pause(error.retryAfterMs ?? resendMs)) continue;
         if (isDoubtful || error.outcome === "applied") this.#nesting.noteCommit();
+        else this.#fate = "discarded";
         if (!isDoubtful) throw error;
         throw withOutcome(error, "unknown");
       }
@@ -324,26 +336,32 @@ class Run implements api.Transaction {
   }
 
   async abort(thrown: unknown): Promise<string | null> {
+    if (this.#state === "unfinished") return null;
     this.#state = "over";
     return this.#failedReads.has(thrown) ? this.#lost : await this.#validate();
   }
 
-  /** Throws `bad-request` if part of the function is still running, since the commit would lack that part's writes. */
+  /**
+   * Waits for the reads that some code still awaits. Throws `bad-request` if that code then uses `tx`, since it is part of
+   * the transaction. Otherwise the function has only read ahead.
+   */
   async #finish(): Promise<void> {
     this.#state = "returned";
-    const pending = [...this.#pending];
-    await continuations();
-    // A read that was started in advance, and then not needed, is no mistake.
-    const awaited = pending.filter(([read]) => read.isAwaited).map(([, end]) => end);
-    // Without writes there is no half to commit, so the loser of a race may end. Its code must not use `tx` again.
-    const { isReadOnly } = this;
-    if (isReadOnly && awaited.length > 0) {
+    if (this.#pending.size > 0) {
       warnOnce(
-        "a function of transact has returned while its code waits for a read; that code can no longer use tx",
+        "a function of transact has returned while a read is pending; code that waits for a read can no longer use tx, " +
+          "and delays the commit",
       );
-      await Promise.all(awaited).then(continuations);
     }
-    const isFinished = this.#state === "returned" && (isReadOnly || awaited.length === 0);
+    // After one read, the code may await another that was started earlier.
+    for (;;) {
+      const pending = [...this.#pending];
+      await continuations();
+      const awaited = pending.filter(([read]) => read.isAwaited).map(([, end]) => end);
+      if (awaited.length === 0 || this.#state !== "returned") break;
+      await Promise.all(awaited);
+    }
+    const isFinished = this.#state === "returned";
     this.#state = isFinished ? "over" : "unfinished";
     if (isFinished) return this.#deadline.checkSignal();
     throw errorFrom("bad-request", {
@@ -374,8 +392,9 @@ class Run implements api.Transaction {
   }
 
   async #validate(): Promise<string | null> {
-    // One linearizable read is a transaction already, and so are all reads of one snapshot.
-    if (this.#checks.length < 2 || !this.#hasReadCurrent || this.#lost !== null) return this.#lost;
+    // One linearizable read is a transaction already, and so are all reads of one snapshot. But that read was not strict.
+    const checksMin = this.#deadline.isStrict ? 1 : 2;
+    if (this.#checks.length < checksMin || !this.#hasReadCurrent || this.#lost !== null) return this.#lost;
     return await this.#deadline.paced(() => this.#send(() => {}, {})).catch((error: unknown) => {
       if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
       throw errorFrom(error.code, {
@@ -388,8 +407,8 @@ class Run implements api.Transaction {
 
   /** Only a function that depends on an expiry time conflicts with renewals. Others may read a key with a fast heartbeat. */
   #addCheck(check: Check, entries: readonly api.Entry[], position: api.Version): void {
-    // An unused read may end after the commit was sent, and a resend must be the same request.
-    if (this.#state === "over") return;
+    // No write depends on a read that ends after the function. Its check would add a group to the commit, or change a resend.
+    if (this.#state !== "running" && !(this.#state === "returned" && this.isReadOnly)) return;
     this.#checks.push(check);
     for (const entry of entries) {
       const { expiresAtMs } = entry;
@@ -436,89 +455,8 @@ class Run implements api.Transaction {
   #checkOpen(): void {
     // The call reports this. An exception here would be an unhandled rejection, which ends the process.
     if (this.#state === "returned") this.#state = "unfinished";
-    if (this.#state !== "over") return;
-    throw new CarillonError(
-      "bad-request",
-      "Cannot use a transaction after its function has returned: this call has no effect, although earlier writes may " +
-        "have been committed; await all of its work in the function",
-    );
+    if (this.#state === "over") throw lateUse(this.#fate);
   }
-}
-
-/** The time and the signal of the whole call. */
-class Deadline {
-  readonly #clock: Timers;
-  readonly #options: api.CallOptions;
-  readonly #timeoutMs: number;
-  readonly #endsAt: number;
-  readonly #pacer: RatePacer;
-
-  constructor(clock: Timers, options: api.CallOptions) {
-    this.#clock = clock;
-    this.#options = options;
-    this.#timeoutMs = checkDuration(options.timeoutMs ?? defaultTimeoutMs, "timeoutMs", { minMs: 1 });
-    this.#endsAt = clock.mono() + this.#timeoutMs;
-    this.#pacer = new RatePacer({ clock, pause: async (ms) => void await this.pause(ms) });
-  }
-
-  /** Repeats a request that exceeds the credential's rate. */
-  paced<T>(request: () => Promise<T>): Promise<T> {
-    return this.#pacer.run({ timeoutMs: this.#timeoutMs }, request);
-  }
-
-  forRead(): api.CallOptions {
-    const { signal } = this.#options;
-    const leftMs = Math.ceil(this.#endsAt - this.#clock.mono());
-    if (leftMs > 0) return { timeoutMs: Math.min(leftMs, limits.timeoutMs), ...signal && { signal } };
-    throw errorFrom("timeout", {
-      text: `Cannot finish a transaction within ${this.#timeoutMs} ms`,
-      remark: `; ${notApplied}`,
-    }, { retryable: true });
-  }
-
-  forCommit(): api.CallOptions {
-    return { ...this.forRead(), ...this.#options.strict && { strict: true } };
-  }
-
-  /** Resolves to whether the call may continue. It does not wait if no time would be left. */
-  async pause(ms: number): Promise<boolean> {
-    const { signal } = this.#options;
-    if (this.#clock.mono() + ms >= this.#endsAt || signal?.aborted) return false;
-    await new Promise<void>((resolve) => {
-      const end = (): void => {
-        cancel();
-        signal?.removeEventListener("abort", end);
-        resolve();
-      };
-      const cancel = this.#clock.after(ms, end);
-      signal?.addEventListener("abort", end);
-    });
-    return this.#clock.mono() < this.#endsAt && !signal?.aborted;
-  }
-
-  checkSignal(): void {
-    if (this.#options.signal?.aborted) throw cancelled();
-  }
-
-  gaveUp(tries: number, conflict: string): CarillonError {
-    if (this.#options.signal?.aborted) return cancelled();
-    return errorFrom("timeout", {
-      action: `commit a transaction within ${this.#timeoutMs} ms`,
-      text: `each of its ${tries} runs met a conflict, the last on ${conflict}`,
-      remark: `; ${notApplied}. Try again, or use increment, which does not conflict`,
-    }, { retryable: true, facts: { tries } });
-  }
-}
-
-/** True even if the function has written through another handle, which cannot always be detected. */
-const notApplied = "its own writes were not applied, but any that its function made without tx remain";
-
-function cancelled(): CarillonError {
-  return errorFrom("cancelled", {
-    action: "finish a transaction",
-    text: "it was cancelled",
-    remark: `; ${notApplied}`,
-  });
 }
 
 /** Whether a check for renewals was refused by such a node, or because the cluster still has one. */

@@ -6,15 +6,42 @@ import { warnOnce } from "../util/warnings.ts";
 /** A read that knows whether any code waits for its result. `await` calls the `then` of a subclass. */
 export class Read<T> extends Promise<T> {
   static override readonly [Symbol.species]: PromiseConstructor = Promise;
-  isAwaited = false;
+  #isAwaited = false;
+  /** The results of its `catch`, which pass its value on. */
+  readonly #derived: { readonly isAwaited: boolean }[] = [];
+
+  get isAwaited(): boolean {
+    return this.#isAwaited || this.#derived.some(({ isAwaited }) => isAwaited);
+  }
 
   override then<A = T, B = never>(
     onValue?: ((value: T) => A | PromiseLike<A>) | null,
     onError?: ((error: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
-    this.isAwaited ||= typeof onValue === "function";
-    return super.then(onValue, onError);
+    this.#isAwaited ||= typeof onValue === "function";
+    const result = super.then(onValue, onError);
+    if (this.#isAwaited) return result;
+    const derived = new Read<A | B>((resolve, reject) => void result.then(resolve, reject));
+    this.#derived.push(derived);
+    return derived;
   }
+}
+
+/** What has become of the writes of a run. */
+export type Fate = "discarded" | "sent" | "committed";
+
+const fates: Readonly<Record<Fate, string>> = {
+  discarded: "and that run of the function has written nothing",
+  sent: "but the rest was sent, and may have been committed without it",
+  committed: "but the rest was committed without it",
+};
+
+export function lateUse(fate: Fate): CarillonError {
+  return new CarillonError(
+    "bad-request",
+    `Cannot use a transaction after its function has returned: this call has no effect, ${fates[fate]}; ` +
+      "await all of its work in the function",
+  );
 }
 
 /** Enough for a result to pass through ten levels of async functions. */
@@ -85,7 +112,7 @@ export class Nesting {
     if (nestedCommits === 0 || !(error instanceof CarillonError) || error.outcome !== "none") return error;
     return reworded(error, {
       remark: `; its own writes were not applied, but those of ${nestedCommits} nested transact ` +
-        `${nestedCommits === 1 ? "call" : "calls"} may have been, so read before you repeat it`,
+        `${nestedCommits === 1 ? "call" : "calls"} may have been, and a repeat would apply them again`,
     }, { outcome: "unknown", retryable: false, facts: { nestedCommits } });
   }
 }

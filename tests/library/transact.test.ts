@@ -4,6 +4,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { transact } from "../../edge/library/transact.ts";
+import { continuations } from "../../edge/library/transact_misuse.ts";
 import { checked } from "../../edge/library/warnings.ts";
 import { globalPlatform } from "../../edge/requests/platform.ts";
 import * as warnings from "../../edge/util/warnings.ts";
@@ -140,15 +141,18 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
   test("a function that returns before its work has ended commits nothing", async () => {
     await using cluster = await start();
     const carillon = await handleOf(cluster);
-    const debit = async (tx: Transaction, key: string, pauseMs = 0): Promise<void> => {
+    const debit = async (tx: Transaction, key: string): Promise<void> => {
       const entry = await tx.get(key);
-      if (pauseMs > 0) await cluster.sleep(pauseMs);
       tx.put(key, { json: numberOf(entry) - 1 });
     };
     const bodies: ((tx: Transaction) => unknown)[] = [
       (tx) => ["a", "z"].forEach((key) => debit(tx, key)),
-      (tx) => void debit(tx, "z", 100),
-      (tx) => tx.get("a").then(() => void debit(tx, "a")),
+      (tx) => void tx.get("z").catch(() => null).then(() => tx.delete("z")),
+      (tx) => {
+        const far = tx.get("z");
+        void tx.get("a").then(() => far).then(() => tx.delete("z"));
+      },
+      (tx) => void continuations().then(() => tx.delete("a")),
       (tx) => void tx.scan({ prefix: "z" }).then(() => tx.delete("z")),
       (tx) => void tx.getMany(["z"]).then(() => tx.delete("z")),
     ];
@@ -160,6 +164,90 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect((await carillon.kv.getMany(["order", "a", "z"])).map(numberOf)).toEqual([0, 50, 50]);
     await carillon.transact((tx) => (tx.get("z"), tx.increment("order")));
     expect(numberOf(await carillon.kv.get("order")), "an unused read is harmless").toBe(1);
+  });
+
+  test("a function that reads ahead commits, whatever happens to the unused key", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    using warn = spyOn(warnings, "warnOnce");
+    let runs = 0;
+    const body = async (tx: Transaction): Promise<void> => {
+      runs++;
+      const load = (key: string) => tx.get(key).then(numberOf, () => 0);
+      const [own, fallback] = [load("a"), load("z")];
+      // A check of "z" would need its group for the commit.
+      if (runs === 1) void fallback.then(() => cluster.pause(2));
+      tx.increment("b", await own || await fallback);
+    };
+    await carillon.transact(body);
+    await carillon.transact(body);
+    expect([runs, numberOf(await carillon.kv.get("b"))]).toEqual([2, 100]);
+    expect(warn).toHaveBeenCalledWith(expect.stringContaining("a read is pending"));
+  });
+
+  test("code that misses the commit learns what has become of the rest", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const late: Promise<string>[] = [];
+    const body = (tx: Transaction): void => {
+      tx.increment("z");
+      for (const ms of [2, 500]) {
+        const writing = tx.get("a").then(() => cluster.sleep(ms)).then(() => tx.delete("a"));
+        late.push(failure(writing).then(({ message }) => /effect, (.*);/.exec(message)![1]!));
+      }
+    };
+    await carillon.transact(body);
+    await carillon.transact((tx) => (body(tx), Promise.reject(new Error("no")))).catch(() => {});
+    expect(await Promise.all(late)).toEqual([
+      "but the rest was sent, and may have been committed without it",
+      "but the rest was committed without it",
+      ...Array(2).fill("and that run of the function has written nothing"),
+    ]);
+    expect((await carillon.kv.getMany(["a", "z"])).map(numberOf)).toEqual([50, 51]);
+  });
+
+  test("the timeout and the signal end a function that hangs, which commits nothing later", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const resume = Promise.withResolvers<void>();
+    let finished = 0;
+    const hangs = async (tx: Transaction): Promise<void> => {
+      await transfer(tx);
+      await resume.promise;
+      tx.put("b", "1");
+      finished++;
+    };
+    const [later, inside] = [new AbortController(), new AbortController()];
+    void cluster.sleep(300).then(() => later.abort());
+    const ends: string[] = [];
+    for (
+      const call of [
+        carillon.transact(hangs, { timeoutMs: 300 }),
+        carillon.session().transact(hangs, { signal: later.signal }),
+        carillon.transact(() => (inside.abort(), resume.promise), { signal: inside.signal }),
+      ]
+    ) call.catch(({ code, outcome }: CarillonError) => ends.push(`${code} ${outcome}`));
+    await cluster.sleep(350);
+    expect(ends.sort()).toEqual(["cancelled none", "cancelled none", "timeout none"]);
+    resume.resolve();
+    await cluster.sleep(200);
+    expect([finished, ...(await carillon.kv.getMany(["a", "b"])).map(numberOf)]).toEqual([2, 50, 0]);
+  });
+
+  test("a read that uses up the timeout reports its own error", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    cluster.pause(2);
+    expect((await failure(carillon.transact(transfer, { timeoutMs: 300 }))).message).toContain('"z"');
+  });
+
+  test("a strict function with one read waits for every group", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    cluster.pause(2);
+    await carillon.kv.put("a", "1");
+    expect(await failure(carillon.transact((tx) => tx.get("a"), { strict: true, timeoutMs: 500 })))
+      .toMatchObject({ outcome: "none" });
   });
 
   test("a function that only reads may leave a read behind", async () => {
