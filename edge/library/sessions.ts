@@ -7,6 +7,7 @@ import type * as api from "../../services/api.ts";
 import type { ClientOrder } from "../../services/call/client_order.ts";
 import { parseAfter } from "../../services/call/parse.ts";
 import type { Pausing } from "../../services/call/rate_pacer.ts";
+import { isStrictRead, tightened } from "../../services/call/strict_read.ts";
 import type { TakeSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { list } from "../../services/kv/list.ts";
@@ -149,7 +150,10 @@ class State {
 
   /** Whether a read with these options has to reflect the session, and need not reflect more. */
   covers(options: api.KvReadOptions | undefined): boolean {
-    if (options?.at !== undefined || options?.session !== undefined) return false;
+    if (options?.at !== undefined) return false;
+    if (options?.session !== undefined) {
+      return options.consistency === undefined && options.after !== undefined;
+    }
     if (options?.consistency === "session") return options.after === undefined;
     return this.kind === "user" && options?.consistency === undefined;
   }
@@ -157,16 +161,17 @@ class State {
   /** The consistency is left out, so that a node that ignores the token reads linearizably. */
   optionsFor(options: api.ReadOptions | undefined): api.ReadOptions {
     const { consistency: _, ...rest } = options ?? {};
-    // A node ignores `after` without a consistency.
-    const session = rest.after !== undefined && rest.after > this.token ? rest.after : this.token;
-    if (session !== empty) return { ...rest, session };
+    const token = rest.session ?? this.token;
+    // The client sends `after` only with a consistency.
+    const session = rest.after !== undefined && rest.after > token ? rest.after : token;
+    if (session !== empty || rest.session !== undefined) return { ...rest, session };
     return rest.maxStalenessMs === undefined ? { ...rest, consistency: "session" } : rest;
   }
 }
 
 /** A read of the past may be ahead of the present, and a `local` one should cost nothing more. */
 function isOutside(options: api.KvReadOptions | undefined): boolean {
-  return options?.consistency === "local" || options?.at !== undefined;
+  return options?.consistency === "local" && options.strict !== true || options?.at !== undefined;
 }
 
 class Tracker implements Invoker {
@@ -187,7 +192,9 @@ class Tracker implements Invoker {
     const options = optionsIn<api.KvReadOptions>(operation, args);
     if (effect !== "read") return this.#state.write(() => this.#call(operation, args), options) as Result;
     if (isOutside(options)) return this.#call(operation, args) as Result;
-    if (this.#state.covers(options)) args[parameters.length] = this.#state.optionsFor(options);
+    // Nodes before 0.4.0 would serve a strict read from the session.
+    if (isStrictRead(options)) args[parameters.length] = tightened(options);
+    else if (this.#state.covers(options)) args[parameters.length] = this.#state.optionsFor(options);
     return this.#call(operation, args).then(this.#state.observe) as Result;
   }
 

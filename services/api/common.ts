@@ -36,7 +36,7 @@ export interface CallOptions {
   /**
    * Waits until every group has passed the position of this call. Any operation that starts afterwards, on
    * any node and in any group, then gets a later position. Costs about the network delay from the farthest
-   * group.
+   * group. A strict read asks a quorum, even in a session or with a weaker `consistency` or `maxStalenessMs`.
    */
   readonly strict?: boolean;
 }

@@ -10,6 +10,7 @@ import { isRelaxed, parseWanted } from "./freshness.ts";
 import { plainName } from "../machines/log/command.ts";
 import { binaryText } from "../memory/text.ts";
 import { parseAfter } from "./parse.ts";
+import { isStrictRead } from "./strict_read.ts";
 import { headerBytes, keyedBit, readKey } from "../machines/command.ts";
 import { Reader } from "../memory/bytes.ts";
 import { withOutcome } from "./effects.ts";
@@ -35,7 +36,7 @@ export function readable(
     return executed(context, replica, claim, needed, options, what);
   }
   const consistency = options?.consistency ?? "linearizable";
-  if (consistency === "linearizable") {
+  if (consistency === "linearizable" || consistency === "session" && isStrictRead(options)) {
     return executed(context, replica, claim, replica.applied, options, what);
   }
   if (consistency === "local" || options?.after === undefined) return null;

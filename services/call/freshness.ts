@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, Now } from "../../core/ids.ts";
-import { comparePositions, latest, type Position, start } from "../../core/position.ts";
+import { comparePositions, latest, parsePosition, type Position, start } from "../../core/position.ts";
 import type { ReadOptions } from "../api.ts";
 import { everything } from "../replica/marks.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -39,7 +39,7 @@ export function isRelaxed(options: ReadOptions | undefined): options is Relaxed 
 }
 
 /** For options that are relaxed. Throws `bad-request` or `bad-position`. */
-export function parseWanted({ consistency, maxStalenessMs, session }: ReadOptions): Wanted {
+export function parseWanted({ consistency, maxStalenessMs, session, after }: ReadOptions): Wanted {
   if (consistency !== undefined) {
     throw new CarillonError(
       "bad-request",
@@ -47,9 +47,11 @@ export function parseWanted({ consistency, maxStalenessMs, session }: ReadOption
         'consistency "local" or "session", or with a position: leave one of them out',
     );
   }
+  // Without the session, the read would be linearizable, and so reflect `after`.
+  const also = typeof after === "string" ? parsePosition(after) : null;
   return {
     boundMs: maxStalenessMs === undefined ? Infinity : checkDuration(maxStalenessMs, "maxStalenessMs"),
-    after: session === undefined ? start : parseAfter(session),
+    after: session === undefined ? start : latest(parseAfter(session), also ?? start),
   };
 }
 

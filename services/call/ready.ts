@@ -7,6 +7,7 @@ import type { Context } from "./context.ts";
 import { isRelaxed, parseWanted } from "./freshness.ts";
 import { checkHistory } from "./history_check.ts";
 import { parseAfter } from "./parse.ts";
+import { isStrictRead } from "./strict_read.ts";
 import { type Phase, timerOf } from "../phases.ts";
 import type { Claim } from "../machines/parking/claims.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -48,7 +49,9 @@ export function ready(
       return reliable(context, replica, options, what);
     case "session": {
       if (options?.after === undefined) return reliable(context, replica, options, what);
-      return reached(context, replica, options.after, options, what);
+      const reaching = reached(context, replica, options.after, options, what);
+      if (!isStrictRead(options)) return reaching;
+      return Promise.all([reaching, confirmed(context, replica, options, what)]).then(() => {});
     }
     default:
       // Rejected rather than thrown: the caller may have started other waits, whose rejections would go

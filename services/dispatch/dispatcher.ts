@@ -6,6 +6,7 @@ import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { followingRedirects, isRedirect } from "../call/peers/redirects.ts";
 import { checkStrict, passedByAll } from "../call/strict.ts";
+import { tightened } from "../call/strict_read.ts";
 import { type Invoker, type Operation, optionsIn, runOn } from "../operations/operation.ts";
 import { forward } from "./forward.ts";
 import { locate } from "./locate.ts";
@@ -24,7 +25,10 @@ export class Dispatcher implements Invoker {
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
-    return operation.leavesStrict && optionsIn<CallOptions>(operation, args)?.strict === true
+    const options = optionsIn<CallOptions>(operation, args);
+    if (options?.strict !== true) return this.#dispatch(operation, args);
+    if (operation.effect === "read") args[operation.parameters.length] = tightened(options);
+    return operation.leavesStrict
       ? this.#strictly(operation, args) as Result
       : this.#dispatch(operation, args);
   }

@@ -8,6 +8,7 @@ import { clusterValueBytesMax } from "../limits.ts";
 import type { Context } from "../call/context.ts";
 import { Partitions, partitionsOf } from "../call/partitions.ts";
 import { passedByAll } from "../call/strict.ts";
+import { tightened } from "../call/strict_read.ts";
 import { asOf, pageAsOf, positionAt } from "../kv/as_of.ts";
 import { deleteRange } from "./gather/delete_range.ts";
 import { KvEntry } from "../kv/entry.ts";
@@ -113,7 +114,12 @@ class DispatchedKv extends InvokedKv {
 
   async #scan(options?: api.ScanOptions): Promise<api.Page> {
     const scan = parseScan(options, this.#context.limits);
-    const { entries, cursor, position } = await gatherPage(this.#context, this.#partitions, scan, options);
+    const { entries, cursor, position } = await gatherPage(
+      this.#context,
+      this.#partitions,
+      scan,
+      tightened(options),
+    );
     await passedByAll(this.#context, position, "none", () => "scan", options);
     return {
       entries: entries.map((entry) => new KvEntry(entry, this.#context)),
@@ -136,7 +142,7 @@ class DispatchedKv extends InvokedKv {
     const counted = await asOf(
       this.#context,
       options,
-      (options) => gatherCount(this.#context, this.#partitions, range, options),
+      (options) => gatherCount(this.#context, this.#partitions, range, tightened(options)),
     );
     await passedByAll(this.#context, counted.position, "none", () => "count keys", options);
     return { count: counted.count, position: formatPosition(counted.position) };

@@ -170,3 +170,53 @@ test("an embedded node's own session includes that it has found a key absent", a
     expect(await cluster.node(3).session(node.sessionToken()).kv.get("a")).toBeNull();
   }
 });
+
+test("a strict read sees an acknowledged write, whatever else would let it be stale", async () => {
+  await using cluster = await start();
+  const [near, far] = [cluster.node(1), cluster.node(3)];
+  await near.log("audit").create({ group: "eu" });
+  await cluster.sleep(300);
+  const { position: old } = await far.kv.read("a");
+  const users = [far.session(), far.session(old), (await cluster.client(3)).session(old)];
+  await near.txn().put("b", "1").append("audit", "1").commit();
+  const weak = [{}, session, { ...session, after: old }, { consistency: "local" }, {
+    maxStalenessMs: 60_000,
+  }] as const;
+  const byLibrary = users.flatMap((user) =>
+    weak.map((one) => ({ ...one, strict: true })).flatMap((options) => [
+      user.kv.get("b", options).then((entry) => entry !== null),
+      user.kv.scan(options).then(({ entries }) => entries.length === 3),
+      user.kv.count({ prefix: "b", ...options }).then(({ count }) => count === 1),
+      user.log("audit").read(options).then(({ tail }) => tail === 1),
+    ])
+  );
+  const headers = { "carillon-strict": "true", "carillon-session": old };
+  const expected = {
+    "kv/b?": /^1$/,
+    "kv?prefix=b&": /"b"/,
+    "count?prefix=b&": /"count":1/,
+    "logs/audit?": /"tail":1/,
+  };
+  const byHttp = Object.entries(expected).flatMap(([path, pattern]) =>
+    ["consistency=session", "consistency=local", "max-staleness=1m"].map(async (query) => {
+      const text = await (await fetch(`${cluster.url(3)}/v1/${path}${query}`, { headers })).text();
+      return pattern.test(text) || text;
+    })
+  );
+  const results = await Promise.all([...byLibrary, ...byHttp]);
+  expect(results).toEqual(results.map(() => true));
+});
+
+test("a session's token does not override a later position of the read", async () => {
+  await using cluster = await start();
+  const client = await cluster.client(3);
+  const { position: old } = await client.kv.read("a");
+  const { position: after } = await cluster.node(1).kv.delete("a");
+  const headers = { "carillon-session": old, "carillon-position": after };
+  expect(
+    await Promise.all([
+      client.kv.get("a", { session: old, after }),
+      fetch(`${cluster.url(3)}/v1/kv/a`, { headers }).then(({ status }) => status),
+    ]),
+  ).toEqual([null, 404]);
+});

@@ -256,6 +256,8 @@ export function readOptions(request: Request, query: Query, limits: HttpLimits):
     options.session = session === "new"
       ? formatPosition(start)
       : checkedPosition(session, "Carillon-Session");
+    const after = request.headers.get("carillon-position");
+    if (after !== null && parsePosition(after) !== null) options.after = after;
   }
   if (level === undefined || isInSession) return options;
   if (!levels.includes(level)) {

@@ -38,7 +38,7 @@ const widening = 32;
 /** Old versions may be evicted between the rounds, which rarely happens repeatedly. */
 const triesMax = 3;
 
-type State = Pick<KvReadOptions, "consistency" | "after" | "at" | "maxStalenessMs" | "session">;
+type State = Pick<KvReadOptions, "consistency" | "after" | "at" | "maxStalenessMs" | "session" | "strict">;
 
 const positionCall = peerCall(
   "position",
@@ -360,12 +360,13 @@ async function extend(
   }
 }
 
-function stateOf({ consistency, after, at, maxStalenessMs, session }: KvReadOptions = {}): State {
+function stateOf({ consistency, after, at, maxStalenessMs, session, strict }: KvReadOptions = {}): State {
   return {
     ...consistency !== undefined && { consistency },
     ...after !== undefined && { after },
     ...at !== undefined && { at },
     ...maxStalenessMs !== undefined && { maxStalenessMs },
     ...session !== undefined && { session },
+    ...strict === true && { strict },
   };
 }
