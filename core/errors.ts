@@ -42,10 +42,14 @@ export const errorCodes = [
 ] as const;
 
 /**
- * `none`: certainly not applied. `unknown`: may have been applied, so check before retrying.
- * `applied`: applied.
+ * `none`: certainly not applied. `unknown`: may have been applied, or may still be, even after a read has not found it.
+ * A repeat is safe only if both have the same idempotency key or condition. `applied`: applied.
  */
 export type Outcome = "none" | "unknown" | "applied";
+
+/** For the outcome `unknown`. A read settles nothing, because the write can arrive after it. */
+export const unknownAdvice: string =
+  "the write may have been applied, or may still be, so a repeat is safe only if both have the same idempotency key or condition";
 
 export interface ErrorDetails {
   /** Default `none`. */

@@ -72,7 +72,7 @@ export function failureOf(
   if (error.outcome === "unknown") {
     const doubt = / may /.test(reason) ? "" : " (the write may have been applied)";
     const next = resumeCommand(error, words, [...operands, ...target]) ?? named ??
-      verifyCommand(words, operands);
+      afterUnknown(words, operands);
     return { exit: exits.unknown, message: `${reason}${doubt}`, next };
   }
   // For a damaged backup, the message names a command if there are earlier ones.
@@ -232,22 +232,20 @@ function nextForConfig(error: CarillonError, verb = ""): string {
   return "carillon start --help   (lists all settings)";
 }
 
-/** Returns the command that shows whether a write was applied. */
-function verifyCommand(words: readonly string[], operands: readonly string[]): string {
+/** What to do after an unknown outcome. It suggests no read of the data, since the write can arrive after that. */
+function afterUnknown(words: readonly string[], operands: readonly string[]): string {
   if (words.join(" ") === "token create") {
     return `carillon token revoke ${word(operands[0])}   (the token cannot be recovered, so create it again)`;
   }
-  if (words[0] === "token") return "carillon token ls   (shows whether the change was applied)";
+  if (words[0] === "token") {
+    return "carillon token ls   (a change that it does not show may still be applied)";
+  }
   if (words[0] === "place") return "carillon keys ls   (shows what a move waits for, and how to cancel it)";
   if (words.join(" ") === "kv purge") {
     return "carillon status   (repeat the purge once every group has a quorum)";
   }
-  if (words[0] === "kv") {
-    if (operands.length === 0) return "carillon kv ls   (shows whether the write was applied)";
-    return `carillon kv get ${word(operands[0])}   (shows whether the write was applied)`;
-  }
-  if (words[0] === "log") {
-    return `carillon log info ${word(operands[0])}   (shows whether the write was applied)`;
+  if (["kv", "log", "txn"].includes(words[0]!)) {
+    return "carillon status   (a repeat may apply the write twice, unless both have the same idempotency key or condition)";
   }
   return "carillon status";
 }

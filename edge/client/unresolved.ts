@@ -84,7 +84,7 @@ function otherCaller(idempotencyKey: string): CarillonError {
   return new CarillonError(
     "key-reused",
     "Cannot retry this write: the token function now returns another credential, and an idempotency key holds for only " +
-      "one; the write may have been applied, so read before you repeat it",
+      "one; the write may have been applied, or may still be, so repeat it only with the first credential",
     { outcome: "unknown", facts: { idempotencyKey } },
   );
 }

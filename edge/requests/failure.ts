@@ -1,5 +1,5 @@
 /** Turns failed requests into CarillonErrors that report whether a write may have been applied. */
-import { CarillonError, type ErrorCode, errorCodes, type Outcome } from "../../core/errors.ts";
+import { CarillonError, type ErrorCode, errorCodes, type Outcome, unknownAdvice } from "../../core/errors.ts";
 import { lacksRoomForResponse } from "../../core/older_messages.ts";
 import { errorFrom, factsFrom, messageFrom } from "../../core/reasons.ts";
 import { withOutcome } from "../../services/call/effects.ts";
@@ -151,9 +151,7 @@ export function reasonOf(error: unknown): string {
 }
 
 function adviceFor(outcome: Outcome): string {
-  return outcome === "unknown"
-    ? "; the write may have been applied, so read before you repeat it, unless it has an idempotency key"
-    : "";
+  return outcome === "unknown" ? `; ${unknownAdvice}` : "";
 }
 
 /** A page cannot see the streams of other tabs, or the protocol of a proxy. */

@@ -49,7 +49,8 @@ export function withOutcome(error: CarillonError, outcome: Exclude<Outcome, "non
     const { code, message, facts } = reworded(error, { remark: `; ${advice}` });
     return new CarillonError(code, message, { outcome, facts, cause: error });
   }
-  const advice = "the write may have been applied, wholly or in part, so read before you repeat it";
+  const advice =
+    "the write may have been applied, wholly or in part, or may still be, so repeat it only if it is idempotent";
   return reworded(error, { remark: `; ${advice}` }, { outcome });
 }
 

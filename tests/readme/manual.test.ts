@@ -25,3 +25,12 @@ test("only the table of releases names commits", () => {
   );
   expect(naming.map(({ path }) => path)).toEqual([]);
 });
+
+test("no page or message advises a read to settle an unknown outcome", () => {
+  const advice = /(read|check)( it)? before (you )?(repeat|retry)|shows whether the \w+ was applied/i;
+  // The reference of the library is generated from the source.
+  const written = [...pages, ...sources].filter(({ path }) =>
+    !/^(tests|docs\/reference\/library)\//.test(path)
+  );
+  expect(written.filter(({ text }) => advice.test(text)).map(({ path }) => path)).toEqual([]);
+});

@@ -3,7 +3,7 @@
  * to a running node.
  */
 import { runtime } from "#runtime";
-import { CarillonError, factsWithoutReason } from "../../../core/errors.ts";
+import { CarillonError, factsWithoutReason, unknownAdvice } from "../../../core/errors.ts";
 import type { ShownNode } from "../../console/api/demo.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest } from "../../formats/problems.ts";
@@ -184,7 +184,7 @@ async function forwardToNode(controls: Controls, pass: Pass, request: Request): 
     }
     throw new CarillonError(
       "unreachable",
-      `Cannot tell whether the write was applied: the connection to node ${node.name} broke; read before you repeat it`,
+      `Cannot tell whether the write was applied: the connection to node ${node.name} broke; ${unknownAdvice}`,
       { outcome: "unknown", retryable: true, cause },
     );
   };

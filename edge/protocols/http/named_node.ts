@@ -2,7 +2,7 @@
  * `?node=NAME` addresses one node, so a client that reaches one node can query all of them. The request is forwarded once,
  * over the link, and never to another node. At the named node it is an ordinary request, whose token is checked again.
  */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, unknownAdvice } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
 import { neverSent, reasonOf } from "../../requests/failure.ts";
@@ -213,9 +213,7 @@ function noResponse(
   mayBeApplied: boolean,
   cause: unknown,
 ): CarillonError {
-  const advice = mayBeApplied
-    ? "the write may have been applied, so read before you repeat it, or repeat it with the same Idempotency-Key"
-    : "nothing was done, so retry later, or use another node";
+  const advice = mayBeApplied ? unknownAdvice : "nothing was done, so retry later, or use another node";
   return errorFrom("unreachable", {
     action: `get a response from node ${name}`,
     text: reasonOf(cause),

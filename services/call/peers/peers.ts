@@ -2,7 +2,7 @@
  * Runs operations at the nearest replica of a group, which is this node if it has one. It fails over to the next replica
  * whenever that cannot apply a write twice.
  */
-import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
+import { CarillonError, type ErrorCode, unknownAdvice } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { groupById, groupName, hasGroup, type Topology } from "../../../core/topology.ts";
@@ -464,7 +464,7 @@ function lostWrite(what: string, cause: CarillonError): CarillonError {
   return errorFrom("unreachable", {
     action: what,
     text: "the connection to the node that has the data broke",
-    remark: "; the write may have been applied, so read before you repeat it, or use an idempotency key",
+    remark: `; ${unknownAdvice}`,
   }, { outcome: "unknown", retryable: true, cause });
 }
 

@@ -34,7 +34,9 @@ test("a request without a response times out: a read has no effect, a write may 
   await expect(client.kv.get("k", { timeoutMs: 50 })).rejects.toMatchObject({ ...timeout, outcome: "none" });
   await expect(client.kv.put("k", "v", { timeoutMs: 50 })).rejects.toMatchObject({
     ...timeout,
-    message: expect.stringContaining("no response in 50 ms; the write may have been applied, so read"),
+    message: expect.stringContaining(
+      "no response in 50 ms; the write may have been applied, or may still be",
+    ),
     outcome: "unknown",
   });
 });
