@@ -19,6 +19,8 @@ export interface Wanted {
   readonly series?: string | undefined;
   /** The series of the cluster that is restored into, which may be a successor. */
   readonly targetSeries?: string | undefined;
+  /** The target may be a test cluster, so it takes the backups of another name if there is only one. */
+  readonly mayBeCopy?: boolean;
   /** The backup from which the cluster with `series` was restored. It serves until that has one of its own. */
   readonly restoredFrom?: string | undefined;
   /** Only these groups are restored, so their parts suffice. */
@@ -162,7 +164,8 @@ function historyOf(backups: History, wanted: Wanted, ask: (why: string) => never
   const latest = (histories: readonly History[]): string =>
     histories.map((history) => described(history.findLast(({ isComplete }) => isComplete) ?? history.at(-1)!))
       .join(" and ");
-  const named = all.filter(([first]) => clusterOf(first!) === (cluster ?? clusterOf(first!)));
+  const isCopy = wanted.mayBeCopy && new Set(backups.map(clusterOf)).size === 1;
+  const named = all.filter(([first]) => isCopy || clusterOf(first!) === (cluster ?? clusterOf(first!)));
   if (named.length === 0) {
     const others = [...new Set(backups.map((one) => `"${clusterOf(one)}"`))].join(", ");
     ask(`it has none of cluster "${cluster}", only of ${others}, such as ${latest(all)}`);

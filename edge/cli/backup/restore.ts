@@ -37,7 +37,15 @@ import {
   restoreLayout,
 } from "./restore_layout.ts";
 import { neededOf, refuseNothing, selection, selectsData } from "./restore_selection.ts";
-import { finishRestore, predates, type Target, targetOf, wantedBy } from "./restore_target.ts";
+import {
+  finishRestore,
+  hasIdentityOf,
+  predates,
+  recordsLoss,
+  type Target,
+  targetOf,
+  wantedBy,
+} from "./restore_target.ts";
 import { noteMissing } from "./save.ts";
 
 export function restore(call: Call): Promise<number> {
@@ -130,7 +138,10 @@ async function restoreInto(
   const existing = request.existing ?? (isAwaited && resumes ? "keep" : undefined);
   const isSomething = isAwaited || only === undefined && asksForSettings(request, head) ||
     Boolean(only?.problems.size) || await selectsData(backup, only);
-  if (isSomething === false) refuseNothing(call);
+  const isCopy = (head.layout?.cluster ?? cluster) !== cluster && only === undefined && !recordsLoss(target);
+  const onNothing = (): Promise<void> =>
+    isCopy ? call.output.note("! This backup has no key or log") : refuseNothing(call);
+  if (isSomething === false) await onNothing();
 
   let probe: Promise<string | null> | undefined;
   // With --existing, a group that is down must not stop the restore of the others.
@@ -192,7 +203,7 @@ async function restoreInto(
   for (const [name, problem] of only?.problems ?? []) restoring?.problems.set(name, problem);
   if (isSomething === undefined && restoring?.problems.size === 0) {
     const { keys, logs, existing, ended } = restoring.counts;
-    if (keys + logs + existing + ended === 0) refuseNothing(call);
+    if (keys + logs + existing + ended === 0) await onNothing();
   }
   await noteMissing(call, missing);
   await noteStale(call, backup);
@@ -227,7 +238,7 @@ function asksForSettings({ layout = "keep", credentials = "skip" }: Request, hea
 
 /**
  * What a cluster with data would not get back, and the flags that restore it. A cluster that is older than the backup has
- * its layout and credentials on purpose. Of any other, only the user knows that.
+ * its layout and credentials on purpose. So may one that shows no sign of a loss, such as a test cluster.
  */
 async function omissionsOf(
   call: Call,
@@ -237,6 +248,9 @@ async function omissionsOf(
   layout: LayoutRequest,
   credentials: readonly Credential[],
 ): Promise<readonly { readonly text: string; readonly flags: readonly string[] }[]> {
+  const mayBeLost = recordsLoss(target) || hasIdentityOf(target, head);
+  // Without --existing, the restore is refused anyway.
+  if (!mayBeLost && layout.mayHaveData) return [];
   const changes = await omittedChanges(call, carillon, target.config, layout);
   if (changes.length + credentials.length === 0 || !await layout.hasData()) return [];
   if (await predates(call, carillon, target, head)) return [];
@@ -253,7 +267,8 @@ async function omissionsOf(
   return [...omissions, {
     text:
       `It lacks the backup's credentials: --credentials add restores ${names}; --credentials skip does not`,
-    flags: ["--credentials", "add"],
+    // A pasted command must not make production's tokens work at a test cluster.
+    flags: mayBeLost ? ["--credentials", "add"] : [],
   }];
 }
 

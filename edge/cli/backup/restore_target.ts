@@ -49,11 +49,14 @@ export async function targetOf(call: Call, carillon: CarillonWithAdmin): Promise
   };
 }
 
-export function wantedBy(call: Call, { status, config, awaited }: Target): Wanted {
+export function wantedBy(call: Call, target: Target): Wanted {
+  const { status, config, awaited } = target;
   const group = call.text("group");
   const { series, losses } = status.backup ?? {};
   const common = { cluster: status.cluster, ...awaited && parseName(awaited) && { awaited } };
-  if (group === undefined) return { ...common, targetSeries: series };
+  if (group === undefined) {
+    return { ...common, targetSeries: series, mayBeCopy: series === undefined && !recordsLoss(target) };
+  }
   return {
     ...common,
     series,
@@ -62,6 +65,23 @@ export function wantedBy(call: Call, { status, config, awaited }: Target): Wante
     region: regionOfGroup(config, group)?.name,
     losses,
   };
+}
+
+export function recordsLoss({ awaited, lost, config }: Target): boolean {
+  return awaited !== undefined || lost.length > 0 || config?.restoredFrom !== undefined;
+}
+
+/**
+ * Whether the cluster has the name and the nodes of the one that made the backup. Unrelated clusters often share the default
+ * name, and nodes such as n1, so that name counts only with nodes in several regions.
+ */
+export function hasIdentityOf({ config }: Target, { layout }: Head): boolean {
+  if (config === undefined || layout?.cluster !== config.cluster) return false;
+  const { cluster, nodes } = config;
+  if (cluster === "carillon" && new Set(nodes.map(({ region }) => region)).size < 2) return false;
+  return nodes.every(({ name, region }) =>
+    layout.nodes.some((one) => one.name === name && one.region === region)
+  );
 }
 
 /**

@@ -122,3 +122,11 @@ test("the choice of an empty backup warns, and names the last one with data", ()
   ]);
   expect(choose(empty, {}, "here").warnings).toEqual([expect.stringMatching(/no keys or logs to restore$/)]);
 });
+
+test("a test cluster takes the backups of the only cluster there is, with a warning", () => {
+  const wanted = { cluster: "test", mayBeCopy: true };
+  expect(choose([first], wanted, "here").warnings).toEqual([
+    'This is a backup of cluster "prod", not of "test"',
+  ]);
+  expect(() => choose([first, backup("2-b", { cluster: "staging" })], wanted, "here")).toThrow("--backup");
+});
