@@ -20,6 +20,7 @@ import { checkDuration } from "../services/call/duration.ts";
 import { tracked } from "../services/call/effects.ts";
 import { carillonOperations } from "../services/operations/carillon.ts";
 import type { Admin, CarillonWithAdmin } from "./admin/api.ts";
+import { abandoning } from "./client/abandoning.ts";
 import { remoteAdmin } from "./client/admin.ts";
 import { follow } from "./client/follow.ts";
 import {
@@ -144,10 +145,12 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placem
     const { token, send, quietMs, onClose, backOff = true } = options;
     // A program's own transport may expect exactly one request for each call.
     const { batch, discover = false, nearest = send === undefined || discover } = options;
+    const plain = send ?? sendBy(pass);
+    const guarded = abandoning(path.platform.clock, plain);
     const transport = new Transport({
       platform: path.platform,
       urls: bases,
-      send: send ?? sendBy(pass),
+      send: (url, outgoing) => (path.isObserved() ? guarded : plain)(url, outgoing),
       pass,
       token: typeof token === "function" ? token : parseToken(token),
       quietMs: checkDuration(quietMs ?? 40_000, "quietMs", { minMs: 1, maxMs: Infinity }),

@@ -20,6 +20,7 @@ import { inWorkerd } from "../requests/platform.ts";
 import type { Answer, Pass, Send } from "../requests/send.ts";
 import type { Platform, Timers } from "../util/timer.ts";
 import { warnOnce } from "../util/warnings.ts";
+import { untilAborted } from "./abandoning.ts";
 import { Attempts, type Source } from "./attempts.ts";
 import {
   type Call,
@@ -319,10 +320,14 @@ export class Transport {
     const token = this.#tokenFunction === null || request.headers.has("authorization")
       ? this.#token
       : await askForToken(this.clock, this.#tokenFunction, { signal: request.signal }, this.#closing);
+    const body = write &&
+      await untilAborted(this.clock, request.signal, request.arrayBuffer()).catch((error) => {
+        throw request.signal.aborted ? cancelled("none", error) : error;
+      });
     const outgoing = {
       method,
       headers: Object.fromEntries(forNode(request, token)),
-      ...(write ? { body: new Uint8Array(await request.arrayBuffer()) } : {}),
+      ...(body ? { body: new Uint8Array(body) } : {}),
     };
     this.#nearest?.poll();
     // Only the caller limits the request. The timeout is that of a probe.
@@ -333,7 +338,12 @@ export class Transport {
         const response = await passUntil(
           request.signal,
           this.#closing,
-          (signal) => this.#pass(`${node.url}${pathname}${search}`, { ...outgoing, signal }),
+          (signal) =>
+            untilAborted(
+              this.clock,
+              signal,
+              this.#pass(`${node.url}${pathname}${search}`, { ...outgoing, signal }),
+            ),
         );
         this.#nodes.responded(node);
         return response;

@@ -112,3 +112,35 @@ test("a live node's error is reported, not that the next node is unreachable", a
     expect([code, outcome]).toEqual(["behind", "none"]);
   }
 });
+
+test.each(["response", "body"])("calls end although the program's own code hangs in a %s", async (where) => {
+  const never = (): Promise<never> => new Promise(() => {});
+  const chunks = () => ({ [Symbol.asyncIterator]: () => ({ next: never }) });
+  const answer = {
+    status: 200,
+    header: () => position,
+    bytes: never,
+    chunks,
+    discard: () => Promise.resolve(),
+  };
+  await using node = await standIn(silence);
+  await using client = await open(node.url, {
+    send: where === "body" ? () => Promise.resolve(answer) : never,
+  });
+  const stop = new AbortController();
+  const { signal } = stop;
+  const upload = new Request(`${node.url}/v1/kv/k`, { method: "PUT", body: new ReadableStream(), signal });
+  const ends = [
+    client.kv.put("k", "v", { timeoutMs: 50 }),
+    client.kv.get("k", { signal }),
+    Array.fromAsync(client.log("jobs").tail({ from: 0, signal })),
+  ].map((call) => failure(call).then(({ code, outcome }) => `${code} ${outcome}`));
+  const uploading = Promise.resolve(client.fetch(upload)).then(
+    (response) => response.json(),
+    (error) => error,
+  );
+  await elapse(1_000, "the calls hang");
+  stop.abort();
+  expect(await Promise.all(ends)).toEqual(["timeout unknown", "cancelled none", "cancelled none"]);
+  expect(await uploading).toMatchObject({ code: "cancelled", outcome: "none" });
+});
