@@ -195,7 +195,7 @@ test("a strict read sees an acknowledged write, whatever else would let it be st
     "kv/b?": /^1$/,
     "kv?prefix=b&": /"b"/,
     "count?prefix=b&": /"count":1/,
-    "logs/audit?": /"tail":1/,
+    "logs/audit?": /"next":1/,
   };
   const byHttp = Object.entries(expected).flatMap(([path, pattern]) =>
     ["consistency=session", "consistency=local", "max-staleness=1m"].map(async (query) => {

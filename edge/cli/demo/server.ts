@@ -184,7 +184,7 @@ async function forwardToNode(controls: Controls, pass: Pass, request: Request): 
     }
     throw new CarillonError(
       "unreachable",
-      `Cannot tell whether the write was applied: the connection to node ${node.name} broke; ${unknownAdvice}`,
+      `Cannot finish the write: the connection to node ${node.name} broke; ${unknownAdvice}`,
       { outcome: "unknown", retryable: true, cause },
     );
   };

@@ -42,8 +42,8 @@ test("a wildcard or a missing slash neither reports a false success nor moves ot
 
 test.each([
   ["kv purge", "status"],
-  ["kv del", "kv ls"],
-  ["kv revert", "kv ls"],
+  ["kv del", "status"],
+  ["kv revert", "status"],
   ["place", "keys ls"],
 ])("after an unknown outcome, %s of a prefix suggests %s", (command, next) => {
   const error = new CarillonError("timeout", "Cannot finish", { outcome: "unknown" });
