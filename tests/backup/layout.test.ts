@@ -285,6 +285,7 @@ test("the cluster that made the backup keeps a later move", async () => {
   expect((await run(cluster, "backup restore own")).stderr).not.toContain("--layout");
   await cluster.node(1).kv.purge({ prefix: "tenant/42/" });
   expect((await run(cluster, "backup restore own")).stderr).toContain("--layout restore --dry-run");
+  await must(cluster, "backup restore own --existing replace");
 });
 
 test("joined parts restore a closed cluster from a pipe, which opens only after the repetition", async () => {

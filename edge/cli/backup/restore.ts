@@ -256,7 +256,8 @@ async function omissionsOf(
   if (await predates(call, carillon, target, head)) return [];
   // Its layout may be a later state of the backup's, which a pasted command must not undo.
   const mayBeNewer = (target.config?.version ?? 0) > (head.layout?.version ?? 0);
-  const omissions = changes.length === 0 ? [] : [{
+  const keepsLayout = mayBeNewer && layout.mayHaveData && !recordsLoss(target);
+  const omissions = changes.length === 0 || keepsLayout ? [] : [{
     text: `Its layout is not the backup's: --layout restore will ${
       some(changes)
     }; --layout keep may store data in other regions`,
