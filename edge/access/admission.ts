@@ -70,6 +70,14 @@ const retryAfterMs = 1_000;
 const slowBodyMs = 500;
 /** How often arriving bodies are checked against their timeout. */
 const pollMs = 250;
+/** How long a body may wait for its turn behind the other uploads of its connection. */
+const queuedBodyMsMax = 300_000;
+
+/** When any of the slow bodies of one connection last advanced. An HTTP/2 client may send them one after another. */
+interface SharedProgress {
+  readonly connection: unknown;
+  atMs: number;
+}
 
 export class Admission {
   readonly clock: Timers;
@@ -229,8 +237,14 @@ export class Admission {
   #poll(): void {
     this.#isPolling = false;
     const now = this.clock.mono();
+    const connections = new Map<unknown, SharedProgress>();
     for (const admitted of this.#receiving) {
-      if (now >= admitted.since + admitted.timeoutMs) admitted.abandon(late(admitted.timeoutMs));
+      if (admitted.shared === null) {
+        const connection = admitted.arrival?.connection()?.id ?? admitted;
+        admitted.shared = connections.get(connection) ?? { connection, atMs: admitted.since };
+      }
+      connections.set(admitted.shared.connection, admitted.shared);
+      admitted.abandonIfLate(now);
     }
     if (this.#receiving.size === 0) return;
     this.#isPolling = true;
@@ -288,19 +302,15 @@ function displaced(): AbandonedBody {
   );
 }
 
-function late(timeoutMs: number): AbandonedBody {
-  return new AbandonedBody(
-    "timeout",
-    `Cannot wait for the rest of the body: the request's timeout of ${timeoutMs} ms has expired`,
-    { retryable: true },
-  );
+function late(state: string): AbandonedBody {
+  return new AbandonedBody("timeout", `Cannot wait for the rest of the body: ${state}`, { retryable: true });
 }
 
 function ended(): CarillonError {
   return new CarillonError("cancelled", "Cannot accept more of this body: its request has ended");
 }
 
-/** Where a request has arrived. It is asked only if the request becomes a stream. */
+/** Where a request has arrived. It is asked only if the request becomes a stream, or its body is slow. */
 export interface Arrival {
   readonly streamKind: StreamKind;
   /** Null if it is not one of this node's. */
@@ -309,16 +319,20 @@ export interface Arrival {
 
 /** A request that has been admitted. The caller that admitted it has to call `leave` when it ends. */
 export class Admitted {
-  /** The time of arrival, from which the timeout is measured. */
+  /** The time of arrival. */
   readonly since: number;
-  /** For the whole request. The default, until the request's own timeout has been parsed. */
-  timeoutMs: number;
+  /** Null until a poll finds its body still arriving. */
+  shared: SharedProgress | null = null;
   /** Called before the request becomes a stream. Throws to refuse that. */
   beforeLinger: (() => void) | null = null;
   arrival: Arrival | null = null;
   readonly #admission: Admission;
   readonly #isRenewal: boolean;
   #onLeave: (() => void)[] | null = null;
+  #timeoutMs: number;
+  #hasDeadline = false;
+  /** When its body last advanced. */
+  #progressAtMs: number;
   #bytes: number;
   #effects: Effects | undefined;
   #lingering = false;
@@ -327,14 +341,45 @@ export class Admitted {
 
   constructor(admission: Admission, bytes: number, timeoutMs: number, isRenewal: boolean) {
     this.#isRenewal = isRenewal;
-    this.since = admission.clock.mono();
+    this.since = this.#progressAtMs = admission.clock.mono();
     this.#admission = admission;
     this.#bytes = bytes;
-    this.timeoutMs = timeoutMs;
+    this.#timeoutMs = timeoutMs;
   }
 
   ageMs(): number {
     return this.#admission.clock.mono() - this.since;
+  }
+
+  /** The client waits this long from the arrival, including the upload. The default timeout restarts as the body advances. */
+  setDeadline(timeoutMs: number): void {
+    this.#timeoutMs = timeoutMs;
+    this.#hasDeadline = true;
+  }
+
+  get hasDeadline(): boolean {
+    return this.#hasDeadline;
+  }
+
+  /** How much of its timeout has passed. */
+  spentMs(): number {
+    return this.#admission.clock.mono() - (this.#hasDeadline ? this.since : this.#progressAtMs);
+  }
+
+  /** Whether it has lasted longer than its timeout, as a slow upload may. */
+  get isOverdue(): boolean {
+    return this.shared !== null && this.ageMs() > this.#timeoutMs;
+  }
+
+  abandonIfLate(now: number): void {
+    const timeoutMs = this.#timeoutMs;
+    if (this.#hasDeadline) {
+      if (now < this.since + timeoutMs) return;
+      return this.abandon(late(`the request's timeout of ${timeoutMs} ms has expired`));
+    }
+    const idleMs = now - this.#progressAtMs;
+    const isQueued = now - this.shared!.atMs < timeoutMs && idleMs < queuedBodyMsMax;
+    if (idleMs >= timeoutMs && !isQueued) this.abandon(late(`it has stalled for ${timeoutMs} ms`));
   }
 
   /** Whether it is a stream or a long poll, which takes long on purpose. */
@@ -354,6 +399,7 @@ export class Admitted {
       this.#refuseBody = reject;
       read.then((body) => {
         this.#admission.received(this);
+        this.#advance();
         resolve(body);
       }, (error) => {
         this.#admission.received(this);
@@ -370,11 +416,13 @@ export class Admitted {
   }
 
   /**
-   * Counts bytes of a body whose length was not announced. Throws `overloaded`, or `cancelled` if the request has
-   * ended.
+   * Notes that a chunk of the body has arrived, of which `bytes` were not announced. Throws `overloaded`, or `cancelled` if
+   * the request has ended.
    */
   hold(bytes: number): void {
     if (this.#left) throw ended();
+    this.#advance();
+    if (bytes === 0) return;
     this.#admission.hold(bytes, this.#isRenewal && this.#bytes + bytes <= renewalBytesMax);
     // Making room may have ended this very request.
     if (this.#left) {
@@ -404,5 +452,10 @@ export class Admitted {
   onLeave(release: () => void): void {
     if (this.#left) release();
     else (this.#onLeave ??= []).push(release);
+  }
+
+  /** More of its body has arrived. */
+  #advance(): void {
+    if (this.shared !== null) this.shared.atMs = this.#progressAtMs = this.#admission.clock.mono();
   }
 }

@@ -1,6 +1,5 @@
 /** Reads request bodies up to a limit, and their content types. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Admitted } from "../../access/admission.ts";
 import { checkedType, mediaType } from "../../formats/content_type.ts";
 import { type JsonObject, objectOf } from "../../formats/json_object.ts";
 import { quote } from "../../formats/problems.ts";
@@ -10,6 +9,10 @@ import type { HttpLimits } from "./limits.ts";
 import { admittedOf, sessionOf } from "./sessions.ts";
 
 const empty: Uint8Array = new Uint8Array(0);
+/** A body of a few packets is not watched for progress. */
+const unwatchedBytesMax = 4 << 10;
+/** More are joined, since a chunk of one byte takes far more memory than admission control counts. */
+const chunksMax = 256;
 
 function tooLarge(bytes: string, limit: number): CarillonError {
   return new CarillonError("too-large", `Cannot accept a body of ${bytes} bytes: at most ${limit}`, {
@@ -25,13 +28,18 @@ export async function readBody(request: Request, limit: number): Promise<Uint8Ar
   if (announced !== null) {
     const length = Number(announced);
     if (!(length <= limit)) throw tooLarge(announced, limit);
-    // A body of known length is read in one piece, which is the cheapest way on every runtime.
+    const admitted = length > unwatchedBytesMax ? admittedOf(request) : undefined;
+    if (admitted?.hasDeadline === false && request.body !== null) {
+      return await arriving(request, gather(request, limit, () => admitted.hold(0)));
+    }
+    // Reading it in one piece is the cheapest way on every runtime, but shows no progress.
     const bytes = new Uint8Array(await arriving(request, request.arrayBuffer()));
     if (bytes.byteLength > limit) throw tooLarge(String(bytes.byteLength), limit);
     return bytes;
   }
   if (request.body === null) return empty;
-  const bytes = await arriving(request, gather(request.body, limit, admittedOf(request)));
+  const admitted = admittedOf(request);
+  const bytes = await arriving(request, gather(request, limit, (bytes) => admitted?.hold(bytes)));
   // Bun before 1.5 mistakes trailer fields for a malformed next request, and responds with 400. The client takes that
   // for the response to its request, so the request must not be executed.
   const clock = sessionOf(request)?.clock;
@@ -53,7 +61,7 @@ export function announcedBytes(request: Request, limit: number): number {
   return length > 0 ? Math.min(length, limit) : 0;
 }
 
-/** Waits for the body, but for an admitted request no longer than its timeout. */
+/** Waits for the body, but for an admitted request only until it stalls or its deadline passes. */
 function arriving<T>(request: Request, read: Promise<T>): Promise<T> {
   return admittedOf(request)?.body(read, broken) ?? read.catch((cause) => Promise.reject(broken(cause)));
 }
@@ -66,27 +74,29 @@ function broken(cause: unknown): CarillonError {
 }
 
 async function gather(
-  body: ReadableStream<Uint8Array>,
+  request: Request,
   limit: number,
-  admitted: Admitted | undefined,
+  onChunk: (bytes: number) => void,
 ): Promise<Uint8Array> {
-  const reader = body.getReader();
+  const reader = request.body!.getReader();
   const chunks: Uint8Array[] = [];
-  let length = 0;
+  let [length, joinedChunks] = [0, 0];
   for (;;) {
     const { done, value } = await reader.read();
     if (done) break;
     length += value.byteLength;
     try {
       if (length > limit) throw tooLarge(`${length} or more`, limit);
-      admitted?.hold(value.byteLength);
+      onChunk(value.byteLength);
     } catch (error) {
       // Not awaited, because a client that keeps sending would delay the response.
       reader.cancel().catch(() => {});
       throw error;
     }
-    chunks.push(value);
+    if (chunks.push(value) > joinedChunks + chunksMax) chunks.push(joined(chunks.splice(joinedChunks++)));
   }
+  // A root caller's admitted request is not checked again, but an upload must not prolong a removed token.
+  if (admittedOf(request)?.isOverdue) sessionOf(request)!.recheck();
   return joined(chunks);
 }
 

@@ -1,5 +1,5 @@
 /**
- * The remainder of a request's timeout. The timeout starts when the request arrives, so it includes receiving the body.
+ * The remainder of a request's timeout. One that the client has set includes the upload, and the default follows it.
  * Once it has expired, no work is started, because the client no longer waits.
  */
 import { CarillonError } from "../../../core/errors.ts";
@@ -21,8 +21,12 @@ export function withinDeadline<T extends CallOptions>(request: Request, options:
 }
 
 /** At least one millisecond. Throws `timeout` if none is left. */
-export function leftMs(request: Request, timeoutMs: number): number {
-  const left = Math.floor(timeoutMs - (admittedOf(request)?.ageMs() ?? 0));
+export function leftMs(
+  request: Request,
+  timeoutMs: number,
+  spentMs: number = admittedOf(request)?.spentMs() ?? 0,
+): number {
+  const left = Math.floor(timeoutMs - spentMs);
   if (left >= 1) return left;
   const message = `Cannot begin this request: its timeout of ${timeoutMs} ms has expired`;
   throw new CarillonError("timeout", message, { retryable: true });

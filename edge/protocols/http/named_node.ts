@@ -77,10 +77,10 @@ export async function sendOnce(
   const { timeoutMs, waitMs } = timeOf(limits, request);
   const admitted = admittedOf(request);
   // The body has to arrive within this time too.
-  if (admitted !== undefined) admitted.timeoutMs = timeoutMs;
+  if (timeoutMs !== null) admitted?.setDeadline(timeoutMs);
   const content = method !== "GET" && method !== "HEAD" &&
     { body: await readBody(request, limits.batchBodyBytesMax) as Uint8Array<ArrayBuffer> };
-  const forMs = leftMs(request, timeoutMs);
+  const forMs = leftMs(request, timeoutMs ?? limits.timeoutMs);
   const headers = forNextHop(request.headers);
   // `Origin` is compared with `Host`, which differs at the next node, so only the first node can check it.
   headers.delete("origin");
@@ -111,7 +111,7 @@ export async function sendOnce(
 }
 
 /** Throws `bad-request`: the next node does not receive the parameter `timeout`, so it cannot validate it. */
-function timeOf(limits: HttpLimits, { url, headers }: Request): { timeoutMs: number; waitMs: number } {
+function timeOf(limits: HttpLimits, { url, headers }: Request): { timeoutMs: number | null; waitMs: number } {
   const { searchParams } = new URL(url);
   const [timeout, wait] = [searchParams.get("timeout"), searchParams.get("wait")];
   return {
@@ -123,12 +123,12 @@ function timeOf(limits: HttpLimits, { url, headers }: Request): { timeoutMs: num
 }
 
 /** Not every route uses this header, so an invalid value is not an error here. */
-function timeoutIn(headers: Headers, limits: HttpLimits): number {
+function timeoutIn(headers: Headers, limits: HttpLimits): number | null {
   const text = headers.get(timeoutHeader);
   try {
-    return text === null ? limits.timeoutMs : duration(text, timeoutHeader, 1, limits.timeoutMsMax);
+    return text === null ? null : duration(text, timeoutHeader, 1, limits.timeoutMsMax);
   } catch {
-    return limits.timeoutMs;
+    return null;
   }
 }
 

@@ -199,8 +199,7 @@ export function callOptions(request: Request, query: Query, limits: HttpLimits):
     limits.timeoutMsMax,
   );
   // The body has to arrive within this time too.
-  const admitted = admittedOf(request);
-  if (admitted !== undefined) admitted.timeoutMs = timeoutMs;
+  admittedOf(request)?.setDeadline(timeoutMs);
   return { ...options, timeoutMs };
 }
 

@@ -137,6 +137,11 @@ export class Call {
       (timeoutMs === Infinity ? facade.options.access.limits.timeoutMs : timeoutMs);
   }
 
+  /** The default timeout does not include the upload. */
+  restartTimeout(): void {
+    this.#deadline = this.facade.clock.mono() + this.facade.options.access.limits.timeoutMs;
+  }
+
   /** Its client has left, so the current step is the last. */
   expire(): void {
     this.#deadline = -Infinity;

@@ -1,7 +1,7 @@
 /** The etcd port: finds the method of a request, authenticates and admits it, and runs it. */
 import { CarillonError } from "../../../../core/errors.ts";
 import { PhaseTimer } from "../../../../services/phases.ts";
-import type { Admitted } from "../../../access/admission.ts";
+import type { Admitted, Arrival } from "../../../access/admission.ts";
 import type { Session } from "../../../access/session.ts";
 import { formatAddress } from "../../../config/read.ts";
 import type { PemPair, Runtime } from "../../../runtime.ts";
@@ -191,7 +191,9 @@ export class EtcdServer {
     const admit = (bytes: number): Admitted => {
       admitted = session.admit(method.kind === "write", bytes);
       this.#waitingRoom.enter();
-      if (timeoutMs > admitted.timeoutMs && timeoutMs !== Infinity) admitted.timeoutMs = timeoutMs;
+      if (timeoutMs !== Infinity) admitted.setDeadline(Math.max(timeoutMs, limits.timeoutMs));
+      else if (method.kind === "public") admitted.setDeadline(limits.timeoutMs);
+      else admitted.arrival = arrivalOn(exchange.connection, "stream");
       return admitted;
     };
     // A call without a token must not take the place of others.
@@ -205,6 +207,8 @@ export class EtcdServer {
         : admit(0).body(read((bytes) =>
           admitted!.hold(bytes)
         )));
+      if (!waits && !admitted!.hasDeadline) call.restartTimeout();
+      if (admitted!.isOverdue) session.recheck();
       await wire.reply(method.response, await method.run(call, request, peer));
     } catch (error) {
       const code = error instanceof ClientGone ? null : toRpcError(error).code;
@@ -236,8 +240,7 @@ export class EtcdServer {
     const own = session.fresh();
     try {
       const admitted = own.admit(false, 0, renews);
-      const streamKind = renews ? "stream" : "watches";
-      admitted.arrival = { streamKind, connection: () => ({ id: connection, streamsMax: Infinity }) };
+      admitted.arrival = arrivalOn(connection, renews ? "stream" : "watches");
       admitted.linger();
       return () => admitted.leave();
     } catch (error) {
@@ -301,4 +304,8 @@ export class EtcdServer {
       "This is Carillon's etcd port. It serves gRPC, POST /v3/…, and GET /version, /health, /livez and /readyz";
     respondJson(exchange, gatewayMethods.has(path) ? 405 : 404, { error, code: codes.notFound });
   }
+}
+
+function arrivalOn(id: Exchange["connection"], streamKind: Arrival["streamKind"]): Arrival {
+  return { streamKind, connection: () => ({ id, streamsMax: Infinity }) };
 }

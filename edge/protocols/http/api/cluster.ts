@@ -239,7 +239,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "addGroups",
     summary: "Add several groups, of which some may span others",
     details: "All are added, or none. A group can span only those that are added with it.",
-    query: { timeout: timeout("How long the body may take to arrive; 10 s by default.") },
+    query: { timeout: timeout("How long the body may take to arrive. By default, it may pause for 10 s.") },
     needsBody: true,
     body: { "application/json": { schema: ref("NewGroups"), example: { groups: [] } } },
     ...changes,

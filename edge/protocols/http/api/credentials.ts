@@ -4,7 +4,7 @@ import type { Failure, Operation } from "./operation.ts";
 import * as parameter from "./parameters.ts";
 import { ref } from "./schema_fields.ts";
 
-const timeout = parameter.timeout("How long the body may take to arrive; 10 s by default.");
+const timeout = parameter.timeout("How long the body may take to arrive. By default, it may pause for 10 s.");
 const reading: readonly Failure[] = [...guarded, "closed", "timeout", "disk-full"];
 const revoking: readonly Failure[] = [...reading, "unsupported-type", "too-large"];
 const adding: readonly Failure[] = [...revoking, "draining", "exists-differently", [408, "timeout"]];

@@ -89,7 +89,7 @@ async function argumentsInBody(
 ): Promise<unknown[]> {
   const timeout = query.get("timeout");
   if (timeout !== undefined) {
-    admittedOf(request)!.timeoutMs = duration(timeout, "timeout", 1, limits.timeoutMsMax);
+    admittedOf(request)!.setDeadline(duration(timeout, "timeout", 1, limits.timeoutMsMax));
   }
   // `configured` is ignored, so that the response of GET can be sent back as it is.
   const known = method === "addGroups"

@@ -165,8 +165,12 @@ class Batch {
     const { verb: { operation, owner }, log, args, options } = call;
     const { service } = this.#session;
     const timeoutMs = options.timeoutMs ?? this.#defaults.timeoutMs;
+    // A call's own timeout includes the upload.
+    const spentMs = options.timeoutMs === undefined ? undefined : this.#waitedMs;
     // Calls with the same timeout share a timer, so a negligible wait is not subtracted.
-    options.timeoutMs = this.#waitedMs * 16 < timeoutMs ? timeoutMs : leftMs(this.#request, timeoutMs);
+    options.timeoutMs = this.#waitedMs * 16 < timeoutMs
+      ? timeoutMs
+      : leftMs(this.#request, timeoutMs, spentMs);
     if (this.#defaults.strict) options.strict ??= true;
     if (owner === "kv") return callOn(this.#kv, operation, args);
     if (owner === "log") return callOn(service.log(log), operation, args);
