@@ -4,8 +4,14 @@ import { refuse } from "./read.ts";
 /** A host name has at most 253 characters. */
 const originLengthMax = 300;
 
+/** Pages on this machine, at any port. A development server picks the next free one. */
+export const localOrigins: readonly string[] = ["http", "https"].flatMap((scheme) =>
+  ["localhost", "*.localhost", "127.0.0.1", "[::1]"].map((host) => `${scheme}://${host}:*`)
+);
+
 /** Normalizes an origin as browsers send it: lower case, without a path or the default port. Throws `config`. */
 export function asOrigin(text: string, place: string): string {
+  if (localOrigins.includes(text)) return text;
   if (text === "*" || text === "null") {
     refuse(
       `${place}: "${text}" would allow requests from any website; list each origin, such as "https://app.example"`,
@@ -29,7 +35,8 @@ export function asOrigin(text: string, place: string): string {
  * anyone's pages.
  */
 export function isPattern(origin: string): boolean {
-  return /^[^*]+:\/\/.*\*[^*]*\.([^*.:]+\.[a-z][^*.:]*|localhost)(:\d+)?\/?$/i.test(origin);
+  return localOrigins.includes(origin) ||
+    /^[^*]+:\/\/.*\*[^*]*\.([^*.:]+\.[a-z][^*.:]*|localhost)(:\d+)?\/?$/i.test(origin);
 }
 
 /** `allowed`: results of `asOrigin`. A leading `*.` stands for any subdomain, and another `*` for part of one label. */
@@ -40,9 +47,9 @@ export function allowsOrigin(allowed: readonly string[], origin: string): boolea
 }
 
 function expressionOf(pattern: string): RegExp {
-  const source = pattern.replace(
+  const source = pattern.replace(/:\*$/, "").replace(
     /(?<=\/\/)\*\.|\*+|[^\w]/g,
     (part) => part === "*." ? "(?:[\\w-]+\\.)+" : part.startsWith("*") ? "[\\w-]{1,63}" : `\\${part}`,
   );
-  return new RegExp(`^${source}$`);
+  return new RegExp(`^${source}${pattern.endsWith(":*") ? "(?::\\d+)?" : ""}$`);
 }

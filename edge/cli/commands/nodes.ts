@@ -3,6 +3,14 @@ import { variableOf } from "../../config/settings.ts";
 import type { Command } from "../command.ts";
 import { config, insecure, settingFlags } from "./flags.ts";
 
+/** The settings of a standalone node, so that `dev` can follow the remedy of any message. It has its own flags for ports. */
+const standalone =
+  /^(node\.(data|memoryMb|watches|cacheMb|slowRequest)$|listen\.(token|hosts|origins|denoKv)$|(store|backup|tls|durability)\.)/;
+const devDefaults: Readonly<Record<string, string>> = {
+  "node.data": "(the same as --data)",
+  "listen.origins": "(default: pages on localhost)",
+};
+
 export const nodeCommands: readonly Command[] = [
   {
     words: ["init"],
@@ -86,8 +94,17 @@ export const nodeCommands: readonly Command[] = [
       { name: "etcd", help: "also serve etcd v3 clients, on port 2379" },
       { name: "etcd-port", value: "PORT", help: "serve etcd v3 clients on this port (0 picks a free port)" },
       insecure,
+      ...settingFlags.filter(({ name }) => standalone.test(name)).map((flag) => ({
+        ...flag,
+        help: flag.help.replace(/\(default: .*\)$/, (usual) => devDefaults[flag.name] ?? usual),
+      })),
     ],
-    examples: ["dev", "dev --etcd", "dev --data ./data --port 4200"],
+    examples: [
+      "dev",
+      "dev --etcd",
+      "dev --data ./data --port 4200",
+      "dev --listen.origins https://app.example",
+    ],
     run: async (call) => (await import("../node/dev.ts")).dev(call),
   },
   {
@@ -155,6 +172,9 @@ export const nodeCommands: readonly Command[] = [
     ],
     notes: [
       "The demo serves a web page on the first port + 9, which shows the regions and offers the same controls as the keys.",
+      `Its nodes take settings from variables, such as ${
+        variableOf("listen.origins")
+      }=http://localhost:5173.`,
       "Keys while it runs: f shows a fail-over, t a cross-region transaction, k kills a node, p cuts off a region, r repairs both, m measures again, q quits.",
     ],
     run: async (call) => {

@@ -1,6 +1,8 @@
 /** carillon dev: runs a single node without configuration and prints example commands. */
 import { CarillonError } from "../../../core/errors.ts";
-import { fromHome, isLoopback } from "../../config/read.ts";
+import { type Config, loadConfig } from "../../config.ts";
+import { localOrigins } from "../../config/origins.ts";
+import { isLoopback } from "../../config/read.ts";
 import { settings, variableOf } from "../../config/settings.ts";
 import { rootTokens } from "../../config/tokens.ts";
 import { openNode } from "../../node/open.ts";
@@ -10,53 +12,76 @@ import { sinceStartMs } from "../../runtime/system.ts";
 import { version } from "../../version.ts";
 import type { Call } from "../command.ts";
 import { ignoreLostOutput, nodeHooks, serveUntilStopped } from "./serve.ts";
-import { homeOf } from "./settings.ts";
+import { flagSources, standaloneOptions } from "./settings.ts";
 
 export async function dev(call: Call): Promise<number> {
   keepFreedMemory();
   ignoreLostOutput(call);
-  const { home } = await homeOf(call);
-  const data = call.text("data") === undefined ? undefined : fromHome(call.text("data")!, home);
   const port = call.number("port", { max: 65_535 }) ?? 4_100;
   const etcdPort = call.number("etcd-port", { max: 65_535 }) ?? (call.on("etcd") ? 2_379 : undefined);
   const host = call.text("host") ?? "127.0.0.1";
-  const token = call.text("token");
-  if (!isLoopback(host) && token === undefined && !call.on("insecure")) {
+  const config = await configOf(call);
+  const options = standaloneOptions(config);
+  if (!isLoopback(host) && config.tokens.length === 0 && !call.on("insecure")) {
     throw new CarillonError(
       "config",
       `Cannot listen on ${host}: anyone who can reach it could read and write everything; add --insecure, or use "carillon start" with a token`,
     );
-  }
-  if (/^(file|env):/.test(token ?? "")) {
-    call.fail('--token takes the token itself; file: and env: are for "carillon start --listen.token"');
   }
   const ignored = ["CARILLON_CONFIG", ...settings.map(({ key }) => variableOf(key))].filter((name) =>
     call.environment[name]
   );
   if (ignored.length > 0) {
     await call.output.note(
-      `! carillon dev ignores ${ignored.join(", ")}; to apply settings, use "carillon start"`,
+      `! carillon dev ignores ${ignored.join(", ")}; pass settings as flags, or use "carillon start"`,
     );
   }
+  for (const warning of config.warnings) await call.output.note(`! ${warning}`);
   const hooks = nodeHooks(call, { node: "dev", quiet: true });
   const node = await openNode({
-    ...(data === undefined ? { durability: "memory" } : { data }),
+    ...options,
+    origins: config.pageOrigins ?? localOrigins,
     self: "dev",
     http: { host, port },
     ...etcdPort !== undefined && { etcd: { host, port: etcdPort } },
-    ...(token === undefined ? {} : { token: rootTokens(token, "--token") }),
     ...hooks,
   }, call.runtime);
   // Install the signal handlers before printing, so that a signal after the first line always stops the node cleanly.
   const stopped = serveUntilStopped(node, call, { ...hooks, withInput: false, reloads: false });
-  await banner(call, node, data);
+  await banner(call, node, options.data, config.tokens.length > 0);
   return await stopped;
 }
 
-async function banner(call: Call, node: LocalCarillon, data: string | undefined): Promise<void> {
+/** From the flags alone: a file or variables in this directory or shell are meant for another node. */
+async function configOf(call: Call): Promise<Config> {
+  const sources = await flagSources(call);
+  const flags = new Map(sources.flags);
+  const token = call.text("token");
+  if (/^(file|env):/.test(token ?? "")) {
+    call.fail("--token takes the token itself; file: and env: are for --listen.token");
+  }
+  if (token !== undefined) rootTokens(token, "--token");
+  for (const [short, key] of [["data", "node.data"], ["token", "listen.token"]] as const) {
+    const value = call.text(short);
+    if (value === undefined) continue;
+    if (flags.has(key)) call.fail(`--${short} and --${key} are the same setting; give one`);
+    flags.set(key, value);
+  }
+  if (!flags.has("node.data") && !flags.has("durability.ack")) flags.set("durability.ack", "memory");
+  const secrets = Object.entries(call.environment).filter(([name]) =>
+    [...flags.values()].includes(`env:${name}`)
+  );
+  return loadConfig({ ...sources, flags, hostName: "dev", environment: Object.fromEntries(secrets) });
+}
+
+async function banner(
+  call: Call,
+  node: LocalCarillon,
+  data: string | undefined,
+  hasToken: boolean,
+): Promise<void> {
   const { output } = call;
   const url = node.url!;
-  const hasToken = call.text("token") !== undefined;
   const short = url.replace("http://", "");
   const kept = data === undefined
     ? `in memory: data is lost when it stops (to keep it, use --data ./data)`

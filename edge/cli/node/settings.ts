@@ -7,6 +7,7 @@ import { readSaved, type Saved } from "../../cluster/store/config_file.ts";
 import { type Config, type ConfigSources, loadConfig, loadOwn } from "../../config.ts";
 import { settings } from "../../config/settings.ts";
 import { readJoinFile } from "../../network/link/join/token_file.ts";
+import type { NodeOptions } from "../../node/options.ts";
 import { removed } from "../../node/resolve.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { hostName, isDirectory, readTextIfThere, readTextNow } from "../../runtime/system.ts";
@@ -85,17 +86,43 @@ export async function sourcesOf(call: Call): Promise<ConfigSources> {
   if (text === null && named !== undefined) {
     throw new CarillonError("config", `Cannot read the configuration ${path}: there is no such file`);
   }
+  return { ...await flagSources(call), ...text !== null && { file: { path, text } } };
+}
+
+/** The sources without a file. */
+export async function flagSources(call: Call): Promise<ConfigSources> {
   const flags = new Map<string, string>();
   for (const { key } of settings) {
     const value = call.text(key);
     if (value !== undefined) flags.set(key, value);
   }
   return {
-    ...(text === null ? {} : { file: { path, text } }),
     environment: call.environment,
     ...await homeOf(call),
     flags,
     hostName: hostName(),
     readSecret: (secret) => readTextNow(secret).trim(),
+  };
+}
+
+/** The options that involve neither peers nor addresses. */
+export function standaloneOptions(config: Config): NodeOptions {
+  return {
+    ...(config.durability === "memory" ? {} : { data: config.data }),
+    durability: config.durability,
+    ...config.tls && { tls: config.tls },
+    denoKv: config.denoKv ?? true,
+    hosts: config.hosts,
+    origins: config.pageOrigins ?? [],
+    ...config.memoryMb !== undefined && { memoryMb: config.memoryMb },
+    ...config.watches !== undefined && { watches: config.watches },
+    ...config.slowRequestMs !== undefined && { slowRequestMs: config.slowRequestMs },
+    checkpoints: {
+      ...config.cacheBytes !== undefined && { cacheBytes: config.cacheBytes },
+      stateCheckMs: config.stateCheckMs,
+    },
+    ...config.store && { store: config.store },
+    ...config.backup && { backup: config.backup },
+    token: config.tokens,
   };
 }

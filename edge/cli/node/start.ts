@@ -14,7 +14,7 @@ import type { Call } from "../command.ts";
 import { ignoreLostOutput, nodeHooks, serveUntilStopped } from "./serve.ts";
 import { followConfig } from "./reload.ts";
 import { afterRemoval } from "./removed.ts";
-import { checkNotRemoved, configOf, invitationIn, ownIn } from "./settings.ts";
+import { checkNotRemoved, configOf, invitationIn, ownIn, standaloneOptions } from "./settings.ts";
 
 export async function start(call: Call): Promise<number> {
   keepFreedMemory();
@@ -44,33 +44,18 @@ async function run(call: Call): Promise<number> {
   let onRemoved: (reason: Error) => void;
   const removal = new Promise<Error>((resolve) => onRemoved = resolve);
   const options: NodeOptions = {
-    ...(config.durability === "memory" ? {} : { data: config.data }),
-    durability: config.durability,
+    ...standaloneOptions(config),
     topology: config.topology,
     self: config.self,
     ...config.clusterId && { clusterId: config.clusterId },
     http: canListen(config.http),
     ...config.etcd && { etcd: canListen(config.etcd) },
-    ...config.tls && { tls: config.tls },
-    denoKv: config.denoKv ?? true,
-    hosts: config.hosts,
-    origins: config.pageOrigins ?? [],
     ...(config.link === null ? {} : { link: canListen(config.link) }),
     keys: Object.fromEntries(config.keys),
     keyFile: config.keyFile,
     joinFile: config.joinFile,
     links: config.links,
     ...config.domains,
-    ...config.memoryMb !== undefined && { memoryMb: config.memoryMb },
-    ...config.watches !== undefined && { watches: config.watches },
-    ...config.slowRequestMs !== undefined && { slowRequestMs: config.slowRequestMs },
-    checkpoints: {
-      ...config.cacheBytes !== undefined && { cacheBytes: config.cacheBytes },
-      stateCheckMs: config.stateCheckMs,
-    },
-    ...config.store && { store: config.store },
-    ...config.backup && { backup: config.backup },
-    token: config.tokens,
     credentials: config.credentials ?? [],
     delays: config.delays,
     ...hooks,

@@ -84,7 +84,7 @@ export function checkHostAndOrigin(
       `Cannot serve this request: this node has no token, so pages of ${
         JSON.stringify(origin)
       } may not use it; the request was sent to ${JSON.stringify(host)}; ` +
-        `to allow them, add their origin to listen.origins`,
+        `to allow them, add their origin to listen.origins, or to the option origins of an embedded node`,
       { facts: { header: "origin" } },
     );
   }
