@@ -44,3 +44,23 @@ export const globalPlatform: Platform = {
   clock: { mono: () => performance.now(), unixMs: () => Date.now(), after: later, soon: afterTick },
   entropy: () => crypto.getRandomValues(new Uint32Array(1))[0]!,
 };
+
+const globals = globalThis as {
+  readonly process?: { readonly env?: Readonly<Record<string, string | undefined>> };
+};
+let requests = 0;
+
+/**
+ * The options that keep a request out of Next.js's cache, which ignores `Cache-Control` and outlives a build. Null elsewhere.
+ * `cache: "no-store"` would fail a static page (docs/design/calls.md).
+ */
+export function pastNextCache(headers: Readonly<Record<string, string>>): RequestInit | null {
+  if (inBrowser || !isFetchWrapped()) return null;
+  // Another wrapper may hide the mark on `fetch`. Deno would ask for permission to read the variable.
+  const inNext = "__nextPatched" in fetch || Symbol.for("next-patch") in globalThis ||
+    !("Deno" in globalThis) && globals.process?.env?.["NEXT_RUNTIME"];
+  if (!inNext) return null;
+  // `internal` is undocumented, so the cache key is unique too. Prerendering forbids random numbers and the date.
+  const nonce = `${performance.timeOrigin + performance.now()}-${requests++}`;
+  return { next: { internal: true }, headers: { ...headers, "x-carillon-nonce": nonce } } as RequestInit;
+}

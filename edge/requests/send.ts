@@ -1,7 +1,7 @@
 /** One HTTP request and its response, sent with the platform's `fetch` or, on Node, with undici. */
 import type { ClientRequest, ClientResponse } from "../runtime.ts";
 import { sentOnce } from "./send_once.ts";
-import { inBrowser } from "./platform.ts";
+import { inBrowser, pastNextCache } from "./platform.ts";
 
 export type Outgoing = ClientRequest;
 export type Answer = ClientResponse;
@@ -43,8 +43,17 @@ export function passByFetch(init: (url: string) => RequestInit = () => ({})): Pa
     const bytes = typeof body === "string" ? utf8.encode(body) : body ?? null;
     const read = method === "GET" || method === "HEAD";
     const sent = read ? {} : inBrowser ? { body: bytes as Uint8Array<ArrayBuffer> } : sentOnce(bytes);
+    // React does not memoize a request that has a signal.
     // `redirect: "error"` would replace the check below, but workerd rejects it.
-    const response = await fetch(url, { method, headers, signal, redirect: "manual", ...init(url), ...sent });
+    const response = await fetch(url, {
+      method,
+      headers,
+      signal,
+      redirect: "manual",
+      ...pastNextCache(headers),
+      ...init(url),
+      ...sent,
+    });
     if (isRedirect(response)) {
       await response.body?.cancel();
       throw new Error("it redirects to another address, and nodes never do that");
