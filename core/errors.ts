@@ -80,6 +80,17 @@ export class CarillonError extends Error {
   }
 }
 
+// A framework may bundle this library several times, and a handle of one copy then throws into the code of another.
+const brand = Symbol.for("carillon.error");
+Object.defineProperty(CarillonError.prototype, brand, { value: true });
+Object.defineProperty(CarillonError, Symbol.hasInstance, {
+  value(this: typeof CarillonError, value: unknown): boolean {
+    return this === CarillonError
+      ? typeof value === "object" && value !== null && brand in value
+      : Function.prototype[Symbol.hasInstance].call(this, value);
+  },
+});
+
 /**
  * The same failure in other words, with `error` as its cause. `changes` replace its details, and add to its facts.
  * A new message drops the reason, which quotes the old one. `reworded` changes both.

@@ -25,7 +25,8 @@ export function open(
 /**
  * Starts a node in this process. Resolves once it listens; a standalone node, or one with `readyWithinMs`, also waits
  * until it is ready. Throws CarillonError `config` for an unusable topology, directory or address, `corrupt` for a
- * damaged journal, and `joining` if it is not ready in time.
+ * damaged journal, and `joining` if it is not ready in time. If `data` is already open in this process with the same options,
+ * this returns another handle of that node, which closes with its last handle.
  */
 export function open(options?: NodeOptions): Promise<LocalCarillon & Placement & Purging>;
 export async function open(
@@ -40,12 +41,20 @@ export async function open(
     return checked(await connectFromHere([target].flat(), options));
   }
   // Loaded lazily, so that client commands start faster.
-  const [{ openNode }, { checkNodeOptions, checkedValues }] = await Promise.all([
+  const [{ openNode }, { checkNodeOptions, checkedValues }, { openShared }] = await Promise.all([
     import("./node/open.ts"),
     import("./node/option_warnings.ts"),
+    import("./node/shared_nodes.ts"),
   ]);
   checkNodeOptions(given);
-  const node = await openNode(checkedValues(target as NodeOptions), runtime);
+  const start = (options: NodeOptions): Promise<LocalCarillon & Placement> => openNode(options, runtime);
+  return await openShared(checkedValues(target as NodeOptions), { start, handleOf });
+}
+
+function handleOf(
+  node: LocalCarillon & Placement,
+  close: () => Promise<void>,
+): LocalCarillon & Placement & Purging {
   return {
     ...checked(node),
     get url() {
@@ -61,7 +70,9 @@ export async function open(
     changeKeys: (keys) => node.changeKeys(keys),
     changeTokens: (tokens, credentials) => node.changeTokens(tokens, credentials),
     tell: (event) => node.tell(event),
-  } satisfies LocalCarillon & Placement & Purging;
+    close,
+    [Symbol.asyncDispose]: close,
+  };
 }
 
 /** Matches loopback URLs in the form that `connect` normalizes them to. Each request is checked. */

@@ -1,4 +1,5 @@
 /** Lists, removes and syncs directory entries: a name survives a crash only once its directory has been synced. */
+import { realpathSync, statSync } from "node:fs";
 import { mkdir, open, readdir, rmdir, stat, unlink } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { platform } from "node:process";
@@ -62,4 +63,19 @@ export async function removeEntry(path: string): Promise<void> {
   }).catch((error) => {
     if (!["ENOENT", "ENOTDIR", "ENOTEMPTY", "EEXIST"].includes(error.code)) throw error;
   });
+}
+
+/**
+ * Returns a function that names what is now at this path. The name is the same through every link, and differs for a
+ * directory that was removed and made again while the old one is open. A missing directory is named by its absolute path.
+ */
+export function identifierOf(directory: string): () => string {
+  const path = resolve(directory);
+  return () => {
+    try {
+      return `${realpathSync(path)}\0${statSync(path, { bigint: true }).ino}`;
+    } catch {
+      return path;
+    }
+  };
 }

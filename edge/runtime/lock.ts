@@ -8,13 +8,13 @@
  * removed, and a new one could inherit its inode and the lock. On Windows there is only the first, as a named
  * pipe.
  */
-import { closeSync, fstatSync, openSync, statSync } from "node:fs";
+import { closeSync, fstatSync, openSync, readlinkSync, statSync } from "node:fs";
 import { readdir, readFile, rm } from "node:fs/promises";
 import { randomBytes } from "node:crypto";
 import { connect, createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { platform } from "node:process";
+import { pid, platform } from "node:process";
 import type { CarillonError } from "../../core/errors.ts";
 import { errorFrom } from "../../core/reasons.ts";
 
@@ -38,6 +38,8 @@ const noSocket = [
 ];
 /** The errors of a socket whose process has ended, and of one that was removed meanwhile. */
 const noListener = ["ECONNREFUSED", "ENOENT"];
+/** How long a holder may take to say who it is. That only improves the error. */
+const holderWithinMs = 500;
 
 /** Throws CarillonError `config` if the directory is held, by this process or another on this machine. */
 export async function lockDirectory(
@@ -57,7 +59,9 @@ export async function lockDirectory(
       : fstatSync(held, { bigint: true });
     const name = `carillon-${dev.toString(16)}-${ino.toString(16)}`;
     const server = await bindNamed(name, system);
-    if (server === null) return false;
+    if (server === null) {
+      throw directoryInUse(directory, await holderOf(addressOf(name, system)) === ownProcess());
+    }
     servers.push(server);
     const within = held === null ? null : shortPath(directory, held);
     return within === null || await isAlone(within, servers);
@@ -106,14 +110,18 @@ async function isAlone(directory: string, servers: Server[]): Promise<boolean> {
 /** Null if another process has the name. */
 function bindNamed(name: string, system: string): Promise<Server | null> {
   if (system === "linux") return bindAbstract(name);
+  return (system === "win32" ? bind : bindInFile)(addressOf(name, system));
+}
+
+function addressOf(name: string, system: string): string {
+  if (system === "linux") return `\0${name}`;
   // Node on Windows listens on no path but a pipe's. The pipe ends with its process.
-  if (system === "win32") return bind(`\\\\.\\pipe\\${name}`);
-  return bindInFile(join(tmpdir(), `${name}.lock`));
+  return system === "win32" ? `\\\\.\\pipe\\${name}` : join(tmpdir(), `${name}.lock`);
 }
 
 /** Linux's abstract sockets are not files, so there is nothing to clean up. Null if the name is taken. */
 async function bindAbstract(name: string): Promise<Server | null> {
-  const server = await bind(`\0${name}`);
+  const server = await bind(addressOf(name, "linux"));
   if (server === null || await holders(name) <= 1) return server;
   await closed(server);
   return null;
@@ -140,7 +148,9 @@ async function bindInFile(path: string): Promise<Server | null> {
 
 function bind(path: string): Promise<Server | null> {
   return new Promise((resolve, reject) => {
-    const server = createServer((socket) => socket.destroy());
+    const server = createServer((socket) =>
+      socket.on("error", () => {}).write(ownProcess(), () => socket.destroy())
+    );
     server.once(
       "error",
       (error: Error & { code?: string }) => error.code === "EADDRINUSE" ? resolve(null) : reject(error),
@@ -171,11 +181,34 @@ function answers(path: string): Promise<boolean> {
   });
 }
 
-export function directoryInUse(directory: string): CarillonError {
+/** The holder's `ownProcess`. Empty if it is busy, or of a release that sends none. */
+function holderOf(address: string): Promise<string> {
+  return new Promise((resolve) => {
+    const end = (holder: string): void => {
+      socket.destroy();
+      resolve(holder);
+    };
+    const socket = connect(address).setTimeout(holderWithinMs).on("data", (data) => end(String(data)));
+    for (const event of ["error", "close", "timeout"]) socket.on(event, () => end(""));
+  });
+}
+
+/** The same in all threads. The containers of a pod share socket names, and may have equal pids. */
+function ownProcess(): string {
+  try {
+    return `${pid} ${readlinkSync("/proc/self/ns/pid")}`;
+  } catch {
+    return String(pid);
+  }
+}
+
+export function directoryInUse(directory: string, isOwn = false): CarillonError {
   return errorFrom("config", {
     kind: "unusable-directory",
     subject: directory,
     action: `use "${directory}"`,
-    text: "another process is using it",
+    text: isOwn ? "it is already open in this process" : "another process is using it",
+    ...isOwn &&
+      { remark: "; threads cannot share a node, so give it the option http, and open its URL here" },
   });
 }

@@ -195,7 +195,7 @@ async function locks(make: () => Promise<Disk>): Promise<void> {
   const disk = await make();
   const release = await disk.lock();
   const refused = await rejects(async () => (await make()).lock(), "config");
-  equal(refused.message, `Cannot use "${disk.root}": another process is using it`);
+  equal(refused.message.split(";")[0], `Cannot use "${disk.root}": it is already open in this process`);
   await release();
   const again = await (await make()).lock();
   await again();

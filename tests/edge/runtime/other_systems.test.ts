@@ -79,7 +79,7 @@ test("on Windows the lock is a named pipe, which one holder has at a time", asyn
     await (await lock())();`;
   expect((await run(program, cwd)).split("\n")).toEqual([
     expect.stringMatching(/^\\\\\.\\pipe\\carillon-[0-9a-f]+-[0-9a-f]+$/),
-    expect.stringContaining("another process is using it"),
+    expect.stringContaining("it is already open in this process"),
     "",
   ]);
 });

@@ -268,7 +268,7 @@ test("on a real disk, the records of concurrent writers survive a restart", asyn
     expect(order).toEqual(Array.from({ length: 300 }, (_, i) => i));
     expect(first.journal.stats().batches).toBeLessThan(20);
     await expect(open(await runtime.openDisk(directory))).rejects.toThrow(
-      /^Cannot use ".*": another process is using it$/,
+      /^Cannot use ".*": it is already open in this process;/,
     );
     await first.journal.close();
     const second = await open(await runtime.openDisk(directory));
