@@ -1,4 +1,5 @@
 /** Reads request bodies up to a limit, and their content types. */
+import { connectionOf } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { checkedType, mediaType } from "../../formats/content_type.ts";
 import { type JsonObject, objectOf } from "../../formats/json_object.ts";
@@ -29,11 +30,14 @@ export async function readBody(request: Request, limit: number): Promise<Uint8Ar
     const length = Number(announced);
     if (!(length <= limit)) throw tooLarge(announced, limit);
     const admitted = length > unwatchedBytesMax ? admittedOf(request) : undefined;
-    if (admitted?.hasDeadline === false && request.body !== null) {
-      return await arriving(request, gather(request, limit, () => admitted.hold(0)));
-    }
     // Reading it in one piece is the cheapest way on every runtime, but shows no progress.
-    const bytes = new Uint8Array(await arriving(request, request.arrayBuffer()));
+    const bytes = admitted?.hasDeadline === false && request.body !== null
+      ? await arriving(request, gather(request, limit, () => admitted.hold(0)))
+      : new Uint8Array(await arriving(request, request.arrayBuffer()));
+    // Node and Deno end the body of a reset HTTP/2 stream as if it were complete. A program's own `Request` may just have a stale length.
+    if (bytes.byteLength < length && (connectionOf(request) !== null || request.signal.aborted)) {
+      throw broken(undefined);
+    }
     if (bytes.byteLength > limit) throw tooLarge(String(bytes.byteLength), limit);
     return bytes;
   }

@@ -43,7 +43,7 @@ test.each([true, false])(
       upload(node, route, text, isAnnounced ? { "content-length": String(text.length) } : {}, bytesMax);
     const padded = (body: unknown): string => JSON.stringify(body).padEnd(5_000);
     expect(
-      await Promise.all([
+      await Promise.all<string>([
         send("PUT /v1/kv/k", value),
         send("POST /v1/logs/l/records", value),
         send("POST /v1/deno/app", padded({ supportedVersions: [3] })),
@@ -92,3 +92,21 @@ test("a body may wait behind the uploads of its own connection, for five minutes
   expect(endedAfterSeconds).toEqual([320, 300, 10]);
   expect(admission.stats()).toMatchObject({ requests: 0, bytes: 0 });
 });
+
+test.each(["10", "9000"])(
+  "an upload of %s bytes that its client has cut short is not stored",
+  async (length) => {
+    await using node = await open();
+    const init = {
+      method: "PUT",
+      body: "abc",
+      headers: { "content-length": length },
+      signal: AbortSignal.abort(),
+    };
+    const response = await node.fetch(new Request("http://localhost/v1/kv/k", init));
+    expect([await response.text(), await node.kv.get("k")]).toEqual([
+      expect.stringContaining("broke before its end"),
+      null,
+    ]);
+  },
+);
