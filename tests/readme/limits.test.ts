@@ -81,6 +81,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Bytes per log page": () => [services.pageBytesMax, services.pageBytes],
   "Atomic range deletion": () =>
     ["erasedPerCommand", "erasedRangesMax"].map((name) => constant("services/", name)),
+  "Atomic trim": () => [constant("services/", "piecesPerTrim")],
   "Placed ranges within one range of a transaction": () => [constant("services/txn/ranges", "partsMax")],
   "Idempotency key": () => [constant("services/", "idempotencyKeyMax")],
 
