@@ -16,7 +16,8 @@ export interface StateMachineOptions {
 export interface StateMachine<Command = unknown, Result = unknown> {
   /**
    * Starts a replica of a partition, and creates the partition's logs if they are missing. It resolves once the state is
-   * loaded; the replica then catches up, and applies commands until it is stopped. Each replica needs a new `machine`.
+   * loaded, or the replica stands by for a higher version. It then catches up, and applies commands until it is stopped.
+   * Each replica needs a new `machine`.
    */
   serve<Item = unknown>(
     partition: string,
@@ -56,14 +57,27 @@ export interface CommandOptions {
 /** The state of one replica. Its methods are never called concurrently, except as `Capture` allows. */
 export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
   /**
+   * The version of the rules and of the snapshot's items: a positive integer. Raise it whenever either changes. A command that
+   * any replica has completed keeps its version. Without one, it is 0, and changed code replays old commands under new rules.
+   */
+  readonly version?: number | undefined;
+  /** Lower versions whose rules `apply` still follows, when `context.version` names them. 0 is code without a version. */
+  readonly earlierVersions?: readonly number[] | undefined;
+  /**
    * Changes the state, and returns the caller's result. It must be deterministic: no clock, randomness or outside data.
    * Return a refusal as a result. If it throws, the replica stops, and the command is applied again at its next start.
    */
   apply(command: Command, context: CommandContext): Result | Promise<Result>;
-  /** Lists the whole state as items, each a JSON value or a `Uint8Array`. They are streamed, and commands wait meanwhile. */
+  /**
+   * Lists the whole state as items, each a JSON value or a `Uint8Array`. They are streamed, and commands wait meanwhile. With a
+   * version, equal states must give equal items, in any order.
+   */
   snapshot(capture: Capture): Items<Item> | Promise<Items<Item>>;
-  /** Replaces the whole state with the items of a snapshot. It may be called again at any time, even after it has failed. */
-  restore(items: AsyncIterable<Item>): void | Promise<void>;
+  /**
+   * Replaces the whole state with the items of a snapshot. `version` is that of the code which has listed them. It may be called
+   * again at any time, even after it or `apply` has failed.
+   */
+  restore(items: AsyncIterable<Item>, version?: number): void | Promise<void>;
   /** For a durable store: the cursor of its last `commit`, from which the replica resumes. Null at the first start. */
   readonly cursor?: string | null | undefined;
   /**
@@ -88,6 +102,8 @@ export interface CommandContext {
   readonly partitions: readonly string[];
   /** Where the command is in the partition's log. Offsets increase, with gaps. */
   readonly offset: number;
+  /** The version of the rules for this command: the machine's, or one of its `earlierVersions`. */
+  readonly version: number;
   /** When the command was ordered, in Unix milliseconds. Use it in place of a clock. Absent with `cluster.merge = "rr"`. */
   readonly timeMs: number | undefined;
   /**
@@ -114,13 +130,19 @@ export interface Replica extends AsyncDisposable {
   readonly partition: string;
   /** The offset of the next record that it will apply. */
   readonly offset: number;
+  /** True while it applies nothing, because it stands by for another version or needs a snapshot. Do not read its state then. */
+  readonly waiting: boolean;
   /**
    * Resolves when the replica is stopped, or its handle is closed. Rejects if it cannot continue; `facts.reason` is then
-   * `machine-failed`, `diverged` or `rolled-back`, unless a request has failed for good. Unhandled, that ends the process.
+   * `machine-failed`, `diverged`, `rolled-back` or `newer-format`, unless a request has failed for good.
+   * Unhandled, that ends the process.
    */
   readonly done: Promise<void>;
-  /** Takes a snapshot now. Resolves when one is complete that has all the commands that this replica had applied. */
+  /** Takes a snapshot now. Resolves when one is complete that has every command that was completed before this call. */
   snapshot(): Promise<void>;
-  /** Finishes the current command unless it waits for an exchange, and commits. Never throws; see `done`. */
+  /**
+   * Finishes the current command unless it waits for an exchange, and commits. With a version, it leaves a snapshot for its
+   * successor. Never throws; see `done`.
+   */
   stop(): Promise<void>;
 }

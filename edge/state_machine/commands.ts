@@ -1,12 +1,13 @@
 /**
- * Reads a partition's log of commands for one replica, a bounded distance ahead. A command may also wait for a value that is
+ * Reads a partition's log of commands for one replica, a bounded distance ahead. A command may also wait for a value or a note that is
  * further on, so the reader can search ahead without keeping what it passes.
  */
 import { mark } from "../../core/mark.ts";
 import type { LogPage, Version } from "../../services/api.ts";
 import { Condition, type Context, persistently } from "./context.ts";
 import { explainLoss, rolledBack } from "./failures.ts";
-import { type ExchangeRecord, type Parsed, parseRecord } from "./records.ts";
+import type { Statement } from "./notes.ts";
+import { exchangeId, type ExchangeRecord, type Parsed, parseRecord } from "./records.ts";
 
 export interface Fetched {
   readonly offset: number;
@@ -29,6 +30,10 @@ const overhead = 200;
 export class CommandReader {
   /** Notified when records have arrived. */
   readonly changed: Condition;
+  /** The values and requests that are searched and not yet taken, by offset. Delete those that need no further attention. */
+  readonly exchangesAhead: Map<number, ExchangeRecord> = new Map();
+  /** The offsets of the commands of several partitions among those records, by `exchangeId`. */
+  readonly #commandsAhead = new Map<string, number>();
   readonly #context: Context;
   #history: History;
   /** The records from `#taken` on are still to be applied. */
@@ -39,10 +44,16 @@ export class CommandReader {
   #buffered: number;
   #searched: number;
   /** The first value of each exchange and sender, among the records that are searched and not yet taken. */
-  readonly #values = new Map<string, unknown>();
-  #wanted: string | null = null;
+  readonly #values = new Map<string, { readonly offset: number; readonly value: unknown }>();
+  /** The first statement with each offset and key, among the records that are searched. */
+  readonly #statements = new Map<string, Statement>();
+  readonly #oldestOpen: () => number;
+  /** The reader searches ahead until all of these are true. */
+  readonly #searches = new Set<() => boolean>();
 
-  constructor(context: Context, from: number, history: History) {
+  /** `oldestOpen`: statements about earlier offsets are no longer needed. */
+  constructor(context: Context, from: number, history: History, oldestOpen: () => number = () => from) {
+    this.#oldestOpen = oldestOpen;
     this.changed = new Condition(context.signal);
     this.#context = context;
     this.#history = history;
@@ -60,9 +71,7 @@ export class CommandReader {
   /** Ends only with an error, such as `trimmed` or the signal's reason. */
   async run(): Promise<never> {
     for (;;) {
-      await this.changed.until(() =>
-        this.#hasRoom || this.#wanted !== null && !this.#values.has(this.#wanted)
-      );
+      await this.changed.until(() => this.#hasRoom || [...this.#searches].some((isFound) => !isFound()));
       MARK: mark?.("state machine: a value is searched beyond the buffer", !this.#hasRoom);
       this.#accept(await this.#read(this.#hasRoom ? this.#buffered : this.#searched));
       this.changed.notify();
@@ -74,21 +83,44 @@ export class CommandReader {
     const fetched = this.#buffer[this.#taken++]!;
     const hadRoom = this.#hasRoom;
     this.#characters -= fetched.text.length + overhead;
-    if (fetched.record.kind === "value") this.#values.delete(keyOf(fetched.record));
+    const { record, offset, timeMs } = fetched;
+    if (record.kind === "value") this.#values.delete(keyOf(record));
+    if (record.kind !== "command") this.exchangesAhead.delete(offset);
+    else if (record.partitions !== undefined) {
+      const of = exchangeId(record.id, timeMs);
+      if (this.#commandsAhead.get(of) === offset) this.#commandsAhead.delete(of);
+    }
     if (!hadRoom && this.#hasRoom) this.changed.notify();
     return fetched;
   }
 
   /**
    * Waits for a value of the command that was taken last. Its sender has seen the command, so the value follows it in this log.
-   * The first one counts, which is the same at every replica.
+   * The first one counts, which is the same at every replica. `onWait` is called whenever it is still missing.
    */
-  async valueOf(exchange: Pick<ExchangeRecord, "of" | "round" | "from">): Promise<unknown> {
-    const key = this.#wanted = keyOf(exchange);
+  async valueOf(exchange: ExchangeRecord, signal: AbortSignal, onWait: () => void): Promise<unknown> {
+    const keys = [keyOf(exchange), keyOf({ ...exchange, twin: undefined })];
+    await this.search(() => {
+      const isFound = keys.some((key) => this.#values.has(key));
+      if (!isFound) onWait();
+      return isFound;
+    }, signal);
+    return keys.flatMap((key) => this.#values.get(key) ?? []).sort((a, b) => a.offset - b.offset)[0]!.value;
+  }
+
+  hasCommandAhead(of: string): boolean {
+    return this.#commandsAhead.has(of);
+  }
+
+  /** The statement that applies, if the reader has come across it. */
+  firstOf({ at, key }: Pick<Statement, "at" | "key">): Statement | undefined {
+    return this.#statements.get(`${at} ${key}`);
+  }
+
+  async search(isFound: () => boolean, signal: AbortSignal): Promise<void> {
+    this.#searches.add(isFound);
     this.changed.notify();
-    await this.changed.until(() => this.#values.has(key));
-    this.#wanted = null;
-    return this.#values.get(key);
+    await this.changed.until(isFound, signal).finally(() => this.#searches.delete(isFound));
   }
 
   get #hasRoom(): boolean {
@@ -128,24 +160,35 @@ export class CommandReader {
     const isKept = records[0]?.offset === this.#buffered && this.#hasRoom;
     this.#buffer = this.#buffer.slice(this.#taken);
     this.#taken = 0;
+    const oldestOpen = this.#oldestOpen();
+    for (const [key, { at }] of this.#statements) if (at < oldestOpen) this.#statements.delete(key);
     for (const stored of records) {
       const { offset, appendedAtMs: timeMs } = stored;
       const text = stored.text();
       const record = parseRecord(text);
-      if (offset === this.#searched) {
-        this.#searched++;
-        if (record.kind === "value" && !this.#values.has(keyOf(record))) {
-          this.#values.set(keyOf(record), record.value);
-        }
-      }
+      if (offset === this.#searched) this.#index(record, this.#searched++, timeMs);
       if (!isKept) continue;
       this.#buffer.push({ offset, timeMs, text, record });
       this.#buffered++;
       this.#characters += text.length + overhead;
     }
   }
+
+  #index(record: Parsed, offset: number, timeMs: number | undefined): void {
+    if (record.kind === "command") {
+      if (record.partitions !== undefined) this.#commandsAhead.set(exchangeId(record.id, timeMs), offset);
+    } else if (record.kind === "value" || record.kind === "ask") {
+      this.exchangesAhead.set(offset, record);
+      if (record.kind === "value" && !this.#values.has(keyOf(record))) {
+        this.#values.set(keyOf(record), { offset, value: record.value });
+      }
+    } else if (record.kind === "note" && "key" in record.note && record.note.at < offset) {
+      const { note } = record;
+      if (this.firstOf(note) === undefined) this.#statements.set(`${note.at} ${note.key}`, note);
+    }
+  }
 }
 
-function keyOf({ of, round, from }: Pick<ExchangeRecord, "of" | "round" | "from">): string {
-  return `${round} ${from} ${of}`;
+function keyOf({ of, round, from, twin }: ExchangeRecord): string {
+  return `${round} ${twin} ${from} ${of}`;
 }

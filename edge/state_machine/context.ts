@@ -3,16 +3,22 @@ import { type CarillonError, restated } from "../../core/errors.ts";
 import { policies, retry, type RetryPolicy } from "../../services/call/retry.ts";
 import type { Platform } from "../util/timer.ts";
 import type { Logs } from "./api.ts";
+import { type Note, noteRecord } from "./notes.ts";
 import type { Notice, PartitionLogs } from "./records.ts";
 
 export interface Context {
   readonly carillon: Logs;
   readonly partition: string;
+  /** That of the machine, or 0. */
+  readonly version: number;
+  readonly earlierVersions: readonly number[];
   readonly logs: PartitionLogs;
   readonly platform: Platform;
   /** Its reason is what the interrupted work throws. */
   readonly signal: AbortSignal;
   readonly report: (error: Error) => void;
+  /** Called when `persistently` begins. The returned function is called when it ends. */
+  readonly onRequest?: () => () => void;
 }
 
 /** A fail-over is shorter, and not worth a warning. */
@@ -21,7 +27,7 @@ const reportEveryMs = 60_000;
 
 /** Repeats a request until it succeeds, fails for good, or the signal aborts. It must be safe to repeat. */
 export async function persistently<T>(
-  { partition, platform, signal, report }: Context,
+  { partition, platform, signal, report, onRequest }: Context,
   request: (options: { readonly signal: AbortSignal }) => Promise<T>,
   policy: RetryPolicy = policies.stateMachine,
 ): Promise<T> {
@@ -32,6 +38,7 @@ export async function persistently<T>(
     reportAt = clock.mono() + reportEveryMs;
     report(restated(error, `The replica of "${partition}" waits, and keeps trying. ${error.message}`));
   };
+  const onEnd = onRequest?.();
   try {
     return await retry(platform, policy, () => {
       signal.throwIfAborted();
@@ -40,13 +47,21 @@ export async function persistently<T>(
   } catch (error) {
     signal.throwIfAborted();
     throw error;
+  } finally {
+    onEnd?.();
   }
 }
 
-/** Best effort: a notice only improves the message of a timeout. */
-export async function postNotice({ logs }: Context, { offset, message }: Notice): Promise<void> {
-  const notice: Notice = { offset, message: message.slice(0, 1_000) };
-  await logs.notices.append(JSON.stringify(notice), { timeoutMs: 2_000 }).catch(() => {});
+/** Resolves to its offset. A note may be stored twice. */
+export async function appendNote(context: Context, note: Note): Promise<number> {
+  return (await persistently(context, (options) => context.logs.commands.append(noteRecord(note), options)))
+    .next - 1;
+}
+
+/** Best effort: no replica's state depends on a notice. */
+export async function postNotice({ logs, version }: Context, notice: Notice): Promise<void> {
+  const text = JSON.stringify({ ...notice, message: notice.message.slice(0, 1_000), version });
+  await logs.notices.append(text, { timeoutMs: 2_000 }).catch(() => {});
 }
 
 /** Lets tasks wait until another has changed something, or the signal has aborted. */
@@ -63,9 +78,10 @@ export class Condition {
     if (this.#waiting.length > 0) { for (const wake of this.#waiting.splice(0)) wake(); }
   };
 
-  /** Throws the signal's reason. */
-  async until(isMet: () => boolean): Promise<void> {
+  /** Throws the signal's reason. It also ends with `other`, whose owner must call `notify` when that aborts. */
+  async until(isMet: () => boolean, other?: AbortSignal): Promise<void> {
     for (;;) {
+      other?.throwIfAborted();
       this.#signal.throwIfAborted();
       if (isMet()) return;
       await new Promise<void>((resolve) => this.#waiting.push(resolve));

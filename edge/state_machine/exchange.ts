@@ -1,6 +1,7 @@
 /**
  * Exchanges values between the partitions of a command. A value is appended to the receiver's log of commands, so it is
- * replayed and trimmed with that log, and a replay needs no other region.
+ * replayed and trimmed with that log, and a replay needs no other region. Its digest is first recorded in the sender's own log,
+ * so that every replica, and any later code, sends the same.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
@@ -8,10 +9,13 @@ import { policies } from "../../services/call/retry.ts";
 import { hasCode } from "../util/errors.ts";
 import type { CommandReader } from "./commands.ts";
 import { type Context, persistently, postNotice } from "./context.ts";
-import { diverged } from "./failures.ts";
+import { otherExchange } from "./failures.ts";
 import { toLimitedJson } from "./json.ts";
+import type { Statement } from "./notes.ts";
 import { digestOf, exchangeId, type ExchangeRecord, exchangeRecord, logsOf } from "./records.ts";
-import type { ResultRecorder } from "./results.ts";
+import { type ResultRecorder, standbyMs } from "./results.ts";
+import { agree } from "./statements.ts";
+import { hasTwin, twinOf, type Twins } from "./twins.ts";
 
 /** A command that is being applied. */
 export interface OpenCommand {
@@ -19,6 +23,12 @@ export interface OpenCommand {
   readonly offset: number;
   readonly timeMs: number | undefined;
   readonly partitions: readonly string[];
+  readonly version: number;
+  readonly twins: Twins;
+  /** An operator has accepted that its exchanges may differ from the recorded ones. */
+  readonly isAccepted: boolean;
+  /** The digest of the values that it has sent, or empty. */
+  sent: string;
   /** The number of exchanges that it has begun. */
   rounds: number;
   /** How many of them have yet to settle. */
@@ -32,6 +42,13 @@ export interface OpenCommand {
 const askAfterMs = 1_000;
 const askEveryMsMax = 300_000;
 const rememberedMax = 1_000;
+/** A value up to this length is recorded itself, so that an error can show it. */
+const shownMax = 40;
+
+/** The id is needed because a rollback reuses offsets. */
+export function sentKey(id: string, round: number): string {
+  return `${round} ${id}`;
+}
 
 export class Exchanger {
   readonly #context: Context;
@@ -50,6 +67,7 @@ export class Exchanger {
   exchange(command: OpenCommand, value: unknown): Promise<Record<string, unknown>> {
     const json = toLimitedJson(value, "exchange this value");
     const round = command.rounds++;
+    if (command.partitions.length > 1) command.sent = digestOf(command.sent, json ?? "");
     command.pending++;
     const values = Promise.resolve(command.exchanged).then(() => {
       if (command.failure !== undefined) throw command.failure.error;
@@ -59,21 +77,45 @@ export class Exchanger {
     return values;
   }
 
-  finish({ id, timeMs, partitions, rounds }: OpenCommand): void {
-    if (partitions.length === 1) return;
+  /** Returns what must be recorded before the command's result. */
+  finish(
+    { id, offset, timeMs, partitions, rounds, version, isAccepted }: OpenCommand,
+  ): Statement | undefined {
+    if (partitions.length === 1) return undefined;
     this.#finished.set(exchangeId(id, timeMs), rounds);
     if (this.#finished.size > rememberedMax) this.#finished.delete(this.#finished.keys().next().value!);
+    return isAccepted
+      ? undefined
+      : { note: "sent", at: offset, key: sentKey(id, rounds), digest: null, version };
+  }
+
+  /** Throws if the log is known to have another statement on this exchange. */
+  check(own: Statement): void {
+    const { digest, version } = this.#reader.firstOf(own) ?? own;
+    if (digest === own.digest) return;
+    MARK: mark?.("state machine: a replica departs from a recorded exchange");
+    const what = `it would send ${own.digest ?? "nothing"} to an exchange, and another replica has sent ${
+      digest ?? "nothing"
+    }`;
+    const isOpen = version !== own.version && this.#results.outcomeAt(own.at) === undefined;
+    throw otherExchange(this.#context, own.at, what, isOpen ? version : undefined);
   }
 
   /**
-   * Called at the record's own turn, when this partition has finished its command. If the sender still waits, this partition
+   * Called when this partition has finished the record's command, and all before `offset`.
+   * If the sender still waits, this partition
    * has left out the exchange. Saying so is always safe: a real value was stored before the command finished, and so comes first.
    */
-  pass({ kind, of, round, from }: ExchangeRecord, offset: number): void {
+  pass({ kind, of, round, from, twin }: ExchangeRecord, offset: number): void {
     const isLeftOut = kind === "ask" || round >= (this.#finished.get(of) ?? Infinity);
     if (!isLeftOut || this.#results.has(offset)) return;
     MARK: mark?.("state machine: a partition has left out an exchange");
-    this.#tell(from, { kind: "value", of, round, from: this.#context.partition });
+    // Until the result is recorded, another replica may still finish the command with that exchange.
+    this.#results.untilSettled(offset)
+      .then(
+        () => this.#tell(from, { kind: "value", of, round, from: this.#context.partition, twin }),
+        () => {},
+      );
   }
 
   async #run(
@@ -81,27 +123,31 @@ export class Exchanger {
     round: number,
     json: string | undefined,
   ): Promise<Record<string, unknown>> {
-    const { partition } = this.#context;
-    const sent: ExchangeRecord = {
+    const { partition, signal } = this.#context;
+    const of = exchangeId(command.id, command.timeMs);
+    const sentTo = (to: string): ExchangeRecord => ({
       kind: "value",
-      of: exchangeId(command.id, command.timeMs),
+      of,
       round,
       from: partition,
-    };
+      twin: twinOf(command.twins, command.id, to),
+    });
     const others = command.partitions.filter((name) => name !== partition);
     const missing = new Set(others);
     const values = new Map<string, unknown>([[partition, json === undefined ? undefined : JSON.parse(json)]]);
-    const stopAsking = this.#askWhileWaiting(command.offset, sent, missing);
+    const stopAsking = this.#askWhileWaiting(command.offset, sentTo, missing);
     try {
-      // A result is recorded only after the values are sent.
-      if (others.length > 0 && !(this.#results.has(command.offset) && await this.#isFinished(command))) {
+      if (others.length > 0 && await this.#record(command, round, json)) {
         await Promise.all(
-          others.map((to) => this.#send(to, exchangeRecord(sent, json), sent, command)),
+          others.map((to) => this.#send(to, exchangeRecord(sentTo(to), json), sentTo(to), command)),
         );
       }
       MARK: mark?.("state machine: values are sent");
       for (const from of others) {
-        values.set(from, await this.#reader.valueOf({ ...sent, from }));
+        values.set(
+          from,
+          await this.#reader.valueOf({ ...sentTo(from), from }, signal, () => this.#passAhead(command)),
+        );
         missing.delete(from);
       }
     } finally {
@@ -110,15 +156,46 @@ export class Exchanger {
     return Object.fromEntries(command.partitions.map((name) => [name, values.get(name)]));
   }
 
+  /** The awaited partition may itself wait in an earlier command, whose exchange this one has left out. Its request is behind the open one. */
+  #passAhead({ id, offset, timeMs, twins }: OpenCommand): void {
+    const open = exchangeId(id, timeMs);
+    for (const [at, record] of this.#reader.exchangesAhead) {
+      const { of, from, twin = Infinity } = record;
+      const isFinished = of === open
+        ? twin < (twinOf(twins, id, from) ?? 0)
+        : !this.#reader.hasCommandAhead(of) || hasTwin(twins, of, from, twin);
+      if (!isFinished) continue;
+      this.#reader.exchangesAhead.delete(at);
+      this.pass(record, offset);
+    }
+  }
+
+  /** Resolves to whether the value has yet to be sent. */
+  async #record(command: OpenCommand, round: number, json: string = "undefined"): Promise<boolean> {
+    const { id, offset, version } = command;
+    const digest = json.length <= shownMax ? json : `#${digestOf(json)}`;
+    const own: Statement = { note: "sent", at: offset, key: sentKey(id, round), digest, version };
+    // A result is recorded only after the values are sent.
+    const isFinished = this.#results.has(offset) && await this.#isFinished(command);
+    if (!isFinished) {
+      // No value may come from a state that this replica will have to discard.
+      await this.#results.untilSettled(offset, this.#context.signal);
+      await agree(this.#context, this.#reader, [own], this.#results.isStandby ? standbyMs : 0);
+    }
+    if (!command.isAccepted) this.check(own);
+    return !isFinished;
+  }
+
   /** All replicas use one idempotency key, so the value is usually stored once, and a different one is refused. */
   async #send(
     to: string,
     text: string,
-    { of, round, from }: ExchangeRecord,
+    { of, round, from, twin }: ExchangeRecord,
     command: OpenCommand,
   ): Promise<void> {
     const { commands } = logsOf(this.#context.carillon, to);
-    const idempotencyKey = `exchange ${digestOf(of)} ${round} ${digestOf(from, to)}`;
+    const name = twin === undefined ? of : `${of} ${twin} ${command.offset}`;
+    const idempotencyKey = `exchange ${digestOf(name)} ${round} ${digestOf(from, to)}`;
     // The logs of a region that was given up return with its next replica.
     const policy = { ...policies.stateMachine, also: ["not-found"] } as const;
     let tries = 0;
@@ -130,8 +207,9 @@ export class Exchanger {
       }, policy);
     } catch (error) {
       if (!hasCode(error, "key-reused")) throw error;
-      throw diverged(
-        from,
+      if (command.isAccepted) return;
+      throw otherExchange(
+        this.#context,
         command.offset,
         `it would send "${to}" another value than another replica has sent`,
       );
@@ -139,22 +217,28 @@ export class Exchanger {
   }
 
   #isFinished({ id, offset }: OpenCommand): Promise<boolean> {
+    if (this.#results.outcomeAt(offset)?.id === id) return Promise.resolve(true);
     return this.#results.hasResultOf(id, offset, this.#context.signal);
   }
 
   /** A partition that has restarted does not remember what it has left out, but responds when asked. */
-  #askWhileWaiting(offset: number, sent: ExchangeRecord, missing: ReadonlySet<string>): () => void {
+  #askWhileWaiting(
+    offset: number,
+    sentTo: (to: string) => ExchangeRecord,
+    missing: ReadonlySet<string>,
+  ): () => void {
     const { partition, platform: { clock }, report } = this.#context;
     const ask = (afterMs: number): void => {
       const names = [...missing].map((name) => `"${name}"`).join(", ");
       const message =
         `The command at offset ${offset} of "${partition}" waits for an exchange with ${names}, ` +
         "which has no running replica, is behind, or cannot be reached. Later commands wait for it";
-      if (afterMs === askAfterMs) void postNotice(this.#context, { offset, message });
-      else if (afterMs > 4 * askAfterMs) {
+      if (afterMs === askAfterMs) {
+        void postNotice(this.#context, { offset, message, reason: "exchange", partitions: [...missing] });
+      } else if (afterMs > 4 * askAfterMs) {
         report(new CarillonError("timeout", message, { retryable: true, facts: { partition, offset } }));
       }
-      for (const to of missing) this.#tell(to, { ...sent, kind: "ask" });
+      for (const to of missing) this.#tell(to, { ...sentTo(to), kind: "ask" });
       const nextMs = Math.min(2 * afterMs, askEveryMsMax);
       cancel = clock.after(nextMs, () => ask(nextMs));
     };

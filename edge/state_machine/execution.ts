@@ -1,26 +1,45 @@
-/** Applies a partition's commands to a machine, from one start until it is stopped, fails, or falls behind the log. */
+/** Applies a partition's commands to a machine, from one start until it is stopped, fails, or is interrupted. */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import { hasCode } from "../util/errors.ts";
 import type { CommandContext, Machine } from "./api.ts";
 import { CommandReader, type Fetched } from "./commands.ts";
-import type { Context } from "./context.ts";
-import { Exchanger, type OpenCommand } from "./exchange.ts";
-import { isMachineFailure, machineFailed } from "./failures.ts";
+import { Comparison } from "./comparison.ts";
+import { appendNote, type Context } from "./context.ts";
+import { Exchanger, type OpenCommand, sentKey } from "./exchange.ts";
+import { Interruption, isMachineFailure, machineFailed, newerRecord } from "./failures.ts";
 import { toLimitedJson } from "./json.ts";
-import { type CommandRecord, digestOf, type Progress, resultRecord } from "./records.ts";
+import type { Note } from "./notes.ts";
+import { type CommandRecord, digestOf, parseObject, type Progress, resultRecord } from "./records.ts";
 import { ResultRecorder } from "./results.ts";
 import { Snapshotter } from "./snapshotter.ts";
-import { formatCursor, type Start, verify } from "./start.ts";
+import { type Cursor, formatCursor, type Start, verify } from "./start.ts";
+import { agree } from "./statements.ts";
+import { mayHaveTwins, type Twins, withCommand } from "./twins.ts";
+import { Versions } from "./versions.ts";
 
+export interface ExecutionOptions {
+  readonly snapshotEvery: number | undefined;
+  readonly takesOver?: boolean;
+  /** Only rebuilds the state before this offset, and commits nothing. */
+  readonly until?: number;
+}
+
+const noAcceptance = { until: 0, force: false };
 const commitEveryMs = 1_000;
 /** How long the results of finished commands may take to be recorded at the end. */
 const lastResultsMs = 3_000;
+/** How long a stop waits for an open command, since the next version may be unable to repeat its exchanges. */
+const lastCommandMs = 3_000;
 
 export class Execution {
+  /** After `run`: the cursor of the machine's state, if that is whole and its results are recorded. */
+  cursor: Cursor | null = null;
+  /** After `run`: the offset of the command that has left the state incomplete, if all earlier results are recorded. */
+  unfinished: number | null = null;
   readonly #context: Context;
   readonly #machine: Machine;
-  /** Ends all work but the recording of results, which `#recording` ends afterwards. */
+  /** Ends all work but the reading of commands and the recording of results, which `#recording` ends afterwards. */
   readonly #applying = new AbortController();
   readonly #recording = new AbortController();
   readonly #reader: CommandReader;
@@ -28,7 +47,15 @@ export class Execution {
   readonly #exchanger: Exchanger;
   readonly snapshotter: Snapshotter;
   readonly #alone: readonly string[];
-  readonly #start: Progress;
+  readonly #versions: Versions;
+  readonly #start: Start;
+  readonly #until: number;
+  #twins: Twins;
+  /** The offset after the last command. */
+  #changed: number;
+  readonly #comparison: Comparison;
+  /** The state may have commands under other rules than they were completed with. */
+  #isWrong = false;
   /** How far the state has come. */
   readonly #extent: { next: number; bytes: number };
   readonly #warned = new Set<string>();
@@ -38,34 +65,68 @@ export class Execution {
   /** Set while a durable machine has changes to commit. */
   #commitTimer: { isDue: boolean; readonly cancel: () => void } | null = null;
 
-  constructor(context: Context, machine: Machine, start: Start, snapshotEvery: number | undefined) {
-    const { next, bytes, last, generation, position } = start.cursor;
+  constructor(context: Context, machine: Machine, start: Start, options: ExecutionOptions) {
+    const { next, bytes, generation, position, twins = [], unpredicted = 0 } = start.cursor;
+    const { snapshotEvery, takesOver = false, until = Infinity } = options;
     const applying = { ...context, signal: this.#applying.signal };
+    const recording = { ...context, signal: this.#recording.signal };
     this.#context = context;
     this.#machine = machine;
     this.#alone = [context.partition];
-    this.#start = { next, bytes, last };
+    this.#start = start;
+    this.#until = until;
+    this.#twins = twins;
+    this.#changed = next;
     this.#extent = { next, bytes };
-    this.#reader = new CommandReader(applying, next, { generation, position });
-    this.#results = new ResultRecorder({ ...context, signal: this.#recording.signal }, next, start.results);
+    this.#versions = new Versions(applying, start.cursor, takesOver);
+    const oldestOpen = (): number => Math.min(this.#results.settled, this.#comparison.at);
+    this.#reader = new CommandReader(recording, next, { generation, position }, oldestOpen);
+    this.#results = new ResultRecorder(recording, next, start.results, {
+      acceptedUntil: start.accepted?.until ?? 0,
+      agree: (ends) => agree(recording, this.#reader, ends, 0),
+      check: (end) => this.#exchanger.check(end),
+    });
     this.#exchanger = new Exchanger(applying, this.#reader, this.#results);
     this.snapshotter = new Snapshotter(applying, {
       machine,
       snapshotEvery,
       settle: () => this.#settle(),
       verify: async (progress) => void await verify(applying, progress, generation),
+      onComplete: async (_manifest, previous) => {
+        // Notes alone must not lead to further notes.
+        const isChanged = this.#changed > (previous?.progress.next ?? 0);
+        if (context.version > 0 && isChanged) await appendNote(applying, { note: "compare" });
+      },
       wake: this.#reader.changed.notify,
     }, start.snapshot);
+    this.#comparison = new Comparison(applying, {
+      machine,
+      start,
+      reader: this.#reader,
+      results: this.#results,
+      snapshotter: this.snapshotter,
+      end: (reason) => this.#applying.abort(reason),
+    });
+    if (unpredicted > 0) this.snapshotter.want(unpredicted);
+    if (start.accepted !== undefined) {
+      const { until, force } = start.accepted;
+      this.snapshotter.want(Math.max(until + Number(force), (start.snapshot?.progress.next ?? 0) + 1));
+    }
     if (start.isRestored) this.#onChange();
+  }
+
+  /** The offset at which its replay ends. */
+  get since(): number {
+    return this.#start.results.next;
   }
 
   get offset(): number {
     return this.#extent.next;
   }
 
-  /** Resolves when the context's signal has stopped it. Throws `trimmed` if it has fallen behind the log. */
+  /** Resolves when the context's signal has stopped it. Throws an `Interruption`, or `trimmed` if it has fallen behind the log. */
   async run(): Promise<void> {
-    const { signal, platform: { clock } } = this.#context;
+    const { signal, version, platform: { clock } } = this.#context;
     const applying = this.#applying.signal;
     let cancelGrace = (): void => {};
     const beginGrace = (): void => {
@@ -74,8 +135,13 @@ export class Execution {
     };
     // Between two commands, the loop may itself be waiting for the results.
     applying.addEventListener("abort", () => this.#isWhole && beginGrace());
+    applying.addEventListener("abort", this.#reader.changed.notify);
     const end = (reason: unknown): void => this.#applying.abort(reason);
-    const stop = (): void => end(signal.reason);
+    let cancelStop = (): void => {};
+    const stop = (): void => {
+      if (this.#isWhole || version === 0) end(signal.reason);
+      else cancelStop = clock.after(lastCommandMs, () => end(signal.reason));
+    };
     signal.addEventListener("abort", stop);
     if (signal.aborted) stop();
     // After a rollback, the results that are still pending must not be appended.
@@ -83,7 +149,9 @@ export class Execution {
       end(error);
       this.#recording.abort(error);
     };
-    this.#reader.run().catch((error: unknown) => applying.aborted || fail(error));
+    this.#reader.run().catch((error: unknown) =>
+      this.#recording.signal.aborted || fail(applying.aborted ? applying.reason : error)
+    );
     this.#results.run().catch(fail);
     try {
       const thrown: unknown = await this.#applyAll().catch((error: unknown) => error);
@@ -94,6 +162,7 @@ export class Execution {
     } finally {
       this.#recording.abort(applying.reason);
       cancelGrace();
+      cancelStop();
       this.#commitTimer?.cancel();
       signal.removeEventListener("abort", stop);
     }
@@ -103,20 +172,29 @@ export class Execution {
     const isSnapshotDue = (): boolean => this.snapshotter.isDue(this.#extent, this.#results.isStandby);
     const hasWork = (): boolean =>
       !this.#reader.isEmpty || this.#commitTimer?.isDue === true || isSnapshotDue();
+    const { signal } = this.#applying;
     for (;;) {
-      this.#applying.signal.throwIfAborted();
+      const { next } = this.#extent;
+      signal.throwIfAborted();
+      this.#context.signal.throwIfAborted();
+      if (next >= this.#until) throw new Interruption({ at: -1, version: this.#context.version });
+      if (next < this.#start.results.next) {
+        if (this.#results.outcomeAt(next) === undefined) await this.#results.readAhead(next, signal);
+      } else if (this.#versions.isContested(next)) {
+        // Only a replica whose replay has proved right may displace the others.
+        await this.#results.settle();
+        await this.#versions.negotiate(next);
+      }
       if (this.#commitTimer?.isDue) await this.#commit();
       if (isSnapshotDue()) {
         await this.snapshotter.take({ ...this.#extent }, this.#results.isStandby, this.#last?.timeMs);
       }
       if (this.#results.isFull) await this.#results.untilRoom();
-      const fetched = this.#applying.signal.aborted ? null : this.#reader.take();
-      if (fetched === null) await this.#reader.changed.until(hasWork);
+      const fetched = signal.aborted ? null : this.#reader.take();
+      if (fetched === null) await this.#reader.changed.until(hasWork, signal);
       else {
-        this.#isWhole = false;
-        const result = this.#resultOf(fetched);
-        this.#results.add(typeof result === "string" ? result : await result);
-        this.#isWhole = true;
+        const applied = this.#process(fetched);
+        if (applied !== undefined) await applied;
         this.#last = fetched;
         this.#extent.next++;
         this.#extent.bytes += fetched.text.length;
@@ -132,20 +210,28 @@ export class Execution {
     const isSettled = await this.#results.settle().then(() => true, () => false);
     // The results may turn out to differ while the replica stops.
     const failure = isSettled || isMachineFailure(reason) ? reason : this.#recording.signal.reason;
-    if (failure !== this.#context.signal.reason || !this.#context.signal.aborted) {
-      throw failure;
+    const isStopped = failure === this.#context.signal.reason && this.#context.signal.aborted;
+    if (isSettled && !this.#isWrong && !this.#comparison.hasDiffered) {
+      if (!this.#isWhole) this.unfinished = failure instanceof Interruption ? null : this.offset;
+      else if (isStopped || failure instanceof Interruption) {
+        this.cursor = this.#cursorAt(await this.#settle());
+        if (this.#commitTimer !== null) await this.#commit();
+      }
     }
-    if (isSettled && this.#isWhole && this.#commitTimer !== null) await this.#commit();
+    if (!isStopped) throw failure;
   }
 
-  #resultOf({ record, offset, timeMs }: Fetched): string | Promise<string> {
+  /** Adds the record's result. */
+  #process({ record, offset, timeMs, text }: Fetched): void | Promise<void> {
     switch (record.kind) {
       case "command":
-        return this.#apply(record, offset, timeMs);
+        return this.#onCommand(record, offset, timeMs);
+      case "note":
+        return this.#onNote(record.note, offset).then(() => this.#results.add("{}"));
       case "value":
       case "ask":
         this.#exchanger.pass(record, offset);
-        return "{}";
+        return this.#results.add("{}");
       case "malformed":
         this.#context.report(
           new CarillonError(
@@ -153,21 +239,99 @@ export class Execution {
             `Cannot apply record ${offset} of "${this.#context.logs.commands.name}": it is not a command. Every replica passes it`,
           ),
         );
-        return '{"error":"malformed"}';
+        return this.#results.add('{"error":"malformed"}');
       case "newer":
-        throw new CarillonError(
-          "config",
-          `Cannot apply the command at offset ${offset} of "${this.#context.partition}": a newer release has written it; ` +
-            "upgrade this program's package",
-          { facts: { offset } },
-        );
+        if (!this.#results.outcomeAt(offset)?.isSkipped) throw newerRecord(this.#context.partition, offset);
+        return this.#skip(parseObject(text)["id"], offset);
     }
   }
 
-  #apply(record: CommandRecord, offset: number, timeMs: number | undefined): string | Promise<string> {
+  #onCommand(record: CommandRecord, offset: number, timeMs: number | undefined): void | Promise<void> {
     const { partition } = this.#context;
     const { id, partitions = this.#alone } = record;
-    const open: OpenCommand = { id, offset, timeMs, partitions, rounds: 0, pending: 0, exchanged: null };
+    const { until, force } = this.#start.accepted ?? noAcceptance;
+    const outcome = this.#results.outcomeAt(offset);
+    // After a rollback, the result may be that of a lost command.
+    const recorded = outcome?.id === id ? outcome : undefined;
+    const isShared = partitions.length > 1;
+    let version: number | null = null;
+    if (outcome === undefined) {
+      version = this.#versions.ofOpen(
+        isShared ? this.#reader.firstOf({ at: offset, key: sentKey(id, 0) })?.version : undefined,
+      );
+    } else if (!recorded?.isSkipped) {
+      version = this.#versions.ofCompleted(offset, recorded?.version, offset < until);
+    }
+    if (isShared && mayHaveTwins(id)) {
+      this.#twins = withCommand(
+        this.#twins,
+        id,
+        timeMs ?? 0,
+        partitions.filter((name) => name !== partition),
+      );
+    }
+    if (version === null) return this.#skip(id, offset);
+    if (this.#versions.finish(offset, version)) this.snapshotter.want(offset + 1);
+    this.#changed = offset + 1;
+    const isAccepted = offset < until + Number(force);
+    const open: OpenCommand = {
+      id,
+      offset,
+      timeMs,
+      partitions,
+      version,
+      twins: this.#twins,
+      isAccepted,
+      sent: "",
+      rounds: 0,
+      pending: 0,
+      exchanged: null,
+    };
+    // Replicas of 0.3.0 give such a record to `apply`.
+    if (version > 0 && (record.command === undefined || !partitions.includes(partition))) {
+      return this.#results.add(resultRecord(open, "error", '"malformed"'));
+    }
+    return this.#apply(record.command, open);
+  }
+
+  #skip(id: unknown, offset: number): void {
+    this.#versions.finish(offset, null);
+    this.snapshotter.want(offset + 1);
+    this.#results.add(JSON.stringify({ id, error: "skipped" }));
+  }
+
+  async #onNote(note: Note, offset: number): Promise<void> {
+    switch (note.note) {
+      case "snapshot":
+        return this.snapshotter.want(Math.min(note.next, offset + 1));
+      case "compare":
+        return await this.#comparison.withReplicas(offset, this.#extent.bytes);
+      case "left":
+        return await this.#comparison.withSnapshot(offset, note, this.#changed);
+      case "handover":
+        return this.#versions.pass(note);
+      case "switch": {
+        await this.#results.settle();
+        // Its writer may have completed commands whose results this replica has never seen.
+        const from = Math.max(note.at ?? offset, this.#start.cursor.next, this.#start.accepted?.until ?? 0);
+        if (
+          from < Math.min(this.#results.uncompared, this.#changed) &&
+          this.#versions.progress.rules !== note.version
+        ) {
+          this.#isWrong = true;
+          throw new Interruption({ at: from, version: note.version });
+        }
+        // A partition of 0.3.0 has no snapshot of its initial state.
+        if (this.#start.snapshot === null) this.snapshotter.want(0);
+        return this.#versions.pass(note);
+      }
+    }
+  }
+
+  #apply(command: unknown, open: OpenCommand): void | Promise<void> {
+    const { partition } = this.#context;
+    const { offset, timeMs, partitions, version } = open;
+    this.#isWhole = false;
     let isOpen = true;
     const exchange = (value: unknown): Promise<unknown> => {
       if (isOpen) return this.#exchanger.exchange(open, value);
@@ -176,19 +340,28 @@ export class Execution {
         "Cannot exchange a value: `apply` has returned; await the exchange in it",
       );
     };
-    const context = { partition, partitions: [...partitions], offset, timeMs, exchange } as CommandContext;
+    const context = {
+      partition,
+      partitions: [...partitions],
+      offset,
+      version,
+      timeMs,
+      exchange,
+    } as CommandContext;
     // The machine may have caught or replaced the error of an exchange.
     const fail = (error: unknown): never => {
       throw open.failure?.error ?? machineFailed(partition, `\`apply\` at offset ${offset}`, error, offset);
     };
-    const finish = (result: unknown): string => {
+    const finish = (result: unknown): void => {
       isOpen = false;
-      this.#exchanger.finish(open);
-      return this.#recordOf(id, result);
+      const end = this.#exchanger.finish(open);
+      if (end !== undefined) this.#exchanger.check(end);
+      this.#results.add(this.#recordOf(open, result), end);
+      this.#isWhole = true;
     };
     let returned: unknown;
     try {
-      returned = this.#machine.apply(record.command, context);
+      returned = this.#machine.apply(command, context);
     } catch (error) {
       fail(error);
     }
@@ -208,13 +381,17 @@ export class Execution {
   }
 
   /** The command is applied even if its result cannot be sent, so that is the caller's error and not the replica's. */
-  #recordOf(id: string, result: unknown): string {
+  #recordOf(open: OpenCommand, result: unknown): string {
     try {
-      return resultRecord(id, toLimitedJson(result, `send a result of "${this.#context.partition}"`));
+      return resultRecord(
+        open,
+        "result",
+        toLimitedJson(result, `send a result of "${this.#context.partition}"`),
+      );
     } catch (error) {
       // Replicas compare their records, so the details stay here.
       if (hasCode(error, "unsupported-type")) this.#warn(error);
-      return JSON.stringify({ id, error: hasCode(error, "too-large") ? error.code : "unsupported-type" });
+      return resultRecord(open, "error", hasCode(error, "too-large") ? '"too-large"' : '"unsupported-type"');
     }
   }
 
@@ -226,7 +403,7 @@ export class Execution {
   }
 
   #onChange(): void {
-    if (this.#commitTimer !== null || this.#machine.commit === undefined) return;
+    if (this.#commitTimer !== null || this.#machine.commit === undefined || this.#until < Infinity) return;
     const cancel = this.#context.platform.clock.after(commitEveryMs, () => {
       this.#commitTimer!.isDue = true;
       this.#reader.changed.notify();
@@ -237,7 +414,7 @@ export class Execution {
   /** A store is never ahead of the recorded results, since a restart could not compute the missing ones again. */
   async #commit(): Promise<void> {
     const { partition } = this.#context;
-    const cursor = formatCursor(partition, { ...await this.#settle(), ...this.#reader.history });
+    const cursor = formatCursor(partition, this.#cursorAt(await this.#settle()));
     this.#commitTimer?.cancel();
     this.#commitTimer = null;
     try {
@@ -250,6 +427,11 @@ export class Execution {
 
   async #settle(): Promise<Progress> {
     await this.#results.settle();
-    return this.#last === null ? this.#start : { ...this.#extent, last: digestOf(this.#last.text) };
+    const last = this.#last === null ? this.#start.cursor.last : digestOf(this.#last.text);
+    return { ...this.#extent, last, ...this.#versions.progress, twins: this.#twins };
+  }
+
+  #cursorAt(progress: Progress): Cursor {
+    return { ...progress, ...this.#reader.history, version: this.#context.version };
   }
 }

@@ -1,6 +1,41 @@
-/** The errors with which a replica stops, rather than skip a command or continue with a wrong state. */
+/** The errors with which a replica stops or stands by, rather than skip a command or continue with a wrong state. */
 import { CarillonError } from "../../core/errors.ts";
 import { hasCode } from "../util/errors.ts";
+import type { Context } from "./context.ts";
+import type { NoticeReason } from "./records.ts";
+
+type Identity = Pick<Context, "partition" | "version">;
+
+/** What keeps a replica from applying commands for now. */
+export interface Obstacle {
+  /** It needs a state that has the record at this offset. With -1, any will do. */
+  readonly at: number;
+  /** The version that the partition has there. */
+  readonly version: number;
+  /** That version needs this replica's snapshot. */
+  readonly handsOver?: boolean;
+  /** The disagreement with which it stops, unless it gets such a state. */
+  readonly error?: CarillonError;
+  /** That version has begun the command, and may still complete it. */
+  readonly isOpen?: boolean;
+  /** It has disagreed too often, and continues only when no other replica does. */
+  readonly isPassive?: boolean;
+}
+
+/** Ends an execution, but not its replica. */
+export class Interruption extends Error {
+  readonly obstacle: Obstacle;
+
+  constructor(obstacle: Obstacle) {
+    super(obstacle.error?.message ?? "Cannot continue from this state: the replica loads another");
+    this.obstacle = obstacle;
+  }
+}
+
+export function reasonOf({ facts }: CarillonError): NoticeReason {
+  const reasons = ["machine-failed", "diverged", "rolled-back", "newer-format"] as const;
+  return reasons.find((reason) => reason === facts["reason"]) ?? "failed";
+}
 
 /** A method of the user's machine has thrown. */
 export function machineFailed(
@@ -22,14 +57,74 @@ export function isMachineFailure(error: unknown): boolean {
   return error instanceof CarillonError && error.facts["reason"] === "machine-failed";
 }
 
-/** `what` names a result or a value that is not that of another replica. */
-export function diverged(partition: string, offset: number, what: string, advice = ""): CarillonError {
-  return new CarillonError(
+/** `what` names a result or a state that is not that of another replica. */
+export function diverged({ partition, version }: Identity, offset: number, what: string): Interruption {
+  const error = new CarillonError(
     "corrupt",
     `Cannot continue the replica of "${partition}": at offset ${offset}, ${what}. ` +
-      "`apply` is not deterministic, the replicas run different code, or `snapshot` and `restore` do not reproduce the state; " +
-      `correct that, and start this one without its state${advice}`,
+      "`apply` is not deterministic, the code has changed without a new version, or `snapshot` and `restore` do not reproduce " +
+      "the state; correct that. If the other replica's code is gone for good, let this code replay the commands, which can " +
+      `change their effects: carillon machine accept ${partition} ${version}`,
     { facts: { reason: "diverged", partition, offset } },
+  );
+  return new Interruption({ at: offset, version, error });
+}
+
+/** `begunBy`: the version that has recorded the exchange, if this replica applies the command under another. */
+export function otherExchange(
+  { partition, version }: Identity,
+  offset: number,
+  what: string,
+  begunBy?: number,
+): Interruption {
+  const advice = begunBy === undefined
+    ? ""
+    : `Version ${begunBy} has begun it, so start that code once, or keep its rules with \`earlierVersions\`. `;
+  const error = new CarillonError(
+    "corrupt",
+    `Cannot continue the replica of "${partition}": at offset ${offset}, ${what}. The other partitions may have acted on that, ` +
+      "so `apply` must repeat this command's exchanges, and do what they have promised. " +
+      `${advice}If no code can, correct the partitions' states after: carillon machine accept ${partition} ${version} --force`,
+    { facts: { reason: "diverged", partition, offset, ...begunBy !== undefined && { needs: begunBy } } },
+  );
+  return new Interruption({ at: offset, version: begunBy ?? version, error, isOpen: begunBy !== undefined });
+}
+
+export function notReproduced({ partition, version }: Identity, writer: number): CarillonError {
+  const advice = writer > version
+    ? `That is from version ${writer}, so deploy the old rules as version ${
+      writer + 1
+    }, with a \`restore\` for its items`
+    : "`restore` must replace the whole state, and other items need a new version";
+  return new CarillonError(
+    "corrupt",
+    `Cannot start a replica of "${partition}": after \`restore\`, \`snapshot\` lists other items than the snapshot has. ${advice}. ` +
+      `To continue with what \`restore\` has made of it: carillon machine accept ${partition} ${version}`,
+    { facts: { reason: "diverged", partition } },
+  );
+}
+
+/** It is only reported, since the replica continues once there is a snapshot. */
+export function lacksRules({ partition, version }: Identity, needs: number): CarillonError {
+  const code = needs === 0
+    ? "the code without a version, on this release of the package,"
+    : `version ${needs}`;
+  return new CarillonError(
+    "behind",
+    `Cannot continue "${partition}" with version ${version} yet: no snapshot has all commands that version ${needs} has completed. ` +
+      `Start ${code} until it has taken one, or a higher version that has its rules and \`earlierVersions: [${needs}]\`. ` +
+      "If that code is gone for good, let this code replay the commands, which can change their effects: " +
+      `carillon machine accept ${partition} ${version}`,
+    { retryable: true, facts: { partition, needs } },
+  );
+}
+
+export function newerRecord(partition: string, offset: number): CarillonError {
+  return new CarillonError(
+    "config",
+    `Cannot apply the command at offset ${offset} of "${partition}": a newer release has written it; upgrade this program's ` +
+      `package. If it was appended by mistake: carillon machine skip ${partition} ${offset}`,
+    { facts: { reason: "newer-format", partition, offset } },
   );
 }
 

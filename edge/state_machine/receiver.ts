@@ -99,8 +99,15 @@ export class Receiver {
         `the logs of ${name} were rolled back, and have another command's result in its place`,
       );
     } else if (error === undefined) call.receive(this.#partition, result);
-    else if (error === "too-large") call.fail(error, `the result of ${name} has over ${jsonBytesMax} bytes`);
-    else call.fail("unsupported-type", `the result of ${name} is not a JSON value; its replicas report why`);
+    else if (error === "skipped") {
+      call.outcome = call.terms.partitions.length === 1 ? "none" : "unknown";
+      call.fail("cancelled", `an operator has skipped it in ${name}`);
+    } else if (error === "too-large") {
+      call.fail(error, `the result of ${name} has over ${jsonBytesMax} bytes`);
+    } else {call.fail(
+        "unsupported-type",
+        `the result of ${name} is not a JSON value; its replicas report why`,
+      );}
   }
 
   /** The read is linearizable, so it also makes the client leave a node that is cut off. */

@@ -2,9 +2,11 @@
 import type { Log } from "../../services/api.ts";
 import { Hash } from "../../services/memory/hash.ts";
 import type { Logs } from "./api.ts";
+import { isNatural, type Note, parseNote } from "./notes.ts";
+import type { Twins } from "./twins.ts";
 
 export interface PartitionLogs {
-  /** Commands, and the values that other partitions send for them. */
+  /** Commands, the values that other partitions send for them, and the replicas' notes. */
   readonly commands: Log;
   /** One record for each record of `commands`, at the same offset. */
   readonly results: Log;
@@ -46,25 +48,54 @@ export interface ExchangeRecord {
   /** The number of the exchange within its command, from 0. */
   readonly round: number;
   readonly from: string;
+  /** Which of several commands with this `of` is meant. Absent means any. */
+  readonly twin?: number | undefined;
   readonly value?: unknown;
 }
 
 /** `newer`: it has a format version that this release does not know. */
-export type Parsed = CommandRecord | ExchangeRecord | { readonly kind: "malformed" | "newer" };
+export type Parsed = CommandRecord | ExchangeRecord | { readonly kind: "note"; readonly note: Note } | {
+  readonly kind: "malformed";
+} | { readonly kind: "newer" };
 
 export interface ResultRecord {
   /** That of the command. Absent for the other records. */
   readonly id?: string;
   readonly result?: unknown;
   /** Why there is no result. */
-  readonly error?: "malformed" | "too-large" | "unsupported-type";
+  readonly error?: "malformed" | "too-large" | "unsupported-type" | "skipped";
+  /** The rules under which the command was completed. Absent means 0. */
+  readonly version?: number;
+  /** With a version: the digest of what the command has given to its exchanges. */
+  readonly sent?: string;
 }
 
 export interface Notice {
   /** The command that a replica cannot finish. */
   readonly offset: number;
   readonly message: string;
+  /** Replicas of 0.3.0 write none of the following. */
+  readonly reason?: NoticeReason;
+  /** That of the replica. */
+  readonly version?: number;
+  /** For `version`: the rules that the replica lacks. */
+  readonly needs?: number;
+  /** For `exchange`: the partitions that it waits for. */
+  readonly partitions?: readonly string[];
 }
+
+export type NoticeReason =
+  | "machine-failed"
+  | "diverged"
+  | "rolled-back"
+  | "newer-format"
+  | "failed"
+  | "stopped"
+  | "exchange"
+  | "version"
+  | "snapshot-failed"
+  | "restoring"
+  | "decision";
 
 /** The arguments `command`, `value` and `result` of these functions are JSON text. */
 export function commandRecord(
@@ -76,12 +107,18 @@ export function commandRecord(
   return `{"id":${JSON.stringify(id)}${field("partitions", shared)}${field("command", command)}}`;
 }
 
-export function exchangeRecord({ kind, of, round, from }: ExchangeRecord, value?: string): string {
-  return `${JSON.stringify({ kind, of, round, from }).slice(0, -1)}${field("value", value)}}`;
+export function exchangeRecord({ kind, of, round, from, twin }: ExchangeRecord, value?: string): string {
+  return `${JSON.stringify({ kind, of, round, from, twin }).slice(0, -1)}${field("value", value)}}`;
 }
 
-export function resultRecord(id: string, result: string | undefined): string {
-  return `{"id":${JSON.stringify(id)}${field("result", result)}}`;
+/** Without a version, it is the text that replicas of 0.3.0 compare with theirs. */
+export function resultRecord(
+  { id, version, sent }: { readonly id: string; readonly version: number; readonly sent: string },
+  name: "result" | "error",
+  result: string | undefined,
+): string {
+  const rules = version === 0 ? "" : `,"version":${version}${sent === "" ? "" : `,"sent":"${sent}"`}`;
+  return `{"id":${JSON.stringify(id)}${field(name, result)}${rules}}`;
 }
 
 function field(name: string, json: string | undefined): string {
@@ -90,8 +127,15 @@ function field(name: string, json: string | undefined): string {
 
 /** Any client may append to the log, so nothing is assumed. */
 export function parseRecord(text: string): Parsed {
-  const { v = 1, kind = "command", id, partitions, command, of, round, from, value } = parseObject(text);
-  if (typeof v === "number" && v > 1) return { kind: "newer" };
+  const fields = parseObject(text);
+  const { v = 1, kind = "command", id, partitions, command, of, round, from, twin, value } = fields;
+  if (typeof v === "number" && v > 2) return { kind: "newer" };
+  const note = v === 2 || kind === "value" && of === "" && round === 0 && from === "-"
+    ? parseNote(fields)
+    : null;
+  if (note !== null) return { kind: "note", note };
+  // Format 2 has only notes.
+  if (typeof v === "number" && v > 1) return { kind: "malformed" };
   if (kind === "command" && typeof id === "string" && id.length <= 100) {
     if (partitions === undefined) return { kind, id, command };
     if (Array.isArray(partitions) && partitions.every(isPartitionName)) {
@@ -100,7 +144,7 @@ export function parseRecord(text: string): Parsed {
   }
   const isExchange = kind === "value" || kind === "ask";
   if (isExchange && typeof of === "string" && typeof round === "number" && isPartitionName(from)) {
-    return { kind, of, round, from, value };
+    return { kind, of, round, from, value, ...isNatural(twin) && { twin } };
   }
   return { kind: "malformed" };
 }
@@ -132,4 +176,21 @@ export interface Progress {
   readonly bytes: number;
   /** The digest of the record before `next`. If the log has another record there, the state is from another history. */
   readonly last: string;
+  /** The version of the last command or `switch`. Like the following numbers, it is 0 if absent. */
+  readonly rules?: number;
+  /** The highest version that has asked for a snapshot since then. */
+  readonly wanted?: number;
+  /** The offset after the last command that was skipped, or had another version than `rules`. Only its result tells that. */
+  readonly unpredicted?: number;
+  readonly twins?: Twins;
+}
+
+export function isProgress(value: unknown): value is Progress {
+  if (typeof value !== "object" || value === null) return false;
+  const { next, bytes, last, rules = 0, wanted = 0, unpredicted = 0, twins = [] } = value as Record<
+    string,
+    unknown
+  >;
+  return [next, bytes, rules, wanted, unpredicted].every(isNatural) && typeof last === "string" &&
+    Array.isArray(twins) && twins.every((one) => Array.isArray(one) && typeof one[2] === "string");
 }

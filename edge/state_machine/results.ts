@@ -7,15 +7,30 @@ import type { LogInfo, LogPage, Version } from "../../services/api.ts";
 import { hasCode } from "../util/errors.ts";
 import { appendTexts, batchLength } from "./batches.ts";
 import { Condition, type Context, persistently } from "./context.ts";
-import { diverged, explainLoss, rolledBack } from "./failures.ts";
+import { diverged, explainLoss, Interruption, rolledBack } from "./failures.ts";
+import type { Statement } from "./notes.ts";
+import { type Outcome, parseOutcome } from "./outcomes.ts";
 import { parseObject } from "./records.ts";
+import { readLatest } from "./snapshots.ts";
+import { hasRules } from "./versions.ts";
 
 interface Pending {
   readonly text: string;
+  /** For a command of several partitions: the statement that it has no further exchange. */
+  readonly end: Statement | undefined;
+}
+
+export interface RecorderTerms {
+  /** An operator has accepted that the results before this offset may differ. */
+  readonly acceptedUntil: number;
+  /** Resolves when the log of commands has a statement on each of these. */
+  agree(ends: readonly Statement[]): Promise<void>;
+  /** Throws if another statement is known to apply. */
+  check(end: Statement): void;
 }
 
 /** A replica that lost the last race waits this long for the winner, so that usually only one appends. */
-const standbyMs = 100;
+export const standbyMs = 100;
 const pendingMax = 10_000;
 const pendingCharactersMax = 4 << 20;
 
@@ -30,9 +45,20 @@ export class ResultRecorder {
   /** The log has at least this many records at `#position`. */
   #recorded: number;
   #position: Version;
-  #isStandby = false;
+  #isStandby: boolean;
+  readonly #terms: RecorderTerms;
+  /** What a replay has read ahead. Retention has deleted the results from `from` up to `first`. */
+  #ahead: { readonly from: number; readonly first: number; readonly outcomes: readonly Outcome[] } = {
+    from: 0,
+    first: 0,
+    outcomes: [],
+  };
+  #uncompared = 0;
 
-  constructor(context: Context, from: number, { next, generation, position }: LogInfo) {
+  constructor(context: Context, from: number, { next, generation, position }: LogInfo, terms: RecorderTerms) {
+    // If a new replica disagrees with those that have been running, theirs should be the results that stand.
+    this.#isStandby = next > 0;
+    this.#terms = terms;
     this.#context = context;
     this.#changed = new Condition(context.signal);
     this.#generation = generation;
@@ -44,6 +70,16 @@ export class ResultRecorder {
   /** Whether another replica has been the first lately. */
   get isStandby(): boolean {
     return this.#isStandby;
+  }
+
+  /** The results before this offset are recorded, and are this replica's. */
+  get settled(): number {
+    return this.#first;
+  }
+
+  /** The offset after the last result that was deleted before this replica could compare it. */
+  get uncompared(): number {
+    return this.#uncompared;
   }
 
   get isFull(): boolean {
@@ -61,9 +97,23 @@ export class ResultRecorder {
     return offset < tail && (record?.offset !== offset || parseObject(record.text())["id"] === id);
   }
 
+  /** The outcome at an offset that has a result: null if that is deleted, and undefined before `readAhead`. */
+  outcomeAt(offset: number): Outcome | null | undefined {
+    const { from, first, outcomes } = this.#ahead;
+    return offset >= from && offset < first ? null : outcomes[offset - first];
+  }
+
+  async readAhead(from: number, signal: AbortSignal): Promise<void> {
+    const { records, next } = await this.#read(from, pendingMax, 0, signal);
+    const first = next - records.length;
+    if (next <= from) throw rolledBack(this.#context.partition, `its results end at offset ${next}`);
+    if (first > from) await this.#checkPredictable(from);
+    this.#ahead = { from, first, outcomes: records.map((record) => parseOutcome(record.text())) };
+  }
+
   /** Adds the result of the next offset. */
-  add(text: string): void {
-    this.#pending.push({ text });
+  add(text: string, end?: Statement): void {
+    this.#pending.push({ text, end });
     this.#characters += text.length;
     this.#changed.notify();
   }
@@ -75,6 +125,11 @@ export class ResultRecorder {
   /** Resolves when the log has all results so far, and they are this replica's. */
   settle(): Promise<void> {
     return this.#changed.until(() => this.#pending.length === 0);
+  }
+
+  untilSettled(next: number, signal?: AbortSignal): Promise<void> {
+    signal?.addEventListener("abort", this.#changed.notify, { once: true });
+    return this.#changed.until(() => this.#first >= next, signal);
   }
 
   /** Ends only with an error, such as the signal's reason. */
@@ -90,6 +145,10 @@ export class ResultRecorder {
   /** After a lost response, the repeated append is refused, and the replica compares its own results. */
   async #append(): Promise<void> {
     const batch = this.#pending.slice(0, batchLength(this.#pending));
+    // Another replica may be about to send a value that this one has left out. The log decides between them.
+    const ends = batch.filter(({ end }) => end !== undefined).map(({ end }) => end!);
+    if (ends.length > 0) await this.#terms.agree(ends);
+    for (const end of ends) this.#terms.check(end);
     const terms = { expect: this.#first, generation: this.#generation };
     const { ok, next, position } = await this.#request((options) =>
       appendTexts(this.#context.logs.results, batch, { ...options, ...terms })
@@ -105,27 +164,48 @@ export class ResultRecorder {
     MARK: mark?.("state machine: a standby takes over", next === this.#first);
     this.#isStandby = next > this.#first;
     // Retention has deleted the results before `start`.
+    if (start > this.#first) {
+      await this.#checkPredictable(this.#first);
+      this.#uncompared = start;
+    }
     this.#drop(start - this.#first);
     if (this.#first < start) return;
     const compared = records.slice(0, this.#pending.length);
     for (const [index, record] of compared.entries()) {
-      const [stored, own] = [record.text(), this.#pending[index]!.text];
+      if (record.offset < this.#terms.acceptedUntil) continue;
+      const [stored, { text: own, end }] = [record.text(), this.#pending[index]!];
       if (stored !== own) await this.#explain(record.offset, stored, own);
+      else if (end !== undefined) this.#terms.check(end);
     }
     this.#drop(compared.length);
   }
 
+  /** Without their results, commands can be applied only if the notes tell their rules. A snapshot follows those where they do not. */
+  async #checkPredictable(from: number): Promise<void> {
+    const { unpredicted = 0, rules = 0 } = (await readLatest(this.#context)).complete?.progress ?? {};
+    if (unpredicted > from) throw new Interruption({ at: unpredicted - 1, version: rules });
+  }
+
   /** Throws, unless the stored result is that of a lost command, which a replica has appended after a rollback. */
   async #explain(offset: number, stored: string, own: string): Promise<void> {
-    const { partition, logs: { commands, results } } = this.#context;
-    const { id } = parseObject(own);
-    if (id === parseObject(stored)["id"]) {
-      throw diverged(
-        partition,
-        offset,
-        `it has computed ${excerpt(own)}, and another replica ${excerpt(stored)}`,
-        `. If the other was wrong, delete its results: carillon log trim ${results.name} ${this.#recorded}`,
-      );
+    const { partition, logs: { commands } } = this.#context;
+    const [{ id, version }, first] = [parseOutcome(own), parseOutcome(stored)];
+    // Other records change no state, so a foreign record in place of their result is harmless.
+    if (id === undefined && first.id === undefined) return;
+    if (id === first.id) {
+      if (first.isSkipped) throw new Interruption({ at: -1, version });
+      if (first.version === version) {
+        throw diverged(
+          this.#context,
+          offset,
+          `it has computed ${excerpt(own)}, and another replica ${excerpt(stored)}`,
+        );
+      }
+      MARK: mark?.("state machine: another version has completed a command first");
+      throw new Interruption({
+        at: hasRules(this.#context, first.version) ? -1 : offset,
+        version: first.version,
+      });
     }
     MARK: mark?.("state machine: a replica finds the result of another command");
     const page = await this.#request((options) => commands.read({ ...options, from: offset, limit: 1 }))

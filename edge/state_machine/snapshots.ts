@@ -4,11 +4,15 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
-import type { LogRecord } from "../../services/api.ts";
+import type { LogPage, LogReadOptions, LogRecord } from "../../services/api.ts";
+import { hasCode } from "../util/errors.ts";
 import { randomId } from "../util/timer.ts";
+import type { Items } from "./api.ts";
 import { type Context, persistently } from "./context.ts";
 import { unusableLogs } from "./failures.ts";
-import { parseObject, type Progress } from "./records.ts";
+import { chunksOf, StateDigest } from "./items.ts";
+import { isNatural } from "./notes.ts";
+import { isProgress, parseObject, type Progress } from "./records.ts";
 
 /** A complete snapshot. Its chunks are in the records between `first` and `end`, which have none. */
 export interface Manifest {
@@ -17,17 +21,30 @@ export interface Manifest {
   readonly end: number;
   readonly bytes: number;
   readonly progress: Progress;
+  /** That of the machine which has listed the items. Absent means 0. */
+  readonly version?: number;
+  /** The digest of the items, if the machine has a version or this is the initial state. */
+  readonly digest?: string;
+}
+
+/** An operator's decision; see `acceptReplay`. */
+export interface Acceptance {
+  readonly version: number;
+  readonly until: number;
+  readonly force: boolean;
 }
 
 interface Header {
-  readonly v: 1;
+  /** Empty in a record that belongs to no snapshot. */
   readonly writer: string;
   readonly complete: Manifest | null;
+  readonly accepted?: Acceptance | undefined;
 }
 
 /** The end of the log. */
 export interface Latest {
   readonly complete: Manifest | null;
+  readonly accepted?: Acceptance | undefined;
   readonly next: number;
   /** Set if a writer has begun another snapshot, with the time of its last record. */
   readonly unfinished: { readonly writer: string; readonly atMs: number | undefined } | null;
@@ -35,17 +52,34 @@ export interface Latest {
 
 const newline = 10;
 
-export async function readLatest(context: Context): Promise<Latest> {
-  const { snapshots } = context.logs;
-  const { records: [record], next } = await persistently(
-    context,
-    // Its time is compared with that of a command, which is raw.
-    (options) => snapshots.read({ ...options, from: "tail-1", rawTimes: true }),
+export function readLatest(context: Context): Promise<Latest> {
+  const { partition, logs: { snapshots } } = context;
+  return findLatest(
+    partition,
+    (terms) => persistently(context, (options) => snapshots.read({ ...options, ...terms })),
   );
-  if (record === undefined) return { complete: null, next, unfinished: null };
-  const [{ writer, complete }] = parse(context, record);
-  const unfinished = complete?.end === record.offset ? null : { writer, atMs: record.appendedAtMs };
-  return { complete, next, unfinished };
+}
+
+/** Passes records that another program has appended. */
+export async function findLatest(
+  partition: string,
+  read: (terms: LogReadOptions) => Promise<LogPage>,
+): Promise<Latest> {
+  // Its time is compared with that of a command, which is raw.
+  const { records, next } = await read({ from: "tail-1", rawTimes: true });
+  for (let record = records[0]; record !== undefined;) {
+    const { offset, appendedAtMs: atMs } = record;
+    const [header] = parse(partition, record);
+    if (header !== undefined) {
+      const { writer, complete, accepted } = header;
+      const isOver = writer === "" || complete?.end === offset || offset < next - 1;
+      return { complete, accepted, next, unfinished: isOver ? null : { writer, atMs } };
+    }
+    const page: LogPage = await read({ from: Math.max(0, offset - 1), limit: 1, clamp: true });
+    if (page.tail > next) return findLatest(partition, read);
+    record = page.records.find((earlier) => earlier.offset < offset);
+  }
+  return { complete: null, next, unfinished: null };
 }
 
 /** Throws `trimmed` if a newer snapshot has replaced this one meanwhile. */
@@ -62,7 +96,7 @@ export async function* readChunks(context: Context, manifest: Manifest): AsyncGe
   for (let offset = manifest.first + 1, reading = read(offset); offset < manifest.end; offset++) {
     const { records: [record] } = await reading;
     if (offset + 1 < manifest.end) reading = read(offset + 1);
-    const [header, chunk] = record === undefined ? [] : parse(context, record);
+    const [header, chunk] = record === undefined ? [] : parse(context.partition, record);
     if (header?.writer !== manifest.writer) break;
     bytes += chunk!.byteLength;
     yield chunk!;
@@ -76,40 +110,75 @@ export async function* readChunks(context: Context, manifest: Manifest): AsyncGe
 export class SnapshotWriter {
   readonly id: string;
   readonly #context: Context;
-  readonly #previous: Manifest | null;
+  readonly #previous: Pick<Header, "complete" | "accepted">;
   readonly #first: number;
+  readonly #progress: Progress;
+  readonly #digest: StateDigest | undefined;
   #next: number;
   #bytes = 0;
 
-  constructor(context: Context, { complete, next }: Latest) {
+  constructor(context: Context, { complete, accepted, next }: Latest, progress: Progress) {
     this.id = randomId(context.platform);
     this.#context = context;
-    this.#previous = complete;
+    this.#previous = { complete, accepted };
     this.#first = this.#next = next;
+    this.#progress = progress;
+    this.#digest = context.version > 0 || progress.next === 0 ? new StateDigest() : undefined;
   }
 
-  begin(): Promise<void> {
-    return this.#append(this.#previous, new Uint8Array());
+  /** Resolves to false if another replica has begun at the same moment. */
+  begin(): Promise<boolean> {
+    return this.#append({}).then(
+      () => true,
+      (error: unknown) => !hasCode(error, "unexpected-offset") && Promise.reject(error),
+    );
   }
 
-  async write(chunk: Uint8Array): Promise<void> {
-    await this.#append(this.#previous, chunk);
+  async write(items: Items<unknown>, onListed: () => void): Promise<void> {
+    // The next chunk is encoded while the previous one is sent.
+    let writing: Promise<void> = Promise.resolve();
+    try {
+      for await (const chunk of chunksOf(items, onListed, this.#digest)) {
+        await writing;
+        (writing = this.#writeChunk(chunk)).catch(() => {});
+      }
+    } finally {
+      await writing;
+    }
+  }
+
+  async complete(): Promise<Manifest> {
+    const complete: Manifest = {
+      writer: this.id,
+      first: this.#first,
+      end: this.#next,
+      bytes: this.#bytes,
+      progress: this.#progress,
+      version: this.#context.version,
+      ...this.#digest && { digest: this.#digest.text },
+    };
+    const { accepted } = this.#previous;
+    const isNeeded = accepted !== undefined && this.#progress.next < accepted.until + Number(accepted.force);
+    await this.#append({ complete, accepted: isNeeded ? accepted : undefined });
+    return complete;
+  }
+
+  /** Best effort: it spares the next writer its wait. */
+  async abandon(): Promise<void> {
+    const record = snapshotRecord({ ...this.#previous, writer: "" });
+    await this.#context.logs.snapshots.append(record, { expect: this.#next, timeoutMs: 1_000 }).catch(
+      () => {},
+    );
+  }
+
+  async #writeChunk(chunk: Uint8Array): Promise<void> {
+    await this.#append({}, chunk);
     this.#bytes += chunk.byteLength;
     MARK: mark?.("state machine: a chunk is written");
   }
 
-  async complete(progress: Progress): Promise<Manifest> {
-    const manifest = { writer: this.id, first: this.#first, end: this.#next, bytes: this.#bytes, progress };
-    await this.#append(manifest, new Uint8Array());
-    return manifest;
-  }
-
-  async #append(complete: Manifest | null, chunk: Uint8Array): Promise<void> {
-    const header: Header = { v: 1, writer: this.id, complete };
-    const line = new TextEncoder().encode(`${JSON.stringify(header)}\n`);
-    const bytes = new Uint8Array(line.byteLength + chunk.byteLength);
-    bytes.set(line);
-    bytes.set(chunk, line.byteLength);
+  async #append(changes: Partial<Header>, chunk?: Uint8Array): Promise<void> {
+    const bytes = snapshotRecord({ writer: this.id, ...this.#previous, ...changes }, chunk);
     const { partition, logs: { snapshots } } = this.#context;
     const terms = { expect: this.#next, idempotencyKey: `snapshot ${this.id} ${this.#next}` };
     const { ok } = await persistently(
@@ -124,19 +193,34 @@ export class SnapshotWriter {
   }
 }
 
-function parse({ partition }: Context, record: LogRecord): [Header, Uint8Array] {
+/** Replicas of 0.3.0 refuse format 2, and so never continue from a state that has a version. */
+export function snapshotRecord(header: Header, chunk: Uint8Array = new Uint8Array()): Uint8Array {
+  const { version = 0, progress } = header.complete ?? {};
+  const v = version > 0 || (progress?.rules ?? 0) > 0 ? 2 : 1;
+  const line = new TextEncoder().encode(`${JSON.stringify({ v, ...header })}\n`);
+  const bytes = new Uint8Array(line.byteLength + chunk.byteLength);
+  bytes.set(line);
+  bytes.set(chunk, line.byteLength);
+  return bytes;
+}
+
+/** Empty if the record is not part of a snapshot. */
+function parse(partition: string, record: LogRecord): [Header, Uint8Array] | [] {
   const bytes = record.bytes();
   const end = bytes.indexOf(newline);
   const header = parseObject(new TextDecoder().decode(bytes.subarray(0, Math.max(0, end))));
-  if (header["v"] === 1) return [header as unknown as Header, bytes.subarray(end + 1)];
-  if (typeof header["v"] === "number") {
+  const { v, writer, complete, accepted } = header as Partial<Header & { v: unknown }>;
+  if (typeof v === "number" && v > 2) {
     throw new CarillonError(
       "config",
       `Cannot read the snapshot of "${partition}": a newer release has written it; upgrade this program's package`,
+      { facts: { reason: "newer-format", partition } },
     );
   }
-  throw unusableLogs(
-    partition,
-    `record ${record.offset} of "${partition}/snapshots" is not part of a snapshot`,
-  );
+  const isValid = (v === 1 || v === 2) && typeof writer === "string" &&
+    (complete === null ||
+      isProgress(complete?.progress) &&
+        [complete.first, complete.end, complete.version ?? 0].every(isNatural)) &&
+    (accepted === undefined || isNatural(accepted?.until) && typeof accepted.force === "boolean");
+  return isValid ? [header as unknown as Header, bytes.subarray(end + 1)] : [];
 }

@@ -4,8 +4,8 @@ import { mark } from "../../core/mark.ts";
 import { sleep } from "../../services/call/activities.ts";
 import { hasCode } from "../util/errors.ts";
 import type { Machine } from "./api.ts";
-import type { Context } from "./context.ts";
-import { chunksOf } from "./items.ts";
+import { type Context, postNotice } from "./context.ts";
+import { listItems } from "./items.ts";
 import type { Progress } from "./records.ts";
 import { type Latest, type Manifest, readLatest, SnapshotWriter } from "./snapshots.ts";
 
@@ -13,6 +13,10 @@ import { type Latest, type Manifest, readLatest, SnapshotWriter } from "./snapsh
 export interface Snapshotted {
   readonly machine: Machine;
   readonly snapshotEvery: number | undefined;
+  /** Overrides how long another writer may be silent. */
+  readonly abandonedMs?: number;
+  /** Called when a snapshot is complete, before the logs are trimmed. */
+  onComplete?(manifest: Manifest, previous: Manifest | null): Promise<void>;
   /** Resolves to the state's progress once its results are recorded, so that no diverged state becomes a snapshot. */
   settle(): Promise<Progress>;
   /** Throws unless the log still has the last command of that state. */
@@ -34,6 +38,8 @@ const intervalBytesMin = 4 << 20;
 const leaderFactor = 1.25;
 /** A writer that has appended nothing for this long is taken for dead. */
 const abandonedMs = 30_000;
+/** Another replica waits for this snapshot, and would give up first. */
+const urgentFactor = 0.2;
 const recheckMs = 1_000;
 
 export class Snapshotter {
@@ -48,19 +54,25 @@ export class Snapshotter {
   /** The end of the log when this replica first saw it there, by the monotonic clock. */
   #seen = { next: -1, atMs: 0 };
   /** Doubles whenever this replica is fenced off, or two slow writers would stop each other for ever. */
-  #abandonedMs = abandonedMs;
+  #abandonedMs: number;
   #lastWriter = "";
   #requests: Request[] = [];
+  /** A snapshot should have the records before this offset, although no caller waits for it. */
+  #wanted = -1;
+  /** Settles when the machine is no longer read. */
+  #listing: Promise<unknown> | null = null;
 
   constructor(context: Context, replica: Snapshotted, known: Manifest | null) {
     this.#context = context;
     this.#replica = replica;
     this.#known = known;
+    this.#abandonedMs = replica.abandonedMs ?? abandonedMs;
   }
 
   isDue(now: Extent, isStandby: boolean): boolean {
-    if (this.#busy !== null) return false;
-    if (this.#requests.length > 0) return true;
+    if (this.#busy !== null || this.#listing !== null) return false;
+    if (this.#isWanted && this.#wanted <= now.next) return true;
+    if (this.#requests.length > 0 && this.#requests.some(({ next }) => next <= now.next)) return true;
     const { snapshotEvery } = this.#replica;
     const unit = snapshotEvery === undefined ? "bytes" : "next";
     const interval = snapshotEvery ?? Math.max(intervalBytesMin, this.#known?.bytes ?? 0);
@@ -78,6 +90,23 @@ export class Snapshotter {
     return done;
   }
 
+  /** Like `request`, but a failure is reported. */
+  want(next: number): void {
+    this.#wanted = Math.max(this.#wanted, next);
+  }
+
+  /** Lets other work read the machine, unless a snapshot does. It resolves when commands may continue. `work` must not throw. */
+  share(work: (resume: () => void) => Promise<void>): Promise<void> {
+    if (this.#listing !== null) return Promise.resolve();
+    return new Promise((resume) => {
+      this.#listing = work(resume).finally(() => {
+        this.#listing = null;
+        resume();
+        this.#replica.wake();
+      });
+    });
+  }
+
   /**
    * Call it between two commands, if `isDue`. It resolves when commands may continue, and the snapshot is completed in the
    * background. `timeMs` is that of the latest command.
@@ -88,16 +117,25 @@ export class Snapshotter {
     if (!this.isDue(now, isStandby)) return;
     if (this.#isBeingWritten(latest, timeMs)) return this.#wait();
     const progress = await this.#replica.settle();
-    await new Promise<void>((resume) => {
+    await this.share((resume) => {
       const written = this.#write(latest, progress, resume).catch((error) => this.#onFailure(error, now));
-      this.#occupy(written.finally(resume));
+      this.#occupy(
+        written.then(async (manifest) => manifest && await this.#conclude(manifest, latest.complete)).catch((
+          error,
+        ) => this.#onFailure(error, now)),
+      );
+      return written.then(() => {});
     });
   }
 
   /** Call it once the signal has aborted. It resolves when the machine is no longer read. */
   async close(reason: unknown): Promise<void> {
-    await this.#busy;
+    await Promise.all([this.#busy, this.#listing]);
     for (const { reject } of this.#requests.splice(0)) reject(reason);
+  }
+
+  get #isWanted(): boolean {
+    return this.#wanted > (this.#known?.progress.next ?? -1);
   }
 
   #isBeingWritten({ unfinished, next }: Latest, timeMs: number | undefined): boolean {
@@ -106,40 +144,31 @@ export class Snapshotter {
     if (this.#seen.next !== next) this.#seen = { next, atMs: now };
     // The cluster's times also work for a replica that restarts often.
     const byCluster = timeMs === undefined || unfinished.atMs === undefined ? 0 : timeMs - unfinished.atMs;
-    const isAlive = Math.max(now - this.#seen.atMs, byCluster) < this.#abandonedMs;
+    const isAlive =
+      Math.max(now - this.#seen.atMs, byCluster) < this.#abandonedMs * (this.#isWanted ? urgentFactor : 1);
     MARK: mark?.("state machine: an abandoned snapshot is replaced", !isAlive);
     return isAlive;
   }
 
-  async #write(latest: Latest, progress: Progress, resume: () => void): Promise<void> {
-    const writer = new SnapshotWriter(this.#context, latest);
+  async #write(latest: Latest, progress: Progress, resume: () => void): Promise<Manifest | undefined> {
+    const writer = new SnapshotWriter(this.#context, latest, progress);
     this.#lastWriter = writer.id;
+    if (!await writer.begin()) return undefined;
     try {
-      await writer.begin();
+      await writer.write(await listItems(this.#replica.machine, resume), resume);
     } catch (error) {
-      // Another replica has begun at the same moment.
-      if (hasCode(error, "unexpected-offset")) return;
+      if (!hasCode(error, "unexpected-offset")) await writer.abandon();
       throw error;
     }
-    const items = await this.#replica.machine.snapshot({ resume });
-    if (
-      typeof items !== "object" || items === null ||
-      !(Symbol.iterator in items || Symbol.asyncIterator in items)
-    ) {
-      throw new CarillonError("bad-request", "`snapshot` must return an iterable of items, such as [state]");
-    }
-    // The next chunk is encoded while the previous one is sent.
-    let writing: Promise<void> = Promise.resolve();
-    for await (const chunk of chunksOf(items instanceof Uint8Array ? [items] : items, resume)) {
-      await writing;
-      (writing = writer.write(chunk)).catch(() => {});
-    }
-    await writing;
     // A later rollback that loses these commands also loses the chunks, and then the last append is refused.
     await this.#replica.verify(progress);
-    const manifest = await writer.complete(progress);
+    return await writer.complete();
+  }
+
+  async #conclude(manifest: Manifest, previous: Manifest | null): Promise<void> {
     MARK: mark?.("state machine: a snapshot is complete");
-    await this.#trim(manifest, latest.complete);
+    await this.#replica.onComplete?.(manifest, previous);
+    await this.#trim(manifest, previous);
     this.#learn(manifest);
   }
 
@@ -159,17 +188,18 @@ export class Snapshotter {
     MARK: mark?.("state machine: the logs are trimmed");
   }
 
-  #onFailure(error: unknown, now: Extent): void {
+  #onFailure(error: unknown, now: Extent): undefined {
     const { partition, signal, report } = this.#context;
     if (signal.aborted) return;
     if (hasCode(error, "unexpected-offset")) return void (this.#abandonedMs *= 2);
-    this.#failedAt = now;
+    [this.#failedAt, this.#wanted] = [now, -1];
     const failure = new CarillonError(
       error instanceof CarillonError ? error.code : "internal",
       `Cannot take a snapshot of "${partition}": ${error instanceof Error ? error.message : error}. ` +
         "The replica continues, and its log grows until a snapshot succeeds",
       { cause: error, facts: { partition } },
     );
+    void postNotice(this.#context, { offset: now.next, message: failure.message, reason: "snapshot-failed" });
     if (this.#requests.length === 0) report(failure);
     for (const { reject } of this.#requests.splice(0)) reject(failure);
   }

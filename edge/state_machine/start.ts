@@ -1,27 +1,57 @@
-/** Finds the point from which a replica applies commands: its own cursor, the newest snapshot, or the beginning. */
+/** Finds the point from which a replica applies commands: its own cursor, the newest snapshot, or the initial state. */
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import type { Log, LogInfo, LogSettings } from "../../services/api.ts";
 import { hasCode } from "../util/errors.ts";
+import { warnOnce } from "../util/warnings.ts";
 import type { Machine } from "./api.ts";
 import type { History } from "./commands.ts";
-import { type Context, persistently } from "./context.ts";
-import { explainLoss, machineFailed, outrun, rolledBack, unusableLogs } from "./failures.ts";
-import { itemsOf } from "./items.ts";
-import { digestOf, parseObject, type Progress } from "./records.ts";
-import { type Manifest, readChunks, readLatest } from "./snapshots.ts";
+import { type Context, persistently, postNotice } from "./context.ts";
+import {
+  explainLoss,
+  Interruption,
+  machineFailed,
+  notReproduced,
+  outrun,
+  rolledBack,
+  unusableLogs,
+} from "./failures.ts";
+import { saveInitialState } from "./initial_state.ts";
+import { digestOfItems, itemsOf, listItems } from "./items.ts";
+import { isNatural } from "./notes.ts";
+import { digestOf, isProgress, parseObject, type Progress } from "./records.ts";
+import { type Acceptance, type Latest, type Manifest, readChunks, readLatest } from "./snapshots.ts";
 
 /** A state, and the history that it belongs to. */
-export interface Cursor extends Progress, History {}
+export interface Cursor extends Progress, History {
+  /** That of the machine which has saved the state. Absent means 0. */
+  readonly version?: number;
+}
+
+export interface Origin {
+  /** The cursor of the machine's state, unless it has none that can be continued. */
+  readonly own: Cursor | null;
+  /** The machine has the state that its program has given it. */
+  readonly isFresh?: boolean;
+  /** The replica has stood by, and may now restore the snapshot of a higher version. */
+  readonly hasWaited?: boolean;
+  /** The replicas of a higher version seem to be gone. */
+  readonly takesOver?: boolean;
+}
 
 export interface Start {
   readonly cursor: Cursor;
   readonly snapshot: Manifest | null;
   readonly results: LogInfo;
-  /** The machine has been given a snapshot, which a durable one has yet to commit. */
+  /** The end of the log of commands. */
+  readonly tail: number;
+  /** An operator's decision for this replica's version. */
+  readonly accepted: Acceptance | undefined;
+  /** The state is that of a snapshot, which a durable machine has yet to commit. */
   readonly isRestored: boolean;
 }
 
+const heartbeatMs = 1_000;
 const restartsPerReport = 3;
 const beginning: Progress = { next: 0, bytes: 0, last: "" };
 
@@ -47,37 +77,41 @@ export async function ensureLogs({ logs, partition, signal }: Context): Promise<
 }
 
 export function formatCursor(partition: string, cursor: Cursor): string {
-  return JSON.stringify({ v: 1, partition, ...cursor });
+  return JSON.stringify({ v: cursor.version || cursor.rules ? 2 : 1, partition, ...cursor });
 }
 
 /** Throws `bad-cursor`. */
 export function parseCursor(partition: string, text: string): Cursor {
-  const { v, partition: own, next, bytes, last, generation, position } = parseObject(String(text));
-  const isValid = v === 1 && typeof next === "number" && typeof bytes === "number" &&
-    typeof last === "string" &&
-    typeof position === "string";
-  if (isValid && own === partition) {
-    return { next, bytes, last, position, generation: generation as number | undefined };
-  }
+  const { v, partition: own, ...cursor } = parseObject(String(text));
+  const isValid = (v === 1 || v === 2) && typeof cursor["position"] === "string" &&
+    isNatural(cursor["version"] ?? 0) && isProgress(cursor);
+  if (isValid && own === partition) return cursor as unknown as Cursor;
   const why = isValid ? `is that of "${own}"` : "is not one that `commit` was given";
   throw new CarillonError("bad-cursor", `Cannot serve "${partition}": the machine's cursor ${why}`);
 }
 
-/** `own`: the cursor of the machine's state, unless it has none that can be continued. */
-export async function start(context: Context, machine: Machine, own: Cursor | null): Promise<Start> {
-  const { logs, partition } = context;
-  const resumed = own !== null && await isContinued(context, own) ? own : null;
-  const [cursor, snapshot] = resumed === null
-    ? await load(context, machine)
-    : [resumed, (await readLatest(context)).complete];
-  const results = await persistently(context, (options) => logs.results.info(options));
+/** Throws an `Interruption` if the replica must stand by first. */
+export async function start(context: Context, machine: Machine, origin: Origin): Promise<Start> {
+  const { logs, partition, version } = context;
+  const { own } = origin;
+  // Nothing could check that this code understands the store of a higher version.
+  const isResumed = own !== null && await isContinued(context, own) && (own.version ?? 0) <= version;
+  const [cursor, latest] = isResumed
+    ? [own, await readLatest(context)]
+    : await load(context, machine, origin);
+  const [results, { next: tail }] = await Promise.all([
+    persistently(context, (options) => logs.results.info(options)),
+    persistently(context, (options) => logs.commands.info(options)),
+  ]);
   if (results.next < cursor.next) {
     throw unusableLogs(
       partition,
       `its results end at offset ${results.next}, and its state at ${cursor.next}`,
     );
   }
-  return { cursor, snapshot, results, isRestored: resumed === null && snapshot !== null };
+  const snapshot = latest.complete;
+  const accepted = latest.accepted?.version === version ? latest.accepted : undefined;
+  return { cursor, snapshot, results, tail, accepted, isRestored: !isResumed && snapshot !== null };
 }
 
 /** Throws `trimmed` if the log no longer reaches back to the state, and another error if it is not that state's log. */
@@ -114,28 +148,92 @@ async function isContinued(context: Context, own: Cursor): Promise<boolean> {
   return false;
 }
 
-async function load(context: Context, machine: Machine): Promise<[Cursor, Manifest | null]> {
-  const { partition } = context;
-  for (let { complete } = await readLatest(context), restarts = 0;;) {
+async function load(context: Context, machine: Machine, origin: Origin): Promise<[Cursor, Latest]> {
+  const { logs, partition, version } = context;
+  for (let latest = await readLatest(context), restarts = 0;;) {
+    const { complete } = latest;
+    const isFresh = origin.isFresh === true && restarts === 0;
     const progress = complete?.progress ?? beginning;
     try {
       const history = await verify(context, progress, undefined).catch((error: unknown) => {
         if (!hasCode(error, "compacted")) throw error;
         throw unusableLogs(partition, "its snapshot is from another history than its commands");
       });
-      if (complete !== null) await restore(context, machine, complete);
-      return [{ ...progress, ...history }, complete];
+      if (complete !== null) {
+        const writer = complete.version ?? 0;
+        if (writer > version && !origin.hasWaited) {
+          throw new Interruption({ at: progress.next - 1, version: writer });
+        }
+        await adopt(context, machine, complete, {
+          isFresh,
+          isAccepted: latest.accepted?.version === version,
+        });
+        return [{ ...progress, ...history }, latest];
+      }
+      if (!isFresh) throw new Interruption({ at: -1, version });
+      // Code without a version has begun this partition, and its replicas must be able to continue until the switch.
+      if (version > 0 && (await persistently(context, (options) => logs.results.info(options))).next > 0) {
+        latest = await readLatest(context);
+        if (latest.complete === null) return [{ ...beginning, ...history }, latest];
+        continue;
+      }
+      const initial = { ...beginning, rules: version };
+      const saved = await saveInitialState(context, machine, initial);
+      if (saved !== "lost") return [{ ...initial, ...history }, { ...latest, complete: saved }];
+      latest = await readLatest(context);
     } catch (error) {
       if (!hasCode(error, "trimmed")) throw error;
       MARK: mark?.("state machine: a snapshot is replaced while it is read");
-      const newer = (await readLatest(context)).complete;
-      if (newer?.writer === complete?.writer) {
+      latest = await readLatest(context);
+      if (latest.complete?.writer === complete?.writer) {
         throw unusableLogs(partition, `records that no snapshot replaces were trimmed (${error.message})`);
       }
-      complete = newer;
       if (++restarts % restartsPerReport === 0) context.report(outrun(partition, restarts));
     }
   }
+}
+
+/** Gives the machine the state of a snapshot, and checks that it has that state. */
+async function adopt(
+  context: Context,
+  machine: Machine,
+  manifest: Manifest,
+  { isFresh, isAccepted }: { readonly isFresh: boolean; readonly isAccepted: boolean },
+): Promise<void> {
+  const { partition, version } = context;
+  const { version: writer = 0, digest } = manifest;
+  const isReproduced = async (): Promise<boolean> => await digestOfItems(await listItems(machine)) === digest;
+  if (version === 0 && writer === 0) {
+    // Such a program may never have needed a correct `restore`, and its items may differ for equal states.
+    const isInitial = isFresh && digest !== undefined;
+    if (isInitial && await isReproduced().catch(() => false)) return;
+    await restore(context, machine, manifest);
+    if (isInitial && !await isReproduced().catch(() => true)) {
+      warnOnce(
+        `after \`restore\`, a replica of "${partition}" lists other items than the initial state had; \`restore\` must replace the whole state`,
+      );
+    }
+  } else if (writer < version) {
+    const stopHeartbeats = postHeartbeats(context, manifest.progress.next);
+    await restore(context, machine, manifest).finally(stopHeartbeats);
+  } else {
+    await restore(context, machine, manifest);
+    const fail = (error: unknown): Promise<never> =>
+      Promise.reject(machineFailed(partition, "`snapshot`", error));
+    if (!isAccepted && !await isReproduced().catch(fail)) throw notReproduced(context, writer);
+  }
+}
+
+/** Keeps the replicas that have yielded from taking over again during a long restore. Returns a function that ends it. */
+function postHeartbeats(context: Context, offset: number): () => void {
+  const { partition, version, platform: { clock } } = context;
+  const message = `A replica of "${partition}" is restoring a snapshot, to continue with version ${version}`;
+  const beat = (): void => {
+    void postNotice(context, { offset, message, reason: "restoring" });
+    cancel = clock.after(heartbeatMs, beat);
+  };
+  let cancel = clock.after(heartbeatMs, beat);
+  return () => cancel();
 }
 
 async function restore(context: Context, machine: Machine, manifest: Manifest): Promise<void> {
@@ -156,7 +254,7 @@ async function restore(context: Context, machine: Machine, manifest: Manifest): 
     return { next: () => items.next() };
   };
   try {
-    await machine.restore({ [Symbol.asyncIterator]: iterate });
+    await machine.restore({ [Symbol.asyncIterator]: iterate }, manifest.version ?? 0);
     if (!(await items.next()).done) throw new Error("it has returned before the last item; use `for await`");
   } catch (error) {
     const isMisused = error instanceof TypeError && !isIterated;

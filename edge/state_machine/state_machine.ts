@@ -7,6 +7,7 @@ import { checkOptions, warnOnce } from "../util/warnings.ts";
 import type * as api from "./api.ts";
 import { Call } from "./call.ts";
 import { toLimitedJson } from "./json.ts";
+import { isNatural } from "./notes.ts";
 import { Receiver } from "./receiver.ts";
 import {
   commandRecord,
@@ -21,8 +22,12 @@ import { Sender } from "./sender.ts";
 
 const defaultTimeoutMs = 10_000;
 const timeoutMsMax = 600_000;
+const abandonAfterMs = 1_000;
 const commandOptions = { signal: true, timeoutMs: true, idempotencyKey: true } as const;
 const serveOptions = { signal: true, snapshotEvery: true, onError: true } as const;
+const withoutVersion =
+  "a state machine has no positive integer as its `version`, so changed code would replay old commands under new rules. " +
+  "Add `version: 1, earlierVersions: [0]` before you change it; see docs/building/state-machines.md";
 /** A second replica would apply commands to a state that has them already, or mix the states of two partitions. */
 const served = new WeakSet<object>();
 
@@ -84,14 +89,21 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
     if (snapshotEvery !== undefined && !(Number.isInteger(snapshotEvery) && snapshotEvery > 0)) {
       refuse(`${what}: snapshotEvery must be a number of commands, at least 1`);
     }
-    const context = { carillon: this.#carillon, partition, logs, platform: this.#platform, report: onError };
+    const version = versionOf(machine as api.Machine);
+    if (version === 0) warnOnce(withoutVersion);
+    const context = {
+      carillon: this.#carillon,
+      partition,
+      version,
+      earlierVersions: [...machine.earlierVersions ?? []],
+      logs,
+      platform: this.#platform,
+      report: onError,
+    };
     served.add(machine);
-    try {
-      return await startReplica(context, machine as api.Machine, { snapshotEvery, signal });
-    } catch (error) {
-      served.delete(machine);
-      throw error;
-    }
+    const starting = startReplica(context, machine as api.Machine, { snapshotEvery, signal });
+    starting.catch(() => served.delete(machine));
+    return await (signal === undefined ? starting : unlessAbandoned(starting, signal, this.#platform, what));
   }
 
   call(partition: string, command: Command, options?: api.CommandOptions): Promise<Result>;
@@ -156,6 +168,34 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
   }
 }
 
+/** An aborted start usually ends by itself, and has then left the machine alone. This ends one in which the machine hangs. */
+function unlessAbandoned(
+  starting: Promise<api.Replica>,
+  signal: AbortSignal,
+  { clock }: Platform,
+  what: string,
+): Promise<api.Replica> {
+  return new Promise((resolve, reject) => {
+    let cancel = (): void => {};
+    const onAbort = (): void => {
+      cancel = clock.after(abandonAfterMs, () => {
+        starting.then(({ done }) => done).catch(() => {});
+        reject(
+          new CarillonError(
+            "cancelled",
+            `Cannot ${what}: it was cancelled, and a method of the machine may still be running`,
+          ),
+        );
+      });
+    };
+    signal.addEventListener("abort", onAbort);
+    starting.then(resolve, reject).finally(() => {
+      cancel();
+      signal.removeEventListener("abort", onAbort);
+    });
+  });
+}
+
 function checkMachine(machine: api.Machine, what: string): void {
   const missing = (["apply", "snapshot", "restore"] as const).find((name) =>
     typeof machine?.[name] !== "function"
@@ -166,6 +206,13 @@ function checkMachine(machine: api.Machine, what: string): void {
     }
     if (machine instanceof Promise) refuse(`${what}: the machine is a promise; await it`);
     refuse(`${what}: the machine has no function \`${missing}\``);
+  }
+  const { earlierVersions = [] } = machine;
+  if (
+    !Array.isArray(earlierVersions) ||
+    !earlierVersions.every((one) => isNatural(one) && one < versionOf(machine))
+  ) {
+    refuse(`${what}: \`earlierVersions\` must list integers from 0 that are below the machine's \`version\``);
   }
   if ("cursor" in machine !== (typeof machine.commit === "function")) {
     refuse(
@@ -184,6 +231,11 @@ function checkMachine(machine: api.Machine, what: string): void {
       `${what}: this machine has been served before, and each replica needs its own state; create a new one`,
     );
   }
+}
+
+/** A machine that was written for 0.3.0 may use the name for something else, so another value is not refused. */
+function versionOf({ version }: api.Machine): number {
+  return isNatural(version) ? version : 0;
 }
 
 /** A missing command would be stored for good, and most likely make `apply` throw at every replica. */

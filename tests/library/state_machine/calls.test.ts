@@ -65,7 +65,7 @@ test("each partition stores only its own command, and exchanged values reach all
   );
   expect(results).toEqual({ "a/m": all, "b/m": all, "c/m": all });
   const { records } = await cluster.node("nb").log("b/m/commands").read();
-  expect(records.length).toBe(3);
+  expect(records.filter((record) => !record.text().startsWith('{"note"')).length).toBe(3);
   expect(records.map((record) => record.text()).join()).not.toContain("of a");
 });
 

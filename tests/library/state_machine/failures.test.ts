@@ -53,24 +53,23 @@ test("an `apply` that throws stops its replica, commits nothing of it, and is ap
   expect(repaired.list).toEqual(["good", "bad", "next"]);
 });
 
-test("a replica with another result stops before it commits or takes a snapshot, and the printed command lets it start", async () => {
+test("a replica with another result stops before it commits or takes a snapshot", async () => {
   await using cluster = await startNode();
   using process = new Process(cluster.node("n1"));
-  await process.serve("a/m", listing());
+  const { replica } = await process.serve("a/m", listing());
   await process.callAll("a/m", 3);
-  const store: Store = { cursor: null, list: ["stray"] };
-  const error = await errorOf(await process.serve("a/m", durable(store), { snapshotEvery: 1 }));
+  await replica.stop();
+  const snapshots = async () => (await cluster.node("n1").log("a/m/snapshots").info()).next;
+  const before = await snapshots();
+  const store: Store = { cursor: null, list: [] };
+  const error = await errorOf(
+    await process.serve("a/m", { ...durable(store), apply: () => 2 }, { snapshotEvery: 1 }),
+  );
   expect(error).toMatchObject({ code: "corrupt", facts: { reason: "diverged", offset: 0 } });
   expect(error.message).toMatch(/it has computed \{.*"result":2\}, and another replica \{.*"result":1\}/);
-  expect([store.cursor, (await cluster.node("n1").log("a/m/snapshots").info()).next]).toEqual([null, 0]);
+  expect([store.cursor, await snapshots()]).toEqual([null, before]);
+  await process.serve("a/m", listing());
   expect(await process.machine.call("a/m", "next")).toBe(4);
-
-  expect(await cluster.carillon("n1", error.message.split("carillon ")[1]!.split(" "))).toMatchObject({
-    code: 0,
-  });
-  expect(await errorOf(await process.serve("a/m", listing(["stray"])))).toMatchObject({
-    facts: { offset: 3 },
-  });
 });
 
 test("a replica that would exchange another value than its peer stops", async () => {
@@ -85,7 +84,7 @@ test("a replica that would exchange another value than its peer stops", async ()
     apply: (_, { exchange }) => exchange("wrong").catch(() => "caught"),
   });
   expect((await errorOf(wrong)).message).toContain(
-    'it would send "b/m" another value than another replica has sent',
+    'it would send "wrong" to an exchange, and another replica has sent "right"',
   );
   await process.serve("b/m", listing());
   expect((await call)["b/m"]).toEqual({ "a/m": "right", "b/m": "right" });

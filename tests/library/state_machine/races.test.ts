@@ -77,7 +77,15 @@ function scene() {
   const stop = new AbortController();
   const reported: string[] = [];
   const report = ({ message }: Error) => reported.push(message);
-  const context = fake<Context>({ carillon, partition: "p", logs, platform, signal: stop.signal, report });
+  const context = fake<Context>({
+    carillon,
+    partition: "p",
+    version: 0,
+    logs,
+    platform,
+    signal: stop.signal,
+    report,
+  });
   const callOf = (terms: Partial<CallTerms> = {}) =>
     new Call(platform.clock, fake({ id: "c", partitions: ["p"], timeoutMs: 1_000, ...terms }));
   return { ...logs, clock, platform, carillon, stop, reported, context, callOf };
@@ -154,7 +162,7 @@ describe("a snapshot", () => {
 
   test("is not read with another writer's chunk, or in a newer format", async () => {
     const { context, snapshots } = scene();
-    snapshots.records = [rival, `${rival}x`, '{"v":2}\n'];
+    snapshots.records = [rival, `${rival}x`, '{"v":3}\n'];
     const chunks = readChunks(context, { writer: "own", first: 0, end: 2, bytes: 1, progress });
     await expect(Array.fromAsync(chunks)).rejects.toThrow("has 0 of 1 bytes");
     await expect(readLatest(context)).rejects.toThrow("a newer release");
@@ -164,7 +172,12 @@ describe("a snapshot", () => {
 describe("a replica notices", () => {
   /** Settles when the results from `from` on are recorded. */
   function record(context: Context, from: number, next: number, ...texts: string[]) {
-    const recorder = new ResultRecorder(context, from, fake({ next, position: "" }));
+    const recorder = new ResultRecorder(
+      context,
+      from,
+      fake({ next, position: "" }),
+      fake({ acceptedUntil: 0 }),
+    );
     for (const text of texts) recorder.add(text);
     return Promise.race([recorder.run(), recorder.settle()]);
   }
@@ -189,7 +202,7 @@ describe("a replica notices", () => {
     const { context, commands } = scene();
     commands.records = ["c"];
     const cursor = { ...progress, last: digestOf("c"), generation: 0, position: "" };
-    await expect(start(context, idle, cursor)).rejects.toThrow(
+    await expect(start(context, idle, { own: cursor })).rejects.toThrow(
       "its results end at offset 0, and its state at 1",
     );
   });
@@ -198,7 +211,7 @@ describe("a replica notices", () => {
     const { context, commands } = scene();
     commands.records = ["another"];
     const cursor = { ...progress, last: digestOf("c"), generation: 0, position: "" };
-    await expect(start(context, idle, cursor)).rejects.toThrow(
+    await expect(start(context, idle, { own: cursor })).rejects.toThrow(
       "does not have the command that it has applied",
     );
   });
@@ -214,12 +227,17 @@ describe("a replica notices", () => {
   test("that another replica has sent another value, and sends no more", async () => {
     const { context, commands } = scene();
     commands.before = () => Promise.reject(new CarillonError("key-reused", "Cannot append"));
-    const exchanger = new Exchanger(context, fake({}), fake({ has: () => false }));
+    const reader = fake<CommandReader>({ firstOf: (own: unknown) => own, history: {} });
+    const exchanger = new Exchanger(context, reader, fake({ has: () => false, untilSettled() {} }));
     const open = () => ({
       id: "c",
       offset: 0,
       timeMs: 0,
       partitions: ["p", "q"],
+      version: 0,
+      twins: [],
+      isAccepted: false,
+      sent: "",
       rounds: 0,
       pending: 0,
       exchanged: null,
@@ -234,7 +252,7 @@ describe("a replica notices", () => {
   });
 
   test("a command of a newer release", () => {
-    expect(parseRecord('{"v":2,"id":"c"}')).toEqual({ kind: "newer" });
+    expect(parseRecord('{"v":3,"id":"c"}')).toEqual({ kind: "newer" });
   });
 });
 

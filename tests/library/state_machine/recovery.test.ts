@@ -9,7 +9,7 @@ import { reaching } from "../../harness/marks.ts";
 import { testSeed } from "../../harness/seed.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
-import { durable, listing, Process, startNode, startRegions, type Store } from "./kit.ts";
+import { durable, type Listing, listing, Process, startNode, startRegions, type Store } from "./kit.ts";
 
 onVirtualTime();
 
@@ -193,6 +193,7 @@ test(
     const { replica } = await dying.serve("a/m", {
       ...listing(),
       *snapshot() {
+        if ((this as Listing).list.length === 0) return;
         yield new Uint8Array(2_500_000);
         dying.kill();
       },
@@ -218,6 +219,7 @@ test("after clocks were set back, a snapshot that is being written is not taken 
   const slow = await process.serve("a/m", {
     ...listing(),
     async *snapshot() {
+      if ((this as Listing).list.length === 0) return;
       hasBegun.resolve(null);
       await mayEnd.promise;
       yield "done";
@@ -225,6 +227,7 @@ test("after clocks were set back, a snapshot that is being written is not taken 
   });
   let snapshots = 0;
   const other = await process.serve("a/m", { ...listing(), snapshot: () => [++snapshots] });
+  snapshots = 0;
   cluster.machine("n1").clock.step(-3_600_000);
   await cluster.sleep(40_000);
   await process.callAll("a/m", 2);

@@ -1,0 +1,158 @@
+/**
+ * Waits until an interrupted replica can continue: it needs a state from behind the commands that it cannot apply, and no running
+ * replica of a higher version. The timers here decide only who acts. The log of results keeps every choice safe.
+ */
+import { mark } from "../../core/mark.ts";
+import { sleep } from "../../services/call/activities.ts";
+import { appendNote, type Context, persistently, postNotice } from "./context.ts";
+import { lacksRules, type Obstacle } from "./failures.ts";
+import { type Completed, lastCompleted } from "./outcomes.ts";
+import { type Notice, parseObject } from "./records.ts";
+import { type Latest, readLatest } from "./snapshots.ts";
+import type { Cursor, Origin } from "./start.ts";
+import { hasRules } from "./versions.ts";
+
+const [pollMsMin, pollMsMax] = [20, 1_000];
+/** If records wait this long, the other replicas are taken for gone; or that long, if one has said that it waits for an exchange. */
+const [takeoverMs, blockedTakeoverMs] = [3_000, 30_000];
+/** A replica that disagrees waits this much longer for a snapshot. */
+const disagreementMs = 10_000;
+const [askEveryMsMin, askEveryMsMax] = [1_000, 60_000];
+const reportEveryMs = 60_000;
+
+/** The ends of a partition's logs. */
+interface View {
+  readonly latest: Latest;
+  /** The first record without a result. */
+  readonly open: number;
+  readonly hasBacklog: boolean;
+  readonly isBlocked: boolean;
+}
+
+export class Standby {
+  readonly #context: Context;
+  readonly #own: Cursor | null;
+  #obstacle: Obstacle;
+  /** The last completed command before `#scanned`. */
+  #last: Completed | null = null;
+  #scanned = 0;
+  /** When another replica has last shown any sign of life, and when one has last written to a snapshot. */
+  #activeAtMs: number;
+  #writtenAtMs: number;
+  #seen = { snapshots: -1, notices: -1, hasBacklog: false };
+  #asked = { offset: -1, nextAtMs: 0, everyMs: askEveryMsMin };
+  #reportAtMs = 0;
+
+  /** `own`: the cursor of the machine's state, if that is whole and confirmed. */
+  constructor(context: Context, obstacle: Obstacle, own: Cursor | null) {
+    this.#context = context;
+    this.#obstacle = obstacle;
+    this.#own = own;
+    this.#activeAtMs = this.#writtenAtMs = context.platform.clock.mono();
+  }
+
+  /** Throws the obstacle's error if no other replica resolves it. */
+  async wait(): Promise<Origin> {
+    const { platform: { clock }, signal } = this.#context;
+    for (let pollMs = pollMsMin;; pollMs = Math.min(1.5 * pollMs, pollMsMax)) {
+      const origin = await this.#decide(await this.#poll());
+      if (origin !== null) return origin;
+      await sleep(clock.after, pollMs, signal);
+    }
+  }
+
+  async #poll(): Promise<View> {
+    const context = this.#context;
+    const { logs, version } = context;
+    const [latest, { next: open }, commands, notices] = await Promise.all([
+      readLatest(context),
+      persistently(context, (options) => logs.results.info(options)),
+      persistently(context, (options) => logs.commands.info(options)),
+      persistently(context, (options) => logs.notices.read({ ...options, from: "tail-5" })),
+    ]);
+    // A rollback of the log has removed the obstacle, and perhaps commands of this state. The next start checks that.
+    if (open < Math.max(this.#scanned, this.#obstacle.at)) {
+      [this.#obstacle, this.#last, this.#scanned] = [{ at: -1, version }, null, 0];
+    }
+    const signs = notices.records.map((record) => ({
+      ...parseObject(record.text()) as Partial<Notice>,
+      at: record.offset,
+    }));
+    const isRestoring = signs.some((sign) =>
+      sign.at >= this.#seen.notices && sign.reason === "restoring" && (sign.version ?? 0) > version
+    );
+    const hasBacklog = commands.next > open;
+    const isWritten = latest.next !== this.#seen.snapshots;
+    const now = context.platform.clock.mono();
+    if (isWritten) this.#writtenAtMs = now;
+    if (isWritten || isRestoring || open > this.#scanned || !this.#seen.hasBacklog) this.#activeAtMs = now;
+    this.#seen = { snapshots: latest.next, notices: notices.next, hasBacklog };
+    this.#last = await lastCompleted(context, this.#scanned, open) ?? this.#last;
+    this.#scanned = open;
+    // The command whose exchanges it could not repeat has a result now, from which a replay learns its rules.
+    if (this.#obstacle.isOpen && open > this.#obstacle.at) this.#obstacle = { at: -1, version };
+    const isBlocked =
+      signs.findLast(({ reason, offset }) => offset === open && reason !== "version")?.reason === "exchange";
+    return { latest, open, hasBacklog, isBlocked };
+  }
+
+  async #decide(view: View): Promise<Origin | null> {
+    const { version, platform: { clock } } = this.#context;
+    const { at, error, isPassive = false } = this.#obstacle;
+    const { complete, accepted } = view.latest;
+    const [own, last] = [this.#own, this.#last];
+    const isAccepted = accepted?.version === version && at >= 0 &&
+      at < accepted.until + Number(accepted.force);
+    if (isAccepted && (own ?? complete) !== null) return { own, hasWaited: true, takesOver: true };
+
+    const current = (last !== null && last.offset > at ? last.version : null) ?? this.#obstacle.version;
+    const canReplay = !isPassive && hasRules(this.#context, current);
+    const suffices = (next: number): boolean => next > at && (canReplay || next > (last?.offset ?? -1));
+    const hasState = own !== null && suffices(own.next);
+    const defers = isPassive || current > version;
+    const waitMs = view.isBlocked ? blockedTakeoverMs : takeoverMs;
+    if (defers && !(view.hasBacklog && clock.mono() - this.#activeAtMs >= waitMs)) {
+      if (isPassive) await this.#report(view, current);
+      return null;
+    }
+    if (hasState || complete !== null && suffices(complete.progress.next)) {
+      MARK: mark?.("state machine: a lower version takes over", current > version);
+      return { own: hasState ? own : null, hasWaited: true, takesOver: current > version };
+    }
+
+    await this.#ask(view, current);
+    const waitedMs = clock.mono() - (defers ? this.#activeAtMs : this.#writtenAtMs);
+    if (error !== undefined && waitedMs >= waitMs + disagreementMs) throw error;
+    if (error === undefined && waitedMs >= waitMs) await this.#report(view, current);
+    return null;
+  }
+
+  /** Asks again only if a replica has passed the last request, so the log of a stopped partition does not grow. */
+  async #ask({ open }: View, current: number): Promise<void> {
+    const { version, platform: { clock } } = this.#context;
+    const { offset, nextAtMs, everyMs } = this.#asked;
+    if (open <= offset || clock.mono() < nextAtMs) return;
+    const note = current < version && !hasRules(this.#context, current)
+      ? { note: "handover", version } as const
+      : { note: "snapshot", next: Math.max(this.#obstacle.at + 1, open) } as const;
+    this.#asked = {
+      offset: await appendNote(this.#context, note),
+      nextAtMs: clock.mono() + everyMs,
+      everyMs: Math.min(2 * everyMs, askEveryMsMax),
+    };
+  }
+
+  async #report({ open }: View, current: number): Promise<void> {
+    const context = this.#context;
+    const now = context.platform.clock.mono();
+    if (now < this.#reportAtMs) return;
+    this.#reportAtMs = now + reportEveryMs;
+    const needs = hasRules(this.#context, current) ? this.#obstacle.version : current;
+    const error = this.#obstacle.error ?? lacksRules(context, needs);
+    const cause = this.#obstacle.error === undefined
+      ? { reason: "version", needs } as const
+      : { reason: "diverged" } as const;
+    context.report(error);
+    await postNotice(context, { offset: open, message: error.message, ...cause });
+  }
+}
