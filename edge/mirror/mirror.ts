@@ -140,9 +140,12 @@ export class RunningMirror implements Mirror {
       if (!(timeoutMs >= 0)) {
         throw unsynced("bad-request", `timeoutMs is ${timeoutMs}, and must be a duration`);
       }
-      if (this.#claimed.state === "stopped") throw this.#claimed.error ?? closed();
-      const { frozen } = this.#freshness;
-      if (frozen !== null) throw frozen;
+      if (this.status.state === "stopped") throw this.status.error ?? closed();
+      // A mirror that was only delayed has had its pulse by then.
+      const cancelFrozen = clock.after(this.#freshness.frozen === null ? Infinity : arrivalMs, () => {
+        const { frozen } = this.#freshness;
+        if (frozen !== null) waiter.end({ error: frozen });
+      });
       let needed = Infinity;
       const confirm = (): void => {
         try {
@@ -163,6 +166,7 @@ export class RunningMirror implements Mirror {
           copier.confirmed >= needed || after !== undefined && (copier.position ?? "") >= after,
         end: (failure) => {
           this.#waiters.delete(waiter);
+          cancelFrozen();
           cancelConfirm();
           cancelTimeout();
           signal?.removeEventListener("abort", cancel);
@@ -195,9 +199,16 @@ export class RunningMirror implements Mirror {
     this.#ending ??= { error, isClosed };
     try {
       this.#stop.abort(this.#ending.error);
+      // A call of the sink may hang. The delay lets a commit whose `onChange` has closed the mirror resolve its waiters.
+      void Promise.resolve(this.#ending).then(({ error }) => this.#rejectWaiters(error));
     } catch {
       // Workers refuse this in another request. If the mirror's own still runs, its next pulse aborts.
     }
+  }
+
+  #rejectWaiters(error: unknown): void {
+    this.#rejectReady(error);
+    for (const waiter of this.#waiters) waiter.end({ error });
   }
 
   #writerState(): ReturnType<Writer["state"]> {
@@ -251,8 +262,7 @@ export class RunningMirror implements Mirror {
     const error = thrown instanceof Error ? advised(thrown) : new Error(String(thrown), { cause: thrown });
     this.#abort();
     this.#options.signal?.removeEventListener("abort", this.#abort);
-    this.#rejectReady(error);
-    for (const waiter of this.#waiters) waiter.end({ error });
+    this.#rejectWaiters(error);
     const isExpected = error instanceof CarillonError && error.code === "closed";
     if (!isExpected && !this.#isObserved) warnOnce(`a mirror has stopped: ${error.message}`);
     this.#report(isClosed ? stopped : { state: "stopped", error });

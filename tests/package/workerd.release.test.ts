@@ -11,11 +11,21 @@ import { Folder, root } from "./kit.ts";
 
 const worker = `
 import { open } from ${JSON.stringify(join(root, "client.ts"))};
+import { mirror } from ${JSON.stringify(join(root, "mirror.ts"))};
 
-let shared;
+let shared, copy;
+const flags = new Map();
 
 export default {
   async fetch(request) {
+    if (request.method === "DELETE") {
+      await copy.close();
+      copy = undefined;
+    }
+    if (request.method === "PUT" || request.method === "DELETE") {
+      await (copy ??= mirror(await shared, { key: "flag" }, flags)).ready;
+      return new Response(flags.get("flag").text() + " " + copy.status.state);
+    }
     if (request.method === "POST") {
       const { kv } = await (shared ??= open(new URL(request.url).searchParams.get("node")));
       const entries = await kv.getMany(Array.from({ length: 300 }, (_, n) => "k" + n));
@@ -79,6 +89,14 @@ test("a worker writes, compares, reads and follows a log, and requests share a c
     ]]);
     const withSharedClient = async (): Promise<string> => await (await fetch(url, { method: "POST" })).text();
     expect(await Promise.all(Array.from({ length: 10 }, withSharedClient))).toEqual(Array(10).fill("300"));
+
+    const mirrored = async (method: string): Promise<string> => await (await fetch(url, { method })).text();
+    await carillon.kv.put("flag", "on");
+    expect(await mirrored("PUT")).toBe("on live");
+    await until("the frozen mirror says so", async () => await mirrored("PUT") === "on stalled");
+    await carillon.kv.put("flag", "off");
+    // Another request replaces the frozen mirror, and then one that is not yet known to be frozen.
+    expect([await mirrored("DELETE"), await mirrored("DELETE")]).toEqual(["off live", "off live"]);
   } finally {
     running.kill();
     await running.exited;

@@ -177,7 +177,8 @@ test("on Workers, a mirror whose timers have ended says so, and gives up its sin
   await mirror.deliver(caughtUp(1));
   mirror.skipped.unixMs += 2_001;
   expect(mirror.status).toMatchObject({ state: "stalled", error: { code: "closed" } });
-  await expect(mirror.sync()).rejects.toThrow("Durable Object");
+  const [refusal] = await Promise.all([failure(mirror.sync()), mirror.clock.pass(100)]);
+  expect(refusal.message).toContain("Durable Object");
   const next = mirror.another();
   expect(await mirror.deliver(put("a", 2), caughtUp(2))).toEqual(["a2"]);
   await Promise.all([mirror.close(), next.close(), mirror.clock.pass(10)]);
@@ -235,4 +236,15 @@ test("a successor with another sink object waits too, but only for five seconds"
   await mirror.clock.pass(10);
   expect([before, calls]).toEqual([["cursor"], ["cursor", "cursor"]]);
   finish();
+});
+
+test("closing ends ready and sync, although the sink hangs", async () => {
+  const mirror = mirrorOf(onePage, { ...mapSink(new Map()), cursor: () => new Promise(() => {}) });
+  const codes: string[] = [];
+  await mirror.deliver();
+  const pending = [mirror.ready, mirror.sync()];
+  void mirror.close();
+  for (const promise of [...pending, mirror.sync()]) promise.catch(({ code }) => codes.push(code));
+  await mirror.deliver();
+  expect(codes).toEqual(["closed", "closed", "closed"]);
 });
