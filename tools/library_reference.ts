@@ -21,6 +21,7 @@ const purposes: Readonly<Record<string, string>> = {
   "mod.ts": "the same, and embedded nodes",
   "server.ts": "the HTTP API as a part of your own server",
   "mirror.ts": "a copy of a key range in your own sink",
+  "sqlite.ts": "SQLite as the store of a mirror or a state machine",
   "state-machine.ts": "replicated, partitioned state machines",
 };
 const subjectOf = (title: string, name: string, sources: readonly string[]): Subject => ({
@@ -51,6 +52,7 @@ const subjects: readonly Subject[] = [
   subjectOf("Logs and queues", "logs", ["services/api/log.ts", "services/api/queue.ts"]),
   subjectOf("Tenants", "tenants", ["services/api/placement.ts"]),
   subjectOf("State machines", "state-machines", ["state-machine.ts", "edge/state_machine/api.ts"]),
+  subjectOf("SQLite", "sqlite", ["sqlite.ts", "edge/sqlite/api.ts"]),
   subjectOf("Administration and status", "admin", [
     "edge/admin/api.ts",
     "edge/admin/types/arguments.ts",

@@ -6,6 +6,7 @@ import { CarillonError, restated } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import { sleep } from "../../services/call/activities.ts";
 import { hasCode } from "../util/errors.ts";
+import { type Acquirable, acquire, type Acquired } from "./acquire.ts";
 import type { Machine, Replica } from "./api.ts";
 import { appendNote, type Context, persistently, postNotice } from "./context.ts";
 import { Execution } from "./execution.ts";
@@ -28,7 +29,7 @@ const snapshotPollMs = 250;
 
 export async function startReplica(
   shared: Omit<Context, "signal">,
-  machine: Machine,
+  machine: Machine & Acquirable,
   { snapshotEvery, signal }: ReplicaOptions,
 ): Promise<Replica> {
   const { partition } = shared;
@@ -39,15 +40,18 @@ export async function startReplica(
     );
   const context: Context = { ...shared, signal: stopping.signal };
   const runner = new Runner(context, machine, snapshotEvery);
+  let store: Acquired | undefined;
   const release = (): void => {
     signal?.removeEventListener("abort", stop);
     stop();
+    store?.release();
   };
   signal?.addEventListener("abort", stop);
   if (signal?.aborted) stop();
 
   try {
-    const cursor = machine.cursor ?? null;
+    store = await machine[acquire]?.({ partition, signal: stopping.signal, stop });
+    const cursor = (store ?? machine).cursor ?? null;
     const own = cursor === null ? null : parseCursor(partition, cursor);
     // It is not retried, so that a wrong URL or token is an error of `serve`.
     await ensureLogs(context);

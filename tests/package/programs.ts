@@ -19,6 +19,8 @@ export const uses: string = `${example}
 import * as client from "@carillon/carillon/client";
 import { fetchHandler, nodeHandler } from "@carillon/carillon/server";
 import { mirror } from "@carillon/carillon/mirror";
+import { sqliteSink } from "@carillon/carillon/sqlite";
+export const sink: Parameters<typeof mirror>[2] = sqliteSink({ exec() {}, prepare() {} });
 await using remote = await client.open("http://localhost:4100");
 export const handle: (request: Request) => Promise<Response> = fetchHandler(remote, { path: "/data", hosts: [] });
 export const listen = nodeHandler(carillon);

@@ -26,6 +26,12 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
   ["client.ts", ["core/", "services/", "edge/"]],
   ["server.ts", ["core/", "services/", "edge/"]],
   ["mirror.ts", ["edge/mirror/", "edge/requests/platform.ts", ...publicInterface]],
+  ["sqlite.ts", [
+    "edge/sqlite/",
+    "edge/mirror/api.ts",
+    "edge/state_machine/api.ts",
+    "edge/requests/platform.ts",
+  ]],
   ["build.ts", ["edge/", "tools/"]],
   ["state-machine.ts", ["edge/state_machine/", "edge/requests/platform.ts"]],
   ["tools/entries.ts", ["deno.json"]],
@@ -78,6 +84,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
     "services/memory/hash.ts",
   ]],
   ["edge/mirror/", ["edge/mirror/", ...publicInterface]],
+  ["edge/sqlite/", ["edge/sqlite/", "edge/mirror/", "edge/state_machine/", ...publicInterface]],
   ["edge/", ["edge/", "services/", "core/", "#runtime"]],
   ["tests/", [
     "tests/",

@@ -8,7 +8,7 @@ const isProduct = ({ path }: Source): boolean => /^(core|services|edge)\//.test(
 export const edgeLayers: readonly string[] = [
   ...["version", "util", "runtime", "codec", "formats", "requests", "network", "cluster", "security"],
   ...["health", "storage", "admin", "backups", "config", "library", "access", "client", "mirror"],
-  ...["state_machine", "console", "protocols", "mount", "node_keys", "node", "open", "cli", "main"],
+  ...["state_machine", "sqlite", "console", "protocols", "mount", "node_keys", "node", "open", "cli", "main"],
 ];
 
 export const edgeLayerOf = (path: string): string | undefined => /^edge\/(\w+)/.exec(path)?.[1];

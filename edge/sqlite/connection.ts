@@ -1,0 +1,170 @@
+/** The user's database handle: what the drivers have in common, and waiting for locks without blocking the event loop. */
+import { CarillonError } from "../../core/errors.ts";
+import { sleep, type Timers } from "../util/timer.ts";
+import { warnOnce } from "../util/warnings.ts";
+import type { SqliteDatabase } from "./api.ts";
+
+interface Statement {
+  run(...values: unknown[]): unknown;
+  all(...values: unknown[]): unknown[];
+  iterate(): IterableIterator<Record<string, unknown>>;
+  finalize?(): void;
+}
+
+/** The drivers' codes differ, and the last two cases have none. In those, the program is using the same handle. */
+const locked = /database (table |schema )?is locked|within a transaction|connection is busy/;
+/** SQLite keeps new readers out while it waits for a lock, but that blocks the event loop. */
+const blockMsMax = 10;
+const retryMsMax = 250;
+const warnAfterMs = 10_000;
+const statementsMax = 200;
+
+/** By handle: the functions that end the pauses of those who wait for a lock. */
+const waiting = new WeakMap<object, Set<() => void>>();
+
+export class Connection {
+  readonly db: SqliteDatabase;
+  readonly #clock: Timers;
+  readonly #statements = new Map<string, Statement>();
+  readonly #waiting: Set<() => void>;
+
+  constructor(db: SqliteDatabase, clock: Timers) {
+    if (typeof db?.exec !== "function" || typeof db.prepare !== "function") {
+      throw unusable("pass an open database of node:sqlite, bun:sqlite or better-sqlite3");
+    }
+    this.db = db;
+    this.#clock = clock;
+    waiting.set(db, this.#waiting = waiting.get(db) ?? new Set());
+    if (!Array.isArray(this.all("SELECT 1"))) {
+      throw unusable("its driver is asynchronous; use node:sqlite, bun:sqlite or better-sqlite3");
+    }
+  }
+
+  exec(...statements: string[]): void {
+    for (const sql of statements) this.db.exec(sql);
+  }
+
+  /** The statement stays prepared until the transaction ends. */
+  run(sql: string, ...values: unknown[]): void {
+    let statement = this.#statements.get(sql);
+    if (statement === undefined) {
+      if (this.#statements.size >= statementsMax) this.#finalize();
+      this.#statements.set(sql, statement = this.db.prepare(sql) as Statement);
+    }
+    statement.run(...values);
+  }
+
+  /** The rows as arrays. The handle's settings decide whether an integer is a number or a bigint. */
+  all<Row extends unknown[]>(sql: string, ...values: unknown[]): Row[] {
+    const statement = this.db.prepare(sql) as Statement;
+    try {
+      return statement.all?.(...values).map?.((row) => Object.values(row as object) as Row);
+    } finally {
+      statement.finalize?.();
+    }
+  }
+
+  column(sql: string, ...values: unknown[]): string[] {
+    return this.all(sql, ...values).map(([first]) => String(first));
+  }
+
+  *iterate(sql: string): Generator<Record<string, unknown>> {
+    const statement = this.db.prepare(sql) as Statement;
+    try {
+      yield* statement.iterate();
+    } finally {
+      statement.finalize?.();
+    }
+  }
+
+  has(table: string): boolean {
+    return this.all("SELECT 1 FROM sqlite_master WHERE name = ? COLLATE NOCASE", table).length > 0;
+  }
+
+  /** It takes all its locks first, so that no work is lost to a reader. */
+  transaction<T>(steps: () => T): T {
+    this.exec("BEGIN EXCLUSIVE");
+    try {
+      const result = steps();
+      this.commit();
+      return result;
+    } catch (error) {
+      this.rollBack();
+      throw error;
+    }
+  }
+
+  commit(): void {
+    this.#finalize();
+    this.exec("COMMIT");
+  }
+
+  rollBack(): void {
+    try {
+      this.#finalize();
+      this.exec("ROLLBACK");
+    } catch {
+      // SQLite has rolled back already, as on a full disk, or the handle is closed.
+    }
+  }
+
+  /** Null if the database is locked. */
+  attempt<T>(act: () => T): { readonly value: T } | null {
+    try {
+      const [own] = this.column("PRAGMA busy_timeout");
+      this.exec(`PRAGMA busy_timeout = ${blockMsMax}`);
+      try {
+        return { value: act() };
+      } finally {
+        this.exec(`PRAGMA busy_timeout = ${own}`);
+      }
+    } catch (error) {
+      if (locked.test(String(error))) return null;
+      throw error;
+    }
+  }
+
+  /** Repeats `act` while the database is locked, or throws the signal's reason. */
+  async whenUnlocked<T>(act: () => T, signal?: AbortSignal): Promise<T> {
+    const beganAt = this.#clock.mono();
+    for (let pauseMs = blockMsMax;; pauseMs = Math.min(2 * pauseMs, retryMsMax)) {
+      const done = this.attempt(act);
+      if (done !== null) return done.value;
+      signal?.throwIfAborted();
+      if (this.#clock.mono() - beganAt > warnAfterMs) {
+        warnOnce(
+          "a transaction keeps a SQLite database locked; with PRAGMA journal_mode = WAL, readers do not",
+        );
+      }
+      await new Promise<void>((resolve) => {
+        const wake = (): void => {
+          this.#waiting.delete(wake);
+          cancel();
+          resolve();
+        };
+        const cancel = this.#clock.after(pauseMs, wake);
+        this.#waiting.add(wake);
+      });
+    }
+  }
+
+  /** A busy machine begins its next transaction immediately, so a sink on the same handle would never find a gap. */
+  async giveWay(): Promise<void> {
+    if (this.#waiting.size === 0) return;
+    for (const wake of this.#waiting) wake();
+    await sleep(this.#clock, 0);
+  }
+
+  #finalize(): void {
+    for (const statement of this.#statements.values()) statement.finalize?.();
+    this.#statements.clear();
+  }
+}
+
+export function quoted(name: string): string {
+  return `"${name.replaceAll('"', '""')}"`;
+}
+
+export function unusable(why: string, cause?: unknown): CarillonError {
+  return new CarillonError("bad-request", `Cannot use the SQLite database: ${why}`, { cause });
+}

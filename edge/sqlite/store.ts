@@ -1,0 +1,365 @@
+/**
+ * A machine's state in a database (docs/design/services.md#the-sqlite-adapter). A transaction is open from the first change
+ * until the next `commit`. Its first write marks the state as partial, so that nothing else can save changes under an old cursor.
+ */
+import { warnOnce } from "../util/warnings.ts";
+import type { SqliteRules } from "./api.ts";
+import { type Connection, quoted, unusable } from "./connection.ts";
+import { affectsState, checkReadable, readSchema, type SchemaObject } from "./schema.ts";
+import { type Header, itemsOf, load } from "./snapshot.ts";
+
+/** The one row of `carillon_machine`, as JSON. */
+interface Saved {
+  readonly v: 1;
+  /** Counts the commits, so that a replica notices those of another. */
+  readonly revision: number;
+  readonly cursor: string | null;
+  /** No cursor describes the rows, so only a restore makes them usable. */
+  readonly isPartial: boolean;
+  /** The version up to which the migrations have run. */
+  readonly migrated: number;
+  /** The objects that migrations, commands and restores have created, by `idOf`. */
+  readonly owned: readonly string[];
+}
+
+const unused: Saved = { v: 1, revision: 0, cursor: null, isPartial: false, migrated: 0, owned: [] };
+
+export class Store {
+  readonly #sql: Connection;
+  readonly #rules: Omit<SqliteRules, "apply">;
+  #saved = unused;
+  #migrated = 0;
+  #needsRestore = false;
+  /** The objects of an initial state that the program has created. A restore may replace them, but not delete them. */
+  #adopted: readonly string[] = [];
+  /** Set while a transaction is open: the objects that are not part of the state. */
+  #others: Set<string> | null = null;
+  /** The tables whose foreign keys SQLite would check only at the commit, when their commands are acknowledged. */
+  #deferred: string[] = [];
+
+  constructor(sql: Connection, rules: Omit<SqliteRules, "apply">) {
+    this.#sql = sql;
+    this.#rules = rules;
+  }
+
+  /** Gives a new database its schema. Returns the cursor. */
+  open(): string | null {
+    const [sql, { version, migrations }] = [this.#sql, this.#rules];
+    this.rollBack();
+    sql.transaction(() => {
+      if (sql.column("PRAGMA encoding")[0] !== "UTF-8") throw unusable("its encoding is not UTF-8");
+      sql.exec(
+        "CREATE TABLE IF NOT EXISTS carillon_machine (id INTEGER PRIMARY KEY, state TEXT NOT NULL) WITHOUT ROWID",
+      );
+      this.#saved = this.#read();
+    });
+    const { cursor, isPartial, migrated, owned } = this.#saved;
+    [this.#migrated, this.#needsRestore] = [migrated, isPartial];
+    const unknown = this.#shareable().filter((object) =>
+      affectsState(object) && !owned.includes(idOf(object))
+    );
+    const adopts = isPartial || cursor === null && migrations === undefined;
+    if (unknown.length > 0 && !adopts) throw undeclared(unknown[0]!);
+    unknown.forEach(checkReadable);
+    this.#adopted = unknown.map(idOf);
+    if (cursor !== null || isPartial || migrated >= version) return cursor;
+    const enforce = this.#suspendForeignKeys();
+    try {
+      this.#begin();
+      this.#migrate(version);
+      this.#save({
+        cursor,
+        isPartial,
+        owned: this.#owned().map(idOf).filter((id) => !this.#adopted.includes(id)),
+      });
+    } finally {
+      this.rollBack();
+      enforce();
+    }
+    return null;
+  }
+
+  isReadyFor(version: number): boolean {
+    return this.#others !== null && this.#migrated >= version;
+  }
+
+  /** Opens the transaction for a command of this version. */
+  async prepareFor(version: number): Promise<void> {
+    this.#checkWhole();
+    await this.#ensureOpen();
+    if (this.#migrationsUpTo(version).length === 0 || !this.#hasForeignKeys([])) {
+      return this.#migrate(version);
+    }
+    // The usual way to change a table drops it, which would delete the rows that refer to it.
+    await this.commit(null);
+    await this.#withoutForeignKeys(() => {
+      this.#migrate(version);
+      this.#checkForeignKeys(this.#owned().filter(({ type }) => type === "table").map(({ name }) => name));
+    });
+    await this.#ensureOpen();
+  }
+
+  /** Call it after `apply`. */
+  checkCommand(): void {
+    this.checkTransaction();
+    this.#checkForeignKeys(this.#deferred);
+  }
+
+  /** After a rollback that was not ours, earlier commands are missing, and later writes were saved one by one. */
+  checkTransaction(cause?: unknown): void {
+    try {
+      this.#sql.run("RELEASE carillon");
+      this.#sql.run("SAVEPOINT carillon");
+    } catch (error) {
+      if (!String(error).includes("no such savepoint")) throw error;
+      this.rollBack();
+      this.#needsRestore = true;
+      const partial = { ...this.#saved, cursor: null, isPartial: true };
+      this.#sql.transaction(() => this.#write(partial));
+      throw unusable(
+        "the machine's transaction was ended by COMMIT, ROLLBACK or a failed write; use savepoints instead. " +
+          "The next start restores a snapshot",
+        cause,
+      );
+    }
+  }
+
+  /** Without a cursor, a restart before the next commit restores a snapshot. */
+  async commit(cursor: string | null): Promise<void> {
+    if (cursor !== null) this.#checkWhole();
+    await this.#ensureOpen();
+    await this.#sql.whenUnlocked(() =>
+      this.#save({ cursor, isPartial: cursor === null, owned: this.#owned().map(idOf) })
+    );
+    this.#adopted = [];
+  }
+
+  rollBack(): void {
+    if (this.#others !== null) this.#sql.rollBack();
+    [this.#others, this.#migrated] = [null, this.#saved.migrated];
+  }
+
+  async *snapshot(): AsyncGenerator<unknown> {
+    this.#checkWhole();
+    const sql = this.#sql;
+    const isOpen = this.#others !== null;
+    if (!isOpen) await sql.whenUnlocked(() => this.#enter("BEGIN", () => {}));
+    try {
+      if (isOpen) this.checkTransaction();
+      yield* itemsOf(sql, this.#owned(), this.#migrated);
+      if (isOpen) this.checkTransaction();
+    } finally {
+      if (!isOpen) await sql.whenUnlocked(() => sql.commit());
+    }
+  }
+
+  restore(header: Header, rows: AsyncIterable<unknown>): Promise<void> {
+    const sql = this.#sql;
+    const incoming = new Set(header.objects.map(idOf));
+    return this.replace(header.objects, async () => {
+      const [before, owned] = [readSchema(sql), new Set(this.#owned().map(idOf))];
+      const isReplaced = (object: SchemaObject): boolean =>
+        owned.has(idOf(object)) || incoming.has(idOf(object));
+      const lost = before.find((object) =>
+        this.#adopted.includes(idOf(object)) && !incoming.has(idOf(object))
+      );
+      if (lost !== undefined) throw undeclared(lost);
+      const clash = header.objects.find(this.#localTest()) ??
+        header.objects.find((object) => object.type === "table" && this.#others!.has(idOf(object)));
+      if (clash !== undefined) {
+        throw unusable(
+          `the ${clash.type} "${clash.name}" is local here, but part of the partition's snapshot; give yours another name`,
+        );
+      }
+      for (const { type, name } of before.filter(isReplaced).reverse()) {
+        sql.exec(`DROP ${type} IF EXISTS main.${quoted(name)}`);
+      }
+      await load(sql, header, rows);
+      for (const id of incoming) this.#others!.delete(id);
+      this.#migrated = header.migrated;
+      // The user's own indexes and triggers were dropped with their tables.
+      const after = new Set(readSchema(sql).map(idOf));
+      for (const object of before.filter((object) => !isReplaced(object) && !after.has(idOf(object)))) {
+        try {
+          sql.run(object.sql);
+        } catch (error) {
+          warnOnce(
+            `a restore has dropped the ${object.type} "${object.name}", which does not fit the snapshot: ${error}`,
+          );
+        }
+      }
+    });
+  }
+
+  /** Discards the uncommitted commands, and lets `fill` replace the state. `objects`: what it will create. */
+  async replace(objects: readonly SchemaObject[], fill: () => void | Promise<void>): Promise<void> {
+    this.rollBack();
+    this.#needsRestore = true;
+    try {
+      await this.#ensureOpen();
+      if (this.#hasForeignKeys(objects)) {
+        this.rollBack();
+        await this.#withoutForeignKeys(fill);
+      } else await fill();
+    } catch (error) {
+      this.rollBack();
+      throw error;
+    }
+    this.#needsRestore = false;
+  }
+
+  #checkWhole(): void {
+    if (this.#needsRestore) {
+      throw unusable("its state is incomplete, and no snapshot has replaced it; start on a new database");
+    }
+  }
+
+  async #ensureOpen(): Promise<void> {
+    if (this.#others === null) await this.#sql.whenUnlocked(() => this.#begin());
+  }
+
+  #begin(): void {
+    this.#enter("BEGIN IMMEDIATE", () => {
+      const owned = new Set(this.#owned().map(idOf));
+      this.#write({ ...this.#saved, cursor: null, isPartial: true });
+      this.#sql.run("SAVEPOINT carillon");
+      this.#findDeferred();
+      this.#others = new Set(readSchema(this.#sql).map(idOf).filter((id) => !owned.has(id)));
+    });
+  }
+
+  #enter(begin: string, steps: () => void): void {
+    this.#sql.exec(begin);
+    try {
+      if (this.#read().revision !== this.#saved.revision) {
+        throw unusable("another replica has written to it; give each its own file");
+      }
+      steps();
+    } catch (error) {
+      this.#sql.rollBack();
+      throw error;
+    }
+  }
+
+  /** If a reader prevents the commit, the transaction stays open. */
+  #save(fields: Pick<Saved, "cursor" | "isPartial" | "owned">): void {
+    this.checkTransaction();
+    const saved: Saved = { v: 1, revision: this.#saved.revision + 1, migrated: this.#migrated, ...fields };
+    this.#write(saved);
+    this.#sql.commit();
+    [this.#saved, this.#others] = [saved, null];
+  }
+
+  #read(): Saved {
+    const [text] = this.#sql.column("SELECT state FROM carillon_machine");
+    const saved: Saved = text === undefined ? unused : JSON.parse(text);
+    if (saved.v !== 1) throw unusable("a newer release has written it; upgrade this program's package");
+    return saved;
+  }
+
+  #write(saved: Saved): void {
+    this.#sql.run("REPLACE INTO carillon_machine VALUES (1, ?)", JSON.stringify(saved));
+  }
+
+  #migrationsUpTo(version: number): (string | (() => void))[] {
+    return Object.entries(this.#rules.migrations ?? {})
+      .filter(([at]) => +at > this.#migrated && +at <= version)
+      .sort(([a], [b]) => +a - +b)
+      .map(([, migration]) => migration);
+  }
+
+  #migrate(version: number): void {
+    for (const migration of this.#migrationsUpTo(version)) {
+      const returned: unknown = typeof migration === "string" ? this.#sql.exec(migration) : migration();
+      if (returned instanceof Promise) {
+        throw unusable("a migration has returned a promise, and must be synchronous");
+      }
+      this.checkTransaction();
+      this.#owned().forEach(checkReadable);
+      this.#findDeferred();
+    }
+    this.#migrated = Math.max(this.#migrated, version);
+  }
+
+  /** The objects of the state. */
+  #owned(): SchemaObject[] {
+    const known = new Set([...this.#saved.owned, ...this.#adopted]);
+    return this.#shareable().filter((object) =>
+      this.#others ? !this.#others.has(idOf(object)) : known.has(idOf(object))
+    );
+  }
+
+  #shareable(): SchemaObject[] {
+    const isLocal = this.#localTest();
+    return readSchema(this.#sql).filter((object) => !isLocal(object));
+  }
+
+  #localTest(): (object: SchemaObject) => boolean {
+    const mirrored = this.#sql.has("carillon_mirrors")
+      ? this.#sql.column("SELECT name FROM carillon_mirrors")
+      : [];
+    const local = new Set([...this.#rules.local ?? [], ...mirrored].map((name) => name.toLowerCase()));
+    return ({ name, table }) => local.has(name.toLowerCase()) || local.has(table.toLowerCase());
+  }
+
+  get #enforcesForeignKeys(): boolean {
+    return this.#sql.column("PRAGMA foreign_keys")[0] === "1";
+  }
+
+  #hasForeignKeys(incoming: readonly SchemaObject[]): boolean {
+    return this.#enforcesForeignKeys &&
+      [...readSchema(this.#sql), ...incoming].some(({ sql }) => /\bREFERENCES\b/i.test(sql));
+  }
+
+  /** Returns a function that restores the setting. Both work only between transactions. */
+  #suspendForeignKeys(): () => void {
+    const was = this.#enforcesForeignKeys;
+    this.#sql.exec("PRAGMA foreign_keys = OFF");
+    return () => this.#sql.exec(`PRAGMA foreign_keys = ${was}`);
+  }
+
+  async #withoutForeignKeys(steps: () => void | Promise<void>): Promise<void> {
+    const enforce = await this.#sql.whenUnlocked(() => {
+      const enforce = this.#suspendForeignKeys();
+      try {
+        this.#begin();
+        return enforce;
+      } catch (error) {
+        enforce();
+        throw error;
+      }
+    });
+    try {
+      await steps();
+      await this.commit(null);
+    } finally {
+      this.rollBack();
+      enforce();
+    }
+  }
+
+  #findDeferred(): void {
+    const tables = this.#enforcesForeignKeys ? this.#owned() : [];
+    this.#deferred = tables.filter(({ type, sql }) =>
+      type === "table" && /\bINITIALLY\s+DEFERRED\b/i.test(sql)
+    ).map(({ name }) => name);
+  }
+
+  #checkForeignKeys(tables: readonly string[]): void {
+    for (const table of tables.filter((table) => this.#sql.has(table))) {
+      const [parent] = this.#sql.column("SELECT parent FROM pragma_foreign_key_check(?) LIMIT 1", table);
+      if (parent !== undefined) throw unusable(`a row of "${table}" violates its foreign key to "${parent}"`);
+    }
+  }
+}
+
+function idOf({ type, name }: SchemaObject): string {
+  return `${type} ${name.toLowerCase()}`;
+}
+
+function undeclared({ type, name }: SchemaObject): Error {
+  return unusable(
+    `the ${type} "${name}" is not part of the machine's state. If it should be, drop it and create it in \`migrations\`; ` +
+      `otherwise pass { local: [${JSON.stringify(name)}] }`,
+  );
+}

@@ -1,0 +1,142 @@
+/** The adapter under running mirrors and replicas. */
+import { Database } from "bun:sqlite";
+import { expect, spyOn, test } from "bun:test";
+import { mirror } from "../../../mirror.ts";
+import { open } from "../../../mod.ts";
+import { sqliteMachine, sqliteSink } from "../../../sqlite.ts";
+import { stateMachine } from "../../../state-machine.ts";
+import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+import { rows } from "./cases.ts";
+
+onVirtualTime();
+
+/** Version 2 takes a fee of 1. Returns the balance. */
+function ledger(db: Database, version: 1 | 2, poison?: number) {
+  return sqliteMachine<number, number>(db, {
+    version,
+    migrations: {
+      1: "CREATE TABLE deposits (id INTEGER PRIMARY KEY, amount, undoes REFERENCES deposits)",
+      ...version === 2 && { 2: "ALTER TABLE deposits ADD fee" },
+    },
+    apply(amount) {
+      db.run(
+        `INSERT INTO deposits ${version === 1 ? "(amount) VALUES (?)" : "(amount, fee) VALUES (? - 1, 1)"}`,
+        [amount],
+      );
+      if (amount === poison) throw new Error("poison");
+      return Number(rows(db, "SELECT sum(amount) FROM deposits"));
+    },
+    async restoreOther(items) {
+      db.run("DELETE FROM deposits");
+      for await (const amount of items) {
+        db.run("INSERT INTO deposits (amount) VALUES (?)", [amount as number]);
+      }
+    },
+  });
+}
+
+async function start(foreignKeys = "OFF") {
+  const carillon = await open();
+  const [one, other] = [new Database(), new Database()];
+  for (const db of [one, other]) db.run(`PRAGMA foreign_keys = ${foreignKeys}`);
+  const bank = stateMachine<number, number>(carillon, { partitions: ["a", "b"] });
+  const warn = spyOn(console, "warn").mockImplementation(() => {});
+  const dispose = async () => {
+    await carillon.close();
+    warn.mockRestore();
+  };
+  return { carillon, bank, one, other, warn, [Symbol.asyncDispose]: dispose };
+}
+
+test("a mirror that waits for a lock can be closed, and its successor resumes", async () => {
+  await using kit = await start();
+  const { carillon, one: db } = kit;
+  await carillon.kv.put("a", "1");
+  const first = mirror(carillon, {}, sqliteSink(db));
+  await first.ready;
+  db.run("BEGIN");
+  await carillon.kv.put("a", "2");
+  expect(await first.sync({ timeoutMs: 500 }).catch(({ code }) => code)).toBe("timeout");
+  void first.close();
+  await using second = mirror(carillon, {}, {
+    ...sqliteSink(db),
+    beginLoad: () => Promise.reject(new Error("loads")),
+  });
+  await first.done;
+  db.run("ROLLBACK");
+  await second.ready;
+  expect(rows(db, "SELECT key, value FROM entries")).toEqual(["a,2"]);
+});
+
+for (const foreignKeys of ["OFF", "ON"]) {
+  test(`foreign keys ${foreignKeys}: hot reloads take over the database, also with other versions`, async () => {
+    await using kit = await start(foreignKeys);
+    const { bank, one: db } = kit;
+    const [balances, replicas] = [[] as number[], [] as { done: Promise<void>; stop(): Promise<void> }[]];
+    for (const version of [1, 1, 2, 1, 2] as const) {
+      replicas.push(await bank.serve("a", ledger(db, version)));
+      balances.push(await bank.call("a", 100));
+    }
+    expect(balances).toEqual([100, 200, 299, 399, 498]);
+    expect(await bank.serve("b", ledger(db, 2)).catch(String)).toContain("give each partition its own");
+    await replicas.at(-1)!.stop();
+    await Promise.all(replicas.map(({ done }) => done));
+    expect(db.inTransaction).toBe(false);
+  });
+
+  test(`foreign keys ${foreignKeys}: replicas agree through a rolling deployment`, async () => {
+    await using kit = await start(foreignKeys);
+    const { bank, one, other, warn } = kit;
+    const options = { snapshotEvery: 3 };
+    const old = await bank.serve("a", ledger(one, 1), { onError() {} });
+    await bank.call("a", 100);
+    await using first = await bank.serve("a", ledger(other, 2), options);
+    await until("the new version runs", () => old.waiting && !first.waiting);
+    expect(await bank.call("a", 100)).toBe(199);
+    await old.stop();
+    await using _second = await bank.serve("a", ledger(one, 2), options);
+    for (let calls = 0; calls < 10; calls++) await bank.call("a", 2);
+    await until(
+      "both have committed",
+      () =>
+        [one, other].every((db) =>
+          !db.inTransaction && rows(db, "SELECT sum(amount) FROM deposits")[0] === "209"
+        ),
+    );
+    expect(warn.mock.calls).toEqual([]);
+  });
+
+  test(`foreign keys ${foreignKeys}: half a command is rolled back, and mended code finishes it`, async () => {
+    await using kit = await start(foreignKeys);
+    const { bank, one: db } = kit;
+    const broken = await bank.serve("a", ledger(db, 1, 13));
+    await bank.call("a", 100);
+    const call = bank.call("a", 13, { timeoutMs: 60_000 });
+    expect(await broken.done.catch(String)).toContain("poison");
+    expect(db.inTransaction).toBe(false);
+    await using _ = await bank.serve("a", ledger(db, 2));
+    expect(await call).toBe(112);
+  });
+}
+
+for (const version of [undefined, 1]) {
+  test(`a partition moves to the adapter from another store of version ${version}`, async () => {
+    await using kit = await start();
+    const { bank, one: db } = kit;
+    let sum = 0;
+    const old = await bank.serve<number>("a", {
+      ...version && { version },
+      apply: (amount) => sum += amount,
+      snapshot: () => [sum],
+      async restore(items) {
+        for await (sum of items);
+      },
+    });
+    await bank.call("a", 100);
+    await old.snapshot();
+    await old.stop();
+    await using _ = await bank.serve("a", ledger(db, 2));
+    expect(await bank.call("a", 100)).toBe(199);
+  });
+}
