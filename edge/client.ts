@@ -21,7 +21,6 @@ import { tracked } from "../services/call/effects.ts";
 import { carillonOperations } from "../services/operations/carillon.ts";
 import type { Admin, CarillonWithAdmin } from "./admin/api.ts";
 import { abandoning } from "./client/abandoning.ts";
-import { remoteAdmin } from "./client/admin.ts";
 import { follow } from "./client/follow.ts";
 import {
   contentOf,
@@ -37,13 +36,13 @@ import {
 import { clientKv } from "./client/kv.ts";
 import { laneOfAll } from "./client/lanes.ts";
 import { appendToSeveral, ClientLog, listLogs } from "./client/log.ts";
-import { remotePlacement } from "./client/placement.ts";
+import { managementStubs } from "./client/management_stubs.ts";
+import { lazyParts, type Parts } from "./client/parts.ts";
 import { callOf, send } from "./client/request.ts";
 import { parseToken, type TokenFunction } from "./client/token.ts";
 import { Transport } from "./client/transport.ts";
 import { RemoteTransaction, takeSnapshot } from "./client/txn.ts";
 import { type Calls, TrackedSession } from "./library/sessions.ts";
-import { validated } from "./library/validated_admin.ts";
 import { globalPlatform, isFetchWrapped } from "./requests/platform.ts";
 import { type Pass, passByFetch, type Send, sendBy } from "./requests/send.ts";
 import type { Platform } from "./util/timer.ts";
@@ -98,6 +97,8 @@ interface Path {
   readonly isObserved?: () => boolean;
   /** See `TransportOptions`. */
   readonly waitsForRate?: boolean;
+  /** Default: each is loaded on first use. */
+  readonly parts?: Parts;
 }
 
 /**
@@ -131,12 +132,15 @@ export function connect(
     platform: globalPlatform,
     isObserved,
     waitsForRate: false,
+    parts: lazyParts,
     ...path,
   });
 }
 
 class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placement {
   readonly admin: Admin;
+  readonly place: Placement["place"];
+  readonly locate: Placement["locate"];
   readonly #transport: Transport;
   readonly #onClose: (() => Promise<void>) | undefined;
   #closing: Promise<void> | null = null;
@@ -162,10 +166,10 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placem
     });
     const calls: Calls = {
       callers: transport,
-      kv: clientKv(transport),
+      kv: clientKv(transport, path.parts),
       txn: () => new RemoteTransaction(transport),
       snapshot: (...args) => takeSnapshot(transport, ...args),
-      log: (name) => new ClientLog(transport, name),
+      log: (name) => new ClientLog(transport, path.parts, name),
       logs: (options = {}) => listLogs(transport, options),
       append: (logs, values, options = {}) =>
         tracked(options, (options) => appendToSeveral(transport, logs, values, options)),
@@ -174,14 +178,10 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placem
     };
     super(calls, path.platform, "client");
     this.#transport = transport;
-    const admin = validated(remoteAdmin(this.#transport));
-    const owned = <T>(stream: AsyncIterable<T>): AsyncIterable<T> =>
-      this.#transport.owned(stream as AsyncGenerator<T>);
-    this.admin = {
-      ...admin,
-      followEvents: (...given) => owned(admin.followEvents(...given)),
-      backup: (...given) => owned(admin.backup(...given)),
-    };
+    const { place, locate, ...admin } = managementStubs(transport, path.parts);
+    this.admin = admin;
+    this.place = place;
+    this.locate = locate;
     this.#onClose = onClose;
   }
 
@@ -218,9 +218,6 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placem
     textOf(document, "cluster");
     return document as unknown as ClusterStatus;
   }
-
-  readonly place: Placement["place"] = (...given) => remotePlacement(this.#transport).place(...given);
-  readonly locate: Placement["locate"] = (...given) => remotePlacement(this.#transport).locate(...given);
 
   /** Sends a request to a node, whatever host its URL names. */
   readonly fetch = (request: Request): Promise<Response> => this.#transport.forward(request);

@@ -42,7 +42,7 @@ import { parseToml } from "./config/toml.ts";
 import { unusedSettings } from "./config/unused.ts";
 import { unknownVariables, Values } from "./config/values.ts";
 import type { TokenCredential } from "./security/credentials/record.ts";
-import { grantWarnings } from "./security/credentials/subjects.ts";
+import { grantWarnings } from "./security/credentials/grant_warnings.ts";
 import { didYouMean } from "./util/suggest.ts";
 
 export type { ConfigSources, Origin };

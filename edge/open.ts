@@ -2,6 +2,7 @@
 import type { Placement, Purging } from "../services/api.ts";
 import type { CarillonWithAdmin } from "./admin/api.ts";
 import { type ClientOptions, connect } from "./client.ts";
+import { loadedParts } from "./client/loaded_parts.ts";
 import { checkConnectOptions } from "./client/option_warnings.ts";
 import { checked } from "./library/warnings.ts";
 import type { LocalCarillon, NodeOptions } from "./node/options.ts";
@@ -109,6 +110,11 @@ export async function connectFromHere(
       onClose,
     },
     detectingTlsPorts(on.clock, withHeaders(pass, headers), pass, neverSent),
-    { platform: on, waitsForRate, isObserved: () => options.send !== undefined || usesWrappedFetch() },
+    {
+      platform: on,
+      parts: loadedParts,
+      waitsForRate,
+      isObserved: () => options.send !== undefined || usesWrappedFetch(),
+    },
   );
 }

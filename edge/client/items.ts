@@ -8,7 +8,7 @@ import type { Content } from "../../services/memory/content.ts";
 import { fromBase64, textBinary, toBase64, utf8OrNull } from "../../services/memory/text.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { CborReader } from "../codec/cbor_reader.ts";
-import { mediaType } from "../formats/content_type.ts";
+import { mediaType } from "../formats/media_type.ts";
 import type { FullAnswer } from "./call.ts";
 
 /** A JSON object from a node. Its fields have to be checked before they are used. */

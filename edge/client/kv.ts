@@ -36,7 +36,6 @@ import { parseAfter } from "../../services/call/parse.ts";
 import { requiredVersion } from "../../services/kv/condition.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { list } from "../../services/kv/list.ts";
-import { takeLock } from "../../services/kv/lock.ts";
 import { OverwrittenEntry } from "../../services/kv/overwritten.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { parseBound, parseErased, parseKey, parseRange } from "../../services/machines/keys.ts";
@@ -75,6 +74,7 @@ import {
 } from "./items.ts";
 import { laneOf } from "./lanes.ts";
 import { explainMissingRoute } from "./missing_route.ts";
+import type { Parts } from "./parts.ts";
 import {
   type Body,
   callOf,
@@ -94,17 +94,19 @@ const { keyBytesMax } = defaultServiceLimits;
 /** A failed condition then reports the value that it has found. */
 const wantsCurrent = { prefer: "return=representation" };
 
-export function clientKv(transport: Transport): PurgingKv {
-  return new InvokedKv(new Runner(new RemoteKv(transport)));
+export function clientKv(transport: Transport, parts: Parts): PurgingKv {
+  return new InvokedKv(new Runner(new RemoteKv(transport, parts)));
 }
 
 class RemoteKv implements PurgingKv {
   readonly #transport: Transport;
+  readonly #parts: Parts;
   /** The store that locks use. */
   #contenders: Kv | undefined;
 
-  constructor(transport: Transport) {
+  constructor(transport: Transport, parts: Parts) {
     this.#transport = transport;
+    this.#parts = parts;
   }
 
   get(key: Key, options: KvReadOptions = {}): Promise<Entry | null> {
@@ -268,9 +270,15 @@ class RemoteKv implements PurgingKv {
 
   async lock(name: string, options?: LockOptions): Promise<Lock> {
     // Contenders that use one store object wait for each other's signals.
-    const kv = inWorkerd ? clientKv(this.#transport) : this.#contenders ??= clientKv(this.#transport);
+    const kv = this.#contenders ?? clientKv(this.#transport, this.#parts);
+    if (!inWorkerd) this.#contenders = kv;
     const { platform, activities } = this.#transport;
-    return await takeLock(kv, platform.clock.after, name, options, () => randomId(platform), activities);
+    return await this.#parts.locks.use(
+      this.#transport,
+      { signal: options?.signal },
+      ({ takeLock }) =>
+        takeLock(kv, platform.clock.after, name, options, () => randomId(platform), activities),
+    );
   }
 
   async delete(key: Key, options: WriteOptions = {}): Promise<DeleteResult> {

@@ -26,7 +26,6 @@ import type {
   Value,
 } from "../../services/api.ts";
 import { parseOffset } from "../../services/log/offsets.ts";
-import { consume } from "../../services/queue/consume.ts";
 import { parseDelay } from "../../services/queue/times.ts";
 import { type Batched, batchItem } from "./batch_item.ts";
 import { currentContext } from "./context.ts";
@@ -46,6 +45,8 @@ import {
   withContent,
 } from "./items.ts";
 import { laneOfAll, laneOfLog } from "./lanes.ts";
+import { iteratorIn } from "./part.ts";
+import type { Parts } from "./parts.ts";
 import { consumerOf, deletedOf, RemoteConsumer } from "./queue.ts";
 import { type Body, type DataRequest, headersOf, jsonBody, polled, type Recorded, send } from "./request.ts";
 import type { Transport } from "./transport.ts";
@@ -67,8 +68,8 @@ interface Start extends GenerationOptions {
 export class ClientLog extends InvokedLog {
   readonly #log: RemoteLog;
 
-  constructor(transport: Transport, name: string) {
-    const log = new RemoteLog(transport, name);
+  constructor(transport: Transport, parts: Parts, name: string) {
+    const log = new RemoteLog(transport, parts, name);
     super(name, new Runner(log));
     this.#log = log;
   }
@@ -81,15 +82,17 @@ export class ClientLog extends InvokedLog {
 class RemoteLog implements Log {
   readonly name: string;
   readonly #transport: Transport;
+  readonly #parts: Parts;
   readonly #path: string;
 
-  constructor(transport: Transport, name: string) {
+  constructor(transport: Transport, parts: Parts, name: string) {
     // URL parsers resolve these as dot segments, and would request another path.
     if (name === "." || name === "..") {
       throw new CarillonError("bad-request", `Cannot use log "${name}" over HTTP: no URL can have this name`);
     }
     this.name = name;
     this.#transport = transport;
+    this.#parts = parts;
     this.#path = `/v1/logs/${encodeURIComponent(name)}`;
   }
 
@@ -222,13 +225,21 @@ class RemoteLog implements Log {
       take: (options) => remote.take(options),
       settle: (settlement) => inContext(() => remote.settle(settlement)),
     };
-    return transport.owned(consume(calls, this.name, options, {
+    const host = {
       platform: transport.platform,
       activities: transport.activities,
       get isClosed() {
         return transport.closed;
       },
-    }));
+    };
+    return transport.owned(
+      iteratorIn(
+        this.#parts.workers,
+        transport,
+        options?.signal,
+        ({ consume }) => consume(calls, this.name, options, host),
+      ),
+    );
   }
 
   async delay(delays: readonly Delay[], options: CallOptions = {}): Promise<{ readonly position: string }> {

@@ -357,9 +357,14 @@ export class Transport {
     return this.#closing.closed;
   }
 
+  /** For a wait that is not a request. The caller must clear it. */
+  deadline(signal: AbortSignal | undefined, ms: number): Deadline {
+    return new Deadline(this.clock, signal, this.#closing, ms);
+  }
+
   /** Resolves after `ms`, or as soon as the signal aborts or this client is closed. */
   async pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
-    const deadline = new Deadline(this.clock, signal, this.#closing, Infinity);
+    const deadline = this.deadline(signal, Infinity);
     await sleep(this.clock.after, ms, deadline.signal);
     deadline.clear();
   }

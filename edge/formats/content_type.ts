@@ -1,4 +1,4 @@
-/** Validates and normalizes content types. */
+/** Validates content types. */
 import { badRequest, quote } from "./problems.ts";
 
 const typeCharsMax = 255;
@@ -10,10 +10,4 @@ export function checkedType(type: string): string {
     );
   }
   return type;
-}
-
-/** The type without parameters, in lower case: `text/html` for `Text/HTML; charset=utf-8`. */
-export function mediaType(type: string): string {
-  const end = type.indexOf(";");
-  return (end === -1 ? type : type.slice(0, end)).trim().toLowerCase();
 }

@@ -23,7 +23,7 @@ import {
 import { call, type Known, type Names } from "../../services/operations/options.ts";
 import { type StepSignature, stepSignatures as steps } from "../../services/operations/steps.ts";
 import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
-import { grantWarnings } from "../security/credentials/subjects.ts";
+import { grantWarnings } from "../security/credentials/grant_warnings.ts";
 import { asksForDryRun, checkOptions, refuseIgnored, warnOfMonths, warnOnce } from "../util/warnings.ts";
 import { copyOfOperand, copyOfOptions } from "./copies.ts";
 import { transactRefusesKey } from "./transact.ts";

@@ -38,3 +38,8 @@ export function shellWord(text: string = ""): string {
     );
   return `$'${text.replace(/['\\!]/g, octal).replace(active, octal)}'`;
 }
+
+/** User text for an error message. */
+export function shown(text: string): string {
+  return JSON.stringify(text.length > 64 ? `${text.slice(0, 64)}…` : text);
+}

@@ -10,6 +10,7 @@ import { Activities, type After, sleep } from "../call/activities.ts";
 import type { Kv, Lock, LockOptions, Version } from "../api.ts";
 import { checkDuration, type DurationRange, formatDuration } from "../call/duration.ts";
 import { isOverQuota } from "../call/rate_pacer.ts";
+import { lockPrefix } from "./lock_prefix.ts";
 
 const ttlMsDefault = 10_000;
 /** With a shorter TTL, a brief delay would lose the lock. */
@@ -24,11 +25,6 @@ const stepMsMax = 10_000;
 /** A failed request is retried after the TTL divided by this, and after `againMsMax` at the latest. */
 const retries = 20;
 const againMsMax = 500;
-
-/** The common prefix of a lock's keys. */
-export function lockPrefix(name: string): string {
-  return `${name}.lock/`;
-}
 
 /**
  * `after`: see `ServiceOptions`. `newKey` generates idempotency keys, for a store whose responses can be

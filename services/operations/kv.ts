@@ -1,7 +1,7 @@
 /** The operations of the key-value store. */
 import type * as api from "../api.ts";
 import type { PurgingKv as Kv } from "../api.ts";
-import { lockPrefix } from "../kv/lock.ts";
+import { lockPrefix } from "../kv/lock_prefix.ts";
 import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
 import { call, defined, idempotent, isIdempotent, type Known, moment, read } from "./options.ts";
 

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { forbiddenTo } from "../../edge/access/caller.ts";
 import { Rights } from "../../edge/access/rights.ts";
 import { grantsText } from "../../edge/security/credentials/grants.ts";
-import { grantWarnings } from "../../edge/security/credentials/subjects.ts";
+import { grantWarnings } from "../../edge/security/credentials/grant_warnings.ts";
 import { grants } from "../edge/security/credentials/callers.ts";
 import { failure } from "../harness/failure.ts";
 import { newSigner } from "../harness/provider.ts";

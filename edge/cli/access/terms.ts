@@ -4,7 +4,7 @@ import { reasonOf } from "../../../core/reasons.ts";
 import { grantOfText } from "../../security/credentials/grants.ts";
 import { type CredentialTerms, type Grant, readOnlyGrants } from "../../security/credentials/record.ts";
 import type { Call } from "../command.ts";
-import { grantWarnings } from "../../security/credentials/subjects.ts";
+import { grantWarnings } from "../../security/credentials/grant_warnings.ts";
 
 /** The values of `termFlags`. `validMs` is relative, so that the node's clock decides when it ends. */
 export function termsOf(

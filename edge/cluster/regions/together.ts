@@ -1,6 +1,6 @@
 /** The keys that no automatic move separates (docs/design/scaling.md#what-stays-together). */
 import { rangeAt } from "../../../core/key_ranges.ts";
-import { lockPrefix } from "../../../services/kv/lock.ts";
+import { lockPrefix } from "../../../services/kv/lock_prefix.ts";
 import { defaultFailures } from "../../../services/log/names.ts";
 import { etcdKeys } from "../../../services/machines/kv/etcd_layout.ts";
 import type { RegionPolicy } from "../document/policy.ts";

@@ -1,7 +1,8 @@
 /** Reads request bodies up to a limit, and their content types. */
 import { connectionOf } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
-import { checkedType, mediaType } from "../../formats/content_type.ts";
+import { checkedType } from "../../formats/content_type.ts";
+import { mediaType } from "../../formats/media_type.ts";
 import { type JsonObject, objectOf } from "../../formats/json_object.ts";
 import { quote } from "../../formats/problems.ts";
 import { batchParsers, type NewRecord } from "../../formats/records.ts";

@@ -1,7 +1,10 @@
 /** The parts of schemas for JSON that users write. Errors name the place, such as `credential "shop", rate`. */
 import { errorFrom } from "../../../core/reasons.ts";
+import { shown } from "../../util/escape.ts";
 import { closed, list, prepared, refined, reject, type Schema, text } from "../../util/schema.ts";
 import { didYouMean } from "../../util/suggest.ts";
+
+export { shown };
 
 export type Fields = Readonly<Record<string, unknown>>;
 
@@ -12,11 +15,6 @@ export function invalid(place: string, problem: string): never {
     action: `use ${place}`,
     text: problem,
   });
-}
-
-/** User text for an error message. */
-export function shown(text: string): string {
-  return JSON.stringify(text.length > 64 ? `${text.slice(0, 64)}…` : text);
 }
 
 /** Unknown fields are errors: ignoring a misspelled `expiresAtMs` would create a token that never expires. */

@@ -12,7 +12,7 @@ import { failureLog } from "../../util/failure_log.ts";
 import type { Timers } from "../../util/timer.ts";
 import { type CredentialChange, full, isSame } from "./changes.ts";
 import type { Credential, IssuerCredential, TokenCredential } from "./record.ts";
-import { grantWarnings } from "./subjects.ts";
+import { grantWarnings } from "./grant_warnings.ts";
 
 /** In the configuration group, whose keys no data route can name. */
 export const credentialsKey = "credentials";

@@ -9,7 +9,7 @@ import { checkCharacters, type Grant, placeholders } from "./grants.ts";
 export const subjectLengthMax = 255;
 
 /** By placeholder: the claim that it stands for. */
-type ClaimNames = Readonly<Record<string, string>>;
+export type ClaimNames = Readonly<Record<string, string>>;
 /** By placeholder: the value of its claim in one JWT, or null if that cannot be used. */
 export type ClaimValues = ReadonlyMap<string, string | null>;
 
@@ -111,43 +111,4 @@ function fits(value: string | null, kind: Grant["kind"]): boolean {
 
 function isKnown(name: string, claims: ClaimNames): boolean {
   return name === "sub" || Object.hasOwn(claims, name);
-}
-
-/** Supabase, Auth0 and Clerk keep in these what users may set. */
-const editableClaim = /(^|[./])(user|unsafe)_?metadata([./]|$)/i;
-
-/**
- * Warns of claims that users can edit, and of grants that look like templates or patterns. Those are valid, because a key may
- * contain any character.
- */
-export function grantWarnings(
-  { name, grants, issuer }: {
-    readonly name: string;
-    readonly grants: readonly Grant[];
-    readonly issuer?: { readonly claims?: ClaimNames | undefined } | undefined;
-  },
-): string[] {
-  const known = ["sub", ...Object.keys(issuer?.claims ?? {})].map((one) => `{${one}}`);
-  const editable = Object.entries(issuer?.claims ?? {}).filter(([, claim]) => editableClaim.test(claim))
-    .map(([placeholder, claim]) =>
-      `credential "${name}" takes {${placeholder}} from ${
-        shown(claim)
-      }, which users can usually edit, and so reach ` +
-      "the data of others; use a claim that only your server sets, such as one in app_metadata"
-    );
-  const literals = grants.flatMap((grant) => {
-    if (grant.kind !== "keys") return [];
-    const text = grant.name ?? grant.prefix;
-    const literal = text.match(/\$?\{+[^{}]*\}+|\*/g)?.find((part) => !known.includes(part));
-    if (literal === undefined) return [];
-    const why = literal === "*"
-      ? "a prefix covers all keys that begin with it, and needs no wildcard"
-      : "the only placeholders are exactly {sub} and those that --claim defines, in the grants of an issuer";
-    return [
-      `credential "${name}" takes ${shown(literal.replace("{sub}", "…"))} in ${
-        shown(text)
-      } literally: ${why}`,
-    ];
-  });
-  return [...editable, ...literals];
 }

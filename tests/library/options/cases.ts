@@ -2,7 +2,7 @@
 import { expect, spyOn } from "bun:test";
 import { open } from "../../../mod.ts";
 import type { Entry, Job, Stall } from "../../../services/api.ts";
-import { lockPrefix } from "../../../services/kv/lock.ts";
+import { lockPrefix } from "../../../services/kv/lock_prefix.ts";
 import * as records from "../../../services/log/record.ts";
 import { until } from "../../harness/until.ts";
 import type { Result, Scene } from "./scene.ts";

@@ -1,7 +1,7 @@
 /** Arguments that suggest more than they say either have that effect, or cause a warning. */
 import { expect, spyOn, test } from "bun:test";
 import { allowsOrigin } from "../../../edge/config/origins.ts";
-import { grantWarnings } from "../../../edge/security/credentials/subjects.ts";
+import { grantWarnings } from "../../../edge/security/credentials/grant_warnings.ts";
 import { open } from "../../../mod.ts";
 import { runProgram } from "../../harness/program.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";

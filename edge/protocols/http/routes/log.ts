@@ -12,7 +12,7 @@ import { parseConsumers } from "../../../../services/log/names.ts";
 import { carillonOperations } from "../../../../services/operations/carillon.ts";
 import { logOperations } from "../../../../services/operations/log.ts";
 import { cborPageItems } from "../../../codec/cbor_response.ts";
-import { mediaType } from "../../../formats/content_type.ts";
+import { mediaType } from "../../../formats/media_type.ts";
 import { objectOf } from "../../../formats/json_object.ts";
 import { badRequest, quote } from "../../../formats/problems.ts";
 import { recordsField, recordsType, type Typed } from "../../../formats/records.ts";

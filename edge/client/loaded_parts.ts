@@ -1,0 +1,16 @@
+/** The whole client, for programs whose size does not matter, and whose files may be replaced while they run. */
+import * as locks from "../../services/kv/lock.ts";
+import * as workers from "../../services/queue/consume.ts";
+import * as management from "./management.ts";
+import type { Part } from "./part.ts";
+import type { Parts } from "./parts.ts";
+
+export const loadedParts: Parts = {
+  management: loaded(management),
+  locks: loaded(locks),
+  workers: loaded(workers),
+};
+
+function loaded<Module>(module: Module): Part<Module> {
+  return { use: (_transport, _limits, work) => work(module) };
+}

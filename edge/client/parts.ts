@@ -1,0 +1,17 @@
+/**
+ * What a page downloads on first use. A call belongs here only if a later start changes nothing: it runs none of the
+ * program's code synchronously, and the order of a client's writes does not depend on it.
+ */
+import { LazyPart, type Part } from "./part.ts";
+
+export interface Parts {
+  readonly management: Part<typeof import("./management.ts")>;
+  readonly locks: Part<typeof import("../../services/kv/lock.ts")>;
+  readonly workers: Part<typeof import("../../services/queue/consume.ts")>;
+}
+
+export const lazyParts: Parts = {
+  management: new LazyPart("admin, place and locate", () => import("./management.ts")),
+  locks: new LazyPart("lock", () => import("../../services/kv/lock.ts")),
+  workers: new LazyPart("consume", () => import("../../services/queue/consume.ts")),
+};
