@@ -49,8 +49,22 @@ require("./lib/dispatcher/dispatcher").prototype.request = require("./lib/api/ap
 
 /** Replaces `directory`, and resolves to its size in bytes. `root` is the checkout. */
 export async function buildPackage(root: string, directory: string): Promise<number> {
+  const ours = [
+    ...entryFiles,
+    program,
+    // It imports node:buffer, and is so small that the bundler may otherwise merge it into a chunk that browsers load.
+    "edge/runtime/unfilled.ts",
+    ...runtimes.map((name) => `edge/runtime/${name}.ts`),
+  ];
   const texts = new Map([
-    ...await sharedCode(root),
+    // Names and lines stay, for stack traces.
+    ...await bundle(root, ours, {
+      splitting: true,
+      // On disk, every file takes whole blocks.
+      minChunkSize: 8_192,
+      plugins: [leftOut],
+      minify: { syntax: true, keepNames: true },
+    }),
     ...await bundle(root, [undici], { minify: true, plugins: [onlyAgent] }),
     ...await types(root),
   ]);
@@ -66,25 +80,6 @@ export async function buildPackage(root: string, directory: string): Promise<num
 }
 
 type Texts = readonly (readonly [path: string, text: string])[];
-
-/** The entry points and their chunks. */
-export function sharedCode(root: string): Promise<Texts> {
-  const ours = [
-    ...entryFiles,
-    program,
-    // It imports node:buffer, and is so small that the bundler may otherwise merge it into a chunk that browsers load.
-    "edge/runtime/unfilled.ts",
-    ...runtimes.map((name) => `edge/runtime/${name}.ts`),
-  ];
-  // Names and lines stay, for stack traces.
-  return bundle(root, ours, {
-    splitting: true,
-    // On disk, every file takes whole blocks.
-    minChunkSize: 8_192,
-    plugins: [leftOut],
-    minify: { syntax: true, keepNames: true },
-  });
-}
 
 async function bundle(
   root: string,

@@ -12,6 +12,7 @@ import { until } from "../harness/until.ts";
 import { blocksOf } from "../readme/console.ts";
 import { guides, sourceOf } from "../readme/guides.ts";
 import { Folder, root } from "./kit.ts";
+import { firstDownload, pageBytesMax } from "./page_size.ts";
 import { example, expectTypes, module, resolutions, shown, uses } from "./programs.ts";
 
 setDefaultTimeout(300_000);
@@ -70,6 +71,11 @@ describe("the package", () => {
 
   test("has a client that imports nothing but its own files, so that it runs in browsers", () => {
     expect(loadedBy("./client.js").length).toBeGreaterThan(2);
+  });
+
+  test("has a client that is small in a page", async () => {
+    const entry = join(user.path, "node_modules/@carillon/carillon/dist/package/client.js");
+    expect((await firstDownload(entry)).bytes).toBeLessThan(pageBytesMax);
   });
 
   test("has mirrors that run in browsers, and that the client does not load", () => {
