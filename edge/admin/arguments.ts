@@ -4,6 +4,7 @@ import { auditIdPattern, auditPageMax } from "../security/credentials/audit_reco
 import { fields, listUpTo } from "../security/credentials/fields.ts";
 import { issuerKeysMax } from "../security/credentials/issuer.ts";
 import { CredentialTerms } from "../security/credentials/record.ts";
+import { requirements } from "../security/credentials/requirements.ts";
 import {
   about,
   commaList,
@@ -233,6 +234,10 @@ export const IssuerTerms = fields({
   claims: optional(
     unchecked<Readonly<Record<string, string>>>("Readonly<Record<string, string>>"),
     'With `{ org: "org_id" }`, `{org}` in a grant stands for the claim `org_id`. Dots separate the names of nested claims.',
+  ),
+  requires: optional(
+    requirements,
+    'A JWT is refused unless it meets all of these, such as `{ claim: "sts", isNot: "pending" }`.',
   ),
   ...TokenTerms.entries,
 });

@@ -2,6 +2,7 @@
 import type { AuditedRequest, AuditTrail } from "../security/credentials/audit.ts";
 import { grantsText } from "../security/credentials/grants.ts";
 import { parseCredentials, parseName } from "../security/credentials/parse.ts";
+import { requirementText } from "../security/credentials/requirements.ts";
 import type { Identity } from "../security/credentials/record.ts";
 import type { AdminChanges, AdminService, CredentialChanges } from "./api.ts";
 import { adminCalls, fieldsOf, valueIn } from "./calls.ts";
@@ -44,13 +45,14 @@ const descriptionsAt = (nowMs: () => number): {
   importCredentials: (credentials, options) => {
     const parsed = parseCredentials(credentials);
     const grants = parsed.length === 1 ? grantsText(parsed[0]!.grants) : undefined;
-    const { iss, aud, jwks, claims } = parsed.length === 1 && parsed[0]!.issuer || {};
+    const { iss, aud, jwks, claims, requires } = parsed.length === 1 && parsed[0]!.issuer || {};
     // A query may contain a secret.
     const issuer = {
       iss,
       aud,
       jwks: jwks?.replace(/\?.*/s, ""),
       claims: claims && Object.entries(claims).map((pair) => pair.join(":")),
+      requires: requires?.map(requirementText),
     };
     const details = { existing: options?.existing, count: parsed.length, ...issuer, grants };
     return [parsed.map(({ name }) => name).join(), details];

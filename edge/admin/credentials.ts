@@ -9,7 +9,7 @@ import { add, type CredentialChange, remove, revokeSubject } from "../security/c
 import { parseCredential, parseCredentials, parseName } from "../security/credentials/parse.ts";
 import { type Credential, type CredentialTerms, subjectName } from "../security/credentials/record.ts";
 import { hashOf, newToken } from "../security/credentials/secret.ts";
-import type { CredentialStore } from "../security/credentials/store.ts";
+import { type CredentialStore, formatOf } from "../security/credentials/store.ts";
 import { parse } from "../util/schema.ts";
 import type { Platform } from "../util/timer.ts";
 import type { ChangeOptions, CreatedToken, ImportOptions, ImportResult, RevokeOptions } from "./api.ts";
@@ -83,6 +83,19 @@ export async function revokeCredential(
   return { existed: await credentials.change(change, { signal, dryRun, effects: effectsOf(options) }) };
 }
 
+const newerFeatures = [{
+  level: 5,
+  feature: "required claims",
+  isUsedBy: (credential: Credential): boolean => formatOf([credential]) > 1,
+}, {
+  // An earlier release would take `place` or `purge` for the right to read, and a placeholder for one prefix of all subjects.
+  level: 4,
+  feature: "the rights place and purge, and claims in grants,",
+  isUsedBy: ({ grants, issuer }: Credential): boolean =>
+    issuer?.claims !== undefined ||
+    grants.some(({ rights }) => rights.some((right) => right === "place" || right === "purge")),
+}] as const;
+
 async function store(
   { credentials, tokens, supports }: CredentialSources,
   added: readonly Credential[],
@@ -99,15 +112,12 @@ async function store(
     });
   }
   for (const { name } of added) checkNotConfigured(credentials, name, "add", "use another name");
-  // An earlier release would take `place` or `purge` for the right to read, and a placeholder for one prefix of all subjects.
-  const newer = added.find(({ grants, issuer }) =>
-    issuer?.claims !== undefined ||
-    grants.some(({ rights }) => rights.some((right) => right === "place" || right === "purge"))
-  );
-  if (newer !== undefined && await supports?.(4) === false) {
+  for (const { level, feature, isUsedBy } of newerFeatures) {
+    const newer = added.find(isUsedBy);
+    if (newer === undefined || await supports?.(level) !== false) continue;
     throw errorFrom("joining", {
       action: `add credential "${newer.name}"`,
-      text: "the rights place and purge, and claims in grants, need all nodes to be upgraded",
+      text: `${feature} need all nodes to be upgraded`,
       remark: ". Nothing was changed",
       next: "carillon status",
     }, { retryable: true, retryAfterMs: 1_000 });

@@ -25,7 +25,7 @@ export async function createIssuer(
 
 async function credentialOf(name: string, given: IssuerTerms, nowMs: number): Promise<IssuerCredential> {
   const place = `credential "${parseName(name)}"`;
-  const { iss, aud, jwks, keys, algorithms, maxLifetimeMs, claims, ...rest } = parse(
+  const { iss, aud, jwks, keys, algorithms, maxLifetimeMs, claims, requires, ...rest } = parse(
     IssuerTerms,
     given,
     place,
@@ -40,6 +40,7 @@ async function credentialOf(name: string, given: IssuerTerms, nowMs: number): Pr
     jwks: jwks === undefined && keys === undefined ? discoveryUrl(iss) : jwks,
     keys: read?.flat(),
     claims,
+    requires: requires?.length ? requires : undefined,
   };
   return parseCredential({ name, issuer, ...terms }) as IssuerCredential;
 }

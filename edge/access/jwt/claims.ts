@@ -1,8 +1,9 @@
 /** Reads a JWT, and checks everything but its signature. No error quotes the token. */
 import { CarillonError } from "../../../core/errors.ts";
 import { fromBase64 } from "../../../services/memory/text.ts";
-import type { Fields } from "../../security/credentials/fields.ts";
+import { type Fields, shown } from "../../security/credentials/fields.ts";
 import { clockToleranceMs, type Issuer } from "../../security/credentials/issuer.ts";
+import { meets } from "../../security/credentials/requirements.ts";
 import { type ClaimValues, claimValues, subjectLengthMax } from "../../security/credentials/subjects.ts";
 
 export const jwtLengthMax = 8_192;
@@ -91,6 +92,16 @@ export function checkClaims({ header, payload }: Jwt, issuer: Issuer, nowMs: num
     throw invalidJwt(
       `from "iat" to "exp" it is valid for more than ${seconds} s, its issuer's longest lifetime; ` +
         `shorten it at the provider, or repeat "carillon issuer create" with: --replace --max-lifetime ${hours}h`,
+    );
+  }
+  const unmet = issuer.requires?.find((requirement) => !meets(payload, requirement));
+  if (unmet !== undefined) {
+    // The signature is not checked yet, so anyone could read a value that this named.
+    const why = unmet.is === undefined
+      ? "has a value that its issuer refuses"
+      : "lacks the value that its issuer requires";
+    throw invalidJwt(
+      `its claim ${shown(unmet.claim)} ${why}; get another JWT, or compare it with: carillon issuer ls`,
     );
   }
   return { subject, values: claimValues(payload, issuer.claims), issuedAtMs, expiresAtMs };

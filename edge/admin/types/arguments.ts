@@ -177,6 +177,17 @@ export interface IssuerTerms {
    * claims.
    */
   readonly claims?: Readonly<Record<string, string>> | undefined;
+  /** A JWT is refused unless it meets all of these, such as `{ claim: "sts", isNot: "pending" }`. */
+  readonly requires?:
+    | readonly {
+      /** Dots separate the names of nested claims. */
+      readonly claim: string;
+      /** The claim must have this value, or be a list that contains it. */
+      readonly is?: string;
+      /** Instead of `is`: the opposite, which also holds if the claim is absent. */
+      readonly isNot?: string;
+    }[]
+    | undefined;
   readonly grants: readonly Grant[];
   /** Unix milliseconds, by each node's own clock. Default: never. */
   readonly expiresAtMs?: number | undefined;

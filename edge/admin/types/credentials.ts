@@ -38,6 +38,15 @@ export interface Issuer {
   readonly keys?: readonly PublicKey[];
   /** Placeholders for its grants besides `{sub}`, and the claim that each stands for. */
   readonly claims?: Readonly<Record<string, string>>;
+  /** A JWT is refused unless it meets all of these. */
+  readonly requires?: readonly {
+    /** Dots separate the names of nested claims. */
+    readonly claim: string;
+    /** The claim must have this value, or be a list that contains it. */
+    readonly is?: string;
+    /** Instead of `is`: the opposite, which also holds if the claim is absent. */
+    readonly isNot?: string;
+  }[];
 }
 
 export interface PublicKey {

@@ -2,9 +2,10 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { grantsText } from "../../security/credentials/grants.ts";
-import { discoveryUrl, jwtLifetimeMsMax } from "../../security/credentials/issuer.ts";
+import { discoveryUrl, type Issuer, jwtLifetimeMsMax } from "../../security/credentials/issuer.ts";
 import { readPublicKeys } from "../../security/credentials/key_files.ts";
 import type { PublicKey } from "../../security/credentials/public_key.ts";
+import { requirementText } from "../../security/credentials/requirements.ts";
 import { decodeText } from "../../util/text.ts";
 import { count, span } from "../../util/units.ts";
 import { type Call, exits } from "../command.ts";
@@ -26,14 +27,13 @@ export async function create(call: Call): Promise<number> {
       "it needs either --jwks or --public-key, unless --iss is the URL of an OpenID Connect provider",
     );
   }
-  const claims = claimsOf(call);
+  const issuer = { iss: required("iss"), claims: claimsOf(call), requires: requirementsOf(call) };
   const terms = {
-    iss: required("iss"),
+    ...issuer,
     aud: required("aud"),
     algorithms: call.text("algorithms")?.split(",").map((name) => name.trim()),
     maxLifetimeMs: call.duration("max-lifetime", { minMs: 1_000, maxMs: jwtLifetimeMsMax }),
-    claims,
-    ...termsOf(call, claims),
+    ...termsOf(call, issuer),
   };
   const keys: PublicKey[] = [];
   for (const path of files) keys.push(...await keysIn(call, path));
@@ -59,8 +59,19 @@ export function list(call: Call): Promise<number> {
     else if (output.format === "ndjson") {
       for (const one of issuers) await output.json(one);
     } else {
+      const hasRequirements = issuers.some(({ issuer }) => issuer.requires !== undefined);
       await output.table(
-        ["NAME", "ISS", "AUD", "KEYS", "LIFETIME", "EXPIRES", "REVOKED", "GRANTS"],
+        [
+          "NAME",
+          "ISS",
+          "AUD",
+          "KEYS",
+          "LIFETIME",
+          "EXPIRES",
+          "REVOKED",
+          "GRANTS",
+          ...hasRequirements ? ["REQUIRES"] : [],
+        ],
         issuers.map((one) => [
           one.name,
           one.issuer.iss,
@@ -70,6 +81,7 @@ export function list(call: Call): Promise<number> {
           expiryText(one),
           one.revokedSubjects?.length ?? 0,
           grantsText(one.grants),
+          ...hasRequirements ? [one.issuer.requires?.map(requirementText).join("; ") ?? "-"] : [],
         ]),
       );
     }
@@ -86,6 +98,16 @@ function claimsOf(call: Call): Record<string, string> | undefined {
   const claims = Object.fromEntries(pairs);
   if (Object.keys(claims).length < pairs.length) call.fail("each --claim needs a name of its own");
   return pairs.length === 0 ? undefined : claims;
+}
+
+/** Refuses what only resembles the syntax, because a mistaken `!=` would admit every JWT. */
+function requirementsOf(call: Call): Issuer["requires"] {
+  return call.all("require").map((text) => {
+    const [, claim, not, value] = /^([^!="'\\]+)(!?)=([^="'].*)$/.exec(text) ??
+      call.fail("--require takes CLAIM=VALUE or CLAIM!=VALUE, without quotes inside");
+    if (not && value!.includes(",")) call.fail("--require takes one value; repeat the flag for each");
+    return not ? { claim: claim!, isNot: value! } : { claim: claim!, is: value! };
+  });
 }
 
 function withAdvice(error: unknown): never {

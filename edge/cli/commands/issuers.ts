@@ -29,6 +29,12 @@ export const issuerCommands: readonly Command[] = [
         many: true,
         help: "lets {NAME} in grants stand for this claim, such as org=org_id",
       },
+      {
+        name: "require",
+        value: "CLAIM=VALUE",
+        many: true,
+        help: "refuse JWTs without this value; with CLAIM!=VALUE, those that have it",
+      },
       ...termFlags,
       { name: "replace", help: "replace a credential of this name" },
       { name: "dry-run", help: "show the result without changing anything" },

@@ -1,20 +1,25 @@
 /** Warnings about valid credentials. Pages download this file, so it imports no schema. */
 import { shown } from "../../util/escape.ts";
 import type { Grant } from "./grants.ts";
-import type { ClaimNames } from "./subjects.ts";
+import type { Issuer } from "./issuer.ts";
+
+export type WarnedIssuer = { readonly [Name in "iss" | "claims" | "requires"]?: Issuer[Name] | undefined };
+
+/** The Frontend API of a production or development instance. */
+const clerkIssuer = /^https:\/\/(clerk\.|[^/]+\.clerk\.accounts\.dev)/;
 
 /** Supabase, Auth0 and Clerk keep in these what users may set. */
 const editableClaim = /(^|[./])(user|unsafe)_?metadata([./]|$)/i;
 
 /**
- * Warns of claims that users can edit, and of grants that look like templates or patterns. Those are valid, because a key may
+ * Warns of claims that users can edit or that go unchecked, and of grants that look like templates or patterns. Those are valid, because a key may
  * contain any character.
  */
 export function grantWarnings(
   { name, grants, issuer }: {
     readonly name: string;
     readonly grants: readonly Grant[];
-    readonly issuer?: { readonly claims?: ClaimNames | undefined } | undefined;
+    readonly issuer?: WarnedIssuer | undefined;
   },
 ): string[] {
   const known = ["sub", ...Object.keys(issuer?.claims ?? {})].map((one) => `{${one}}`);
@@ -39,5 +44,18 @@ export function grantWarnings(
       } literally: ${why}`,
     ];
   });
-  return [...editable, ...literals];
+  const required = issuer?.requires?.map(({ claim }) => claim) ?? [];
+  const weak = required.filter((claim) => editableClaim.test(claim))
+    .map((claim) =>
+      `credential "${name}" checks ${
+        shown(claim)
+      }, which users can usually edit; use a claim that only your server sets`
+    );
+  if (clerkIssuer.test(issuer?.iss ?? "") && !required.includes("sts")) {
+    weak.push(
+      `credential "${name}" accepts pending sessions, which Clerk treats as signed out; ` +
+        `repeat "carillon issuer create" with: --replace --require "sts!=pending"`,
+    );
+  }
+  return [...editable, ...weak, ...literals];
 }

@@ -12,6 +12,7 @@ import {
 } from "../../util/schema.ts";
 import { fields, listUpTo, shown, textUpTo } from "./fields.ts";
 import { algorithmsOf, asymmetricAlgorithms, PublicKey } from "./public_key.ts";
+import { requirements } from "./requirements.ts";
 
 export const issuerKeysMax = 16;
 /** A JWT that does not identify its key is tried against at most this many. */
@@ -77,6 +78,7 @@ const settings = fields({
   jwks: maybe(jwksUrl, "The URL of a JWKS, or of a discovery document that names one."),
   keys: maybe(keys, "Instead of `jwks`: public JWKs."),
   claims: maybe(claims, "Placeholders for its grants besides `{sub}`, and the claim that each stands for."),
+  requires: maybe(requirements, "A JWT is refused unless it meets all of these."),
 });
 
 export type Issuer = Static<typeof Issuer>;

@@ -16,7 +16,6 @@ import { grantWarnings } from "./grant_warnings.ts";
 
 /** In the configuration group, whose keys no data route can name. */
 export const credentialsKey = "credentials";
-const format = 1;
 
 const retryMs = 500;
 /** Bounds the compare-and-set retries under concurrent changes. */
@@ -145,7 +144,7 @@ export class CredentialStore {
       const stored = decode(entry) ?? newerFormat();
       const credentials = make(stored);
       if (credentials === stored) return false;
-      const bytes = new TextEncoder().encode(JSON.stringify({ format, credentials }));
+      const bytes = new TextEncoder().encode(JSON.stringify({ format: formatOf(credentials), credentials }));
       const { valueBytesMax } = defaultServiceLimits;
       if (bytes.length > valueBytesMax) {
         throw full("bytes of credentials and revoked subjects", valueBytesMax);
@@ -264,11 +263,16 @@ function reusing<T extends Credential>(before: readonly T[], next: readonly T[])
   });
 }
 
+/** A release that knows only format 1 would ignore `requires`, and accept the JWTs that it excludes. */
+export function formatOf(credentials: readonly Credential[]): 1 | 2 {
+  return credentials.some(({ issuer }) => issuer?.requires !== undefined) ? 2 : 1;
+}
+
 /** Null for a format that this release cannot read. */
 function decode(entry: Entry | null): readonly Credential[] | null {
   if (entry === null) return [];
   const value = entry.json<{ readonly format: number; readonly credentials: readonly Credential[] }>();
-  return value.format === format ? value.credentials : null;
+  return value.format === 1 || value.format === 2 ? value.credentials : null;
 }
 
 function newerFormat(): never {

@@ -9,7 +9,7 @@ import { checkCharacters, type Grant, placeholders } from "./grants.ts";
 export const subjectLengthMax = 255;
 
 /** By placeholder: the claim that it stands for. */
-export type ClaimNames = Readonly<Record<string, string>>;
+type ClaimNames = Readonly<Record<string, string>>;
 /** By placeholder: the value of its claim in one JWT, or null if that cannot be used. */
 export type ClaimValues = ReadonlyMap<string, string | null>;
 
@@ -45,14 +45,18 @@ export function checkPlaceholders(
 }
 
 /** A claim's name is that of a member of the payload, or else a path through nested objects, such as `o.id`. */
-export function claimValues(payload: Fields, claims: ClaimNames = {}): ClaimValues {
+export function claimIn(payload: Fields, claim: string): unknown {
   const member = (object: unknown, name: string): unknown =>
     typeof object === "object" && object !== null && !Array.isArray(object) && Object.hasOwn(object, name)
       ? (object as Fields)[name]
       : undefined;
+  return Object.hasOwn(payload, claim) ? payload[claim] : claim.split(".").reduce(member, payload);
+}
+
+export function claimValues(payload: Fields, claims: ClaimNames = {}): ClaimValues {
   return new Map(
     Object.entries(claims).map(([name, claim]) => {
-      const value = Object.hasOwn(payload, claim) ? payload[claim] : claim.split(".").reduce(member, payload);
+      const value = claimIn(payload, claim);
       return [name, typeof value === "string" && value.length <= subjectLengthMax ? value : null];
     }),
   );
