@@ -36,7 +36,7 @@ import {
 import { clientKv } from "./client/kv.ts";
 import { laneOfAll } from "./client/lanes.ts";
 import { appendToSeveral, ClientLog, listLogs } from "./client/log.ts";
-import { managementStubs } from "./client/management_stubs.ts";
+import { managementMethods } from "./client/management_methods.ts";
 import { lazyParts, type Parts } from "./client/parts.ts";
 import { callOf, send } from "./client/request.ts";
 import { parseToken, type TokenFunction } from "./client/token.ts";
@@ -178,7 +178,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placem
     };
     super(calls, path.platform, "client");
     this.#transport = transport;
-    const { place, locate, ...admin } = managementStubs(transport, path.parts);
+    const { place, locate, ...admin } = managementMethods(transport, path.parts);
     this.admin = admin;
     this.place = place;
     this.locate = locate;

@@ -9,6 +9,7 @@ import type { Pass } from "../../../edge/requests/send.ts";
 import * as locks from "../../../services/kv/lock.ts";
 import * as workers from "../../../services/queue/consume.ts";
 import { failure } from "../../harness/failure.ts";
+import { elapse, until } from "../../harness/until.ts";
 
 const user = new AsyncLocalStorage<string>();
 
@@ -42,12 +43,12 @@ for (const [name, call] of Object.entries(calls)) {
   test(`${name} reports a failed download, and the next call repeats it`, async () => {
     const { client, downloads, sent } = page();
     const first = failure(call(client, {}));
-    await Bun.sleep(0);
+    await until("the download begins", () => downloads[0]);
     downloads[0]!.reject(new TypeError("404"));
     expect(await first).toMatchObject({ code: "unreachable", outcome: "none", retryable: true });
     expect(sent).toEqual([]);
     const second = failure(call(client, {}));
-    await Bun.sleep(0);
+    await until("it begins again", () => downloads[1]);
     downloads[1]!.resolve();
     expect((await second).code).toBe("forbidden");
     expect([(await failure(call(client, {}))).code, downloads.length]).toEqual(["forbidden", 2]);
@@ -64,7 +65,7 @@ for (const [name, call] of Object.entries(calls)) {
     await client.close();
     expect(await other).toMatchObject({ code: "closed", outcome: "none" });
     downloads[0]!.resolve();
-    await Bun.sleep(0);
+    await elapse(1, "a late request would be sent");
     expect(sent).toEqual([]);
   });
 }

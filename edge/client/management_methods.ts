@@ -8,7 +8,7 @@ import type { Transport } from "./transport.ts";
 type Management = Admin & Placement;
 type Method = keyof Management;
 
-export function managementStubs(transport: Transport, { management }: Parts): Management {
+export function managementMethods(transport: Transport, { management }: Parts): Management {
   let methods: Management | undefined;
   function call(method: Method, given: unknown[]): Promise<unknown> {
     // Options come last, and no other argument has their fields.
@@ -23,7 +23,7 @@ export function managementStubs(transport: Transport, { management }: Parts): Ma
     yield* await call(method, given) as AsyncIterable<unknown>;
   }
   const stream = (method: Method, given: unknown[]): unknown => transport.owned(items(method, given));
-  const stubs: Record<Method, typeof stream> = {
+  const starts: Record<Method, typeof stream> = {
     config: call,
     inviteNode: call,
     removeNode: call,
@@ -78,8 +78,8 @@ export function managementStubs(transport: Transport, { management }: Parts): Ma
     locate: call,
   };
   return Object.fromEntries(
-    Object.entries(stubs).map((
-      [method, stub],
-    ) => [method, (...given: unknown[]) => stub(method as Method, copyOfData(given))]),
+    Object.entries(starts).map((
+      [method, start],
+    ) => [method, (...given: unknown[]) => start(method as Method, copyOfData(given))]),
   ) as unknown as Management;
 }
