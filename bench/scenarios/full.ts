@@ -19,6 +19,7 @@ type Fill = (client: Carillon & Placement, cluster: RealCluster, keyBytes: numbe
 
 export const patient = { timeoutMs: 120_000 } as const;
 const dayMs = 86_400_000;
+const retryWithinMs = 300_000;
 const farMs = 400;
 const batch = 250;
 const value = "v".repeat(100);
@@ -91,15 +92,16 @@ export const fills = {
   /** The second group is far away. The transactions have many keys, since admission would bound large bodies first. */
   async parked(client, { nodes: [, , third] }) {
     await using other = await open(third!.url);
-    const large = new Uint8Array(32 << 10);
+    const large = new Uint8Array(64 << 10);
     const callers = Math.ceil((await client.status()).memory!.budgetBytes / (2 << 20));
     return await untilRefused(1, callers, async (n) => {
-      // Some must arrive while others are parked.
-      await Bun.sleep(Math.random() * 2 * farMs);
       const txn = (n % 2 === 0 ? client : other).txn().put(`~/${n}`, "").put(`${n}`, large);
-      for (let key = 0; key < 900; key++) txn.delete(`${n}/${key}`);
-      return txn.commit(patient);
-    }, 10 * callers);
+      for (let key = 0; key < 400; key++) txn.delete(`${n}/${key}`);
+      // The large ones move in waves, and all are admitted before the first is parked.
+      const probe = new Promise((resolve) => setTimeout(resolve, n % callers / callers * 5 * farMs))
+        .then(() => client.txn().put(`~probe/${n}`, "").put(`probe/${n}`, "").commit(patient));
+      await Promise.all([txn.commit(patient), probe]);
+    }, 5 * callers);
   },
 } satisfies Record<string, Fill>;
 
@@ -143,11 +145,13 @@ async function untilRefused(
   await Promise.all(Array.from({ length: callers }, async () => {
     while (filled.refusal === null && next < callsMax) {
       const n = next++;
-      await withRetries(async () =>
-        filled.refusal ?? await grow(n).then(() => filled.count += items, (error) => {
-          if (!isFull(error)) throw error;
-          filled.refusal ??= error;
-        })
+      await withRetries(
+        async () =>
+          filled.refusal ?? await grow(n).then(() => filled.count += items, (error) => {
+            if (!isFull(error)) throw error;
+            filled.refusal ??= error;
+          }),
+        retryWithinMs,
       );
     }
   }));
