@@ -102,8 +102,11 @@ export interface CommandContext {
   readonly partitions: readonly string[];
   /** Where the command is in the partition's log. Offsets increase, with gaps. */
   readonly offset: number;
-  /** The version of the rules for this command: the machine's, or one of its `earlierVersions`. */
-  readonly version: number;
+  /**
+   * The version of the rules for this command: the machine's, or one of its `earlierVersions`. A replica always sets it; only a
+   * context that a test builds may lack it.
+   */
+  readonly version?: number;
   /** When the command was ordered, in Unix milliseconds. Use it in place of a clock. Absent with `cluster.merge = "rr"`. */
   readonly timeMs: number | undefined;
   /**
@@ -131,7 +134,7 @@ export interface Replica extends AsyncDisposable {
   /** The offset of the next record that it will apply. */
   readonly offset: number;
   /** True while it applies nothing, because it stands by for another version or needs a snapshot. Do not read its state then. */
-  readonly waiting: boolean;
+  readonly waiting?: boolean;
   /**
    * Resolves when the replica is stopped, or its handle is closed. Rejects if it cannot continue; `facts.reason` is then
    * `machine-failed`, `diverged`, `rolled-back` or `newer-format`, unless a request has failed for good.

@@ -22,7 +22,7 @@ export function ledger(version: number, changes: Partial<Ledger> = {}): Ledger {
     restored: [],
     async apply(command, context) {
       if (command === "balance") return this.balance;
-      this.balance += 100 - (this.fee ?? Math.max(0, context.version - 1));
+      this.balance += 100 - (this.fee ?? Math.max(0, context.version! - 1));
       if (typeof command !== "string") await context.exchange(command.say);
       if ((typeof command === "string" ? command : command.say) === this.poison) throw new Error("poison");
       return true;

@@ -231,8 +231,8 @@ test("the logs and the cursor of format 2 open, with their digests", async () =>
     await scene.node.log(name).create({ first });
     await scene.node.log(name).appendAll(records, { appendedAtMs: atMs });
   }
-  const { generation } = await scene.node.log("a/m/commands").info();
-  const cursor = JSON.stringify({ ...JSON.parse(fixture.store.cursor), generation });
+  const { generation, position } = await scene.node.log("a/m/commands").info();
+  const cursor = JSON.stringify({ ...JSON.parse(fixture.store.cursor), generation, position });
   const machines = [ledger(2), ledger(2, { ...fixture.store, cursor, commit() {} })];
   for (const machine of machines) await scene.serve(machine);
   expect(await scene.call("balance")).toBe(199);
