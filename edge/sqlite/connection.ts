@@ -7,7 +7,7 @@ import type { SqliteDatabase } from "./api.ts";
 interface Statement {
   run(...values: unknown[]): unknown;
   all(...values: unknown[]): unknown[];
-  iterate(): IterableIterator<Record<string, unknown>>;
+  iterate<Value>(): IterableIterator<Record<string, Value>>;
   finalize?(): void;
 }
 
@@ -68,10 +68,10 @@ export class Connection {
     return this.all(sql, ...values).map(([first]) => String(first));
   }
 
-  *iterate(sql: string): Generator<Record<string, unknown>> {
+  *iterate<Value>(sql: string): Generator<Record<string, Value>> {
     const statement = this.db.prepare(sql) as Statement;
     try {
-      yield* statement.iterate();
+      yield* statement.iterate<Value>();
     } finally {
       statement.finalize?.();
     }

@@ -45,8 +45,8 @@ export function* itemsOf(
     const values = columns.map(quoted).map((column, at) =>
       `iif(typeof(${column}) = 'real', ${column}, CAST(substr(typeof(${column}), 1, 1) || coalesce(${column}, '') AS BLOB)) AS c${at}`
     );
-    for (const row of sql.iterate(`SELECT ${values} FROM main.${quoted(name)}`)) {
-      yield encodeRow(index, Array.isArray(row) ? row : aliases.map((alias) => row[alias]));
+    for (const row of sql.iterate<number | Uint8Array>(`SELECT ${values} FROM main.${quoted(name)}`)) {
+      yield encodeRow(index, Array.isArray(row) ? row : aliases.map((alias) => row[alias]!));
     }
   }
 }
