@@ -36,6 +36,12 @@ export type {
   StateMachine,
   StateMachineOptions,
 } from "./edge/state_machine/api.ts";
+export {
+  type PartitionNotice,
+  type PartitionStatus,
+  partitionStatus,
+  type StallCause,
+} from "./edge/state_machine/status.ts";
 
 /** Returns a handle for serving and calling a state machine. It sends nothing, and needs no closing. */
 export function stateMachine<Command = unknown, Result = unknown>(

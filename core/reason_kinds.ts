@@ -79,7 +79,10 @@ export type UnmetKind =
   | "move-blocked"
   | "move-failing"
   | "upgrade-held"
-  | "erasure-overdue";
+  | "erasure-overdue"
+  | "partition-stalled"
+  | "partition-diverged"
+  | "snapshots-failing";
 
 export type StopKind =
   | "needed"

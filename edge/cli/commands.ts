@@ -7,6 +7,7 @@ import { inspectCommands } from "./commands/inspect.ts";
 import { issuerCommands } from "./commands/issuers.ts";
 import { kvCommands } from "./commands/kv.ts";
 import { logCommands, multicastCommands } from "./commands/log.ts";
+import { machineCommands } from "./commands/machine.ts";
 import { nodeCommands } from "./commands/nodes.ts";
 import { placementCommands } from "./commands/placement.ts";
 import { queueCommands } from "./commands/queue.ts";
@@ -24,6 +25,7 @@ export const commands: readonly Command[] = [
   ...logCommands,
   ...multicastCommands,
   ...queueCommands,
+  ...machineCommands,
   ...txnCommands,
   ...backupCommands,
   ...inspectCommands,

@@ -98,6 +98,7 @@ export class ClusterAgent {
     this.#keys = options.keys;
     this.unmet = new Unmet({
       context: services.context,
+      carillon: services,
       document: () => this.#configStore?.newest ?? null,
       view: () => this.health.view(),
       erasure: () => checkpoints.erasure(),
@@ -270,6 +271,7 @@ export class ClusterAgent {
 
   async close(): Promise<void> {
     this.health.close();
+    this.unmet.close();
     this.#leftReplicas.close();
     this.#reconciler?.close();
     this.balancing?.close();

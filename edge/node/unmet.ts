@@ -15,10 +15,13 @@ import { bounded, distinctGoals, mergedGoals, type NodeGoals } from "../cluster/
 import { type Aged, UnmetReports } from "../cluster/status/unmet_reports.ts";
 import type { ErasureHealth } from "../health/health.ts";
 import { nameOf } from "../health/status.ts";
+import type { Logs } from "../state_machine/api.ts";
 import { failureLog } from "../util/failure_log.ts";
+import { PartitionWatch } from "./partitions.ts";
 
 export interface UnmetOptions {
   readonly context: Context;
+  readonly carillon: Logs;
   readonly document: () => ClusterDocument | null;
   /** Includes the configuration group. */
   readonly view: () => NodeView;
@@ -47,6 +50,7 @@ export class Unmet {
   readonly #setDerived = this.#derived.reporter();
   readonly #setOwn = this.#reported.reporter();
   readonly moves: FailingMoves = new FailingMoves(this.#mono);
+  readonly #partitions: PartitionWatch;
   readonly #onFailure: (error: unknown) => void;
   #sampledAt: Millis = -Infinity;
   /** A configuration that had no unmet goals while all nodes were up. */
@@ -55,6 +59,7 @@ export class Unmet {
   constructor(options: UnmetOptions) {
     this.#options = options;
     this.#onFailure = failureLog(options.log, "Cannot list the unmet goals");
+    this.#partitions = new PartitionWatch({ ...options, onFailure: this.#onFailure });
     lists.set(options.context.replicas, this);
   }
 
@@ -67,11 +72,16 @@ export class Unmet {
   poll(): void {
     if (this.#mono() < this.#sampledAt + sampleMs) return;
     this.#sampledAt = this.#mono();
+    void this.#partitions.pass();
     try {
       this.#sample(false);
     } catch (error) {
       this.#onFailure(error);
     }
+  }
+
+  close(): void {
+    this.#partitions.close();
   }
 
   /** What this node knew at its last sample. It is cheap enough for the metrics. */
@@ -122,6 +132,7 @@ export class Unmet {
       ...held === null ? [] : [heldUpgrade(held)],
       ...overdueErasure(name, erasure()),
       ...this.moves.goals(name),
+      ...this.#partitions.goals(),
     ]);
     const [document, view] = [this.#options.document(), this.#options.view()];
     const areAllUp = silentIn(view).length === 0 && !("sick" in view);

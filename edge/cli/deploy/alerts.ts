@@ -168,6 +168,27 @@ export function alertsOf(job: string): readonly Alert[] {
       "Run carillon doctor, which says what the erasure waits for.",
     ),
     critical(
+      "PartitionStalled",
+      unmet("partition-stalled", 60),
+      "1m",
+      "A partition of a state machine completes no commands",
+      "Run carillon doctor, which names the partition and the cause.",
+    ),
+    warning(
+      "PartitionDiverged",
+      unmet("partition-diverged", 0),
+      "1m",
+      "The replicas of a state machine have disagreed",
+      "Run carillon doctor, which names the partition. Correct the application's code.",
+    ),
+    warning(
+      "SnapshotsFailing",
+      unmet("snapshots-failing", 600),
+      "1m",
+      "A state machine completes no snapshot, so its log grows",
+      "Run carillon doctor, which names the partition.",
+    ),
+    critical(
       "GroupBlocked",
       "max by (job, group, by) (carillon_blocked_seconds) > 10",
       "1m",

@@ -7,6 +7,7 @@ import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { CarillonWithAdmin, ClusterConfig, CredentialList } from "../../admin/api.ts";
 import { quoted } from "../../cluster/document/refusals.ts";
 import { isPlaced } from "../../cluster/regions/owner.ts";
+import { partitionsAmong } from "../../state_machine/status.ts";
 import { count } from "../../util/units.ts";
 import { openFiles } from "../deploy/platform.ts";
 import { type Finding, fine, type Report, warning } from "./findings.ts";
@@ -182,7 +183,15 @@ function ofTokens({ credentials, configured }: CredentialList): Finding[] {
 
 async function ofLogs(carillon: CarillonWithAdmin): Promise<Finding[]> {
   const logs = await carillon.logs({ limit: logsMax, timeoutMs });
-  const growing = logs.filter(({ retention, first }) => retention === undefined && first === 0);
+  // The replicas of a state machine trim these, and refuse to start if they have a retention.
+  const managed = new Set(
+    partitionsAmong(logs.map(({ name }) => name)).flatMap((
+      name,
+    ) => [`${name}/commands`, `${name}/snapshots`]),
+  );
+  const growing = logs.filter(({ name, retention, first }) =>
+    retention === undefined && first === 0 && !managed.has(name)
+  );
   const among = logs.length < logsMax ? "" : ` among the first ${logsMax}`;
   if (growing.length === 0) {
     return logs.length === 0 ? [] : [fine(what, `every log${among} has a retention, or is trimmed`)];

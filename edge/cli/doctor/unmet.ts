@@ -1,10 +1,10 @@
-/** Findings from the cluster's list of unmet goals. None is an error: what makes requests fail has a finding of its own. */
+/** Findings from the cluster's list of unmet goals. Only a stalled partition is an error: other outages have their own findings. */
 import type { ClusterConfig, UnmetGoal, UnmetList } from "../../admin/api.ts";
 import { heldUpgrade } from "../../cluster/status/goals.ts";
 import { blockedMoves } from "../../cluster/status/move_status.ts";
 import { published } from "../../cluster/status/unmet_list.ts";
 import { folded, goalText } from "../unmet.ts";
-import { type Finding, fine, type Report, warning } from "./findings.ts";
+import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";
 
 /** A change in progress is normal for this long. */
 const slowChangeMs = 3_600_000;
@@ -17,6 +17,9 @@ const topics: Readonly<Record<string, string>> = {
   "move-failing": "keys",
   "upgrade-held": "upgrade",
   "erasure-overdue": "erasure",
+  "partition-stalled": "state machine",
+  "partition-diverged": "state machine",
+  "snapshots-failing": "state machine",
 };
 
 /** For entries without a command. */
@@ -47,6 +50,9 @@ export function inferredList(cluster: ClusterConfig | null, reports: readonly Re
 function findingOf(goal: UnmetGoal): Finding {
   const { kind, node, isPending, needsOperator, ageMs, next = remedies[kind] ?? null } = goal;
   const what = isPending ? "change" : topics[kind] ?? (node === undefined ? "goals" : `node ${node}`);
+  if (kind === "partition-stalled" && needsOperator && next !== null) {
+    return wrong(what, goalText(goal), next);
+  }
   const isNormal = isPending && !needsOperator && ageMs < slowChangeMs;
   return isNormal ? fine(what, goalText(goal)) : warning(what, goalText(goal), next);
 }
