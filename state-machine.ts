@@ -36,6 +36,7 @@ export type {
   StateMachine,
   StateMachineOptions,
 } from "./edge/state_machine/api.ts";
+export { checkRestore, type CheckRestoreOptions } from "./edge/state_machine/check_restore.ts";
 export {
   type PartitionNotice,
   type PartitionStatus,

@@ -51,7 +51,12 @@ const subjects: readonly Subject[] = [
   subjectOf("Transactions", "transactions", ["services/api/txn.ts"]),
   subjectOf("Logs and queues", "logs", ["services/api/log.ts", "services/api/queue.ts"]),
   subjectOf("Tenants", "tenants", ["services/api/placement.ts"]),
-  subjectOf("State machines", "state-machines", ["state-machine.ts", "edge/state_machine/api.ts"]),
+  subjectOf("State machines", "state-machines", [
+    "state-machine.ts",
+    "edge/state_machine/api.ts",
+    "edge/state_machine/check_restore.ts",
+    "edge/state_machine/status.ts",
+  ]),
   subjectOf("SQLite", "sqlite", ["sqlite.ts", "edge/sqlite/api.ts"]),
   subjectOf("Administration and status", "admin", [
     "edge/admin/api.ts",
