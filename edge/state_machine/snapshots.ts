@@ -178,7 +178,11 @@ export class SnapshotWriter {
   }
 
   async #append(changes: Partial<Header>, chunk?: Uint8Array): Promise<void> {
-    const bytes = snapshotRecord({ writer: this.id, ...this.#previous, ...changes }, chunk);
+    const bytes = snapshotRecord(
+      { writer: this.id, ...this.#previous, ...changes },
+      chunk,
+      chunk && { version: this.#context.version, progress: this.#progress },
+    );
     const { partition, logs: { snapshots } } = this.#context;
     const terms = { expect: this.#next, idempotencyKey: `snapshot ${this.id} ${this.#next}` };
     const { ok } = await persistently(
@@ -193,9 +197,13 @@ export class SnapshotWriter {
   }
 }
 
-/** Replicas of 0.3.0 refuse format 2, and so never continue from a state that has a version. */
-export function snapshotRecord(header: Header, chunk: Uint8Array = new Uint8Array()): Uint8Array {
-  const { version = 0, progress } = header.complete ?? {};
+/** Replicas of 0.3.0 refuse format 2, and so never continue from a state that has a version. A chunk has the format of its own `state`. */
+export function snapshotRecord(
+  header: Header,
+  chunk: Uint8Array = new Uint8Array(),
+  state: Pick<Manifest, "version" | "progress"> | null = header.complete,
+): Uint8Array {
+  const { version = 0, progress } = state ?? {};
   const v = version > 0 || (progress?.rules ?? 0) > 0 ? 2 : 1;
   const line = new TextEncoder().encode(`${JSON.stringify({ v, ...header })}\n`);
   const bytes = new Uint8Array(line.byteLength + chunk.byteLength);

@@ -1,0 +1,216 @@
+// The library of 0.3.0, from its own source, shares partitions with this one.
+import { afterAll, expect } from "bun:test";
+import { join } from "node:path";
+import type { CarillonError } from "../../core/errors.ts";
+import {
+  type Machine,
+  partitionStatus,
+  type Replica,
+  type StateMachine,
+  stateMachine,
+} from "../../state-machine.ts";
+import type { Cluster } from "../harness/cluster.ts";
+import { needsRelease, OlderRelease } from "../harness/older_release.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+import { startNode } from "../library/state_machine/kit.ts";
+
+const commit = "1c42a026";
+const test = needsRelease(commit);
+const release = OlderRelease.exists(commit) ? await OlderRelease.of(commit) : null;
+const older: typeof import("../../client.ts") & typeof import("../../state-machine.ts") = release && {
+  ...await import(join(release.directory, "client.ts")),
+  ...await import(join(release.directory, "state-machine.ts")),
+};
+onVirtualTime();
+afterAll(() => release?.[Symbol.asyncDispose]());
+
+/** A number is a deposit, and `move` goes from "a" to "b". The result is the balance. */
+type Command = number | { readonly move: number } | "read" | "poison";
+type Account = Machine<Command, number, number> & { balance: number };
+
+function account(fields: Partial<Account> = {}): Account {
+  return {
+    balance: 0,
+    async apply(command, { exchange, partition, version }) {
+      if (command === "poison") throw new Error("no such command");
+      if (command === "read") return this.balance;
+      // Versions charge a fee.
+      if (typeof command === "number") return this.balance += command - (version ?? 0);
+      const { a: suffices } = await exchange(this.balance >= command.move);
+      return this.balance += !suffices ? 0 : partition === "a" ? -command.move : command.move;
+    },
+    snapshot() {
+      return [this.balance];
+    },
+    async restore(items) {
+      for await (const balance of items) this.balance = balance;
+    },
+    ...fields,
+  };
+}
+
+interface Store {
+  balance: number;
+  cursor: string | null;
+}
+
+function durable(store: Store, fields: Partial<Account> = {}): Account {
+  const machine: Account = account({
+    ...store,
+    commit: (cursor) => void Object.assign(store, { cursor, balance: machine.balance }),
+    ...fields,
+  });
+  return machine;
+}
+
+type Bank = StateMachine<Command, number>;
+
+interface Both extends AsyncDisposable {
+  readonly cluster: Cluster;
+  readonly old: Bank;
+  readonly current: Bank;
+  /** The errors with which replicas have stopped. */
+  readonly failures: CarillonError[];
+  readonly serve: (bank: Bank, partition: string, machine?: Account) => Promise<Replica>;
+}
+
+async function startBoth(): Promise<Both> {
+  const cluster = await startNode();
+  const client = await older.open(cluster.url("n1"));
+  const options = { partitions: ["a", "b", "c", "d"] };
+  const replicas: Replica[] = [];
+  const failures: CarillonError[] = [];
+  return {
+    cluster,
+    old: older.stateMachine(client, options),
+    current: stateMachine(await cluster.client("n1"), options),
+    failures,
+    async serve(bank, partition, machine = account()) {
+      const replica = await bank.serve(partition, machine, { onError: () => {} });
+      replica.done.catch((error) => failures.push(error));
+      replicas.push(replica);
+      return replica;
+    },
+    async [Symbol.asyncDispose]() {
+      await Promise.all(replicas.map((replica) => replica.stop()));
+      await client.close();
+      await cluster[Symbol.asyncDispose]();
+    },
+  };
+}
+
+test("without a version, each release continues from the other's logs, snapshots and cursors", async () => {
+  await using both = await startBoth();
+  const { old, current, serve, failures } = both;
+  const store: Store = { balance: 0, cursor: null };
+  for (const [at, bank] of [old, current, old, current, old].entries()) {
+    const [a, b] = [await serve(bank, "a", durable(store)), await serve(bank, "b")];
+    await old.call("a", 100);
+    if (at >= 2) await Promise.all([a.snapshot(), b.snapshot()]);
+    expect(await current.call(["a", "b"], { move: 10 })).toEqual({ a: 90 * (at + 1), b: 10 * (at + 1) });
+    await Promise.all([a.stop(), b.stop()]);
+  }
+  expect(failures).toEqual([]);
+});
+
+test("without a version, replicas and callers of both releases run side by side", async () => {
+  await using both = await startBoth();
+  const { cluster, old, current, serve, failures } = both;
+  const machines = [account(), account(), account(), account()];
+  const replicas: Replica[] = [];
+  for (const [at, bank] of [current, old, old, current].entries()) {
+    replicas.push(await serve(bank, at < 2 ? "a" : "b", machines[at]));
+  }
+  for (const [at, replica] of replicas.entries()) {
+    await Promise.all([old.call("a", 50), current.call("a", 50)]);
+    const options = { idempotencyKey: `move ${at}` };
+    for (const bank of at % 2 === 0 ? [old, current] : [current, old]) {
+      expect(await bank.call(["a", "b"], { move: 10 }, options)).toEqual({
+        a: 90 * (at + 1),
+        b: 10 * (at + 1),
+      });
+    }
+    await replica.snapshot();
+  }
+  await cluster.sleep(1_000);
+  expect([machines.map(({ balance }) => balance), failures]).toEqual([[360, 360, 40, 40], []]);
+});
+
+test("a first version stops the replicas of 0.3.0 before its commands, but serves its callers and partitions", async () => {
+  await using both = await startBoth();
+  const { cluster, old, current, serve, failures } = both;
+  const store: Store = { balance: 0, cursor: null };
+  const machine = durable(store);
+  await Promise.all([serve(old, "a", machine), serve(old, "b")]);
+  await old.call("a", 100);
+  await cluster.sleep(2_000);
+  const replica = await serve(current, "a", account({ version: 1, earlierVersions: [0] }));
+  await cluster.sleep(1_000);
+  await old.call("a", "read");
+  expect(await old.call("a", 100)).toBe(199);
+  expect(await old.call(["a", "b"], { move: 10 })).toEqual({ a: 189, b: 10 });
+  await cluster.sleep(1_000);
+  expect([machine.balance, failures.map(({ code }) => code)]).toEqual([100, ["config"]]);
+  await replica.stop();
+  for (const again of [account(), durable(store)]) {
+    const error = await serve(old, "a", again).then(({ done }) => done).catch((error) => error);
+    expect(error.message).toContain("a newer release has written it");
+  }
+  expect(store.balance).toBe(100);
+});
+
+test("a version that lacks the earlier rules waits for a snapshot of 0.3.0, which continues meanwhile", async () => {
+  await using both = await startBoth();
+  const { cluster, old, current, serve, failures } = both;
+  const first = await serve(old, "a");
+  await old.call("a", 100);
+  const second = await serve(current, "a", account({ version: 1 }));
+  await cluster.sleep(5_000);
+  expect([await old.call("a", 100), second.waiting, failures]).toEqual([200, true, []]);
+  await first.snapshot();
+  await first.stop();
+  expect(await old.call("a", 100)).toBe(299);
+});
+
+test("a partition returns from a version to 0.3.0 by way of this release without one", async () => {
+  await using both = await startBoth();
+  const { old, current, serve, failures } = both;
+  const versioned = await serve(current, "a", account({ version: 1 }));
+  await old.call("a", 100);
+  await versioned.stop();
+  const between = await serve(current, "a");
+  expect(await old.call("a", 100)).toBe(199);
+  await between.snapshot();
+  await between.stop();
+  await serve(old, "a");
+  expect([await old.call("a", 100), failures]).toEqual([299, []]);
+});
+
+test("the troubles of replicas of 0.3.0 are listed with their causes", async () => {
+  await using both = await startBoth();
+  const { cluster, old, serve } = both;
+  const failing = account({ snapshot: () => [NaN] });
+  const [, , c, d] = await Promise.all([
+    serve(old, "a"),
+    serve(old, "b"),
+    serve(old, "c"),
+    serve(old, "d", failing),
+  ]);
+  await old.call(["c", "d"], 1);
+  for (let tries = 0; tries < 2; tries++) await d.snapshot().catch(() => {});
+  await c.stop();
+  await serve(old, "c", account({ balance: 7 }));
+  await cluster.sleep(1_000);
+  for (const [to, command] of [[["a"], "poison"], [["a", "b"], { move: 1 }], [["c"], 1]] as const) {
+    await old.call(to, command, { timeoutMs: 100 }).catch(() => {});
+  }
+  await cluster.sleep(25_000);
+  const node = cluster.node("n1");
+  expect((await node.admin.unmet()).unmet.map(({ kind, subject }) => `${subject} ${kind}`).sort())
+    .toEqual(["a partition-stalled", "b partition-stalled", "c partition-stalled", "d snapshots-failing"]);
+  expect(await Promise.all(["a", "b", "c"].map((name) => partitionStatus(node, name))))
+    .toMatchObject([{ cause: "machine-failed" }, { cause: "exchange", awaits: ["a"] }, {
+      cause: "diverged",
+      version: 0,
+    }]);
+});
