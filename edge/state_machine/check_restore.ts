@@ -103,7 +103,7 @@ class Run<Command> {
   }
 
   async compareItems(machine: Machine<Command>, at: number, where: string, advice: string): Promise<void> {
-    const balance = new Map<string, { readonly item: unknown; readonly surplus: number }>();
+    const balance = new Map<number, { readonly item: unknown; readonly surplus: number }>();
     for (const [chunks, sign] of [[this.snapshots.get(at)!, -1], [await snapshotOf(machine), 1]] as const) {
       for await (const item of decoded(chunks)) {
         const digest = digestOfItem(item);

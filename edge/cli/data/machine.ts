@@ -116,7 +116,8 @@ export async function accept(call: Call): Promise<number> {
 
 async function candidates(carillon: Carillon, options: LogsOptions): Promise<string[]> {
   const names: string[] = [];
-  for (let cursor: string | undefined;;) {
+  let cursor: string | undefined;
+  for (;;) {
     const page = await carillon.logs({ ...options, limit: pageLogs, ...cursor !== undefined && { cursor } });
     names.push(...page.flatMap(({ name }) => partitionOf(name) ?? []));
     if (page.length < pageLogs) return names;
