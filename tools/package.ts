@@ -47,6 +47,18 @@ require("./lib/dispatcher/dispatcher").prototype.request = require("./lib/api/ap
   },
 };
 
+/** The same for cbor-x, which every page downloads. Its build without `eval` exists only as UMD, so this removes the wrapper. */
+const onlyEncoder: Bun.BunPlugin = {
+  name: "only cbor-x's Encoder",
+  setup(build): void {
+    build.onLoad({ filter: /[\\/]index-no-eval\.cjs$/ }, ({ path }) => {
+      const body = /'use strict';(.*?)^\texports\./ms.exec(readTextNow(path))?.[1];
+      if (body === undefined) throw new Error(`Cannot unwrap ${path}: its form has changed`);
+      return { contents: `${body}export { Encoder };`, loader: "js" };
+    });
+  },
+};
+
 /** Replaces `directory`, and resolves to its size in bytes. `root` is the checkout. */
 export async function buildPackage(root: string, directory: string): Promise<number> {
   const ours = [
@@ -62,7 +74,7 @@ export async function buildPackage(root: string, directory: string): Promise<num
       splitting: true,
       // On disk, every file takes whole blocks.
       minChunkSize: 8_192,
-      plugins: [leftOut],
+      plugins: [leftOut, onlyEncoder],
       minify: { syntax: true, keepNames: true },
     }),
     ...await bundle(root, [undici], { minify: true, plugins: [onlyAgent] }),

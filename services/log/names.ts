@@ -1,6 +1,6 @@
 /** Validates the names of logs and consumers, for an embedded node and for the client. */
 import { CarillonError } from "../../core/errors.ts";
-import { consumerName, logName } from "../machines/log/command.ts";
+import { consumerName, logName } from "../machines/log/names.ts";
 import { parseCount } from "../call/parse.ts";
 
 /** Throws `bad-request`. */

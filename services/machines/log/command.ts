@@ -54,9 +54,7 @@ export function asCreated(log: Homed): Homed {
 /** An offset, or how many records before the tail. */
 export type OffsetSpec = { readonly offset: number } | { readonly last: number };
 
-/** Valid log names. One with a slash needs command level 2. */
-export const logName = /^(?=.{1,128}$)[\w.-]+(?:\/[\w.-]+)*$/;
-export const consumerName = /^[\w.-]{1,128}$/;
+export { consumerName, logName } from "./names.ts";
 const namedByGroup = /^[\w./-]{1,128}(~[1-9][0-9]{0,15})?$/;
 
 /**

@@ -1,0 +1,5 @@
+/** The syntax of names. Pages download this file, so it imports nothing. */
+
+/** Valid log names. One with a slash needs command level 2. */
+export const logName = /^(?=.{1,128}$)[\w.-]+(?:\/[\w.-]+)*$/;
+export const consumerName = /^[\w.-]{1,128}$/;
