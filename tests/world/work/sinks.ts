@@ -1,6 +1,7 @@
 /**
- * Programs that run the library's `mirror` into a durable sink, and die at any moment. Every commit must equal the store at its
- * position: by the writes that are known, and by a scan while the history has it. In the end, the expiry times must agree too.
+ * Programs that run the library's `mirror` into a durable sink, and restart it or die at any moment. Every commit must equal the
+ * store at its position: by the writes that are known, and by a scan while the history has it. Calls of a sink never overlap. In
+ * the end, the expiry times must agree too.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Mirror, MirrorChange, MirrorSink } from "../../../edge/mirror/api.ts";
@@ -38,7 +39,14 @@ interface Commit {
 }
 
 export class Sinks implements Users {
-  readonly counts = { sinkCommits: 0, sinkLoads: 0, sinkRenewals: 0, sinkScans: 0 };
+  readonly counts = {
+    sinkCommits: 0,
+    sinkLoads: 0,
+    sinkRenewals: 0,
+    sinkScans: 0,
+    sinkRestarts: 0,
+    sinkRestartsInCall: 0,
+  };
   readonly #kit: Kit;
   readonly #programs: Program[] = [];
   readonly #commits: Commit[] = [];
@@ -208,18 +216,37 @@ export class Sinks implements Users {
       const life = new AbortController();
       const die = (): void => life.abort();
       const forget = source.incarnation?.onEnd(die);
-      const sink = this.#sinkOf(program, life.signal);
+      const handle = paged(source);
       const options = { heartbeatMs: 1_000, signal: life.signal, onStatus: () => {} };
-      const mirror = program.mirror = new RunningMirror(platform, paged(source), { prefix }, sink, options);
-      mirror.done.catch((error: unknown) => {
-        if (!life.signal.aborted && !(error instanceof CarillonError && error.code === "closed")) {
-          world.loop.fail(error);
-        }
-        die();
-      });
+      const start = (): void => {
+        program.mirror = new RunningMirror(
+          platform,
+          handle,
+          { prefix },
+          isShared ? sink : { ...sink },
+          options,
+        );
+        program.mirror.done.catch((error: unknown) => {
+          if (!life.signal.aborted && !(error instanceof CarillonError && error.code === "closed")) {
+            world.loop.fail(error);
+          }
+          die();
+        });
+      };
+      // Like a React effect, it does not await `close`, and may create a new sink over the same store.
+      const isShared = client.prng.chance(0.5);
+      const mayRestart = (count: "sinkRestarts" | "sinkRestartsInCall", chance: number): void => {
+        if (life.signal.aborted || client.closing || !client.prng.chance(chance)) return;
+        this.counts[count]++;
+        void program.mirror!.close();
+        start();
+      };
+      const sink = this.#sinkOf(program, life.signal, () => mayRestart("sinkRestartsInCall", 0.2));
+      start();
       const diesAt = client.now + client.prng.pick([30, 300, 3_000, 10_000]) * client.prng.range(0.5, 1);
       while (!life.signal.aborted && !world.work.finished && (client.closing || client.now < diesAt)) {
         await world.loop.sleep(20);
+        mayRestart("sinkRestarts", 0.01);
         // Its client may know only a node that has left.
         if (client.closing && !world.reachable().includes(client.node)) break;
       }
@@ -229,11 +256,25 @@ export class Sinks implements Users {
     }
   }
 
-  #sinkOf(program: Program, life: AbortSignal): MirrorSink {
+  #sinkOf(program: Program, life: AbortSignal, duringCall: () => void): MirrorSink {
     const { client, prefix } = program;
-    const isSlow = client.prng.chance(0.3);
+    const isSlow = client.prng.chance(0.4);
+    const { loop } = this.#kit.world;
+    let isInCall = false;
+    const demandIdle = (): void =>
+      demand(
+        !isInCall,
+        "sink",
+        () => `the sink of ${client.name} is called before its previous call has ended`,
+      );
     const step = async (act: () => void): Promise<void> => {
-      if (isSlow) await this.#kit.world.loop.sleep(client.prng.range(0, 40));
+      demandIdle();
+      if (isSlow) {
+        isInCall = true;
+        loop.queue.after(0, duringCall);
+        await loop.sleep(client.prng.range(0, 40));
+        isInCall = false;
+      }
       if (!life.aborted) act();
     };
     const commit = (copy: Copy, cursor: string): void => {
@@ -252,9 +293,13 @@ export class Sinks implements Users {
       }
     };
     return {
-      cursor: () => program.cursor,
+      cursor: () => {
+        demandIdle();
+        return program.cursor;
+      },
       apply: (changes, cursor) => step(() => commit(this.#apply(program.copy, changes, true), cursor)),
       beginLoad: () => {
+        demandIdle();
         const loaded: Copy = new Map();
         this.counts.sinkLoads++;
         return {
