@@ -46,21 +46,26 @@ export class Mortal {
         (value) => this.step() ? value : never(),
         (error) => this.step() ? Promise.reject(error) : never(),
       );
-    return {
-      log: (name) =>
-        new Proxy(carillon.log(name), {
-          get(log, method) {
-            const member = Reflect.get(log, method);
-            if (typeof member !== "function") return member;
-            return (...args: unknown[]) => request(() => member.apply(log, args));
-          },
-        }),
-      txn() {
-        const txn = carillon.txn();
-        const commit = txn.commit.bind(txn);
-        txn.commit = (options) => request(() => commit(options));
-        return txn;
-      },
-    };
+    return intercepted(carillon, request);
   }
+}
+
+/** Passes each request of a state machine through `request`. */
+export function intercepted(carillon: Logs, request: <T>(send: () => Promise<T>) => Promise<T>): Logs {
+  return {
+    log: (name) =>
+      new Proxy(carillon.log(name), {
+        get(log, method) {
+          const member = Reflect.get(log, method);
+          if (typeof member !== "function") return member;
+          return (...args: unknown[]) => request(() => member.apply(log, args));
+        },
+      }),
+    txn() {
+      const txn = carillon.txn();
+      const commit = txn.commit.bind(txn);
+      txn.commit = (options) => request(() => commit(options));
+      return txn;
+    },
+  };
 }

@@ -10,12 +10,12 @@ import { Report, reportMarks } from "./report.ts";
 import { commandOf, readTarget, targetFlags } from "./target.ts";
 import { fromSource, runTasks, tasksOf, workerScript } from "./workers.ts";
 
-const usage = `npm run world|sim|regions|leases -- [OPTIONS]
+const usage = `npm run world|sim|regions|leases|bank -- [OPTIONS]
 
   --seeds N         number of seeds (default: 100)
   --from N          first seed (default: random, printed)
   --seed N          one seed
-  --trace           prints the events of a run of world or sim
+  --trace           prints the events of a run of world, sim or bank
   --keep-going      continues after a violation
   --workers N       number of processes (default: 1)
   --compiled        compiles the simulators first, which pays from about twenty seeds on

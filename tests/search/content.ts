@@ -24,11 +24,12 @@ const entries: Readonly<Record<Simulator, string>> = {
   sim: "../sim/run.ts",
   regions: "../regions/run.ts",
   leases: "../regions/run.ts",
+  bank: "../world/bank/run.ts",
 };
 
-/** A corrected oracle must face the seeds that it failed on. The clients in `work` are mostly oracles too. */
+/** A corrected oracle must face the seeds that it failed on. The clients in `work` and `bank` are mostly oracles too. */
 const oracles =
-  /\/tests\/((world\/(check|work)|sim\/oracle)\/[^/]+|sim\/oracles\.ts|search\/excus(es|ing)\.ts)$/;
+  /\/tests\/((world\/(bank|check|work)|sim\/oracle)\/[^/]+|sim\/oracles\.ts|search\/excus(es|ing)\.ts)$/;
 
 /** The command line imports these, but no simulator runs them. */
 const deployment = /\/edge\/cli\/(commands\/)?(deploy|rollout)[./]/;

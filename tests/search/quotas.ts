@@ -6,6 +6,8 @@ const each = (count: number, names: readonly string[]): Record<string, number> =
 
 const under = (topic: string, names: readonly string[]): string[] => names.map((name) => `${topic}: ${name}`);
 
+const ofBank = under("bank", ["switches forward", "switches back", "mends", "losses of all old replicas"]);
+
 /** Each occurs in more than 2 % of the seeds, so only a feature that has stopped working misses one. */
 const ofWorld: readonly string[] = [
   ...["promises", "stateChecks", "trims", "peerRequests", "residentValues", "restrictedValues"],
@@ -17,6 +19,7 @@ const ofWorld: readonly string[] = [
   ...["keyMovesCompleted", "logMovesCompleted", "members: joined"],
   ...["orderedWrites", "shardsCreated", "shardKeysMoved", "shard steps: repair drop"],
   ...["recoveries", "wipedDisks", "callsInOutage", "cluster checks: complete"],
+  ...["sinkRestartsInCall", "bank: switches forward", "bank: mends"],
   ...under("calls by front", ["embedded", "client", "batching client", "etcd", "deno"]),
   ...under("calls by client", ["register", "pipeline", "lister", "transferrer", "counter", "tenant"]),
   ...under("calls by client", ["sequence reader", "writer of a-once-"]),
@@ -45,6 +48,7 @@ export const gateQuotas: readonly Quota[] = [
   { simulator: "sim", seeds: 100, repeated: 10, least: { deliveries: 10_000, crashes: 1 } },
   { simulator: "regions", seeds: 600, repeated: 10, least: each(100, ["applied", "delegated", "cuts"]) },
   { simulator: "leases", seeds: 500, repeated: 10, least: { leased: 2_000, transactions: 150 } },
+  { simulator: "bank", seeds: 20, repeated: 1, least: each(1, ofBank) },
 ];
 
 export const searchQuotas: readonly Quota[] = [
@@ -83,5 +87,15 @@ export const searchQuotas: readonly Quota[] = [
       ...each(160, ["staleReads", "expired"]),
       ...each(40, ["moves", "policies", "silences"]),
     },
+  },
+  {
+    simulator: "bank",
+    seeds: 300,
+    repeated: 5,
+    least: each(5, [
+      ...ofBank,
+      ...under("bank", ["poison finished before an exchange", "poison finished after an exchange", "skips"]),
+      ...under("bank", ["wrong mends refused", "rogue results that stand", "calls applied in vain"]),
+    ]),
   },
 ];

@@ -4,6 +4,7 @@ import { runLeasedSeed, runSeed as runRegionsSeed } from "../regions/run.ts";
 import { type Aim, aims } from "../sim/aims.ts";
 import { Prng } from "../sim/prng.ts";
 import { runSeed as runCoreSeed } from "../sim/run.ts";
+import { runSeed as runBankSeed } from "../world/bank/run.ts";
 import { takeStrikes } from "../world/buggify.ts";
 import { describeFault } from "../world/fault.ts";
 import { drawPlan, type Plan } from "../world/plan.ts";
@@ -39,6 +40,7 @@ const runners: Readonly<Record<Simulator, (task: Task) => Outcome | Promise<Outc
   sim: runCores,
   regions: ({ seed, target }) => runRegionsSeed(seed, target.apart, target.crossing),
   leases: ({ seed }) => runLeasedSeed(seed),
+  bank: ({ seed, trace }) => runBankSeed(seed, trace ? console.log : undefined),
 };
 
 /** Runs one seed, and counts its `marks` and `excuses` under those topics. Only one may run at a time in a process. */

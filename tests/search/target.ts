@@ -6,7 +6,7 @@ import { choose, featureNames } from "../world/features/all.ts";
 import { countExcuses, excuseNames } from "./excusing.ts";
 import { npmRun } from "./source.ts";
 
-export const simulators = ["world", "sim", "regions", "leases"] as const;
+export const simulators = ["world", "sim", "regions", "leases", "bank"] as const;
 export type Simulator = typeof simulators[number];
 
 /** Plain data, for worker processes. Each optional field is the flag of its name. */
@@ -35,6 +35,7 @@ const flagsBySimulator: Readonly<Record<Simulator, readonly string[]>> = {
   sim: ["aim", "withdraw"],
   regions: ["apart", "crossing"],
   leases: [],
+  bank: [],
 };
 
 export function readTarget(commandLine: CommandLine): Target {
