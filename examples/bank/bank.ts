@@ -1,4 +1,6 @@
 /** A bank with a partition in each region. The account `fra/ada` belongs to the partition `fra/bank`. */
+import type { DatabaseSync } from "node:sqlite";
+import { sqliteMachine } from "@carillon/carillon/sqlite";
 import type { Machine } from "@carillon/carillon/state-machine";
 
 export type Command =
@@ -10,25 +12,26 @@ export type Command =
 /** Whether the money has moved, or an amount. */
 export type Result = boolean | number;
 
-/** A `Map` is one, and so is the table in sqlite.ts. */
-export interface Accounts extends Iterable<[account: string, balance: number]> {
-  get(account: string): number | undefined;
-  set(account: string, balance: number): unknown;
-  clear(): void;
-}
-
 export const partitionOf = (account: string): string => `${account.split("/")[0]}/bank`;
 
-export function bank(accounts: Accounts): Machine<Command, Result, [string, number]> {
-  const balanceOf = (account: string): number => accounts.get(account) ?? 0;
-  return {
+export function bankOn(db: DatabaseSync): Machine<Command, Result> {
+  const amountOf = (sql: string, ...values: string[]): number =>
+    Number(db.prepare(sql).get(...values)!["amount"]);
+  const balanceOf = (account: string): number =>
+    amountOf("SELECT total(balance) AS amount FROM accounts WHERE name = ?", account);
+  return sqliteMachine<Command, Result>(db, {
+    version: 1,
+    migrations: {
+      1: "CREATE TABLE accounts (name TEXT PRIMARY KEY, balance INTEGER NOT NULL) WITHOUT ROWID",
+    },
     async apply(command, { partition, exchange }) {
       const isHere = (account: string): boolean => partitionOf(account) === partition;
       const add = (account: string, amount: number): void => {
-        if (isHere(account)) accounts.set(account, balanceOf(account) + amount);
+        if (!isHere(account)) return;
+        db.prepare("REPLACE INTO accounts VALUES (?, ?)").run(account, balanceOf(account) + amount);
       };
       if ("balance" in command) return balanceOf(command.balance);
-      if ("total" in command) return [...accounts].reduce((sum, [, balance]) => sum + balance, 0);
+      if ("total" in command) return amountOf("SELECT total(balance) AS amount FROM accounts");
       if ("deposit" in command) {
         if (!isAmount(command.deposit) || !isHere(command.to)) return false;
         add(command.to, command.deposit);
@@ -42,12 +45,7 @@ export function bank(accounts: Accounts): Machine<Command, Result, [string, numb
       add(to, amount);
       return true;
     },
-    snapshot: () => accounts,
-    async restore(items) {
-      accounts.clear();
-      for await (const [account, balance] of items) accounts.set(account, balance);
-    },
-  };
+  });
 }
 
 const isAmount = (amount: number): boolean => Number.isSafeInteger(amount) && amount > 0;

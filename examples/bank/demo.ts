@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
+import { DatabaseSync } from "node:sqlite";
 import { open } from "@carillon/carillon";
 import { stateMachine } from "@carillon/carillon/state-machine";
-import { type Command, partitionOf, type Result } from "./bank.ts";
-import { durableBank } from "./sqlite.ts";
+import { bankOn, type Command, partitionOf, type Result } from "./bank.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "bank-"));
 const { CARILLON_URL: url, CARILLON_TOKEN: token } = process.env;
@@ -16,14 +16,16 @@ const bank = stateMachine<Command, Result>(carillon, { partitions });
 
 /** Returns a function that stops the replica. */
 async function serve(partition: string, file: string): Promise<() => Promise<void>> {
-  const machine = durableBank(join(directory, file));
-  const replica = await bank.serve(partition, machine, { snapshotEvery: 100 });
+  const db = new DatabaseSync(join(directory, file));
+  const replica = await bank.serve(partition, bankOn(db), { snapshotEvery: 100 });
   console.log(`${file} serves ${partition} from offset ${replica.offset}`);
-  return () => replica.stop().then(machine.close);
+  return () => replica.stop().then(() => db.close());
 }
 
 async function transfer(amount: number, from: string, to: string): Promise<boolean> {
-  const results = await bank.call([partitionOf(from), partitionOf(to)], { transfer: amount, from, to });
+  const command = { transfer: amount, from, to };
+  // Transfers between regions run one at a time, so the last of many waits long.
+  const results = await bank.call([partitionOf(from), partitionOf(to)], command, { timeoutMs: 120_000 });
   return results[partitionOf(from)] === true;
 }
 
