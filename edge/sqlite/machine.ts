@@ -31,9 +31,17 @@ export function storedMachine<Command, Result>(
       store.checkTransaction(error);
       throw error;
     };
+    const exchange: CommandContext["exchange"] = (value) => {
+      const exchanged = context.exchange(value).finally(() => store.attribute("program"));
+      // By then, `apply` waits, and the rest of the program runs. It need not await the exchange.
+      Promise.resolve().then(() => store.attribute("machine")).catch(() => {});
+      exchanged.catch(() => {});
+      return exchanged;
+    };
+    store.attribute("program");
     let result: Result | Promise<Result>;
     try {
-      result = rules.apply(command, context);
+      result = rules.apply(command, { ...context, exchange });
     } catch (error) {
       return fail(error);
     }
@@ -47,9 +55,9 @@ export function storedMachine<Command, Result>(
     cursor: opened?.value ?? null,
     [acquire]: (replica) => takeOver(file, replica, sql, store),
     apply: (command, context) =>
-      store.isReadyFor(context.version)
+      store.isReadyFor(context.version ?? version)
         ? run(command, context)
-        : store.prepareFor(context.version).then(() => run(command, context)),
+        : store.prepareFor(context.version ?? version).then(() => run(command, context)),
     async commit(cursor) {
       await store.commit(cursor);
       await sql.giveWay();
@@ -70,7 +78,10 @@ export function storedMachine<Command, Result>(
         if (!first.done) yield first.value;
         yield* rest;
       }
-      await store.replace([], () => rules.restoreOther!(all(), writtenBy));
+      await store.replace([], async () => {
+        await rules.restoreOther!(all(), writtenBy);
+        store.attribute("machine");
+      });
     },
   };
 }

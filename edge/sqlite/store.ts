@@ -2,6 +2,7 @@
  * A machine's state in a database (docs/design/services.md#the-sqlite-adapter). A transaction is open from the first change
  * until the next `commit`. Its first write marks the state as partial, so that nothing else can save changes under an old cursor.
  */
+import { digestOf } from "../state_machine/records.ts";
 import { warnOnce } from "../util/warnings.ts";
 import type { SqliteRules } from "./api.ts";
 import { type Connection, quoted, unusable } from "./connection.ts";
@@ -20,6 +21,8 @@ interface Saved {
   readonly migrated: number;
   /** The objects that migrations, commands and restores have created, by `idOf`. */
   readonly owned: readonly string[];
+  /** The digests of the migrations up to a version, as the code had them when this database passed that version. */
+  readonly passed?: { readonly version: number; readonly digests: Readonly<Record<string, string>> };
 }
 
 const unused: Saved = { v: 1, revision: 0, cursor: null, isPartial: false, migrated: 0, owned: [] };
@@ -34,6 +37,8 @@ export class Store {
   #adopted: readonly string[] = [];
   /** Set while a transaction is open: the objects that are not part of the state. */
   #others: Set<string> | null = null;
+  /** The schema at the last `attribute`. */
+  #seen = { version: "", ids: new Set<string>() };
   /** The tables whose foreign keys SQLite would check only at the commit, when their commands are acknowledged. */
   #deferred: string[] = [];
 
@@ -55,6 +60,13 @@ export class Store {
     });
     const { cursor, isPartial, migrated, owned } = this.#saved;
     [this.#migrated, this.#needsRestore] = [migrated, isPartial];
+    const { passed } = this.#saved;
+    for (const [at, digest] of this.#digests(0, passed?.version ?? 0)) {
+      if (passed!.digests[at] === digest) continue;
+      warnOnce(
+        `migration ${at} was added or edited after the database had reached that version, and does not run; give the change a new version`,
+      );
+    }
     const unknown = this.#shareable().filter((object) =>
       affectsState(object) && !owned.includes(idOf(object))
     );
@@ -99,9 +111,27 @@ export class Store {
     await this.#ensureOpen();
   }
 
+  /** Says who has created the objects that are new since the last call. The program may use the handle between two commands. */
+  attribute(to: "machine" | "program"): void {
+    if (this.#others === null) return;
+    const [version = ""] = this.#sql.column("PRAGMA schema_version");
+    if (version === this.#seen.version) return;
+    const [schema, isLocal] = [readSchema(this.#sql), this.#localTest()];
+    for (const object of schema.filter((object) => !this.#seen.ids.has(idOf(object)))) {
+      if (to === "machine") this.#others.delete(idOf(object));
+      else {
+        this.#others.add(idOf(object));
+        if (affectsState(object) && !isLocal(object)) warnOnce(undeclared(object).message);
+      }
+    }
+    this.#seen = { version, ids: new Set(schema.map(idOf)) };
+    this.#findDeferred();
+  }
+
   /** Call it after `apply`. */
   checkCommand(): void {
     this.checkTransaction();
+    this.attribute("machine");
     this.#checkForeignKeys(this.#deferred);
   }
 
@@ -175,19 +205,13 @@ export class Store {
         sql.exec(`DROP ${type} IF EXISTS main.${quoted(name)}`);
       }
       await load(sql, header, rows);
-      for (const id of incoming) this.#others!.delete(id);
-      this.#migrated = header.migrated;
-      // The user's own indexes and triggers were dropped with their tables.
-      const after = new Set(readSchema(sql).map(idOf));
-      for (const object of before.filter((object) => !isReplaced(object) && !after.has(idOf(object)))) {
-        try {
-          sql.run(object.sql);
-        } catch (error) {
-          warnOnce(
-            `a restore has dropped the ${object.type} "${object.name}", which does not fit the snapshot: ${error}`,
-          );
-        }
+      for (const id of incoming) {
+        this.#others!.delete(id);
+        this.#seen.ids.add(id);
       }
+      this.attribute("program");
+      this.#migrated = header.migrated;
+      this.#recreate(before.filter((object) => !isReplaced(object)));
     });
   }
 
@@ -208,6 +232,21 @@ export class Store {
     this.#needsRestore = false;
   }
 
+  /** The user's own indexes and triggers are dropped with their tables. */
+  #recreate(local: readonly SchemaObject[]): void {
+    const existing = new Set(readSchema(this.#sql).map(idOf));
+    for (const object of local.filter((object) => object.type !== "table" && !existing.has(idOf(object)))) {
+      try {
+        this.#sql.run(object.sql);
+      } catch (error) {
+        warnOnce(
+          `the local ${object.type} "${object.name}" was dropped, since it does not fit the new schema: ${error}`,
+        );
+      }
+    }
+    this.attribute("program");
+  }
+
   #checkWhole(): void {
     if (this.#needsRestore) {
       throw unusable("its state is incomplete, and no snapshot has replaced it; start on a new database");
@@ -224,7 +263,9 @@ export class Store {
       this.#write({ ...this.#saved, cursor: null, isPartial: true });
       this.#sql.run("SAVEPOINT carillon");
       this.#findDeferred();
-      this.#others = new Set(readSchema(this.#sql).map(idOf).filter((id) => !owned.has(id)));
+      const ids = readSchema(this.#sql).map(idOf);
+      this.#seen = { version: this.#sql.column("PRAGMA schema_version")[0]!, ids: new Set(ids) };
+      this.#others = new Set(ids.filter((id) => !owned.has(id)));
     });
   }
 
@@ -244,7 +285,19 @@ export class Store {
   /** If a reader prevents the commit, the transaction stays open. */
   #save(fields: Pick<Saved, "cursor" | "isPartial" | "owned">): void {
     this.checkTransaction();
-    const saved: Saved = { v: 1, revision: this.#saved.revision + 1, migrated: this.#migrated, ...fields };
+    const { version: before = 0, digests = {} } = this.#saved.passed ?? {};
+    const version = Math.max(before, Math.min(this.#migrated, this.#rules.version));
+    const passed = {
+      version,
+      digests: { ...digests, ...Object.fromEntries(this.#digests(before, version)) },
+    };
+    const saved: Saved = {
+      v: 1,
+      revision: this.#saved.revision + 1,
+      migrated: this.#migrated,
+      passed,
+      ...fields,
+    };
     this.#write(saved);
     this.#sql.commit();
     [this.#saved, this.#others] = [saved, null];
@@ -261,6 +314,15 @@ export class Store {
     this.#sql.run("REPLACE INTO carillon_machine VALUES (1, ?)", JSON.stringify(saved));
   }
 
+  /** The text of a function depends on the bundler, so only its presence counts. */
+  #digests(after: number, upTo: number): [version: string, digest: string][] {
+    return Object.entries(this.#rules.migrations ?? {})
+      .filter(([at]) => +at > after && +at <= upTo)
+      .map((
+        [at, migration],
+      ) => [at, typeof migration === "string" ? digestOf(migration.replace(/\s/g, "")) : ""]);
+  }
+
   #migrationsUpTo(version: number): (string | (() => void))[] {
     return Object.entries(this.#rules.migrations ?? {})
       .filter(([at]) => +at > this.#migrated && +at <= version)
@@ -270,19 +332,29 @@ export class Store {
 
   #migrate(version: number): void {
     for (const migration of this.#migrationsUpTo(version)) {
+      // A local view or index must not make the migration fail, or skip a statement, at this replica alone.
+      const owned = new Set(this.#owned().map(idOf));
+      const local = readSchema(this.#sql).filter((object) => !owned.has(idOf(object)));
+      for (const { type, name, table } of local) {
+        const isAttached = type === "index" && owned.has(`table ${table.toLowerCase()}`);
+        if (type === "view" || isAttached) this.#sql.exec(`DROP ${type} main.${quoted(name)}`);
+      }
+      this.attribute("program");
       const returned: unknown = typeof migration === "string" ? this.#sql.exec(migration) : migration();
       if (returned instanceof Promise) {
         throw unusable("a migration has returned a promise, and must be synchronous");
       }
       this.checkTransaction();
+      this.attribute("machine");
+      this.#recreate(local);
       this.#owned().forEach(checkReadable);
-      this.#findDeferred();
     }
     this.#migrated = Math.max(this.#migrated, version);
   }
 
   /** The objects of the state. */
   #owned(): SchemaObject[] {
+    this.attribute("program");
     const known = new Set([...this.#saved.owned, ...this.#adopted]);
     return this.#shareable().filter((object) =>
       this.#others ? !this.#others.has(idOf(object)) : known.has(idOf(object))

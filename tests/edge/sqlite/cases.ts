@@ -303,6 +303,25 @@ export const cases: Record<string, Case> = {
     await rejects(machine.restore(await other.items()), /is local here/);
   },
 
+  async "what the program creates in the machine's transaction is local, and no obstacle to a migration"(
+    open,
+  ) {
+    const migrations = { 1: "CREATE TABLE t (a)", 2: "CREATE INDEX later ON t (a)" };
+    const before = await machineOn(open(), { migrations: { 1: migrations[1] } }).items();
+    const [machine, other] = [
+      machineOn(open(), { version: 2, migrations }),
+      machineOn(open(), { version: 2, migrations }),
+    ];
+    for (const one of [machine, other]) await one.restore(before);
+    machine.db.exec("CREATE INDEX later ON t (a DESC); CREATE VIEW mine AS SELECT a FROM t");
+    await machine.run("SELECT 1", 1);
+    equal(await machine.items(), before);
+    for (const one of [machine, other]) await one.run("INSERT INTO t VALUES (1)");
+    machine.db.exec("CREATE INDEX last ON t (a)");
+    await machine.commit("first");
+    equal([await machine.items(), rows(machine.db, "SELECT * FROM mine")], [await other.items(), ["1"]]);
+  },
+
   async "existing tables are the initial state, and no restore drops one"(open) {
     const db = open();
     db.exec("CREATE TABLE t (a); INSERT INTO t VALUES (1)");

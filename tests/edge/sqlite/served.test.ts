@@ -140,3 +140,31 @@ for (const version of [undefined, 1]) {
     expect(await bank.call("a", 100)).toBe(199);
   });
 }
+
+test("a migration that is edited or added too late gives a warning", () => {
+  using warn = spyOn(console, "warn").mockImplementation(() => {});
+  using db = new Database();
+  for (
+    const migrations of [{ 1: "SELECT 1", 3: "SELECT 3" }, { 1: "SELECT  1", 2: "SELECT 2", 3: "SELECT 4" }]
+  ) {
+    sqliteMachine(db, { version: 3, migrations, apply() {} });
+  }
+  expect(warn.mock.calls.map(([text]) => /migration (\d)/.exec(text)?.[1])).toEqual(["2", "3"]);
+});
+
+test("a view that the program creates during an exchange is local", async () => {
+  using db = new Database();
+  const machine = sqliteMachine(db, {
+    version: 1,
+    async apply(_, { exchange }) {
+      db.run("CREATE VIEW first AS SELECT 1");
+      await exchange(null);
+      db.run("CREATE VIEW last AS SELECT 1");
+    },
+  });
+  const exchange = () =>
+    new Promise((resolve) => setTimeout(() => resolve(db.run("CREATE VIEW mine AS SELECT 1"))));
+  await machine.apply(null, { exchange } as never);
+  const [header] = await Array.fromAsync(await machine.snapshot({ resume() {} }));
+  expect(header).toMatchObject({ objects: [{ name: "first" }, { name: "last" }] });
+});
