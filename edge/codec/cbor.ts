@@ -55,12 +55,38 @@ export function decodeLargeCbor(bytes: Uint8Array): unknown {
 
 function decode(bytes: Uint8Array, itemsMax: number): unknown {
   const plain = new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  scan(plain, false, itemsMax);
+  const { marked } = scan(plain, false, itemsMax);
   try {
-    return codec.decode(plain);
+    return codec.decode(marked.length === 0 ? plain : withSpareMarks(plain, marked));
   } catch (cause) {
     throw new DecodeError(`the CBOR is refused: ${reason(cause)}`);
   }
+}
+
+/** cbor-x drops a leading byte order mark from longer text, which would turn a key into another. */
+const exactTextBytesMax = 64;
+
+/** Where the content of such a text begins, and its length in bytes. */
+type Marked = readonly [at: number, size: number];
+
+/** Gives each of these texts a second mark for cbor-x to drop. */
+function withSpareMarks(bytes: Uint8Array, marked: readonly Marked[]): Uint8Array {
+  const headAndMark = Uint8Array.of(0x7a, 0, 0, 0, 0, 0xef, 0xbb, 0xbf);
+  const longer = new Uint8Array(bytes.length + marked.length * headAndMark.length);
+  let [from, length] = [0, 0];
+  const add = (part: Uint8Array): void => {
+    longer.set(part, length);
+    length += part.length;
+  };
+  for (const [at, size] of marked) {
+    const headBytes = size < 2 ** 8 ? 2 : size < 2 ** 16 ? 3 : 5;
+    add(bytes.subarray(from, at - headBytes));
+    new DataView(headAndMark.buffer).setUint32(1, size + 3);
+    add(headAndMark);
+    from = at;
+  }
+  add(bytes.subarray(from));
+  return longer.subarray(0, length);
 }
 
 function reason(cause: unknown): string {
@@ -73,12 +99,13 @@ function reason(cause: unknown): string {
  * `ours`: cbor-x has just written the bytes. It writes whole numbers from 2^32 on as floats, which typed
  * decoders refuse, so they are turned into integers.
  */
-function scan(bytes: Uint8Array, ours: boolean, itemsMax: number): void {
+function scan(bytes: Uint8Array, ours: boolean, itemsMax: number): Scanner {
   const scanner = new Scanner(bytes, ours, itemsMax);
   scanner.item(0);
   if (scanner.at !== bytes.byteLength) {
     throw new DecodeError(`${bytes.byteLength - scanner.at} bytes follow the CBOR value`);
   }
+  return scanner;
 }
 
 const text: TextDecoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -96,6 +123,7 @@ class Scanner {
   readonly #view: DataView;
   readonly #ours: boolean;
   readonly #itemsMax: number;
+  readonly marked: Marked[] = [];
   at = 0;
   #items = 0;
   /** The number, length or tag read last. */
@@ -213,7 +241,8 @@ class Scanner {
   #text(size: number): void {
     const at = this.#take(size);
     try {
-      text.decode(this.#bytes.subarray(at, at + size));
+      const decoded = text.decode(this.#bytes.subarray(at, at + size));
+      if (size > exactTextBytesMax && decoded.startsWith("\ufeff")) this.marked.push([at, size]);
     } catch {
       throw new DecodeError("the CBOR has text that is not UTF-8");
     }

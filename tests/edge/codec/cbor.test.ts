@@ -68,6 +68,14 @@ describe("values come back", () => {
     }
   });
 
+  test("text keeps a leading byte order mark at any length", () => {
+    for (const bytes of [3, 64, 65, 255, 256, 65_535, 65_536]) {
+      const text = "\ufeff".padEnd(bytes - 2);
+      const value = [text, { [text]: `\ufeff${text}` }, 1];
+      expect(decodeCbor(encodeCbor(value))).toEqual(value);
+    }
+  });
+
   test("byte strings are plain, untagged and pin nothing", () => {
     const bytes = encodeCbor({ u: Uint8Array.of(7) });
     expect(Buffer.from(bytes).toString("hex")).toBe("a161754107");
