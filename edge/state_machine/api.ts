@@ -64,6 +64,11 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
   /** Lower versions whose rules `apply` still follows, when `context.version` names them. 0 is code without a version. */
   readonly earlierVersions?: readonly number[] | undefined;
   /**
+   * The lowest version that understands this machine's items, and so may take over in a rollback. Default: this version,
+   * so that a rollback needs an operator's decision once this version has taken a snapshot.
+   */
+  readonly readableFrom?: number | undefined;
+  /**
    * Changes the state, and returns the caller's result. It must be deterministic: no clock, randomness or outside data.
    * Return a refusal as a result. If it throws, the replica stops, and the command is applied again at its next start.
    */

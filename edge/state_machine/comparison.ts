@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import type { Machine } from "./api.ts";
 import type { CommandReader } from "./commands.ts";
-import { type Context, postNotice } from "./context.ts";
+import { appendNote, type Context, postNotice, withHeartbeats } from "./context.ts";
 import { diverged } from "./failures.ts";
 import { digestOfItems, listItems } from "./items.ts";
 import type { Left, Statement } from "./notes.ts";
@@ -22,7 +22,7 @@ export interface Compared {
   end(reason: unknown): void;
 }
 
-/** A standby leaves the first statement to the replica whose results callers have seen. */
+/** A standby leaves the first statement to the replica whose results callers have seen, and an unconfirmed state to both. */
 const deferMs = 1_000;
 
 /** Its methods resolve when commands may continue. A comparison may end later, but before this replica takes a snapshot. */
@@ -30,6 +30,8 @@ export class Comparison {
   /** The offset at which the state is being compared. */
   at: number = Infinity;
   hasDiffered = false;
+  /** The state comes from a replay, perhaps by changed code, and has not been compared since. */
+  #isUnconfirmed = false;
   readonly #context: Context;
   readonly #replica: Compared;
 
@@ -38,15 +40,25 @@ export class Comparison {
     this.#replica = replica;
   }
 
+  async afterReplay(): Promise<void> {
+    this.#isUnconfirmed = true;
+    await this.#replica.results.settle();
+    await appendNote(this.#context, { note: "compare" });
+  }
+
   /** `bytes`: the size of the records before `at`, since a rollback reuses offsets. */
   async withReplicas(at: number, bytes: number): Promise<void> {
     const { version } = this.#context;
     const { start, reader, results } = this.#replica;
     const key = `state ${version} ${bytes}`;
     if (at < start.results.next && reader.firstOf({ at, key }) === undefined) return;
-    await this.#withDigest(at, async (digest, listedInMs) => {
+    await this.#withDigest(at, async (digest, listedInMs, resume) => {
       const own: Statement = { note: "state", at, key, digest, version };
-      await agree(this.#context, reader, [own], results.isStandby ? deferMs + listedInMs : 0);
+      const rank = this.#isUnconfirmed ? 2 : results.isStandby ? 1 : 0;
+      // It may be the only replica.
+      if (this.#isUnconfirmed) resume();
+      await agree(this.#context, reader, [own], rank * (deferMs + listedInMs));
+      this.#isUnconfirmed = false;
       MARK: mark?.("state machine: states are compared");
       if (reader.firstOf(own)!.digest !== digest) this.#differ(at);
     });
@@ -72,7 +84,10 @@ export class Comparison {
     });
   }
 
-  async #withDigest(at: number, judge: (digest: string, listedInMs: number) => Promise<void>): Promise<void> {
+  async #withDigest(
+    at: number,
+    judge: (digest: string, listedInMs: number, resume: () => void) => Promise<void>,
+  ): Promise<void> {
     const { version, signal, platform: { clock } } = this.#context;
     const { machine, start, results, snapshotter } = this.#replica;
     if (version === 0 || at < (start.accepted?.until ?? 0)) return;
@@ -81,8 +96,9 @@ export class Comparison {
       this.at = at;
       const beganAtMs = clock.mono();
       // The next snapshot reports such a failure.
-      const digest = await listItems(machine, resume).then(digestOfItems).catch(() => null);
-      if (digest !== null) await judge(digest, clock.mono() - beganAtMs).catch(this.#replica.end);
+      const digest = await withHeartbeats(this.#context, at, listItems(machine, resume).then(digestOfItems))
+        .catch(() => null);
+      if (digest !== null) await judge(digest, clock.mono() - beganAtMs, resume).catch(this.#replica.end);
       this.at = Infinity;
     });
     signal.throwIfAborted();

@@ -23,6 +23,7 @@ export interface Context {
 
 /** A fail-over is shorter, and not worth a warning. */
 const reportAfterMs = 5_000;
+const heartbeatMs = 1_000;
 const reportEveryMs = 60_000;
 
 /** Repeats a request until it succeeds, fails for good, or the signal aborts. It must be safe to repeat. */
@@ -62,6 +63,19 @@ export async function appendNote(context: Context, note: Note): Promise<number> 
 export async function postNotice({ logs, version }: Context, notice: Notice): Promise<void> {
   const text = JSON.stringify({ ...notice, message: notice.message.slice(0, 1_000), version });
   await logs.notices.append(text, { timeoutMs: 2_000 }).catch(() => {});
+}
+
+/** Keeps replicas of lower versions from taking over during long work on the state. */
+export function withHeartbeats<T>(context: Context, offset: number, work: Promise<T>): Promise<T> {
+  const { partition, version, signal, platform: { clock } } = context;
+  const message = `A replica of "${partition}" with version ${version} is restoring or checking its state`;
+  const beat = (): void => {
+    if (signal.aborted) return;
+    void postNotice(context, { offset, message, reason: "restoring" });
+    cancel = clock.after(heartbeatMs, beat);
+  };
+  let cancel = clock.after(heartbeatMs, beat);
+  return work.finally(() => cancel());
 }
 
 /** Lets tasks wait until another has changed something, or the signal has aborted. */

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { CallOptions } from "../../services/api.ts";
 import type { Logs } from "./api.ts";
-import { isNatural } from "./notes.ts";
+import { isNatural, noteRecord } from "./notes.ts";
 import { logsOf, type Notice, parseObject, parseRecord, type PartitionLogs } from "./records.ts";
 import { findLatest, snapshotRecord } from "./snapshots.ts";
 
@@ -55,6 +55,9 @@ export async function skipCommand(
   throw refusal("unexpected-offset", `the first record without a result is at offset ${next}`);
 }
 
+/** Long enough for a replica that stands by to take over. */
+const responseMs = 5_000;
+
 export interface AcceptOptions extends CallOptions {
   /** That of the code which is to continue, or 0 if it declares none. */
   readonly version: number;
@@ -74,16 +77,25 @@ export async function acceptReplay(
   const logs = logsOf(carillon, partition);
   const what = `Cannot accept a replay of "${partition}"`;
   if (!isNatural(version)) throw new CarillonError("bad-request", `${what}: ${version} is not a version`);
+  const { next: until } = await logs.results.info(options);
+  // A replica that can still continue responds to this, and its snapshot ends the decision even if it comes later.
+  await logs.commands.append(noteRecord({ note: "snapshot", next: until }), options);
+  const waitMs = Math.min(responseMs, Math.floor((options.timeoutMs ?? Infinity) / 2));
+  if ((await logs.results.read({ ...options, from: until, limit: 1, waitMs })).tail > until) {
+    throw new CarillonError(
+      "unexpected-offset",
+      `${what}: a replica still responds, and has been asked for a snapshot instead`,
+    );
+  }
   const { complete, next } = await findLatest(
     partition,
     (terms) => logs.snapshots.read({ ...options, ...terms }),
   );
-  const { next: until } = await logs.results.info(options);
   const record = snapshotRecord({ writer: "", complete, accepted: { version, until, force } });
   if (!(await logs.snapshots.append(record, { ...options, expect: next })).ok) {
     throw new CarillonError(
       "unexpected-offset",
-      `${what}: a replica is writing a snapshot, so the partition may continue without one. Nothing was changed`,
+      `${what}: a replica is writing a snapshot, so the partition may continue without one`,
     );
   }
   const message = `An operator has let version ${version} replay the commands before offset ${until}`;

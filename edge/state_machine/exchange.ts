@@ -9,7 +9,7 @@ import { policies } from "../../services/call/retry.ts";
 import { hasCode } from "../util/errors.ts";
 import type { CommandReader } from "./commands.ts";
 import { type Context, persistently, postNotice } from "./context.ts";
-import { otherExchange } from "./failures.ts";
+import { Interruption, otherExchange } from "./failures.ts";
 import { toLimitedJson } from "./json.ts";
 import type { Statement } from "./notes.ts";
 import { digestOf, exchangeId, type ExchangeRecord, exchangeRecord, logsOf } from "./records.ts";
@@ -40,6 +40,7 @@ export interface OpenCommand {
 }
 
 const askAfterMs = 1_000;
+const skipPollMs = 2_000;
 const askEveryMsMax = 300_000;
 const rememberedMax = 1_000;
 /** A value up to this length is recorded itself, so that an error can show it. */
@@ -54,10 +55,18 @@ export class Exchanger {
   readonly #context: Context;
   readonly #reader: CommandReader;
   readonly #results: ResultRecorder;
+  readonly #end: (reason: unknown) => void;
   /** The rounds of the latest commands of several partitions, by `exchangeId`. It only saves time. */
   readonly #finished = new Map<string, number>();
 
-  constructor(context: Context, reader: CommandReader, results: ResultRecorder) {
+  /** `end` aborts the context's signal. */
+  constructor(
+    context: Context,
+    reader: CommandReader,
+    results: ResultRecorder,
+    end: (reason: unknown) => void,
+  ) {
+    this.#end = end;
     this.#context = context;
     this.#reader = reader;
     this.#results = results;
@@ -136,6 +145,7 @@ export class Exchanger {
     const missing = new Set(others);
     const values = new Map<string, unknown>([[partition, json === undefined ? undefined : JSON.parse(json)]]);
     const stopAsking = this.#askWhileWaiting(command.offset, sentTo, missing);
+    const stopWatching = this.#watchForSkip(command);
     try {
       if (others.length > 0 && await this.#record(command, round, json)) {
         await Promise.all(
@@ -152,6 +162,7 @@ export class Exchanger {
       }
     } finally {
       stopAsking();
+      stopWatching();
     }
     return Object.fromEntries(command.partitions.map((name) => [name, values.get(name)]));
   }
@@ -219,6 +230,22 @@ export class Exchanger {
   #isFinished({ id, offset }: OpenCommand): Promise<boolean> {
     if (this.#results.outcomeAt(offset)?.id === id) return Promise.resolve(true);
     return this.#results.hasResultOf(id, offset, this.#context.signal);
+  }
+
+  /** An operator may skip a command that waits for a lost partition. */
+  #watchForSkip({ id, offset, version }: OpenCommand): () => void {
+    const { signal, platform: { clock } } = this.#context;
+    let isOver = false;
+    const poll = (): void =>
+      void this.#results.isSkipped(id, offset, signal).then((isSkipped) => {
+        if (isSkipped) this.#end(new Interruption({ at: -1, version }));
+        else if (!isOver) cancel = clock.after(skipPollMs, poll);
+      }, this.#end);
+    let cancel = clock.after(skipPollMs, poll);
+    return () => {
+      isOver = true;
+      cancel();
+    };
   }
 
   /** A partition that has restarted does not remember what it has left out, but responds when asked. */

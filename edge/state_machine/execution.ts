@@ -21,6 +21,7 @@ import { Versions } from "./versions.ts";
 export interface ExecutionOptions {
   readonly snapshotEvery: number | undefined;
   readonly takesOver?: boolean;
+  readonly graceMs?: number;
   /** Only rebuilds the state before this offset, and commits nothing. */
   readonly until?: number;
 }
@@ -37,6 +38,9 @@ export class Execution {
   cursor: Cursor | null = null;
   /** After `run`: the offset of the command that has left the state incomplete, if all earlier results are recorded. */
   unfinished: number | null = null;
+  /** It has applied a command under the machine's own version. */
+  hasOwnCommand = false;
+  readonly #graceMs: number;
   readonly #context: Context;
   readonly #machine: Machine;
   /** Ends all work but the reading of commands and the recording of results, which `#recording` ends afterwards. */
@@ -75,6 +79,7 @@ export class Execution {
     this.#alone = [context.partition];
     this.#start = start;
     this.#until = until;
+    this.#graceMs = options.graceMs ?? 0;
     this.#twins = twins;
     this.#changed = next;
     this.#extent = { next, bytes };
@@ -86,10 +91,17 @@ export class Execution {
       agree: (ends) => agree(recording, this.#reader, ends, 0),
       check: (end) => this.#exchanger.check(end),
     });
-    this.#exchanger = new Exchanger(applying, this.#reader, this.#results);
+    this.#exchanger = new Exchanger(
+      applying,
+      this.#reader,
+      this.#results,
+      (reason) => this.#applying.abort(reason),
+    );
     this.snapshotter = new Snapshotter(applying, {
       machine,
       snapshotEvery,
+      // Until then, a rollback must find a snapshot of the old version.
+      isTentative: () => !this.hasOwnCommand && (start.snapshot?.version ?? 0) < context.version,
       settle: () => this.#settle(),
       verify: async (progress) => void await verify(applying, progress, generation),
       onComplete: async (_manifest, previous) => {
@@ -107,6 +119,10 @@ export class Execution {
       snapshotter: this.snapshotter,
       end: (reason) => this.#applying.abort(reason),
     });
+    // Other replicas of this version may be unable to restore the newer snapshot.
+    if (takesOver && (start.snapshot?.version ?? 0) > context.version) {
+      this.snapshotter.want(start.snapshot!.progress.next + 1);
+    }
     if (unpredicted > 0) this.snapshotter.want(unpredicted);
     if (start.accepted !== undefined) {
       const { until, force } = start.accepted;
@@ -183,7 +199,7 @@ export class Execution {
       } else if (this.#versions.isContested(next)) {
         // Only a replica whose replay has proved right may displace the others.
         await this.#results.settle();
-        await this.#versions.negotiate(next);
+        await this.#versions.negotiate(next, this.#graceMs);
       }
       if (this.#commitTimer?.isDue) await this.#commit();
       if (isSnapshotDue()) {
@@ -200,6 +216,12 @@ export class Execution {
         this.#extent.bytes += fetched.text.length;
         this.#onChange();
         MARK: mark?.("state machine: a record is applied");
+        if (
+          next + 1 === this.since && this.hasOwnCommand && this.#context.version > 0 &&
+          this.#until === Infinity
+        ) {
+          await this.#comparison.afterReplay();
+        }
       }
     }
   }
@@ -273,6 +295,7 @@ export class Execution {
     if (version === null) return this.#skip(id, offset);
     if (this.#versions.finish(offset, version)) this.snapshotter.want(offset + 1);
     this.#changed = offset + 1;
+    this.hasOwnCommand ||= version === this.#context.version;
     const isAccepted = offset < until + Number(force);
     const open: OpenCommand = {
       id,
@@ -428,7 +451,8 @@ export class Execution {
   async #settle(): Promise<Progress> {
     await this.#results.settle();
     const last = this.#last === null ? this.#start.cursor.last : digestOf(this.#last.text);
-    return { ...this.#extent, last, ...this.#versions.progress, twins: this.#twins };
+    const readableFrom = this.#machine.readableFrom ?? this.#context.version;
+    return { ...this.#extent, last, readableFrom, ...this.#versions.progress, twins: this.#twins };
   }
 
   #cursorAt(progress: Progress): Cursor {

@@ -119,6 +119,17 @@ export function lacksRules({ partition, version }: Identity, needs: number): Car
   );
 }
 
+/** It is only reported, since the higher version may return. */
+export function unreadableState({ partition, version }: Identity, needs: number): CarillonError {
+  return new CarillonError(
+    "behind",
+    `Cannot continue "${partition}" with version ${version}: version ${needs} has written its snapshot, and has not declared ` +
+      `\`readableFrom: ${version}\`. Start version ${needs} again, or deploy the old rules under a higher version that reads the new ` +
+      `items. If the items mean the same in both versions: carillon machine accept ${partition} ${version}`,
+    { retryable: true, facts: { partition, needs } },
+  );
+}
+
 export function newerRecord(partition: string, offset: number): CarillonError {
   return new CarillonError(
     "config",

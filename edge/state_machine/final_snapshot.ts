@@ -7,7 +7,7 @@ import { appendNote, Condition, type Context, persistently } from "./context.ts"
 import { Execution } from "./execution.ts";
 import { Interruption } from "./failures.ts";
 import { lastCompleted } from "./outcomes.ts";
-import { parseObject } from "./records.ts";
+import { type Notice, parseObject } from "./records.ts";
 import { readLatest } from "./snapshots.ts";
 import { Snapshotter } from "./snapshotter.ts";
 import { type Cursor, start, verify } from "./start.ts";
@@ -37,6 +37,10 @@ export async function leaveSnapshot(
     const last = await lastCompleted(context, complete?.progress.next ?? 0, results.next);
     // A replica that has completed a later command leaves its own.
     if (last === null || last.offset >= (typeof state === "number" ? state : state.next)) return;
+    // A build that is withdrawn before its first command must leave the snapshot that the old one can read.
+    if (since !== undefined && (last.version ?? Infinity) < context.version && !await isDisputed(context)) {
+      return;
+    }
     const cursor = typeof state === "number" ? await rebuild(context, machine, last.offset + 1) : state;
     if (cursor !== null) await take(context, machine, cursor, last.offset + 1, since);
   } catch (error) {
@@ -53,10 +57,18 @@ export async function leaveSnapshot(
   }
 }
 
-/** Whether a replica has disagreed lately, and so may be unable to replay what this one has completed. */
-export async function isDisputed({ logs }: Context): Promise<boolean> {
-  const page = await logs.notices.read({ from: "tail-100", timeoutMs: 1_000 }).catch(() => null);
-  return page?.records.some((record) => parseObject(record.text())["reason"] === "diverged") === true;
+/** Whether another replica has said, within the commands that are kept, that it cannot replay them. */
+export async function isDisputed({ logs, version: own }: Context): Promise<boolean> {
+  const options = { timeoutMs: 1_000 };
+  const [page, commands] = await Promise.all([
+    logs.notices.read({ ...options, from: "tail-100" }),
+    logs.commands.info(options),
+  ]).catch(() => []);
+  return page?.records.some((record) => {
+    const { reason, offset = -1, version = 0 }: Partial<Notice> = parseObject(record.text());
+    return offset >= commands!.first &&
+      (reason === "diverged" ? version === own : reason === "version" && version > own);
+  }) === true;
 }
 
 async function rebuild(context: Context, machine: Machine, until: number): Promise<Cursor | null> {

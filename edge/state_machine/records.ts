@@ -78,8 +78,12 @@ export interface Notice {
   readonly reason?: NoticeReason;
   /** That of the replica. */
   readonly version?: number;
+  /** For `machine-failed`: the command at which `apply` has thrown, or null if another method has. */
+  readonly failedAt?: number | null;
   /** For `version`: the rules that the replica lacks. */
   readonly needs?: number;
+  /** For `restoring`: how long lower versions should wait for its first result. */
+  readonly graceMs?: number;
   /** For `exchange`: the partitions that it waits for. */
   readonly partitions?: readonly string[];
 }
@@ -182,15 +186,19 @@ export interface Progress {
   readonly wanted?: number;
   /** The offset after the last command that was skipped, or had another version than `rules`. Only its result tells that. */
   readonly unpredicted?: number;
+  /** The lowest version that understands the state. */
+  readonly readableFrom?: number;
   readonly twins?: Twins;
 }
 
 export function isProgress(value: unknown): value is Progress {
   if (typeof value !== "object" || value === null) return false;
-  const { next, bytes, last, rules = 0, wanted = 0, unpredicted = 0, twins = [] } = value as Record<
-    string,
-    unknown
-  >;
-  return [next, bytes, rules, wanted, unpredicted].every(isNatural) && typeof last === "string" &&
+  const { next, bytes, last, rules = 0, wanted = 0, unpredicted = 0, readableFrom = 0, twins = [] } =
+    value as Record<
+      string,
+      unknown
+    >;
+  return [next, bytes, rules, wanted, unpredicted, readableFrom].every(isNatural) &&
+    typeof last === "string" &&
     Array.isArray(twins) && twins.every((one) => Array.isArray(one) && typeof one[2] === "string");
 }

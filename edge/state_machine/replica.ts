@@ -25,6 +25,7 @@ export interface ReplicaOptions {
 /** Each recovery from a disagreement costs a snapshot, so a replica that needs more stands by. */
 const recoveriesMax = 3;
 const recoveriesWindowMs = 600_000;
+const [graceMsMin, graceMsMax] = [6_000, 600_000];
 const snapshotPollMs = 250;
 
 export async function startReplica(
@@ -101,6 +102,8 @@ class Runner {
   #obstacle: Obstacle | null = null;
   /** The records before this offset were in the log before this replica was served. */
   #inherited: number | null = null;
+  /** Doubles whenever a lower version takes over, or a slow first command, such as a migration, would lose for ever. */
+  #graceMs = 0;
   #recoveredAtMs: number[] = [];
 
   constructor(context: Context, machine: Machine, snapshotEvery: number | undefined) {
@@ -121,7 +124,11 @@ class Runner {
     [this.#offset, this.#execution] = [this.offset, null];
     try {
       const from = await start(this.#context, this.#machine, origin);
-      const options = { snapshotEvery: this.#snapshotEvery, takesOver: origin.takesOver === true };
+      const options = {
+        snapshotEvery: this.#snapshotEvery,
+        takesOver: origin.takesOver === true,
+        graceMs: this.#graceMs,
+      };
       this.#inherited ??= from.tail;
       this.#execution = new Execution(this.#context, this.#machine, from, options);
       this.#obstacle = null;
@@ -137,7 +144,9 @@ class Runner {
     const error: unknown = await this.#serve().catch((error: unknown) => error);
     if (hasCode(error, "closed")) return null;
     const isStopped = error === context.signal.reason;
-    if (!isStopped && error instanceof CarillonError) await tellCallers(context, error);
+    if (!isStopped && error instanceof CarillonError) {
+      await tellCallers(context, error, this.#execution?.unfinished);
+    }
     const { cursor = null, unfinished = null } = this.#execution ?? {};
     if (isStopped && unfinished !== null) {
       const message = `A replica of "${context.partition}" was stopped while it waited for an exchange`;
@@ -192,6 +201,9 @@ class Runner {
       if (error instanceof Interruption) {
         const { obstacle } = error;
         this.#obstacle = obstacle;
+        if (obstacle.version < this.#context.version && execution.hasOwnCommand) {
+          this.#graceMs = Math.min(Math.max(2 * this.#graceMs, graceMsMin), graceMsMax);
+        }
         if (obstacle.error !== undefined && !obstacle.isOpen) await this.#disagree(obstacle, obstacle.error);
         return;
       }
@@ -228,10 +240,19 @@ class Runner {
 }
 
 /** Callers look for a notice about the first command without a result, and a replay may fail long before that one. */
-async function tellCallers(context: Context, error: CarillonError): Promise<void> {
+async function tellCallers(
+  context: Context,
+  error: CarillonError,
+  failedAt: number | null = null,
+): Promise<void> {
   const results = await context.logs.results.info({ timeoutMs: 2_000 }).catch(() => null);
   const offset = results?.next ?? error.facts["offset"];
   if (typeof offset === "number") {
-    await postNotice(context, { offset, message: error.message, reason: reasonOf(error) });
+    await postNotice(context, {
+      offset,
+      message: error.message,
+      reason: reasonOf(error),
+      ...isMachineFailure(error) && { failedAt },
+    });
   }
 }

@@ -97,6 +97,12 @@ export class ResultRecorder {
     return offset < tail && (record?.offset !== offset || parseObject(record.text())["id"] === id);
   }
 
+  async isSkipped(id: string, offset: number, signal: AbortSignal): Promise<boolean> {
+    const { records: [record] } = await this.#read(offset, 1, 0, signal);
+    const outcome = parseOutcome(record?.offset === offset ? record.text() : "");
+    return outcome.id === id && outcome.isSkipped;
+  }
+
   /** The outcome at an offset that has a result: null if that is deleted, and undefined before `readAhead`. */
   outcomeAt(offset: number): Outcome | null | undefined {
     const { from, first, outcomes } = this.#ahead;

@@ -13,6 +13,8 @@ import { type Latest, type Manifest, readLatest, SnapshotWriter } from "./snapsh
 export interface Snapshotted {
   readonly machine: Machine;
   readonly snapshotEvery: number | undefined;
+  /** While this is true, snapshots are taken only on request. */
+  isTentative?(): boolean;
   /** Overrides how long another writer may be silent. */
   readonly abandonedMs?: number;
   /** Called when a snapshot is complete, before the logs are trimmed. */
@@ -77,7 +79,7 @@ export class Snapshotter {
     const unit = snapshotEvery === undefined ? "bytes" : "next";
     const interval = snapshotEvery ?? Math.max(intervalBytesMin, this.#known?.bytes ?? 0);
     const since = now[unit] - Math.max(this.#known?.progress[unit] ?? 0, this.#failedAt[unit]);
-    return since >= interval * (isStandby ? 1 : leaderFactor);
+    return since >= interval * (isStandby ? 1 : leaderFactor) && !this.#replica.isTentative?.();
   }
 
   /** Resolves when a snapshot has the records before `next`. Rejects with the signal's reason. */
@@ -181,9 +183,9 @@ export class Snapshotter {
     if ((await readLatest(this.#context)).complete?.writer !== manifest.writer) return;
     await Promise.allSettled([
       snapshots.trim(manifest.first, { signal }),
-      // The snapshot's last command stays in any case, since a new replica checks it.
+      // A state's last command stays, since a replica that starts from it checks that.
       previous &&
-      commands.trim(Math.max(0, Math.min(previous.progress.next, manifest.progress.next - 1)), { signal }),
+      commands.trim(Math.max(0, Math.min(previous.progress.next, manifest.progress.next) - 1), { signal }),
     ]);
     MARK: mark?.("state machine: the logs are trimmed");
   }

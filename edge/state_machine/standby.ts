@@ -5,7 +5,8 @@
 import { mark } from "../../core/mark.ts";
 import { sleep } from "../../services/call/activities.ts";
 import { appendNote, type Context, persistently, postNotice } from "./context.ts";
-import { lacksRules, type Obstacle } from "./failures.ts";
+import { lacksRules, type Obstacle, unreadableState } from "./failures.ts";
+import { isNatural } from "./notes.ts";
 import { type Completed, lastCompleted } from "./outcomes.ts";
 import { type Notice, parseObject } from "./records.ts";
 import { type Latest, readLatest } from "./snapshots.ts";
@@ -26,7 +27,8 @@ interface View {
   /** The first record without a result. */
   readonly open: number;
   readonly hasBacklog: boolean;
-  readonly isBlocked: boolean;
+  /** How long the other replicas may be silent. */
+  readonly waitMs: number;
 }
 
 export class Standby {
@@ -93,7 +95,16 @@ export class Standby {
     if (this.#obstacle.isOpen && open > this.#obstacle.at) this.#obstacle = { at: -1, version };
     const isBlocked =
       signs.findLast(({ reason, offset }) => offset === open && reason !== "version")?.reason === "exchange";
-    return { latest, open, hasBacklog, isBlocked };
+    const { offset: completed = -1, version: rules } = this.#last ?? {};
+    const graces = signs.filter(({ offset = -1 }) => offset > completed && (rules ?? 0) <= version).map((
+      { graceMs },
+    ) => graceMs).filter(isNatural);
+    return {
+      latest,
+      open,
+      hasBacklog,
+      waitMs: Math.max(isBlocked ? blockedTakeoverMs : takeoverMs, ...graces),
+    };
   }
 
   async #decide(view: View): Promise<Origin | null> {
@@ -101,7 +112,8 @@ export class Standby {
     const { at, error, isPassive = false } = this.#obstacle;
     const { complete, accepted } = view.latest;
     const [own, last] = [this.#own, this.#last];
-    const isAccepted = accepted?.version === version && at >= 0 &&
+    const isReadable = (complete?.progress.readableFrom ?? 0) <= version;
+    const isAccepted = accepted?.version === version && (at >= 0 || !isReadable) &&
       at < accepted.until + Number(accepted.force);
     if (isAccepted && (own ?? complete) !== null) return { own, hasWaited: true, takesOver: true };
 
@@ -110,12 +122,12 @@ export class Standby {
     const suffices = (next: number): boolean => next > at && (canReplay || next > (last?.offset ?? -1));
     const hasState = own !== null && suffices(own.next);
     const defers = isPassive || current > version;
-    const waitMs = view.isBlocked ? blockedTakeoverMs : takeoverMs;
+    const { waitMs } = view;
     if (defers && !(view.hasBacklog && clock.mono() - this.#activeAtMs >= waitMs)) {
       if (isPassive) await this.#report(view, current);
       return null;
     }
-    if (hasState || complete !== null && suffices(complete.progress.next)) {
+    if (hasState || complete !== null && isReadable && suffices(complete.progress.next)) {
       MARK: mark?.("state machine: a lower version takes over", current > version);
       return { own: hasState ? own : null, hasWaited: true, takesOver: current > version };
     }
@@ -142,13 +154,15 @@ export class Standby {
     };
   }
 
-  async #report({ open }: View, current: number): Promise<void> {
+  async #report({ open, latest }: View, current: number): Promise<void> {
     const context = this.#context;
     const now = context.platform.clock.mono();
     if (now < this.#reportAtMs) return;
     this.#reportAtMs = now + reportEveryMs;
-    const needs = hasRules(this.#context, current) ? this.#obstacle.version : current;
-    const error = this.#obstacle.error ?? lacksRules(context, needs);
+    const { version: writer = 0, progress } = latest.complete ?? {};
+    const isReadable = (progress?.readableFrom ?? 0) <= context.version;
+    const needs = !isReadable ? writer : hasRules(context, current) ? this.#obstacle.version : current;
+    const error = this.#obstacle.error ?? (isReadable ? lacksRules : unreadableState)(context, needs);
     const cause = this.#obstacle.error === undefined
       ? { reason: "version", needs } as const
       : { reason: "diverged" } as const;

@@ -6,7 +6,7 @@ import { hasCode } from "../util/errors.ts";
 import { warnOnce } from "../util/warnings.ts";
 import type { Machine } from "./api.ts";
 import type { History } from "./commands.ts";
-import { type Context, persistently, postNotice } from "./context.ts";
+import { type Context, persistently, withHeartbeats } from "./context.ts";
 import {
   explainLoss,
   Interruption,
@@ -51,7 +51,6 @@ export interface Start {
   readonly isRestored: boolean;
 }
 
-const heartbeatMs = 1_000;
 const restartsPerReport = 3;
 const beginning: Progress = { next: 0, bytes: 0, last: "" };
 
@@ -161,13 +160,13 @@ async function load(context: Context, machine: Machine, origin: Origin): Promise
       });
       if (complete !== null) {
         const writer = complete.version ?? 0;
-        if (writer > version && !origin.hasWaited) {
+        const isAccepted = latest.accepted?.version === version;
+        const isReadable = isAccepted || (progress.readableFrom ?? 0) <= version;
+        if (writer > version && !(origin.hasWaited && isReadable)) {
           throw new Interruption({ at: progress.next - 1, version: writer });
         }
-        await adopt(context, machine, complete, {
-          isFresh,
-          isAccepted: latest.accepted?.version === version,
-        });
+        const adopting = adopt(context, machine, complete, { isFresh, isAccepted });
+        await (version > 0 ? withHeartbeats(context, progress.next, adopting) : adopting);
         return [{ ...progress, ...history }, latest];
       }
       if (!isFresh) throw new Interruption({ at: -1, version });
@@ -177,7 +176,7 @@ async function load(context: Context, machine: Machine, origin: Origin): Promise
         if (latest.complete === null) return [{ ...beginning, ...history }, latest];
         continue;
       }
-      const initial = { ...beginning, rules: version };
+      const initial = { ...beginning, rules: version, readableFrom: machine.readableFrom ?? version };
       const saved = await saveInitialState(context, machine, initial);
       if (saved !== "lost") return [{ ...initial, ...history }, { ...latest, complete: saved }];
       latest = await readLatest(context);
@@ -213,30 +212,20 @@ async function adopt(
         `after \`restore\`, a replica of "${partition}" lists other items than the initial state had; \`restore\` must replace the whole state`,
       );
     }
-  } else if (writer < version) {
-    const stopHeartbeats = postHeartbeats(context, manifest.progress.next);
-    await restore(context, machine, manifest).finally(stopHeartbeats);
-  } else {
-    await restore(context, machine, manifest);
-    const fail = (error: unknown): Promise<never> =>
-      Promise.reject(machineFailed(partition, "`snapshot`", error));
-    if (!isAccepted && !await isReproduced().catch(fail)) throw notReproduced(context, writer);
+    return;
   }
+  await restore(context, machine, manifest);
+  if (writer < version || isAccepted) return;
+  const listed = await listItems(machine).then(digestOfItems)
+    .catch((error: unknown) => Promise.reject(machineFailed(partition, "`snapshot`", error)));
+  if (listed !== digest) throw notReproduced(context, writer);
 }
 
-/** Keeps the replicas that have yielded from taking over again during a long restore. Returns a function that ends it. */
-function postHeartbeats(context: Context, offset: number): () => void {
-  const { partition, version, platform: { clock } } = context;
-  const message = `A replica of "${partition}" is restoring a snapshot, to continue with version ${version}`;
-  const beat = (): void => {
-    void postNotice(context, { offset, message, reason: "restoring" });
-    cancel = clock.after(heartbeatMs, beat);
-  };
-  let cancel = clock.after(heartbeatMs, beat);
-  return () => cancel();
-}
-
-async function restore(context: Context, machine: Machine, manifest: Manifest): Promise<void> {
+async function restore(
+  context: Context,
+  machine: Machine,
+  manifest: Manifest,
+): Promise<void> {
   const reading: { failure?: { readonly error: unknown } } = {};
   async function* chunks(): AsyncGenerator<Uint8Array> {
     try {

@@ -207,7 +207,10 @@ function checkMachine(machine: api.Machine, what: string): void {
     if (machine instanceof Promise) refuse(`${what}: the machine is a promise; await it`);
     refuse(`${what}: the machine has no function \`${missing}\``);
   }
-  const { earlierVersions = [] } = machine;
+  const { earlierVersions = [], readableFrom = 0 } = machine;
+  if (!isNatural(readableFrom) || readableFrom > versionOf(machine)) {
+    refuse(`${what}: \`readableFrom\` must be an integer from 0 to the machine's \`version\``);
+  }
   if (
     !Array.isArray(earlierVersions) ||
     !earlierVersions.every((one) => isNatural(one) && one < versionOf(machine))

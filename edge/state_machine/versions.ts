@@ -3,7 +3,7 @@
  * is final. For the other commands, the notes in the log only predict the version, so that replicas rarely compete.
  */
 import { mark } from "../../core/mark.ts";
-import { appendNote, type Context } from "./context.ts";
+import { appendNote, type Context, postNotice } from "./context.ts";
 import { Interruption } from "./failures.ts";
 import type { Note } from "./notes.ts";
 import type { Progress } from "./records.ts";
@@ -44,8 +44,8 @@ export class Versions {
     return false;
   }
 
-  /** Yields to a higher version, or switches to this replica's. */
-  async negotiate(offset: number): Promise<void> {
+  /** Yields to a higher version, or switches to this replica's. See `Notice` for `graceMs`. */
+  async negotiate(offset: number, graceMs: number): Promise<void> {
     const { version } = this.#context;
     const highest = Math.max(this.#rules, this.#wanted);
     if (highest > version && !this.#takesOver) {
@@ -59,6 +59,10 @@ export class Versions {
       version,
       ...competes && { at: offset },
     });
+    if (graceMs === 0) return;
+    const message =
+      `A replica of "${this.#context.partition}" needs more time for its first command under version ${version}`;
+    await postNotice(this.#context, { offset: this.#switchAt, message, reason: "restoring", graceMs });
   }
 
   pass(note: Extract<Note, { note: "handover" | "switch" }>): void {

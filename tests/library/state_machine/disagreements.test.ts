@@ -49,7 +49,7 @@ test("only a forced decision departs from an exchange", async () => {
   await using scene = await startLedgers();
   await scene.serve(ledger(1), "b/m");
   const old = await scene.serve(ledger(1, { poison: "bad" }));
-  const call = scene.machine.call(both, { say: "bad" });
+  const call = scene.machine.call(both, { say: "bad" }, { timeoutMs: 60_000 });
   await errorOf(old);
   expect((await failure(skipCommand(scene.node, "a/m", { offset: 0 }))).message).toEndWith("--force");
   await acceptReplay(scene.node, "a/m", { version: 1 });
@@ -163,9 +163,11 @@ test(
   reaching(["state machine: states are compared"], async () => {
     await using scene = await startLedgers();
     await scene.serve(ledger(1));
-    await scene.call("deposit");
+    await scene.call("balance");
     const wrong = ledger(1, { fee: 1 });
     const { replica, reported } = await scene.serve(wrong);
+    await scene.sleep(200);
+    await scene.call("deposit");
     await replica.snapshot();
     await scene.sleep(2_000);
     expect([wrong.balance, reported]).toEqual([100, [expect.stringContaining("lists other items")]]);
@@ -177,8 +179,11 @@ test.each(["old", "new"])(
   async (which) => {
     await using scene = await startLedgers();
     const old = await scene.serve(ledger(1));
-    await scene.call("deposit");
+    await scene.call("balance");
+    await old.replica.snapshot();
     const next = await scene.serve(ledger(1, { fee: 1 }));
+    await scene.sleep(200);
+    await scene.call("deposit");
     await scene.sleep(200);
     await (which === "old" ? old : next).replica.stop();
     await scene.sleep(1_000);
@@ -240,4 +245,24 @@ test("unreadable records in any log stop no replica", async () => {
   const { replica } = await scene.serve(ledger(1, { balance: 7 }));
   expect(await scene.call("balance")).toBe(100);
   await replica.snapshot();
+});
+
+test("a replay by changed code without a new version is corrected by the running replica", async () => {
+  await using scene = await startLedgers();
+  await scene.serve(ledger(1));
+  await scene.call("deposit");
+  const changed = ledger(1, { fee: 1 });
+  const { reported } = await scene.serve(changed);
+  await scene.sleep(1_000);
+  expect([changed.balance, reported.length]).toEqual([100, 1]);
+});
+
+test("a forced skip frees a replica that waits for an exchange", async () => {
+  await using scene = await startLedgers();
+  await (await scene.serve(ledger(1), "b/m")).replica.stop();
+  await scene.serve(ledger(1));
+  const call = failure(scene.machine.call(both, { say: 1 }));
+  await scene.sleep(200);
+  await skipCommand(scene.node, "a/m", { offset: 0, force: true });
+  expect([(await call).outcome, await scene.call("balance")]).toEqual(["unknown", 0]);
 });

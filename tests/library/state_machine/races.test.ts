@@ -228,7 +228,7 @@ describe("a replica notices", () => {
     const { context, commands } = scene();
     commands.before = () => Promise.reject(new CarillonError("key-reused", "Cannot append"));
     const reader = fake<CommandReader>({ firstOf: (own: unknown) => own, history: {} });
-    const exchanger = new Exchanger(context, reader, fake({ has: () => false, untilSettled() {} }));
+    const exchanger = new Exchanger(context, reader, fake({ has: () => false, untilSettled() {} }), () => {});
     const open = () => ({
       id: "c",
       offset: 0,

@@ -33,11 +33,11 @@ test("replicas that start together get one initial state", async () => {
 
 test("a program without a version still needs no working snapshot to restart", async () => {
   await using scene = await startLedgers();
-  const stubs = { snapshot: () => [], restore: () => Promise.reject(new Error("not implemented")) };
-  const { replica } = await scene.serve(ledger(0, stubs));
+  const unused = { snapshot: () => [], restore: () => Promise.reject(new Error("never needed")) };
+  const { replica } = await scene.serve(ledger(0, unused));
   await scene.call("deposit");
   await replica.stop();
-  await scene.serve(ledger(0, stubs));
+  await scene.serve(ledger(0, unused));
   expect(await scene.call("balance")).toBe(100);
 });
 
@@ -237,4 +237,72 @@ test("the logs and the cursor of format 2 open, with their digests", async () =>
   for (const machine of machines) await scene.serve(machine);
   expect(await scene.call("balance")).toBe(199);
   expect(machines.map(({ balance, restored }) => [balance, restored])).toEqual([[199, [1]], [199, []]]);
+});
+
+test(
+  "old code never takes over items that were converted",
+  async () => {
+    await using scene = await startLedgers();
+    const old = await scene.serve(ledger(1));
+    await scene.call("deposit");
+    const inCents = ledger(2, {
+      readableFrom: undefined,
+      async restore(items, writer) {
+        for await (const item of items) this.balance = (item as number) * (writer === 1 ? 100 : 1);
+      },
+    });
+    const next = await scene.serve(inCents);
+    await scene.sleep(500);
+    await scene.call("deposit");
+    await next.replica.stop();
+    expect(await until("it reports", () => old.reported[0])).toContain("has not declared `readableFrom: 1`");
+    expect(old.replica.waiting).toBe(true);
+  },
+);
+
+test("a build that has completed no command leaves no snapshot in the way of its rollback", async () => {
+  await using scene = await startLedgers();
+  const { kill } = await scene.serve(ledger(1));
+  await scene.call("deposit");
+  kill();
+  const { replica } = await scene.serve(ledger(2, { earlierVersions: [1], snapshot: () => ["other"] }));
+  await scene.sleep(500);
+  await replica.stop();
+  await scene.serve(ledger(1));
+  expect(await scene.call("balance")).toBe(100);
+});
+
+test("a new version whose first command is slow gets more time", async () => {
+  await using scene = await startLedgers();
+  await scene.serve(ledger(1));
+  await scene.serve(ledger(2, { apply: () => scene.sleep(5_000).then(() => "new") }));
+  await scene.sleep(500);
+  expect(await scene.call("balance")).toBe(0);
+  await scene.sleep(4_000);
+  expect(await scene.call("balance")).toBe("new");
+});
+
+test("code without a version leaves a snapshot before its poison command, for a version that waits", async () => {
+  await using scene = await startLedgers();
+  const old = await scene.serve(ledger(0, { poison: "bad" }));
+  await scene.call("deposit");
+  const bad = scene.call("bad");
+  await errorOf(old);
+  const { reported } = await scene.serve(ledger(1));
+  await until("it waits", () => reported[0]);
+  await scene.serve(ledger(0, { poison: "bad" }));
+  expect([await bad, await scene.call("balance")]).toEqual([true, 200]);
+});
+
+test("an operator allows a rollback that was not declared, but not while a replica responds", async () => {
+  await using scene = await startLedgers();
+  const { replica } = await scene.serve(ledger(2, { readableFrom: undefined }));
+  await scene.serve(ledger(1));
+  await scene.call("deposit");
+  expect((await failure(acceptReplay(scene.node, "a/m", { version: 1 }))).message).toContain(
+    "still responds",
+  );
+  await replica.stop();
+  await acceptReplay(scene.node, "a/m", { version: 1 });
+  expect(await scene.call("balance")).toBe(99);
 });
