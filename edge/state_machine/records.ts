@@ -78,8 +78,8 @@ export interface Notice {
   readonly reason?: NoticeReason;
   /** That of the replica. */
   readonly version?: number;
-  /** For `machine-failed`: the command at which `apply` has thrown, or null if another method has. */
-  readonly failedAt?: number | null;
+  /** For `machine-failed`: the command at which `apply` has thrown. Absent if another method has. */
+  readonly threwAt?: number;
   /** For `version`: the rules that the replica lacks. */
   readonly needs?: number;
   /** For `restoring`: how long lower versions should wait for its first result. */

@@ -243,7 +243,7 @@ class Runner {
 async function tellCallers(
   context: Context,
   error: CarillonError,
-  failedAt: number | null = null,
+  threwAt: number | null = null,
 ): Promise<void> {
   const results = await context.logs.results.info({ timeoutMs: 2_000 }).catch(() => null);
   const offset = results?.next ?? error.facts["offset"];
@@ -252,7 +252,7 @@ async function tellCallers(
       offset,
       message: error.message,
       reason: reasonOf(error),
-      ...isMachineFailure(error) && { failedAt },
+      ...isMachineFailure(error) && threwAt !== null && { threwAt },
     });
   }
 }

@@ -144,7 +144,7 @@ test("a first version stops the replicas of 0.3.0 before its commands, but serve
   await Promise.all([serve(old, "a", machine), serve(old, "b")]);
   await old.call("a", 100);
   await cluster.sleep(2_000);
-  const replica = await serve(current, "a", account({ version: 1, earlierVersions: [0] }));
+  const replica = await serve(current, "a", account({ version: 1, earlierVersions: [0], readableFrom: 0 }));
   await cluster.sleep(1_000);
   await old.call("a", "read");
   expect(await old.call("a", 100)).toBe(199);

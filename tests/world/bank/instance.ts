@@ -132,7 +132,7 @@ export class Instance {
     };
     const completed = ledger.historyOf(partition);
     return {
-      ...version > 0 && { version, earlierVersions },
+      ...version > 0 && { version, earlierVersions, readableFrom: 0 },
       apply: async (command, context) => {
         const { number } = command;
         const due = completed.find((entry) => entry.number === number)?.version;
