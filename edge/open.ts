@@ -2,7 +2,6 @@
 import type { Placement, Purging } from "../services/api.ts";
 import type { CarillonWithAdmin } from "./admin/api.ts";
 import { type ClientOptions, connect } from "./client.ts";
-import { loadedParts } from "./client/loaded_parts.ts";
 import { checkConnectOptions } from "./client/option_warnings.ts";
 import { checked } from "./library/warnings.ts";
 import type { LocalCarillon, NodeOptions } from "./node/options.ts";
@@ -112,7 +111,6 @@ export async function connectFromHere(
     detectingTlsPorts(on.clock, withHeaders(pass, headers), pass, neverSent),
     {
       platform: on,
-      parts: loadedParts,
       waitsForRate,
       isObserved: () => options.send !== undefined || usesWrappedFetch(),
     },

@@ -19,6 +19,7 @@ const index = "docs/reference/library.md";
 const purposes: Readonly<Record<string, string>> = {
   "client.ts": "the client, for any environment with `fetch`",
   "mod.ts": "the same, and embedded nodes",
+  "browser.ts": "the client for web pages, which loads some code on first use",
   "server.ts": "the HTTP API as a part of your own server",
   "mirror.ts": "a copy of a key range in your own sink",
   "sqlite.ts": "SQLite as the store of a mirror or a state machine",
@@ -32,8 +33,9 @@ const subjectOf = (title: string, name: string, sources: readonly string[]): Sub
 const subjects: readonly Subject[] = [
   subjectOf("Connections, common options and errors", "client", [
     "client.ts",
+    "browser.ts",
     "services/api.ts",
-    "edge/client.ts",
+    "edge/client/remote.ts",
     "edge/client/token.ts",
     "services/api/common.ts",
     "core/errors.ts",

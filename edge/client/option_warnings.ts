@@ -1,6 +1,6 @@
 /** Warns about the options of `open(url)` that a client would ignore. */
 import type { Known } from "../../services/operations/options.ts";
-import type { ConnectOptions } from "../client.ts";
+import type { ConnectOptions } from "./remote.ts";
 import { checkOptions } from "../util/warnings.ts";
 
 const connect: Known<ConnectOptions> = {

@@ -1,5 +1,5 @@
 /** The page. It writes to the cluster, and shows only what its mirror has. */
-import { type Entry, open } from "@carillon/carillon/client";
+import { type Entry, open } from "@carillon/carillon/browser";
 import { mirror } from "@carillon/carillon/mirror";
 
 const [form, list, status] = ["form", "ul", "output"].map((name) =>

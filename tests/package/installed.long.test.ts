@@ -73,8 +73,14 @@ describe("the package", () => {
     expect(loadedBy("./client.js").length).toBeGreaterThan(2);
   });
 
+  test("has no dynamic import in what workers load", () => {
+    const folder = join(user.path, "node_modules/@carillon/carillon/dist/package");
+    const files = ["./client.js", "./mirror.js", "./state-machine.js"].flatMap(loadedBy);
+    expect(files.filter((file) => /\bimport\(/.test(readFileSync(join(folder, file), "utf8")))).toEqual([]);
+  });
+
   test("has a client that is small in a page", async () => {
-    const entry = join(user.path, "node_modules/@carillon/carillon/dist/package/client.js");
+    const entry = join(user.path, "node_modules/@carillon/carillon/dist/package/browser.js");
     expect((await firstDownload(entry)).bytes).toBeLessThan(pageBytesMax);
   });
 

@@ -108,7 +108,7 @@ function newApp(files: Readonly<Record<string, string>>): void {
   }
   const common = {
     "app/layout.js": "export default ({ children }) => <html><body>{children}</body></html>;",
-    "app/db.js": `import { open } from "@carillon/carillon/client";
+    "app/db.js": `import { open } from "@carillon/carillon/browser";
 export const { kv } = await open("${node.url}");
 export const price = async () => (await kv.get("price")).text();`,
   };

@@ -4,7 +4,7 @@ import { gzipSync } from "node:zlib";
 /** docs/building/browsers.md has the figure. Before you raise this, see what edge/client/parts.ts can load later. */
 export const pageBytesMax = 80_000;
 
-/** Bundles the client's entry point with splitting. `bytes` is the size with gzip of the files that it imports statically. */
+/** Bundles the entry point for pages with splitting. `bytes` is the size with gzip of the files that it imports statically. */
 export async function firstDownload(entry: string): Promise<{ bytes: number; sources: string[] }> {
   const noBuiltIns: Bun.BunPlugin = {
     name: "no modules of a runtime, in later downloads either",
@@ -21,7 +21,7 @@ export async function firstDownload(entry: string): Promise<{ bytes: number; sou
     metafile: true,
     plugins: [noBuiltIns],
   });
-  const files = new Set(["./client.js"]);
+  const files = new Set(["./browser.js"]);
   const download = { bytes: 0, sources: [] as string[] };
   for (const file of files) {
     const { imports, inputs } = metafile!.outputs[file]!;

@@ -24,6 +24,7 @@ const publicInterface = [
 const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
   ["mod.ts", ["core/", "services/", "edge/", "client.ts", "server.ts"]],
   ["client.ts", ["core/", "services/", "edge/"]],
+  ["browser.ts", ["core/", "services/", "edge/", "client.ts"]],
   ["server.ts", ["core/", "services/", "edge/"]],
   ["mirror.ts", ["edge/mirror/", "edge/requests/platform.ts", ...publicInterface]],
   ["sqlite.ts", [

@@ -1,7 +1,6 @@
 /** What stands between clients and nodes: the nodes' ports and tokens, the clients' network, and the real client. */
 import type { Millis, NodeId } from "../../core/ids.ts";
 import { connect } from "../../edge/client.ts";
-import { loadedParts } from "../../edge/client/loaded_parts.ts";
 import { hintsHeader } from "../../edge/formats/hints.ts";
 import type { Pass } from "../../edge/requests/send.ts";
 import { dataGrants, type TokenCredential } from "../../edge/security/credentials/record.ts";
@@ -161,7 +160,7 @@ export class Fronts {
       nodes.map((id) => urlOf(id, "http")),
       { batch, nearest: prng.chance(0.5) || routes, ...token !== undefined && { token } },
       this.pass(),
-      { platform: { clock: outsideClock(loop), entropy: () => prng.next() }, parts: loadedParts },
+      { platform: { clock: outsideClock(loop), entropy: () => prng.next() } },
     );
   }
 }

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { adminCalls } from "../../../edge/admin/calls.ts";
-import { connect } from "../../../edge/client.ts";
+import { connectWith } from "../../../edge/client/remote.ts";
 import * as management from "../../../edge/client/management.ts";
 import { LazyPart } from "../../../edge/client/part.ts";
 import type { Pass } from "../../../edge/requests/send.ts";
@@ -28,10 +28,10 @@ function page() {
     return Promise.resolve(new Response('{"code":"forbidden","outcome":"none"}', { status: 403, headers }));
   };
   const parts = { management: part(management), locks: part(locks), workers: part(workers) };
-  return { client: connect("http://127.0.0.1", { batch: false }, pass, { parts }), downloads, sent };
+  return { client: connectWith(parts, "http://127.0.0.1", { batch: false }, pass), downloads, sent };
 }
 
-const calls: Record<string, (client: ReturnType<typeof connect>, options: object) => Promise<unknown>> = {
+const calls: Record<string, (client: ReturnType<typeof connectWith>, options: object) => Promise<unknown>> = {
   removeNode: (client, options) => client.admin.removeNode("n1", options),
   backup: (client, options) => client.admin.backup(options)[Symbol.asyncIterator]().next(),
   place: (client, options) => client.place("a/", "eu", options),

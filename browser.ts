@@ -1,0 +1,25 @@
+/**
+ * The Carillon client for web pages. It has the interface of `@carillon/carillon/client`, but downloads the code of
+ * `admin`, `place`, `locate`, `lock` and `consume` on first use.
+ *
+ * @module
+ */
+import type { CarillonWithAdmin } from "./edge/admin/api.ts";
+import { checkConnectOptions } from "./edge/client/option_warnings.ts";
+import { lazyParts } from "./edge/client/parts.ts";
+import { type ClientOptions, connectWith } from "./edge/client/remote.ts";
+import { checked } from "./edge/library/warnings.ts";
+import type { Placement, Purging } from "./services/api.ts";
+
+export type * from "./client.ts";
+export { CarillonError } from "./core/errors.ts";
+export { version } from "./edge/version.ts";
+
+/** Like the client's `open`. A call whose code cannot be downloaded throws `unreachable` or `timeout`, with the outcome `none`. */
+export function open(
+  urls: string | readonly string[],
+  options: ClientOptions = {},
+): Promise<CarillonWithAdmin & Placement & Purging> {
+  checkConnectOptions(options);
+  return new Promise((resolve) => resolve(checked(connectWith(lazyParts, urls, options))));
+}

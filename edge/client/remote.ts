@@ -1,0 +1,281 @@
+/**
+ * A client for nodes over HTTP, with the same interface as a node in this process. Given several URLs, it
+ * sends each call to a replica in the nearest region, and fails over to the next when the request can safely be retried.
+ *
+ *     const carillon = connect(["http://fra-1:4100", "http://iad-1:4100"], { token });
+ *     await carillon.kv.put("user/ada", { json: { name: "Ada" } });
+ */
+import { CarillonError } from "../../core/errors.ts";
+import type {
+  CallOptions,
+  Carillon,
+  ClusterStatus,
+  DeliveryEvent,
+  IdempotentOptions,
+  Multicasted,
+  Placement,
+  Value,
+} from "../../services/api.ts";
+import { checkDuration } from "../../services/call/duration.ts";
+import { tracked } from "../../services/call/effects.ts";
+import { carillonOperations } from "../../services/operations/carillon.ts";
+import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
+import { abandoning } from "./abandoning.ts";
+import { follow } from "./follow.ts";
+import {
+  contentOf,
+  documentIn,
+  messageOf,
+  numberOf,
+  parseDocument,
+  replayedOf,
+  textOf,
+  typeHeader,
+  withContent,
+} from "./items.ts";
+import { clientKv } from "./kv.ts";
+import { laneOfAll } from "./lanes.ts";
+import { appendToSeveral, ClientLog, listLogs } from "./log.ts";
+import { managementMethods } from "./management_methods.ts";
+import type { Parts } from "./parts.ts";
+import { callOf, send } from "./request.ts";
+import { parseToken, type TokenFunction } from "./token.ts";
+import { Transport } from "./transport.ts";
+import { RemoteTransaction, takeSnapshot } from "./txn.ts";
+import { type Calls, TrackedSession } from "../library/sessions.ts";
+import { globalPlatform, isFetchWrapped } from "../requests/platform.ts";
+import { type Pass, passByFetch, type Send, sendBy } from "../requests/send.ts";
+import type { Platform } from "../util/timer.ts";
+
+export interface ConnectOptions<Token extends string | TokenFunction = string> {
+  /**
+   * Sent as `Authorization: Bearer …`, without surrounding white space. A function is called for every call and every
+   * connection of a stream, in the caller's context, and again if a node refuses its token. It should cache the token.
+   */
+  readonly token?: Token;
+  /**
+   * The CAs to trust for https:// URLs: the path of a PEM file, or its content. Default: the runtime's CAs. Not available
+   * with `send`, or in `@carillon/carillon/client`.
+   */
+  readonly ca?: string | Uint8Array | undefined;
+  /**
+   * A stream that receives nothing for this many milliseconds, not even a heartbeat, resumes at the next node.
+   * Default 40 000. Nodes send a heartbeat every 15 seconds.
+   */
+  readonly quietMs?: number;
+  /** Sends all requests except those given to `fetch`. Default: the platform's `fetch`. */
+  readonly send?: Send;
+  /**
+   * Concurrent calls share requests, which are sent from the context of any of their callers. Default: true, unless
+   * `send` is given or the global `fetch` has been replaced.
+   */
+  readonly batch?: boolean;
+  /**
+   * Of several URLs, prefer a healthy node that is clearly nearer than those before it in the list. In its region, send
+   * each call to a replica of its data. Default: true, unless `send` is given without `discover`.
+   */
+  readonly nearest?: boolean;
+  /**
+   * Also use the URLs that the replicas in the nearest region advertise, and send the token there. If one of the given URLs
+   * is https://, only such URLs are added. Default: false.
+   */
+  readonly discover?: boolean;
+  /** Limit the calls in flight, and retry those that an overloaded node refuses. Default: true. */
+  readonly backOff?: boolean;
+  /** Called by `close` once all requests have ended. */
+  readonly onClose?: () => Promise<void>;
+}
+
+/** What `open` takes. The plain `ConnectOptions` has a text as its token, because programs also read that field. */
+export type ClientOptions = ConnectOptions<string | TokenFunction>;
+
+/** What the creator of a client knows about its `send` and `pass`, and about time. */
+export interface Path {
+  /** Default: the global clock, timers and randomness. */
+  readonly platform?: Platform;
+  /** Whether the program's own code sees the requests now. */
+  readonly isObserved?: () => boolean;
+  /** See `TransportOptions`. */
+  readonly waitsForRate?: boolean;
+}
+
+/**
+ * Creates a client without connecting. `pass` sends the requests given to `fetch`. Throws CarillonError `config` for
+ * an invalid URL or token.
+ */
+export function connectWith(
+  parts: Parts,
+  urls: string | readonly string[],
+  options: ClientOptions = {},
+  pass?: Pass,
+  path: Path = {},
+): CarillonWithAdmin & Placement {
+  const bases = (typeof urls === "string" ? [urls] : urls).map(baseOf);
+  if (bases.length === 0) throw new CarillonError("config", "Cannot connect: no URL is given");
+  if (options.ca !== undefined) {
+    throw new CarillonError(
+      "config",
+      'Cannot use the option ca: the standard fetch cannot be given a CA, nor can the option send; import open from "@carillon/carillon" ' +
+        "on Bun, Deno or Node, or add the CA to the platform's trust store",
+    );
+  }
+  if (options.discover === true && options.nearest === false) {
+    throw new CarillonError(
+      "config",
+      "Cannot use discover with nearest: false, which keeps the client at its first URL; leave one of them out",
+    );
+  }
+  const hasSend = options.send !== undefined;
+  const isObserved = (): boolean => hasSend || pass === undefined && isFetchWrapped();
+  return new RemoteCarillon(parts, bases, options, pass ?? passByFetch(), {
+    platform: globalPlatform,
+    isObserved,
+    waitsForRate: false,
+    ...path,
+  });
+}
+
+class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placement {
+  readonly admin: Admin;
+  readonly place: Placement["place"];
+  readonly locate: Placement["locate"];
+  readonly #transport: Transport;
+  readonly #onClose: (() => Promise<void>) | undefined;
+  #closing: Promise<void> | null = null;
+
+  constructor(
+    parts: Parts,
+    bases: readonly string[],
+    options: ClientOptions,
+    pass: Pass,
+    path: Required<Path>,
+  ) {
+    const { token, send, quietMs, onClose, backOff = true } = options;
+    // A program's own transport may expect exactly one request for each call.
+    const { batch, discover = false, nearest = send === undefined || discover } = options;
+    const plain = send ?? sendBy(pass);
+    const guarded = abandoning(path.platform.clock, plain);
+    const transport = new Transport({
+      platform: path.platform,
+      urls: bases,
+      send: (url, outgoing) => (path.isObserved() ? guarded : plain)(url, outgoing),
+      pass,
+      token: typeof token === "function" ? token : parseToken(token),
+      quietMs: checkDuration(quietMs ?? 40_000, "quietMs", { minMs: 1, maxMs: Infinity }),
+      mayShare: () => batch ?? !path.isObserved(),
+      nearest,
+      discover,
+      backOff,
+      waitsForRate: path.waitsForRate,
+    });
+    const calls: Calls = {
+      callers: transport,
+      kv: clientKv(transport, parts),
+      txn: () => new RemoteTransaction(transport),
+      snapshot: (...args) => takeSnapshot(transport, ...args),
+      log: (name) => new ClientLog(transport, parts, name),
+      logs: (options = {}) => listLogs(transport, options),
+      append: (logs, values, options = {}) =>
+        tracked(options, (options) => appendToSeveral(transport, logs, values, options)),
+      multicast: (groups, value, options) =>
+        tracked(options, (options) => multicast(transport, groups, value, options)),
+    };
+    super(calls, path.platform, "client");
+    this.#transport = transport;
+    const { place, locate, ...admin } = managementMethods(transport, parts);
+    this.admin = admin;
+    this.place = place;
+    this.locate = locate;
+    this.#onClose = onClose;
+  }
+
+  deliveries(...given: Parameters<Carillon["deliveries"]>): AsyncGenerator<DeliveryEvent> {
+    return this.#transport.owned(this.#deliveries(...given));
+  }
+
+  async *#deliveries(
+    groups: readonly string[],
+    { after, signal, onBegin }: NonNullable<Parameters<Carillon["deliveries"]>[1]> = {},
+  ): AsyncGenerator<DeliveryEvent> {
+    const base = `/v1/deliveries?groups=${namesOf(groups)}`;
+    const path = (last: string | null, opened: boolean): string | null => {
+      const from = last ?? after;
+      // Without `after`, deliveries start at a position that only the node knows. If the connection breaks before the
+      // node has reported it, a new one would start later and miss messages.
+      if (from === undefined && opened) return null;
+      return from === undefined ? base : `${base}&after=${encodeURIComponent(from)}`;
+    };
+    const begins = onBegin && ((id: string): void => onBegin(id === "start" ? "0".repeat(20) : id));
+    for await (const { event, data } of follow(this.#transport, { path, signal, onBegin: begins })) {
+      const document = parseDocument(data);
+      if (event === "message") yield messageOf(document);
+      else if (event === "caught-up") yield { kind: "caught-up", position: textOf(document, "position") };
+      else if (event === "stalled") {
+        yield { kind: "stalled", group: textOf(document, "group"), forMs: numberOf(document, "forMs") };
+      }
+    }
+  }
+
+  async status(options: CallOptions = {}): Promise<ClusterStatus> {
+    const reply = await this.#transport.callNow({ method: "GET", path: "/v1/cluster", ...callOf(options) });
+    const document = documentIn(reply);
+    textOf(document, "cluster");
+    return document as unknown as ClusterStatus;
+  }
+
+  /** Sends a request to a node, whatever host its URL names. */
+  readonly fetch = (request: Request): Promise<Response> => this.#transport.forward(request);
+
+  close(): Promise<void> {
+    return this.#closing ??= this.#close();
+  }
+
+  async #close(): Promise<void> {
+    const { activities, clock } = this.#transport;
+    const released = activities.close(clock.after);
+    if (!activities.isEmpty) await released;
+    this.#transport.close();
+    await this.#onClose?.();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+}
+
+async function multicast(
+  transport: Transport,
+  groups: readonly string[],
+  value: Value,
+  options: IdempotentOptions,
+): Promise<Multicasted> {
+  const content = contentOf(value);
+  const path = `/v1/multicast?groups=${namesOf(groups)}`;
+  // The route has its own rules for an empty list and for repeated names.
+  const isPlain = groups.length > 0 && new Set(groups).size === groups.length;
+  const item = isPlain ? withContent({ multicast: [...groups] }, content) : null;
+  return await send(transport, carillonOperations.multicast, options, {
+    method: "POST",
+    path,
+    content: () => ({ headers: typeHeader(content), body: content.bytes }),
+    batched: { item, bytes: path.length + content.bytes.byteLength },
+    lane: laneOfAll(groups),
+    result: (result) => ({ position: textOf(result, "position"), ...replayedOf(result) }),
+  });
+}
+
+function namesOf(groups: readonly string[]): string {
+  return groups.map(encodeURIComponent).join(",");
+}
+
+/** The URL to which the client appends paths. Throws `config`. */
+export function baseOf(url: string): string {
+  if (!URL.canParse(url) || !/^https?:$/.test(new URL(url).protocol)) {
+    throw new CarillonError(
+      "config",
+      `Cannot connect to ${JSON.stringify(url)}: it is not an http:// or https:// URL`,
+    );
+  }
+  const { origin, pathname } = new URL(url);
+  return origin + pathname.replace(/\/+$/, "");
+}
