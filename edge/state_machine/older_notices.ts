@@ -1,7 +1,7 @@
 /** The notices of 0.3.0 have only a message. This derives the fields that later releases add. */
 
 const reasons: readonly (readonly [RegExp, string])[] = [
-  [/^Cannot continue the replica of "[^"]+": `(apply|restore|commit)`/, "machine-failed"],
+  [/^Cannot continue the replica of "[^"]+": `(restore|commit)`/, "machine-failed"],
   [/^Cannot continue the replica of "[^"]+": at offset \d+, /, "diverged"],
   [/^Cannot continue the replica of "[^"]+": its (log|results) |^Cannot start a replica of /, "rolled-back"],
   [/^Cannot [^:]+: a newer release has written it/, "newer-format"],
@@ -12,5 +12,7 @@ export function olderFieldsOf(message: string): Readonly<Record<string, unknown>
     message,
   )?.[1];
   if (names !== undefined) return { reason: "exchange", partitions: names.match(/[^", ]+/g) };
+  const threwAt = /^Cannot continue the replica of "[^"]+": `apply` at offset (\d+)/.exec(message)?.[1];
+  if (threwAt !== undefined) return { reason: "machine-failed", threwAt: Number(threwAt) };
   return { reason: reasons.find(([pattern]) => pattern.test(message))?.[1] ?? "failed" };
 }

@@ -28,6 +28,8 @@ export interface PartitionStatus {
   readonly awaits?: readonly string[];
   /** With the cause `version`: the version whose rules are needed. */
   readonly needs?: number;
+  /** With the cause `machine-failed`: the offset at which `apply` has thrown. Absent if another method has. */
+  readonly threwAt?: number;
   /** The offset of the first record that the newest snapshot lacks. Null if there is no snapshot. */
   readonly snapshotOffset: number | null;
   /** Whether attempts at a later snapshot have failed. */
@@ -62,6 +64,8 @@ export interface PartitionNotice {
   readonly awaits?: readonly string[];
   /** As in `PartitionStatus`. */
   readonly needs?: number;
+  /** As in `PartitionStatus`. */
+  readonly threwAt?: number;
 }
 
 const progressMs = 2_000;
@@ -221,7 +225,7 @@ function noticeOf(record: LogRecord): PartitionNotice[] {
   const fields = parseObject(record.text());
   const { offset, message } = fields;
   if (!isNatural(offset) || typeof message !== "string") return [];
-  const { reason, partitions, needs } = typeof fields["reason"] === "string"
+  const { reason, partitions, needs, threwAt } = typeof fields["reason"] === "string"
     ? fields
     : olderFieldsOf(message);
   return [{
@@ -231,12 +235,13 @@ function noticeOf(record: LogRecord): PartitionNotice[] {
     ...record.appendedAtMs !== undefined && { atMs: record.appendedAtMs },
     ...Array.isArray(partitions) && { awaits: partitions.filter(isPartitionName) },
     ...isNatural(needs) && { needs },
+    ...isNatural(threwAt) && { threwAt },
   }];
 }
 
 function causeIn(
   notices: readonly PartitionNotice[],
-): Pick<PartitionStatus, "cause" | "awaits" | "needs"> | null {
+): Pick<PartitionStatus, "cause" | "awaits" | "needs" | "threwAt"> | null {
   const open = notices.slice(
     notices.findLastIndex(({ reason }) => reason === "decision" || reason === "stopped") + 1,
   );
@@ -245,8 +250,13 @@ function causeIn(
   const last = lastOf([...failures, ...waits]);
   if (last === undefined) return null;
   // Replicas of other versions keep reporting that they stand by, which would hide why the one with the rules has stopped.
-  const { reason, awaits, needs } = last.reason === "version"
+  const { reason, awaits, needs, threwAt } = last.reason === "version"
     ? lastOf(["machine-failed", "exchange"]) ?? last
     : last;
-  return { cause: reason as StallCause, ...awaits && { awaits }, ...needs !== undefined && { needs } };
+  return {
+    cause: reason as StallCause,
+    ...awaits && { awaits },
+    ...needs !== undefined && { needs },
+    ...threwAt !== undefined && { threwAt },
+  };
 }

@@ -209,7 +209,7 @@ test("the troubles of replicas of 0.3.0 are listed with their causes", async () 
   expect((await node.admin.unmet()).unmet.map(({ kind, subject }) => `${subject} ${kind}`).sort())
     .toEqual(["a partition-stalled", "b partition-stalled", "c partition-stalled", "d snapshots-failing"]);
   expect(await Promise.all(["a", "b", "c"].map((name) => partitionStatus(node, name))))
-    .toMatchObject([{ cause: "machine-failed" }, { cause: "exchange", awaits: ["a"] }, {
+    .toMatchObject([{ cause: "machine-failed", threwAt: 0 }, { cause: "exchange", awaits: ["a"] }, {
       cause: "diverged",
       version: 0,
     }]);

@@ -128,16 +128,17 @@ async function candidates(carillon: Carillon, options: LogsOptions): Promise<str
 type Row = readonly [name: string, text: string];
 
 function adviceFor(status: PartitionStatus): Row[] {
-  const { partition, cause, offset, awaits = [] } = status;
+  const { partition, cause, offset, threwAt, awaits = [] } = status;
   if (cause === undefined) return [];
   const { why, outlook } = explanationOf(cause, status);
   const rows: Row[] = [
     ["cause", `${cause}: ${why}; ${outlook}`],
     ...awaits.map((name): Row => ["next", showCommand(name)]),
   ];
-  if (cause === "machine-failed") {
-    rows.push(["command", `carillon log read --from ${offset} --limit 1 ${operandOf(partition)}/commands`]);
-    rows.push(["last resort", "carillon machine skip --help"]);
+  if (threwAt !== undefined) {
+    rows.push(["command", `carillon log read --from ${threwAt} --limit 1 ${operandOf(partition)}/commands`]);
+    // If a replay has failed, the waiting command is not the cause.
+    if (threwAt === offset) rows.push(["last resort", "carillon machine skip --help"]);
   }
   if (cause === "version" || cause === "diverged") {
     rows.push(["last resort", "carillon machine accept --help"]);

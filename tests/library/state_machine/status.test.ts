@@ -78,6 +78,7 @@ test("a poison command shows in doctor and the metrics without its message, and 
   );
   expect((await run("machine", "ls")).stdout).toMatch(/^a\/m\tstalled\t1\t.*\tmachine-failed\n$/);
   const shown = (await run("machine", "show", "a/m")).stdout;
+  expect(shown).toContain("machine skip");
   expect(shown).toContain("card 4242\\u001b[2J\\nstate");
   expect((await run(.../^command\tcarillon (.*)/m.exec(shown)![1]!.split(" "))).stdout).toContain("poison");
 
@@ -88,6 +89,26 @@ test("a poison command shows in doctor and the metrics without its message, and 
   expect(await process.machine.call("a/m", "second")).toBe(2);
   await cluster.sleep(6_000);
   expect(await listed(cluster)).toEqual([]);
+});
+
+test("a skip is not offered if a restore or a replay has failed", async () => {
+  await using cluster = await startNode();
+  using old = new Process(cluster.node("n1"));
+  await old.serve("a/m", { ...listing(), version: 1 });
+  await old.callAll("a/m", 1);
+  old.kill();
+  await cluster.node("n1").log("a/m/commands").append(command);
+  for (const method of ["restore", "apply"]) {
+    using process = new Process(cluster.node("n1"));
+    await process.serve("a/m", { ...listing(), version: 1, [method]: () => Promise.reject(new Error("no")) })
+      .catch(() => {});
+    const { stdout } = await cluster.carillon("n1", ["machine", "show", "a/m"]);
+    expect(stdout).toContain("cause\tmachine-failed");
+    expect([stdout.includes("log read"), stdout.includes("machine skip")]).toEqual([
+      method === "apply",
+      false,
+    ]);
+  }
 });
 
 test("a partition whose old replicas are lost names their version, and continues once a replay is accepted", async () => {
