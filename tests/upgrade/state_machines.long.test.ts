@@ -175,7 +175,7 @@ test("a version that lacks the earlier rules waits for a snapshot of 0.3.0, whic
 test("a partition returns from a version to 0.3.0 by way of this release without one", async () => {
   await using both = await startBoth();
   const { old, current, serve, failures } = both;
-  const versioned = await serve(current, "a", account({ version: 1 }));
+  const versioned = await serve(current, "a", account({ version: 1, readableFrom: 0 }));
   await old.call("a", 100);
   await versioned.stop();
   const between = await serve(current, "a");
