@@ -17,6 +17,8 @@ export interface SqliteRules<Command = unknown, Result = unknown> {
   readonly version: number;
   /** See `Machine.earlierVersions`. */
   readonly earlierVersions?: readonly number[];
+  /** See `Machine.readableFrom`. */
+  readonly readableFrom?: number;
   /** See `Machine.apply`. It runs inside a transaction, which it must not end. It may use savepoints. */
   apply(command: Command, context: CommandContext): Result | Promise<Result>;
   /**

@@ -16,7 +16,7 @@ export function storedMachine<Command, Result>(
   rules: SqliteRules<Command, Result>,
 ): Machine<Command, Result> & Acquirable {
   checkRules(rules);
-  const { version, earlierVersions } = rules;
+  const { version, earlierVersions, readableFrom } = rules;
   const store = new Store(sql, rules);
   const file = sql.all<[number, string, string]>("PRAGMA database_list")[0]![2] || sql.db;
   // The program may go on to prepare its statements.
@@ -51,7 +51,8 @@ export function storedMachine<Command, Result>(
 
   return {
     version,
-    ...earlierVersions && { earlierVersions },
+    earlierVersions,
+    readableFrom,
     cursor: opened?.value ?? null,
     [acquire]: (replica) => takeOver(file, replica, sql, store),
     apply: (command, context) =>
@@ -128,6 +129,7 @@ function checkRules(rules: SqliteRules<never>): void {
   const known = {
     version: true,
     earlierVersions: true,
+    readableFrom: true,
     apply: true,
     migrations: true,
     local: true,

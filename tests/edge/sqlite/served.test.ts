@@ -12,7 +12,7 @@ import { rows } from "./cases.ts";
 onVirtualTime();
 
 /** Version 2 takes a fee of 1. Returns the balance. */
-function ledger(db: Database, version: 1 | 2, poison?: number) {
+function ledger(db: Database, version: 1 | 2, poison?: number, rules: object = { readableFrom: 1 }) {
   return sqliteMachine<number, number>(db, {
     version,
     migrations: {
@@ -33,6 +33,7 @@ function ledger(db: Database, version: 1 | 2, poison?: number) {
         db.run("INSERT INTO deposits (amount) VALUES (?)", [amount as number]);
       }
     },
+    ...rules,
   });
 }
 
@@ -167,4 +168,29 @@ test("a view that the program creates during an exchange is local", async () => 
   await machine.apply(null, { exchange } as never);
   const [header] = await Array.fromAsync(await machine.snapshot({ resume() {} }));
   expect(header).toMatchObject({ objects: [{ name: "first" }, { name: "last" }] });
+});
+
+test("by default, a lower version does not take over after a migration", async () => {
+  await using kit = await start();
+  const { bank, one, other } = kit;
+  const migrated = await bank.serve("a", ledger(one, 2, undefined, {}));
+  await bank.call("a", 100);
+  await migrated.stop();
+  await using old = await bank.serve("a", ledger(other, 1));
+  expect([await bank.call("a", 100).catch(({ code }) => code), old.waiting]).toEqual(["timeout", true]);
+});
+
+test("a deployment whose migration fails can be rolled back", async () => {
+  await using kit = await start("ON");
+  const { bank, one: db } = kit;
+  await bank.serve("a", ledger(db, 1));
+  await bank.call("a", 100);
+  const broken = await bank.serve(
+    "a",
+    ledger(db, 2, undefined, { migrations: { 2: "DELETE FROM deposits; DROP TABLE missing" } }),
+  );
+  const call = bank.call("a", 100, { timeoutMs: 30_000 });
+  expect(await broken.done.catch(String)).toContain("no such table");
+  await using _ = await bank.serve("a", ledger(db, 1));
+  expect(await call).toBe(200);
 });
