@@ -49,6 +49,8 @@ export interface ServiceLimits {
   readonly historiesBytes: number;
   /** The memory of the index of one partition's history. A change takes its key and 35 to 60 bytes. */
   readonly historyIndexBytes: number;
+  /** A command whose deletions exceed both that and this in the index ends the history. */
+  readonly deletionIndexBytes: number;
   /** The newest messages that a replica retains in its data files for listeners, and their bytes. */
   readonly retainedMessages: number;
   readonly retainedMessageBytes: number;
@@ -102,6 +104,7 @@ export const defaultServiceLimits: ServiceLimits = {
   historyBytes: 64 << 20,
   historiesBytes: 1 << 30,
   historyIndexBytes: 32 << 20,
+  deletionIndexBytes: 2 ** 31,
   retainedMessages: 100_000,
   retainedMessageBytes: 32 << 20,
   dataFileBytes: 16 << 20,

@@ -23,14 +23,15 @@ const options = parseFlags(
   {
     megabytes: flag.count("memory limit and budget of each node, in MiB", 256),
     kinds: flag.choices(Object.keys(fills) as Kind[], "what fills the nodes", undefined, "keys"),
-    steps: flag.choices(["transfer", "restart", "replace", "backup", "restore"], "what follows"),
+    steps: flag.choices(["transfer", "restart", "replace", "backup", "restore", "delete"], "what follows"),
     "key-bytes": flag.count("length of keys and sessions, from 40; longer ones fill the nodes sooner", 40),
     binary: flag.binary,
     dir: flag.directory,
   },
   `Fills three nodes in cgroups until they refuse more. Then a paused node needs a state transfer, all restart, one gets an
 empty disk, and a backup is saved. It is restored into a cluster with twice the memory, since a full one has no room for
-the writes that were in flight. Exits with 1 if a node is killed or a step fails. Needs Linux and root.`,
+the writes that were in flight. One transaction deletes all keys, and the nodes restart.
+Exits with 1 if a node is killed or a step fails. Needs Linux and root.`,
 );
 const withinMs = 1_800_000;
 const command = options.binary === undefined ? fastestCommand() : [await executableOf(options.binary)];
@@ -137,7 +138,7 @@ async function run(kind: Kind, row: string[]): Promise<void> {
   });
   row.push(fill);
 
-  const keys = await keysAt(first);
+  let keys = await keysAt(first);
   const checkKeys = async (node: RealNode): Promise<void> => {
     const found = await keysAt(node);
     if (found !== keys) throw new Error(`Cannot continue: ${node.name} has ${found} of ${keys} keys`);
@@ -179,6 +180,16 @@ async function run(kind: Kind, row: string[]): Promise<void> {
       const target = await startLimited(stack, kind, 2 * options.megabytes);
       const cell = await measured("restore", target, () => backup("restore", file, target));
       await checkKeys(target.nodes[0]!);
+      return cell;
+    },
+    async delete(): Promise<string> {
+      const cell = await measured("deletion", cluster, async () => {
+        await withRetries(() => client.txn().deleteRange({ prefix: "key/" }).commit(patient));
+        // The data file with its history is written afterwards.
+        await Bun.sleep(keys > 0 ? 3_000 : 0);
+      });
+      if (keys > 0) await steps.restart();
+      keys = 0;
       return cell;
     },
   };

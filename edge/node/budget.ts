@@ -103,6 +103,8 @@ export function budgetOf(
     services: {
       historyIndexBytes: 2 **
         Math.round(Math.log2(share(Math.max(64, 16 * each), services.historyIndexBytes))),
+      // The active data file and its table take about three times as much again.
+      deletionIndexBytes: 2 ** Math.round(Math.log2(share(16, services.deletionIndexBytes))),
       // A power of two, so that nodes with about the same budget write identical files.
       dataFilesBytes: Math.min(services.dataFilesBytes, 2 ** Math.round(Math.log2(bytes / 8))),
       streamBytes: share(128, services.streamBytes, 2),

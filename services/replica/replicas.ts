@@ -71,6 +71,7 @@ type Limits = Pick<
   | "historyBytes"
   | "historiesBytes"
   | "historyIndexBytes"
+  | "deletionIndexBytes"
   | "idempotencyKeys"
   | "retainedMessages"
   | "retainedMessageBytes"

@@ -319,13 +319,14 @@ export class History {
 
   /** Like `put`, for deleting the entry that the index has found. Its key is in the `length` bytes at `from`. */
   delete(entries: Entries, position: Position, key: Uint8Array, from: number, length: number): void {
-    this.#add(deleteKind, position, key, from, length, entries, null);
+    this.noteDeletion(entries, position, key, from, length);
     entries.delete();
   }
 
   /** Like `delete`, if the caller removes the entry. */
   noteDeletion(entries: Entries, position: Position, key: Uint8Array, from: number, length: number): void {
     this.#add(deleteKind, position, key, from, length, entries, null);
+    this.#evictor.boundDeletion();
   }
 
   /**

@@ -96,18 +96,21 @@ export class KvMachine implements Machine {
     {
       historyBytes,
       historyIndexBytes = defaultServiceLimits.historyIndexBytes,
+      deletionIndexBytes = defaultServiceLimits.deletionIndexBytes,
       idempotencyKeys = defaultServiceLimits.idempotencyKeys,
       isKeyless = false,
     }: {
       readonly historyBytes: number;
       readonly historyIndexBytes?: number;
+      readonly deletionIndexBytes?: number;
       readonly idempotencyKeys?: number;
       readonly isKeyless?: boolean;
     } = defaultServiceLimits,
     files: DataFiles = new DataFiles(),
   ) {
     this.#isKeyless = isKeyless;
-    this.history = new History(files, { bytes: historyBytes, indexBytes: historyIndexBytes, after: null });
+    const bounds = { bytes: historyBytes, indexBytes: historyIndexBytes, deletionIndexBytes, after: null };
+    this.history = new History(files, bounds);
     this.adopted = new AdoptedRecords(idempotencyKeys, files);
     this.#steps = new MoveSteps(this.moves, this.adopted, this.history);
     this.#entries = this.#listening(new Entries(files));

@@ -8,6 +8,8 @@ export interface Retention {
   readonly bytes: number;
   /** For the memory of the index. Nothing but the newest large command may exceed it. */
   readonly indexBytes: number;
+  /** What that command may take by deleting, if this is more. */
+  readonly deletionIndexBytes?: number;
   /** Changes with a later timestamp are kept beyond `bytes`. */
   readonly after: Micros | null;
 }
@@ -56,6 +58,8 @@ export class Evictor {
   readonly #kept = new Set<{ readonly after: Position }>();
   /** It does not count for a while, since no reader can start on a command before it is complete. */
   #large: Large | null = null;
+  /** The current command has deleted too much to be retained. */
+  #isOverflowing = false;
   /** The first record of the newest command. */
   #newest = 0;
   /** The changes as they were before the current command. */
@@ -92,8 +96,26 @@ export class Evictor {
     return () => void this.#kept.delete(kept);
   }
 
+  /**
+   * To be called after each deleted key. A short command can delete millions, and their records would exhaust the memory of every
+   * replica, again at each replay. So the history then ends with that command, whatever keeps it.
+   */
+  boundDeletion(): void {
+    const changes = this.#changes;
+    const { indexBytes, deletionIndexBytes = Infinity } = this.bounds;
+    this.#isOverflowing ||= changes.indexBytes - this.#indexBytes > Math.max(indexBytes, deletionIndexBytes);
+    while (this.#isOverflowing && changes.first < changes.end) this.#shift("index", null);
+  }
+
   /** To be called after each command. Returns the part of a bound that its changes take. */
   settle(): number {
+    if (this.#isOverflowing) {
+      this.#isOverflowing = false;
+      this.#allowance = evictedPerStep;
+      this.#newest = this.#changes.end;
+      this.#mark();
+      return 1;
+    }
     const changes = this.#changes;
     const bytes = changes.bytes - this.#bytes;
     const indexBytes = changes.indexBytes - this.#indexBytes;

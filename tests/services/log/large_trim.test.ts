@@ -35,7 +35,17 @@ test("a huge log is trimmed and deleted in steps, and a refused trim deletes not
   machine.watch("l", () => machine.isDeleted("l") || firsts.push(machine.extent("l").first));
 
   expect([(await early()).code, (await failure(log.trim(runs + 1))).code, firsts]).toEqual([code, code, []]);
-  await log.trim(piecesPerTrim + 100, { idempotencyKey: "new" });
+  const stop = new AbortController();
+  const firstKept = machine.firstKept.bind(machine);
+  using _ = spyOn(machine, "firstKept").mockImplementation((...args) => {
+    if (firsts.length > 0) stop.abort();
+    return firstKept(...args);
+  });
+  expect(await failure(log.delete({ signal: stop.signal }))).toMatchObject({
+    code: "cancelled",
+    outcome: "unknown",
+  });
+  await log.trim(2 * piecesPerTrim + 100, { idempotencyKey: "new" });
   expect((await log.delete()).existed).toBe(true);
-  expect(firsts).toEqual([piecesPerTrim, piecesPerTrim + 100, 2 * piecesPerTrim + 100]);
+  expect(firsts).toEqual([piecesPerTrim, 2 * piecesPerTrim, 2 * piecesPerTrim + 100]);
 });

@@ -117,3 +117,33 @@ test("a leap of the clock notes the deadlines in steps, and expiry waits for the
   expect(seen).toEqual([[notedPerStep, true], [2 * notedPerStep, true], [2 * notedPerStep + 1, false]]);
   expect(postponement.isOwed).toBe(true);
 });
+
+test.each([false, true])("a deletion that outgrows its memory ends the history (parked: %p)", (isParked) => {
+  const kv = new KvMachine({ historyBytes: 1 << 20, historyIndexBytes: 8_000, deletionIndexBytes: 16_000 });
+  const { history } = kv;
+  const put = (major: number, key: string): void => (kv.write(at(major), key, "", value), kv.publish());
+  for (let n = 1; n <= 3_000; n++) put(n, `a${n}`);
+  kv.eraseRange(at(3_001), "a", "b", 250);
+  kv.publish();
+  expect(kv.retains(at(3_000))).toBe(true);
+  const cursors = [history.open(at(3_001), "a9", "b")!, history.open(at(3_001), "b", null)!];
+  for (const cursor of cursors) {
+    history.listen(cursor, () => history.seek(cursor));
+    history.seek(cursor);
+  }
+
+  const erase = (): void => {
+    expect([kv.eraseRange(at(4_000), "a", "b"), history.stats().indexBytes]).toEqual([2_750, 0]);
+    expect(history.changes.files.newest.liveBytes).toBe(0);
+    put(4_000, "a");
+  };
+  if (isParked) {
+    history.hold(at(4_000), [{ from: "a", to: "b" }]);
+    history.release(at(4_000), erase);
+  } else erase();
+  put(4_001, "b");
+  kv.eraseRange(at(4_002), "a", "b");
+  kv.publish();
+  expect(cursors.map((cursor) => history.seek(cursor))).toEqual(["lost", at(4_001)]);
+  expect([3_001, 4_000].map((major) => kv.retains(at(major)))).toEqual([false, true]);
+});
