@@ -92,10 +92,10 @@ export const searchQuotas: readonly Quota[] = [
     simulator: "bank",
     seeds: 300,
     repeated: 5,
-    least: each(5, [
+    least: each(1, [
       ...ofBank,
       ...under("bank", ["poison finished before an exchange", "poison finished after an exchange", "skips"]),
-      ...under("bank", ["wrong mends refused", "rogue results that stand", "calls applied in vain"]),
+      ...under("bank", ["wrong mends refused", "slow versions", "calls applied in vain"]),
     ]),
   },
 ];

@@ -16,6 +16,7 @@ export class Fleet implements Surroundings {
   clockRate: number;
   poison: Surroundings["poison"] = null;
   isDisputed = false;
+  centsFrom: number;
   /** What was deployed last. */
   build: Build;
   readonly #prng: Prng;
@@ -41,6 +42,7 @@ export class Fleet implements Surroundings {
     this.#stepMs = stepMs;
     this.#prng = site.prng.split(partition);
     this.#newest = this.#prng.chance(0.25) ? 0 : 1;
+    this.centsFrom = this.#prng.pick([2, 3, Infinity, Infinity]);
     this.build = { version: this.#newest, earlierVersions: [], mendedBelow: 0 };
     const store = { cursor: null, state: openingState(partition) };
     this.#stores = this.#prng.pick([[null], [store], [null, store], [null, null]]);
@@ -77,9 +79,17 @@ export class Fleet implements Surroundings {
 
   /** One change after which, unless a process is killed, the partition needs no further help. */
   change(): Promise<void> {
-    const canRollBack = this.#earlier.length > 0;
+    // There is no way back across a conversion of the items, which only a rash operator tries.
+    const isReversible = (lower: number, higher: number): boolean =>
+      this.kills || lower >= this.centsFrom || higher < this.centsFrom;
+    const { version } = this.build;
+    const canRollBack = this.#earlier.length > 0 && isReversible(this.#earlier.at(-1)!.version, version);
     const kind = this.#prng.pick(
-      ["deployments", "canaries", canRollBack ? "rollbacks" : "deployments"] as const,
+      [
+        "deployments",
+        isReversible(version, this.#newest + 1) ? "canaries" : "deployments",
+        canRollBack ? "rollbacks" : "deployments",
+      ] as const,
     );
     this.site.count(kind);
     if (kind === "canaries") return this.#visit(this.#next(), () => this.pause());
@@ -105,6 +115,20 @@ export class Fleet implements Surroundings {
     }
     this.site.count("mends");
     await this.#deploy(mended);
+  }
+
+  /** Adds a new version whose first call takes longer than the old replicas wait. They keep running. */
+  addSlowVersion(): void {
+    this.site.count("slow versions");
+    this.build = { ...this.#next(), migrationMs: this.#prng.range(3_000, 7_000) };
+    this.#add(this.build, null);
+  }
+
+  /** Tries a version that converts the items, unless an earlier one has. */
+  tryConversion(): Promise<void> {
+    this.site.count("withdrawn conversions");
+    this.centsFrom = Math.min(this.centsFrom, this.#newest + 1);
+    return this.#visit(this.#next(), () => this.pause());
   }
 
   /** Runs a replica that has other rules under the same version. */

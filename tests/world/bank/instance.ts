@@ -27,6 +27,8 @@ export interface Surroundings {
   /** Whether processes die at random steps. */
   readonly kills: boolean;
   readonly clockRate: number;
+  /** From this version on, items have cents. Earlier code would take them for whole units. */
+  readonly centsFrom: number;
   /** The latest poison at which a replica has thrown, and its offset. */
   poison: { readonly command: Command; readonly offset: number } | null;
   /** By offset, the reserves with which replicas have begun a transfer. Two of them may not repeat each other's exchange. */
@@ -130,21 +132,30 @@ export class Instance {
       );
       ledger.see(partition, `${name} has ${what}`, state, isFinal);
     };
+    const { centsFrom } = this.#around;
+    // The version that converts relies on the default.
+    const readableFrom = version === centsFrom ? undefined : version > centsFrom ? centsFrom : 0;
+    const unitOf = (writer: number): number => Math.min(writer, version) >= centsFrom ? 100 : 1;
+    let isMigrated = false;
     const completed = ledger.historyOf(partition);
     return {
-      ...version > 0 && { version, earlierVersions, readableFrom: 0 },
+      ...version > 0 && { version, earlierVersions, readableFrom },
       apply: async (command, context) => {
-        const { number } = command;
+        const [{ number }, rules] = [command, context.version!];
+        if (build.migrationMs !== undefined && rules === version && !isMigrated) {
+          await site.loop.sleep(build.migrationMs);
+          isMigrated = true;
+        } else if (prng.chance(0.03)) await site.loop.sleep(prng.range(0, 300));
         const due = completed.find((entry) => entry.number === number)?.version;
-        const isRight = [version, ...earlierVersions].includes(context.version) &&
-          (due ?? context.version) === context.version;
+        const isRight = [version, ...earlierVersions].includes(rules) &&
+          (due ?? rules) === rules;
         this.#demand(
           isRight,
-          () => `${name} applies call ${number} of version ${due} under ${context.version}`,
+          () => `${name} applies call ${number} of version ${due} under ${rules}`,
         );
         if ("transfer" in command && command.keepsReserve) {
           const { reserves } = this.#around;
-          reserves.set(context.offset, new Set(reserves.get(context.offset)).add(reserveOf(context.version)));
+          reserves.set(context.offset, new Set(reserves.get(context.offset)).add(reserveOf(rules)));
         }
         const outcome = await applyCommand(build, state, command, context).catch((error) => {
           if (error instanceof Poisoned && context.offset > (this.#around.poison?.offset ?? -1)) {
@@ -153,22 +164,27 @@ export class Instance {
           }
           throw error;
         });
-        state.journal = [...state.journal, { number, version: context.version, ...outcome }];
+        state.journal = [...state.journal, { number, version: rules, ...outcome }];
         applied.set(context.offset, copyOf(state));
         if (life.step()) see("applied", false);
-        if (context.version !== version) site.count("calls under listed rules");
+        if (rules !== version) site.count("calls under listed rules");
         return outcome.result;
       },
       snapshot: () =>
         prng.shuffle<Item>([
           state.journal,
-          ...Object.entries(state.balances).map(([account, balance]) => ({ account, balance })),
+          ...Object.entries(state.balances).map(([account, balance]) => ({
+            account,
+            balance: balance * unitOf(version),
+          })),
         ]),
-      restore: async (items) => {
+      restore: async (items, writer) => {
+        isMigrated = false;
         applied.clear();
         [state.balances, state.journal] = [{}, []];
+        if (prng.chance(0.1)) await site.loop.sleep(prng.range(0, 300));
         for await (const item of items) {
-          if ("account" in item) state.balances[item.account] = item.balance;
+          if ("account" in item) state.balances[item.account] = item.balance / unitOf(writer!);
           else state.journal = item;
         }
         if (life.step()) see("restored", true);

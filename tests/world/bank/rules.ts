@@ -39,6 +39,8 @@ export interface Build {
   readonly earlierVersions: readonly number[];
   /** The poison of the calls below this number is mended. */
   readonly mendedBelow: number;
+  /** How long its first call under its own rules takes after each start or restore, as a migration would. */
+  readonly migrationMs?: number;
   /** A wrong mend: it does not repeat the exchange that was sent for this call. */
   readonly careless?: { readonly number: number; readonly how: "omits" | "changes" };
   /** It treats deposits otherwise than its version does. Only a refusal shows in the result. */
@@ -76,7 +78,7 @@ export async function applyCommand(
   { mendedBelow, careless, rogue }: Build,
   { balances }: State,
   command: Command,
-  { partition, exchange, version }: CommandContext,
+  { partition, exchange, version = 0 }: CommandContext,
 ): Promise<Pick<Entry, "result" | "flaw">> {
   const add = (account: string, amount: number): void => {
     if (partitionOf(account) === partition) balances[account] = (balances[account] ?? 0) + amount;

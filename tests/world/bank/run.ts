@@ -103,6 +103,8 @@ class Run implements Site {
       this.#poisonAndSkip,
       this.#dispute,
       this.#replayWrongly,
+      this.#migrateSlowly,
+      this.#withdrawConversion,
       this.#loseOldReplicas,
     ]).call(this);
     for (const fleet of this.#fleets) fleet.close();
@@ -175,6 +177,17 @@ class Run implements Site {
     await this.#demandService("a wrong replay", switchMs);
   }
 
+  async #migrateSlowly(): Promise<void> {
+    this.prng.pick(this.#fleets).addSlowVersion();
+    await this.#demandService("a slow migration", recoveryMs);
+  }
+
+  /** The new version completes no call, so the old one must still be able to start. */
+  async #withdrawConversion(): Promise<void> {
+    await Promise.all(this.#fleets.map((fleet) => fleet.tryConversion().then(() => fleet.restart())));
+    await this.#demandService("a withdrawn conversion", switchMs);
+  }
+
   async #dispute(): Promise<void> {
     const versioned = this.#fleets.filter(({ build }) => build.version > 0);
     await this.#underLoad(40, {}, versioned.map((fleet) => fleet.admitRogue("refuses")));
@@ -194,7 +207,7 @@ class Run implements Site {
     await Promise.all(work);
   }
 
-  /** Every partition responds under the deployed rules, and each of its replicas has the whole history. */
+  /** Every partition responds under the deployed rules, and each replica with those rules has the whole history. */
   async #demandService(after: string, withinMs: Millis): Promise<void> {
     const deadline = this.loop.queue.now + withinMs;
     const user = this.client(`auditor ${this.ledger.calls.length}`, withinMs);
@@ -214,7 +227,9 @@ class Run implements Site {
   #owedBy({ partition, build: { version }, instances }: Fleet): string[] {
     const history = this.ledger.historyOf(partition);
     if (history.at(-1)?.version !== version) return [`${partition} to use version ${version}`];
-    return [...instances].filter(({ state }) => departure(history, state.journal) >= 0)
+    return [...instances].filter(({ build, state }) =>
+      build.version === version && departure(history, state.journal) >= 0
+    )
       .map(({ user }) => `${user.name} to catch up`);
   }
 }
