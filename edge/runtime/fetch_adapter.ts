@@ -126,6 +126,8 @@ class Body {
     incoming.pause();
     incoming.on("data", (chunk: Uint8Array) => this.#onData(chunk));
     incoming.on("end", () => {
+      // An HTTP/2 stream that is reset with NO_ERROR ends too, before it closes.
+      if (incoming.aborted) return;
       this.#controller?.close();
       this.#controller = null;
     });

@@ -36,6 +36,10 @@ function listen({ host, port, tls }: Address, fetch: Fetch): Replaceable {
     open++;
     info.completed.then(left, left);
     attachConnection(request, info);
+    // Deno creates the signal on first use, and it misses an earlier reset. Nothing else shows that such a body is incomplete.
+    if (request.method !== "GET" && !request.headers.has("content-length") && request.body) {
+      void request.signal;
+    }
     if (smugglesPath(request.headers.get("host"))) return malformed();
     return answered(request, fetch, tls === undefined ? null : stopStreams.signal);
   });

@@ -24,6 +24,7 @@ import { node } from "./node.ts";
 import { noise } from "./noise.ts";
 import { once } from "./once.ts";
 import { paths } from "./paths.ts";
+import { resets } from "./resets.ts";
 import { services } from "./services.ts";
 import { streams } from "./streams.ts";
 import { tls } from "./tls.ts";
@@ -57,6 +58,7 @@ export const suites: readonly Suite[] = [
   http2Upgrade,
   gateways,
   lengths,
+  resets,
   jwts,
   client,
   tls,

@@ -43,13 +43,15 @@ export async function readBody(request: Request, limit: number): Promise<Uint8Ar
     return bytes;
   }
   if (request.body === null) return empty;
+  // On Deno only the signal shows a reset, and only if it was asked for earlier.
+  const { signal } = request;
   const admitted = admittedOf(request);
   const bytes = await arriving(request, gather(request, limit, (bytes) => admitted?.hold(bytes)));
   // Bun before 1.5 mistakes trailer fields for a malformed next request, and responds with 400. The client takes that
   // for the response to its request, so the request must not be executed.
   const clock = sessionOf(request)?.clock;
   if (clock !== undefined) await new Promise<void>((resolve) => clock.soon(resolve));
-  if (request.signal.aborted) {
+  if (signal.aborted) {
     throw new CarillonError(
       "cancelled",
       "Cannot execute this request: its client has closed the connection",
