@@ -66,21 +66,14 @@ export async function show(call: Call): Promise<number> {
     call,
     (carillon) => partitionStatus(carillon, call.operands[0]!, timeoutOf(call)),
   );
-  const { state, version, offset, backlog, snapshotOffset, snapshotsFail, notices } = status;
-  // A replica in a crash loop repeats itself.
-  const distinct = notices.filter(({ message }, at) =>
-    notices.findLastIndex((later) => later.message === message) === at
-  );
+  const { state, version, offset, backlog, snapshotOffset, snapshotsFail } = status;
   const rows: Row[] = [
     ["state", state],
     ["version", `${version ?? "unknown"}`],
     ["offset", `${offset}`],
     ["backlog", `${backlog}`],
     ["snapshot", `${snapshotOffset ?? "none"}${snapshotsFail ? "; later attempts have failed" : ""}`],
-    ...distinct.slice(-noticesShown).map(({ atMs, message }): Row => [
-      "notice",
-      `${atMs === undefined ? "" : `${new Date(atMs).toJSON()} `}${printable(message)}`,
-    ]),
+    ...noticeRows(status),
     ...adviceFor(status),
   ];
   const lines = rows.map(([name, text]) => call.output.human ? name.padEnd(13) + text : `${name}\t${text}`);
@@ -126,6 +119,20 @@ async function candidates(carillon: Carillon, options: LogsOptions): Promise<str
 }
 
 type Row = readonly [name: string, text: string];
+
+/** Omits what the partition has passed, since its advice could now do harm. A disagreement stays, because `doctor` refers to it. */
+function noticeRows({ notices, offset, snapshotsFail }: PartitionStatus): Row[] {
+  return notices.flatMap(({ reason, message, atMs, offset: about }, at): Row[] => {
+    // A replica in a crash loop repeats itself.
+    if (notices.findLastIndex((later) => later.message === message) !== at) return [];
+    const text = `${atMs === undefined ? "" : `${new Date(atMs).toJSON()} `}${printable(message)}`;
+    if (reason === "decision") return [["decision", text]];
+    if (reason === "snapshot-failed" ? snapshotsFail : about >= offset) return [["notice", text]];
+    return reason === "diverged"
+      ? [["earlier", `(the partition has continued since; skip or accept nothing for this) ${text}`]]
+      : [];
+  }).slice(-noticesShown);
+}
 
 function adviceFor(status: PartitionStatus): Row[] {
   const { partition, cause, offset, threwAt, awaits = [] } = status;

@@ -128,6 +128,8 @@ test("a partition whose old replicas are lost names their version, and continues
     "version 2 may replay",
   );
   expect(await call).toBe(3);
+  const { stdout } = await cluster.carillon("n1", ["machine", "show", "a/m"]);
+  expect([stdout.includes("decision\t"), stdout.includes("machine accept")]).toEqual([true, false]);
   expect(await partitionStatus(cluster.node("n1"), "a/m")).toMatchObject({
     state: "idle",
     version: 2,
