@@ -9,7 +9,7 @@
  * const counter = stateMachine<number, number>(await open("http://localhost:4100"), { partitions: ["counter"] });
  * let count = 0;
  * await counter.serve<number>("counter", {
- *   version: 1,
+ *   rulesVersion: 1,
  *   apply: (by) => count += by,
  *   snapshot: () => [count],
  *   async restore(items) {

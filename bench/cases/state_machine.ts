@@ -121,7 +121,7 @@ async function serve(carillon: Carillon, role: string): Promise<void> {
   let applied = 0;
   const items = role === "counter" ? 0 : Math.ceil(flags["snapshot-mb"] * 1e6 / itemBytes);
   const machine: Machine<string, number, number | Uint8Array> = {
-    version: 1,
+    rulesVersion: 1,
     apply: () => ++applied,
     *snapshot() {
       yield applied;

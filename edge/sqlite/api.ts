@@ -13,8 +13,8 @@ export interface SqliteSinkOptions {
 }
 
 export interface SqliteRules<Command = unknown, Result = unknown> {
-  /** See `Machine.version`. */
-  readonly version: number;
+  /** See `Machine.rulesVersion`. */
+  readonly rulesVersion: number;
   /** See `Machine.earlierVersions`. */
   readonly earlierVersions?: readonly number[];
   /** See `Machine.readableFrom`. */

@@ -16,7 +16,7 @@ export function storedMachine<Command, Result>(
   rules: SqliteRules<Command, Result>,
 ): Machine<Command, Result> & Acquirable {
   checkRules(rules);
-  const { version, earlierVersions, readableFrom } = rules;
+  const { rulesVersion: version, earlierVersions, readableFrom } = rules;
   const store = new Store(sql, rules);
   const file = sql.all<[number, string, string]>("PRAGMA database_list")[0]![2] || sql.db;
   // The program may go on to prepare its statements.
@@ -50,7 +50,7 @@ export function storedMachine<Command, Result>(
   }
 
   return {
-    version,
+    rulesVersion: version,
     earlierVersions,
     readableFrom,
     cursor: opened?.value ?? null,
@@ -121,13 +121,15 @@ function holders(): Map<unknown, Holder> {
 }
 
 function checkRules(rules: SqliteRules<never>): void {
-  if (typeof rules?.apply !== "function" || !Number.isSafeInteger(rules.version) || rules.version < 1) {
+  if (
+    typeof rules?.apply !== "function" || !Number.isSafeInteger(rules.rulesVersion) || rules.rulesVersion < 1
+  ) {
     throw unusable(
-      "a machine needs a positive integer as its version, and a function, such as { version: 1, apply }",
+      "a machine needs a positive integer as its rulesVersion, and a function, such as { rulesVersion: 1, apply }",
     );
   }
   const known = {
-    version: true,
+    rulesVersion: true,
     earlierVersions: true,
     readableFrom: true,
     apply: true,
@@ -136,7 +138,7 @@ function checkRules(rules: SqliteRules<never>): void {
     restoreOther: true,
   } as const;
   checkOptions("sqliteMachine", rules, known);
-  const { version, migrations = {}, local = [] } = rules;
+  const { rulesVersion: version, migrations = {}, local = [] } = rules;
   if (!Array.isArray(local) || local.some((name) => typeof name !== "string")) {
     throw unusable("`local` must be an array of names");
   }

@@ -49,7 +49,7 @@ export class Store {
 
   /** Gives a new database its schema. Returns the cursor. */
   open(): string | null {
-    const [sql, { version, migrations }] = [this.#sql, this.#rules];
+    const [sql, { rulesVersion: version, migrations }] = [this.#sql, this.#rules];
     this.rollBack();
     sql.transaction(() => {
       if (sql.column("PRAGMA encoding")[0] !== "UTF-8") throw unusable("its encoding is not UTF-8");
@@ -286,7 +286,7 @@ export class Store {
   #save(fields: Pick<Saved, "cursor" | "isPartial" | "owned">): void {
     this.checkTransaction();
     const { version: before = 0, digests = {} } = this.#saved.passed ?? {};
-    const version = Math.max(before, Math.min(this.#migrated, this.#rules.version));
+    const version = Math.max(before, Math.min(this.#migrated, this.#rules.rulesVersion));
     const passed = {
       version,
       digests: { ...digests, ...Object.fromEntries(this.#digests(before, version)) },

@@ -60,7 +60,7 @@ export interface Machine<Command = unknown, Result = unknown, Item = unknown> {
    * The version of the rules and of the snapshot's items: a positive integer. Raise it whenever either changes. A command that
    * any replica has completed keeps its version. Without one, it is 0, and changed code replays old commands under new rules.
    */
-  readonly version?: number | undefined;
+  readonly rulesVersion?: number | undefined;
   /** Lower versions whose rules `apply` still follows, when `context.version` names them. 0 is code without a version. */
   readonly earlierVersions?: readonly number[] | undefined;
   /**

@@ -136,7 +136,7 @@ class Run<Command> {
         copyOf(name === partition ? value : others[name]![round], "exchange this value");
       return Promise.resolve(Object.fromEntries(partitions.map((name) => [name, valueOf(name)])));
     };
-    const { version = 0 } = machine;
+    const { rulesVersion: version = 0 } = machine;
     const context = {
       partition,
       partitions,
@@ -161,7 +161,7 @@ async function snapshotOf(machine: Pick<Machine, "snapshot">): Promise<Uint8Arra
 }
 
 async function restore(
-  machine: Pick<Machine, "restore" | "version">,
+  machine: Pick<Machine, "restore" | "rulesVersion">,
   chunks: readonly Uint8Array[],
   where: string,
 ): Promise<void> {
@@ -169,7 +169,7 @@ async function restore(
   try {
     await machine.restore(
       { [Symbol.asyncIterator]: () => ({ next: () => items.next() }) },
-      machine.version ?? 0,
+      machine.rulesVersion ?? 0,
     );
   } catch (error) {
     fail(where, `\`restore\` throws ${error}`, error);

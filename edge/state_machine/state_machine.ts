@@ -26,8 +26,8 @@ const abandonAfterMs = 1_000;
 const commandOptions = { signal: true, timeoutMs: true, idempotencyKey: true } as const;
 const serveOptions = { signal: true, snapshotEvery: true, onError: true } as const;
 const withoutVersion =
-  "a state machine has no positive integer as its `version`, so changed code would replay old commands under new rules. " +
-  "Add `version: 1, earlierVersions: [0]` before you change it; see docs/building/state-machines.md";
+  "a state machine has no `rulesVersion`, so changed code would replay old commands under new rules. " +
+  "Add `rulesVersion: 1, earlierVersions: [0]` before you change it; see docs/building/state-machines.md";
 /** A second replica would apply commands to a state that has them already, or mix the states of two partitions. */
 const served = new WeakSet<object>();
 
@@ -89,7 +89,7 @@ export class LoggedStateMachine<Command, Result> implements api.StateMachine<Com
     if (snapshotEvery !== undefined && !(Number.isInteger(snapshotEvery) && snapshotEvery > 0)) {
       refuse(`${what}: snapshotEvery must be a number of commands, at least 1`);
     }
-    const version = versionOf(machine as api.Machine);
+    const version = machine.rulesVersion ?? 0;
     if (version === 0) warnOnce(withoutVersion);
     const context = {
       carillon: this.#carillon,
@@ -207,15 +207,20 @@ function checkMachine(machine: api.Machine, what: string): void {
     if (machine instanceof Promise) refuse(`${what}: the machine is a promise; await it`);
     refuse(`${what}: the machine has no function \`${missing}\``);
   }
-  const { earlierVersions = [], readableFrom = 0 } = machine;
-  if (!isNatural(readableFrom) || readableFrom > versionOf(machine)) {
-    refuse(`${what}: \`readableFrom\` must be an integer from 0 to the machine's \`version\``);
+  const { rulesVersion = 0, earlierVersions = [], readableFrom = 0 } = machine;
+  if (!isNatural(rulesVersion) || machine.rulesVersion === 0) {
+    refuse(`${what}: \`rulesVersion\` must be a positive integer`);
+  }
+  if (!isNatural(readableFrom) || readableFrom > rulesVersion) {
+    refuse(`${what}: \`readableFrom\` must be an integer from 0 to the machine's \`rulesVersion\``);
   }
   if (
     !Array.isArray(earlierVersions) ||
-    !earlierVersions.every((one) => isNatural(one) && one < versionOf(machine))
+    !earlierVersions.every((one) => isNatural(one) && one < rulesVersion)
   ) {
-    refuse(`${what}: \`earlierVersions\` must list integers from 0 that are below the machine's \`version\``);
+    refuse(
+      `${what}: \`earlierVersions\` must list integers from 0 that are below the machine's \`rulesVersion\``,
+    );
   }
   if ("cursor" in machine !== (typeof machine.commit === "function")) {
     refuse(
@@ -234,11 +239,6 @@ function checkMachine(machine: api.Machine, what: string): void {
       `${what}: this machine has been served before, and each replica needs its own state; create a new one`,
     );
   }
-}
-
-/** A machine that was written for 0.3.0 may use the name for something else, so another value is not refused. */
-function versionOf({ version }: api.Machine): number {
-  return isNatural(version) ? version : 0;
 }
 
 /** A missing command would be stored for good, and most likely make `apply` throw at every replica. */

@@ -20,7 +20,7 @@ export function bankOn(db: DatabaseSync): Machine<Command, Result> {
   const balanceOf = (account: string): number =>
     amountOf("SELECT total(balance) AS amount FROM accounts WHERE name = ?", account);
   return sqliteMachine<Command, Result>(db, {
-    version: 1,
+    rulesVersion: 1,
     migrations: {
       1: "CREATE TABLE accounts (name TEXT PRIMARY KEY, balance INTEGER NOT NULL) WITHOUT ROWID",
     },

@@ -144,7 +144,11 @@ test("a first version stops the replicas of 0.3.0 before its commands, but serve
   await Promise.all([serve(old, "a", machine), serve(old, "b")]);
   await old.call("a", 100);
   await cluster.sleep(2_000);
-  const replica = await serve(current, "a", account({ version: 1, earlierVersions: [0], readableFrom: 0 }));
+  const replica = await serve(
+    current,
+    "a",
+    account({ rulesVersion: 1, earlierVersions: [0], readableFrom: 0 }),
+  );
   await cluster.sleep(1_000);
   await old.call("a", "read");
   expect(await old.call("a", 100)).toBe(199);
@@ -164,7 +168,7 @@ test("a version that lacks the earlier rules waits for a snapshot of 0.3.0, whic
   const { cluster, old, current, serve, failures } = both;
   const first = await serve(old, "a");
   await old.call("a", 100);
-  const second = await serve(current, "a", account({ version: 1 }));
+  const second = await serve(current, "a", account({ rulesVersion: 1 }));
   await cluster.sleep(5_000);
   expect([await old.call("a", 100), second.waiting, failures]).toEqual([200, true, []]);
   await first.snapshot();
@@ -175,7 +179,7 @@ test("a version that lacks the earlier rules waits for a snapshot of 0.3.0, whic
 test("a partition returns from a version to 0.3.0 by way of this release without one", async () => {
   await using both = await startBoth();
   const { old, current, serve, failures } = both;
-  const versioned = await serve(current, "a", account({ version: 1, readableFrom: 0 }));
+  const versioned = await serve(current, "a", account({ rulesVersion: 1, readableFrom: 0 }));
   await old.call("a", 100);
   await versioned.stop();
   const between = await serve(current, "a");

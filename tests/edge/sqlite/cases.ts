@@ -52,7 +52,7 @@ async function load(sink: MirrorSink, ...changes: MirrorChange[]) {
 /** Its commands are SQL. */
 export function machineOn(db: Db, rules: Partial<SqliteRules<string, void>> = {}) {
   const machine = sqliteMachine<string, void>(db, {
-    version: 1,
+    rulesVersion: 1,
     apply: (sql) => void db.exec(sql),
     ...rules,
   });
@@ -60,7 +60,7 @@ export function machineOn(db: Db, rules: Partial<SqliteRules<string, void>> = {}
     db,
     cursor: machine.cursor,
     commit: async (cursor: string) => await machine.commit!(cursor),
-    run: async (sql: string, version = machine.version) =>
+    run: async (sql: string, version = machine.rulesVersion) =>
       await machine.apply(sql, { version } as CommandContext),
     async items() {
       const items: unknown[] = [];
@@ -261,7 +261,7 @@ export const cases: Record<string, Case> = {
     };
     const rebuild =
       "CREATE TABLE n (id PRIMARY KEY, fee); INSERT INTO n SELECT id, 5 FROM p; DROP TABLE p; ALTER TABLE n RENAME TO p";
-    const second = { version: 2, migrations: { ...first, 2: rebuild } };
+    const second = { rulesVersion: 2, migrations: { ...first, 2: rebuild } };
     const old = machineOn(open(), { migrations: first });
     await old.run("INSERT INTO c VALUES (1); INSERT INTO p VALUES (1)");
     await old.commit("old");
@@ -309,8 +309,8 @@ export const cases: Record<string, Case> = {
     const migrations = { 1: "CREATE TABLE t (a)", 2: "CREATE INDEX later ON t (a)" };
     const before = await machineOn(open(), { migrations: { 1: migrations[1] } }).items();
     const [machine, other] = [
-      machineOn(open(), { version: 2, migrations }),
-      machineOn(open(), { version: 2, migrations }),
+      machineOn(open(), { rulesVersion: 2, migrations }),
+      machineOn(open(), { rulesVersion: 2, migrations }),
     ];
     for (const one of [machine, other]) await one.restore(before);
     machine.db.exec("CREATE INDEX later ON t (a DESC); CREATE VIEW mine AS SELECT a FROM t");
@@ -340,7 +340,7 @@ export const cases: Record<string, Case> = {
     };
     await machineOn(db, { ...simple, restoreOther }).restore([1, 2]);
     equal(rows(db, "SELECT * FROM t"), ["1", "2"]);
-    throws(() => machineOn(open(), { version: 0 }), /positive integer/);
+    throws(() => machineOn(open(), { rulesVersion: 0 }), /positive integer/);
     throws(() => machineOn(open(), { migrations: ["SELECT 1"] }), /must map versions/);
     throws(() => machineOn(open(), { migrations: { 2: "SELECT 1" } }), /must map versions/);
     throws(() => machineOn(open(), { migrations: { 1: async () => {} } }), /synchronous/);

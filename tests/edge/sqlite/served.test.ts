@@ -14,7 +14,7 @@ onVirtualTime();
 /** Version 2 takes a fee of 1. Returns the balance. */
 function ledger(db: Database, version: 1 | 2, poison?: number, rules: object = { readableFrom: 1 }) {
   return sqliteMachine<number, number>(db, {
-    version,
+    rulesVersion: version,
     migrations: {
       1: "CREATE TABLE deposits (id INTEGER PRIMARY KEY, amount, undoes REFERENCES deposits)",
       ...version === 2 && { 2: "ALTER TABLE deposits ADD fee" },
@@ -127,7 +127,7 @@ for (const version of [undefined, 1]) {
     const { bank, one: db } = kit;
     let sum = 0;
     const old = await bank.serve<number>("a", {
-      ...version && { version },
+      ...version && { rulesVersion: version },
       apply: (amount) => sum += amount,
       snapshot: () => [sum],
       async restore(items) {
@@ -148,7 +148,7 @@ test("a migration that is edited or added too late gives a warning", () => {
   for (
     const migrations of [{ 1: "SELECT 1", 3: "SELECT 3" }, { 1: "SELECT  1", 2: "SELECT 2", 3: "SELECT 4" }]
   ) {
-    sqliteMachine(db, { version: 3, migrations, apply() {} });
+    sqliteMachine(db, { rulesVersion: 3, migrations, apply() {} });
   }
   expect(warn.mock.calls.map(([text]) => /migration (\d)/.exec(text)?.[1])).toEqual(["2", "3"]);
 });
@@ -156,7 +156,7 @@ test("a migration that is edited or added too late gives a warning", () => {
 test("a view that the program creates during an exchange is local", async () => {
   using db = new Database();
   const machine = sqliteMachine(db, {
-    version: 1,
+    rulesVersion: 1,
     async apply(_, { exchange }) {
       db.run("CREATE VIEW first AS SELECT 1");
       await exchange(null);

@@ -10,7 +10,7 @@ function toggles(
   names = new Set<string>(),
 ): Toggles {
   return {
-    version: 3,
+    rulesVersion: 3,
     apply: (name) => names.delete(name) || !names.add(name),
     snapshot: () => names,
     async restore(items) {

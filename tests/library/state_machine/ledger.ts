@@ -17,7 +17,7 @@ export interface Ledger extends Machine<Command, unknown, unknown> {
 /** "balance" reads, and any other command deposits 100. */
 export function ledger(version: number, changes: Partial<Ledger> = {}): Ledger {
   return {
-    ...version > 0 && { version, readableFrom: 0 },
+    ...version > 0 && { rulesVersion: version, readableFrom: 0 },
     balance: 0,
     restored: [],
     async apply(command, context) {

@@ -56,7 +56,7 @@ test("a poison command shows in doctor and the metrics without its message, and 
   using process = new Process(cluster.node("n1"));
   const fragile = (): Listing => ({
     ...listing(),
-    version: 1,
+    rulesVersion: 1,
     apply(command) {
       if (command === "poison") throw new Error("card 4242\x1b[2J\nstate\tidle");
       return this.list.push(command);
@@ -94,13 +94,17 @@ test("a poison command shows in doctor and the metrics without its message, and 
 test("a skip is not offered if a restore or a replay has failed", async () => {
   await using cluster = await startNode();
   using old = new Process(cluster.node("n1"));
-  await old.serve("a/m", { ...listing(), version: 1 });
+  await old.serve("a/m", { ...listing(), rulesVersion: 1 });
   await old.callAll("a/m", 1);
   old.kill();
   await cluster.node("n1").log("a/m/commands").append(command);
   for (const method of ["restore", "apply"]) {
     using process = new Process(cluster.node("n1"));
-    await process.serve("a/m", { ...listing(), version: 1, [method]: () => Promise.reject(new Error("no")) })
+    await process.serve("a/m", {
+      ...listing(),
+      rulesVersion: 1,
+      [method]: () => Promise.reject(new Error("no")),
+    })
       .catch(() => {});
     const { stdout } = await cluster.carillon("n1", ["machine", "show", "a/m"]);
     expect(stdout).toContain("cause\tmachine-failed");
@@ -114,11 +118,11 @@ test("a skip is not offered if a restore or a replay has failed", async () => {
 test("a partition whose old replicas are lost names their version, and continues once a replay is accepted", async () => {
   await using cluster = await startNode();
   using old = new Process(cluster.node("n1"));
-  await old.serve("a/m", { ...listing(), version: 1 });
+  await old.serve("a/m", { ...listing(), rulesVersion: 1 });
   await old.callAll("a/m", 2);
   old.kill();
   using process = new Process(cluster.node("n1"));
-  await process.serve("a/m", { ...listing(), version: 2 });
+  await process.serve("a/m", { ...listing(), rulesVersion: 2 });
   const call = process.machine.call("a/m", "x", { timeoutMs: 90_000 });
   await cluster.sleep(25_000);
   expect(await listed(cluster)).toEqual([
@@ -140,8 +144,8 @@ test("a partition whose old replicas are lost names their version, and continues
 test("any node tells which partition waits for which, and a lost region does not hide the others", async () => {
   await using cluster = await startRegions();
   using process = new Process(cluster.node("na"));
-  await process.serve("a/m", { ...listing(), version: 1 });
-  await (await process.serve("b/m", { ...listing(), version: 1 })).replica.stop();
+  await process.serve("a/m", { ...listing(), rulesVersion: 1 });
+  await (await process.serve("b/m", { ...listing(), rulesVersion: 1 })).replica.stop();
   await process.machine.call(["a/m", "b/m"], { say: 1 }, briefly).catch(() => {});
   await cluster.sleep(25_000);
   expect(await listed(cluster, "nc")).toEqual([
@@ -159,7 +163,7 @@ test("any node tells which partition waits for which, and a lost region does not
 test("failing snapshots are listed until one succeeds, and a disagreement for an hour", async () => {
   await using cluster = await startNode();
   using process = new Process(cluster.node("n1"));
-  const machine = { ...listing(), version: 1 };
+  const machine = { ...listing(), rulesVersion: 1 };
   const { replica } = await process.serve("a/m", machine);
   await process.callAll("a/m", 1);
   machine.list.push(new Date());
@@ -169,7 +173,7 @@ test("failing snapshots are listed until one succeeds, and a disagreement for an
   machine.list.pop();
   await replica.snapshot();
 
-  await process.serve("a/m", { ...listing(), version: 1 });
+  await process.serve("a/m", { ...listing(), rulesVersion: 1 });
   await process.callAll("a/m", 1);
   await cluster.sleep(1_000);
   machine.list.push("stray");
@@ -187,7 +191,7 @@ test("stopped, busy and look-alike partitions raise no alarm, and are read only 
   await using cluster = await startNode();
   const node = cluster.node("n1");
   using process = new Process(node);
-  const { replica } = await process.serve("a/m", { ...listing(), version: 1 });
+  const { replica } = await process.serve("a/m", { ...listing(), rulesVersion: 1 });
   await process.callAll("a/m", 1);
   await replica.stop();
   await node.log("a/m/commands").append('{"kind":"value","of":"1@0","round":0,"from":"b/m"}');

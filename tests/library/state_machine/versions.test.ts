@@ -306,3 +306,17 @@ test("an operator allows a rollback that was not declared, but not while a repli
   await acceptReplay(scene.node, "a/m", { version: 1 });
   expect(await scene.call("balance")).toBe(99);
 });
+
+test("a machine's own field `version` means nothing, and `rulesVersion` must be a positive integer", async () => {
+  await using scene = await startLedgers();
+  for (const version of [3, 4]) {
+    const { kill } = await scene.serve(Object.assign(ledger(0), { version }));
+    await scene.call("deposit");
+    kill();
+  }
+  await scene.serve(ledger(0));
+  expect(await scene.call("balance")).toBe(200);
+  for (const rulesVersion of [0, 1.5]) {
+    expect((await failure(scene.serve(ledger(1, { rulesVersion })))).message).toContain("positive integer");
+  }
+});

@@ -139,7 +139,7 @@ export class Instance {
     let isMigrated = false;
     const completed = ledger.historyOf(partition);
     return {
-      ...version > 0 && { version, earlierVersions, readableFrom },
+      ...version > 0 && { rulesVersion: version, earlierVersions, readableFrom },
       apply: async (command, context) => {
         const [{ number }, rules] = [command, context.version!];
         if (build.migrationMs !== undefined && rules === version && !isMigrated) {
