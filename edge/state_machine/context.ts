@@ -17,6 +17,8 @@ export interface Context {
   /** Its reason is what the interrupted work throws. */
   readonly signal: AbortSignal;
   readonly report: (error: Error) => void;
+  /** The replica only leaves its snapshot, and heartbeats would hide why it ends. */
+  readonly isEnding?: boolean;
   /** Called when `persistently` begins. The returned function is called when it ends. */
   readonly onRequest?: () => () => void;
 }
@@ -70,7 +72,7 @@ export function withHeartbeats<T>(context: Context, offset: number, work: Promis
   const { partition, version, signal, platform: { clock } } = context;
   const message = `A replica of "${partition}" with version ${version} is restoring or checking its state`;
   const beat = (): void => {
-    if (signal.aborted) return;
+    if (signal.aborted || context.isEnding) return;
     void postNotice(context, { offset, message, reason: "restoring" });
     cancel = clock.after(heartbeatMs, beat);
   };

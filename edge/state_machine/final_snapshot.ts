@@ -30,7 +30,7 @@ export async function leaveSnapshot(
   const ending = new AbortController();
   const giveUp = (): void => ending.abort(new CarillonError("timeout", "the cluster does not respond"));
   const onRequest = (): () => void => shared.platform.clock.after(requestMsMax, giveUp);
-  const context: Context = { ...shared, signal: ending.signal, onRequest };
+  const context: Context = { ...shared, signal: ending.signal, onRequest, isEnding: true };
   try {
     const { complete } = await readLatest(context);
     const results = await persistently(context, (options) => context.logs.results.info(options));

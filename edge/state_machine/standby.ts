@@ -160,9 +160,11 @@ export class Standby {
     if (now < this.#reportAtMs) return;
     this.#reportAtMs = now + reportEveryMs;
     const { version: writer = 0, progress } = latest.complete ?? {};
-    const isReadable = (progress?.readableFrom ?? 0) <= context.version;
-    const needs = !isReadable ? writer : hasRules(context, current) ? this.#obstacle.version : current;
-    const error = this.#obstacle.error ?? (isReadable ? lacksRules : unreadableState)(context, needs);
+    // Only then does an operator's decision replay nothing.
+    const lacksOnlyConsent = (progress?.readableFrom ?? 0) > context.version &&
+      progress!.next > (this.#last?.offset ?? -1);
+    const needs = lacksOnlyConsent ? writer : hasRules(context, current) ? this.#obstacle.version : current;
+    const error = this.#obstacle.error ?? (lacksOnlyConsent ? unreadableState : lacksRules)(context, needs);
     const cause = this.#obstacle.error === undefined
       ? { reason: "version", needs } as const
       : { reason: "diverged" } as const;

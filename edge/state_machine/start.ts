@@ -93,11 +93,11 @@ export function parseCursor(partition: string, text: string): Cursor {
 export async function start(context: Context, machine: Machine, origin: Origin): Promise<Start> {
   const { logs, partition, version } = context;
   const { own } = origin;
+  const known = await readLatest(context);
   // Nothing could check that this code understands the store of a higher version.
-  const isResumed = own !== null && await isContinued(context, own) && (own.version ?? 0) <= version;
-  const [cursor, latest] = isResumed
-    ? [own, await readLatest(context)]
-    : await load(context, machine, origin);
+  const isResumed = own !== null && await isContinued(context, own) && (own.version ?? 0) <= version &&
+    !isOvertaken(context, own, known);
+  const [cursor, latest] = isResumed ? [own, known] : await load(context, machine, origin, known);
   const [results, { next: tail }] = await Promise.all([
     persistently(context, (options) => logs.results.info(options)),
     persistently(context, (options) => logs.commands.info(options)),
@@ -147,9 +147,19 @@ async function isContinued(context: Context, own: Cursor): Promise<boolean> {
   return false;
 }
 
-async function load(context: Context, machine: Machine, origin: Origin): Promise<[Cursor, Latest]> {
+/** An accepted replay can change effects, so it must not reach back to commands that a snapshot has. */
+function isOvertaken(context: Context, own: Cursor, { accepted, complete }: Latest): boolean {
+  return accepted?.version === context.version && own.next < (complete?.progress.next ?? 0);
+}
+
+async function load(
+  context: Context,
+  machine: Machine,
+  origin: Origin,
+  known: Latest,
+): Promise<[Cursor, Latest]> {
   const { logs, partition, version } = context;
-  for (let latest = await readLatest(context), restarts = 0;;) {
+  for (let latest = known, restarts = 0;;) {
     const { complete } = latest;
     const isFresh = origin.isFresh === true && restarts === 0;
     const progress = complete?.progress ?? beginning;

@@ -27,7 +27,7 @@ const commandOptions = { signal: true, timeoutMs: true, idempotencyKey: true } a
 const serveOptions = { signal: true, snapshotEvery: true, onError: true } as const;
 const withoutVersion =
   "a state machine has no `rulesVersion`, so changed code would replay old commands under new rules. " +
-  "Add `rulesVersion: 1, earlierVersions: [0]` before you change it; see docs/building/state-machines.md";
+  "Add `rulesVersion: 1, earlierVersions: [0], readableFrom: 0` before you change it; see docs/building/state-machines.md";
 /** A second replica would apply commands to a state that has them already, or mix the states of two partitions. */
 const served = new WeakSet<object>();
 

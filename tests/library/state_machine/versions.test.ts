@@ -296,8 +296,9 @@ test("code without a version leaves a snapshot before its poison command, for a 
 
 test("an operator allows a rollback that was not declared, but not while a replica responds", async () => {
   await using scene = await startLedgers();
+  const old = await scene.serve(ledger(1));
   const { replica } = await scene.serve(ledger(2, { readableFrom: undefined }));
-  await scene.serve(ledger(1));
+  await until("the old one stands by, with its state", () => old.replica.waiting);
   await scene.call("deposit");
   expect((await failure(acceptReplay(scene.node, "a/m", { version: 1 }))).message).toContain(
     "still responds",
@@ -319,4 +320,30 @@ test("a machine's own field `version` means nothing, and `rulesVersion` must be 
   for (const rulesVersion of [0, 1.5]) {
     expect((await failure(scene.serve(ledger(1, { rulesVersion })))).message).toContain("positive integer");
   }
+});
+
+test("a rollback that would replay commands is not advised as harmless", async () => {
+  await using scene = await startLedgers();
+  const { kill } = await scene.serve(ledger(2, { readableFrom: undefined }));
+  await scene.call("deposit");
+  kill();
+  const { reported } = await scene.serve(ledger(1));
+  scene.call("balance").catch(() => {});
+  expect(await until("it reports", () => reported[0])).toContain("can change their effects");
+});
+
+test("a slow rebuild after a poison command does not hide the failure", async () => {
+  await using scene = await startLedgers();
+  const served = await scene.serve(ledger(1, {
+    poison: "bad",
+    async restore(items) {
+      await scene.sleep(1_500);
+      await ledger(1).restore.call(this, items);
+    },
+  }));
+  await scene.call("deposit");
+  scene.call("bad").catch(() => {});
+  await errorOf(served);
+  const { records } = await scene.node.log("a/m/notices").read();
+  expect(records.map((record) => record.json())).toMatchObject([{ reason: "machine-failed", threwAt: 1 }]);
 });
