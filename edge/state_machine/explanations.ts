@@ -43,7 +43,10 @@ export function explanationOf(cause: StallCause, { awaits = [], needs }: Partiti
         : needs === 0
         ? "the code without a version"
         : `version ${needs}`;
-      return until(`its replicas lack the rules of ${rules}`, "a replica with those rules has run");
+      return until(
+        `its replicas lack the rules of ${rules}, or may not read its snapshot`,
+        "that code runs, or code that can continue from it",
+      );
     }
     case "diverged":
       return until(

@@ -3,6 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Carillon, LogsOptions } from "../../../services/api.ts";
 import { acceptReplay, skipCommand } from "../../state_machine/decisions.ts";
 import { explanationOf, operandOf, showCommand } from "../../state_machine/explanations.ts";
+import { logsOf, parseRecord } from "../../state_machine/records.ts";
 import {
   partitionOf,
   type PartitionStatus,
@@ -83,13 +84,25 @@ export async function show(call: Call): Promise<number> {
 
 export async function skip(call: Call): Promise<number> {
   const [partition, offset] = operandsOf(call, "OFFSET");
-  await decide(
-    call,
-    (carillon) => skipCommand(carillon, partition, { offset, force: call.on("force"), ...timeoutOf(call) }),
-  );
+  const others = await decide(call, async (carillon) => {
+    const options = timeoutOf(call);
+    // Afterwards, a failure of this read would hide that the command is skipped.
+    const { records: [stored] } = await logsOf(carillon, partition).commands.read({
+      ...options,
+      from: offset,
+      limit: 1,
+      clamp: true,
+    });
+    await skipCommand(carillon, partition, { offset, force: call.on("force"), ...options });
+    const record = parseRecord(stored?.text() ?? "");
+    return (record.kind === "command" && record.partitions || []).filter((name) => name !== partition);
+  });
+  const rest = others.length === 0
+    ? ""
+    : `, and check the state of ${others.join(", ")}, where it may be applied`;
   await call.output.result(
-    { partition, offset },
-    `skipped the command at offset ${offset} of ${partition}; start its replicas if they have stopped`,
+    { partition, offset, others },
+    `skipped the command at offset ${offset} of ${partition}; start its replicas if they have stopped${rest}`,
   );
   return exits.fine;
 }

@@ -158,6 +158,8 @@ test("any node tells which partition waits for which, and a lost region does not
     expect.stringMatching(/^a\/m\t.*\texchange\n$/),
     expect.stringContaining("omits"),
   ]);
+  const skip = ["machine", "skip", "a/m", stdout.split("\t")[3]!, "--force"];
+  expect((await cluster.carillon("na", skip)).stdout).toContain("check the state of b/m,");
 });
 
 test("failing snapshots are listed until one succeeds, and a disagreement for an hour", async () => {
