@@ -104,10 +104,7 @@ export class Store {
     }
     // The usual way to change a table drops it, which would delete the rows that refer to it.
     await this.commit(null);
-    await this.#withoutForeignKeys(() => {
-      this.#migrate(version);
-      this.#checkForeignKeys(this.#owned().filter(({ type }) => type === "table").map(({ name }) => name));
-    });
+    await this.#withoutForeignKeys(() => this.#migrate(version, { checksForeignKeys: true }));
     await this.#ensureOpen();
   }
 
@@ -323,15 +320,14 @@ export class Store {
       ) => [at, typeof migration === "string" ? digestOf(migration.replace(/\s/g, "")) : ""]);
   }
 
-  #migrationsUpTo(version: number): (string | (() => void))[] {
+  #migrationsUpTo(version: number): [version: string, migration: string | (() => void)][] {
     return Object.entries(this.#rules.migrations ?? {})
       .filter(([at]) => +at > this.#migrated && +at <= version)
-      .sort(([a], [b]) => +a - +b)
-      .map(([, migration]) => migration);
+      .sort(([a], [b]) => +a - +b);
   }
 
-  #migrate(version: number): void {
-    for (const migration of this.#migrationsUpTo(version)) {
+  #migrate(version: number, { checksForeignKeys = false } = {}): void {
+    for (const [at, migration] of this.#migrationsUpTo(version)) {
       // A local view or index must not make the migration fail, or skip a statement, at this replica alone.
       const owned = new Set(this.#owned().map(idOf));
       const local = readSchema(this.#sql).filter((object) => !owned.has(idOf(object)));
@@ -340,14 +336,24 @@ export class Store {
         if (type === "view" || isAttached) this.#sql.exec(`DROP ${type} main.${quoted(name)}`);
       }
       this.attribute("program");
-      const returned: unknown = typeof migration === "string" ? this.#sql.exec(migration) : migration();
-      if (returned instanceof Promise) {
-        throw unusable("a migration has returned a promise, and must be synchronous");
+      try {
+        const returned: unknown = typeof migration === "string" ? this.#sql.exec(migration) : migration();
+        if (returned instanceof Promise) {
+          throw new Error("it has returned a promise, and must be synchronous");
+        }
+        this.checkTransaction();
+        this.attribute("machine");
+        this.#recreate(local);
+        const tables = this.#owned().filter(({ type }) => type === "table");
+        tables.forEach(checkReadable);
+        if (checksForeignKeys) this.#checkForeignKeys(tables.map(({ name }) => name));
+      } catch (error) {
+        const why = error instanceof Error ? error.message : error;
+        throw unusable(
+          `migration ${at} has failed (${why}); correct it or roll back, since skipping a command does not help`,
+          error,
+        );
       }
-      this.checkTransaction();
-      this.attribute("machine");
-      this.#recreate(local);
-      this.#owned().forEach(checkReadable);
     }
     this.#migrated = Math.max(this.#migrated, version);
   }

@@ -281,6 +281,9 @@ export const cases: Record<string, Case> = {
     await fresh.run("SELECT 1");
     equal(rows(fresh.db, "SELECT * FROM p, c"), ["1,6,1"]);
     await rejects(fresh.run("INSERT INTO c VALUES (2)"), /violates its foreign key/);
+    const orphaning = machineOn(open(), { ...second, migrations: { ...first, 2: "DELETE FROM p" } });
+    await orphaning.restore(before);
+    await rejects(orphaning.run("SELECT 1"), /migration 2 has failed.*violates/);
   },
 
   async "local tables, indexes, views and mirrors are outside the state"(open) {

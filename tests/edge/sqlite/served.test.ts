@@ -190,7 +190,7 @@ test("a deployment whose migration fails can be rolled back", async () => {
     ledger(db, 2, undefined, { migrations: { 2: "DELETE FROM deposits; DROP TABLE missing" } }),
   );
   const call = bank.call("a", 100, { timeoutMs: 30_000 });
-  expect(await broken.done.catch(String)).toContain("no such table");
+  expect(await broken.done.catch(String)).toContain("migration 2 has failed (no such table");
   await using _ = await bank.serve("a", ledger(db, 1));
   expect(await call).toBe(200);
 });
