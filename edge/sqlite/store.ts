@@ -60,7 +60,8 @@ export class Store {
     });
     const { cursor, isPartial, migrated, owned } = this.#saved;
     [this.#migrated, this.#needsRestore] = [migrated, isPartial];
-    const { passed } = this.#saved;
+    // Without a cursor, a restore may yet take the database back to an earlier version.
+    const passed = cursor === null ? undefined : this.#saved.passed;
     for (const [at, digest] of this.#digests(0, passed?.version ?? 0)) {
       if (passed!.digests[at] === digest) continue;
       warnOnce(
@@ -208,6 +209,8 @@ export class Store {
       }
       this.attribute("program");
       this.#migrated = header.migrated;
+      // What has run here before is no part of the restored state.
+      this.#saved = { ...this.#saved, passed: { version: 0, digests: {} } };
       this.#recreate(before.filter((object) => !isReplaced(object)));
     });
   }

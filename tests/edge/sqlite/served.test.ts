@@ -7,7 +7,7 @@ import { sqliteMachine, sqliteSink } from "../../../sqlite.ts";
 import { stateMachine } from "../../../state-machine.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
-import { rows } from "./cases.ts";
+import { machineOn, rows } from "./cases.ts";
 
 onVirtualTime();
 
@@ -142,13 +142,13 @@ for (const version of [undefined, 1]) {
   });
 }
 
-test("a migration that is edited or added too late gives a warning", () => {
+test("a migration that is edited or added too late gives a warning", async () => {
   using warn = spyOn(console, "warn").mockImplementation(() => {});
   using db = new Database();
   for (
     const migrations of [{ 1: "SELECT 1", 3: "SELECT 3" }, { 1: "SELECT  1", 2: "SELECT 2", 3: "SELECT 4" }]
   ) {
-    sqliteMachine(db, { rulesVersion: 3, migrations, apply() {} });
+    await machineOn(db, { rulesVersion: 3, migrations }).commit("cursor");
   }
   expect(warn.mock.calls.map(([text]) => /migration (\d)/.exec(text)?.[1])).toEqual(["2", "3"]);
 });
@@ -193,4 +193,28 @@ test("a deployment whose migration fails can be rolled back", async () => {
   expect(await broken.done.catch(String)).toContain("migration 2 has failed (no such table");
   await using _ = await bank.serve("a", ledger(db, 1));
   expect(await call).toBe(200);
+});
+
+test("a migration that has passed only on an empty database can be corrected without a warning", async () => {
+  using warn = spyOn(console, "warn").mockImplementation(() => {});
+  using source = new Database();
+  const first = { 4: "CREATE TABLE t (a)" };
+  const old = machineOn(source, { rulesVersion: 4, migrations: first });
+  await old.run("INSERT INTO t VALUES (1), (1)");
+  for (const commits of [false, true]) {
+    using db = new Database();
+    const on = (kind: string) =>
+      machineOn(db, { rulesVersion: 5, migrations: { ...first, 5: `CREATE ${kind} i ON t (a)` } });
+    const broken = on("UNIQUE INDEX");
+    await broken.restore(await old.items());
+    if (commits) await broken.commit("restored");
+    expect(await broken.run("SELECT 1").catch(String)).toContain("migration 5 has failed");
+    db.run("ROLLBACK");
+    const mended = on("INDEX");
+    if (!commits) await mended.restore(await old.items());
+    await mended.run("SELECT 1");
+    await mended.commit("migrated");
+    on("INDEX");
+  }
+  expect(warn.mock.calls).toEqual([]);
 });
