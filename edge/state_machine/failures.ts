@@ -18,6 +18,8 @@ export interface Obstacle {
   readonly error?: CarillonError;
   /** That version has begun the command, and may still complete it. */
   readonly isOpen?: boolean;
+  /** Replaces `error` if that version has thrown there, so that starting it again is no remedy. */
+  readonly errorIfThrown?: CarillonError | undefined;
   /** It has disagreed too often, and continues only when no other replica does. */
   readonly isPassive?: boolean;
 }
@@ -87,7 +89,9 @@ export function otherExchange(
       `${advice}If no code can, correct the partitions' states after: carillon machine accept ${partition} ${version} --force`,
     { facts: { reason: "diverged", partition, offset, ...begunBy !== undefined && { needs: begunBy } } },
   );
-  return new Interruption({ at: offset, version: begunBy ?? version, error, isOpen: begunBy !== undefined });
+  if (begunBy === undefined) return new Interruption({ at: offset, version, error });
+  const errorIfThrown = otherExchange({ partition, version }, offset, what).obstacle.error;
+  return new Interruption({ at: offset, version: begunBy, error, isOpen: true, errorIfThrown });
 }
 
 export function notReproduced({ partition, version }: Identity, writer: number): CarillonError {
@@ -143,7 +147,7 @@ export function rolledBack(partition: string, why: string, cause?: unknown): Car
   return new CarillonError(
     "compacted",
     `Cannot continue the replica of "${partition}": ${why}. The log was restored, rolled back or replaced, so this state may ` +
-      "contain commands that are lost. Save what you need of it, and start the replica without its state and cursor",
+      "contain commands that are lost. Save what you need of it, and start the replica without its state and cursor, such as on a new database file",
     { cause, facts: { reason: "rolled-back", partition } },
   );
 }

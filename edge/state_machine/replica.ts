@@ -13,6 +13,7 @@ import { Execution } from "./execution.ts";
 import { Interruption, isMachineFailure, type Obstacle, reasonOf } from "./failures.ts";
 import { isDisputed, leaveSnapshot } from "./final_snapshot.ts";
 import { lastCompleted } from "./outcomes.ts";
+import { parseObject } from "./records.ts";
 import { readLatest } from "./snapshots.ts";
 import { Standby } from "./standby.ts";
 import { type Cursor, ensureLogs, type Origin, parseCursor, start } from "./start.ts";
@@ -205,12 +206,28 @@ class Runner {
           this.#graceMs = Math.min(Math.max(2 * this.#graceMs, graceMsMin), graceMsMax);
         }
         if (obstacle.error !== undefined && !obstacle.isOpen) await this.#disagree(obstacle, obstacle.error);
+        if (obstacle.errorIfThrown !== undefined) {
+          await this.#reportWrongMend(obstacle, obstacle.errorIfThrown);
+        }
         return;
       }
       if (!hasCode(error, "trimmed")) throw error;
       MARK: mark?.("state machine: a replica has fallen behind the log");
       await this.load({ own: null });
     }
+  }
+
+  /** The replica still waits a little, since another may have been mended correctly. */
+  async #reportWrongMend(obstacle: Obstacle, error: CarillonError): Promise<void> {
+    const context = this.#context;
+    const { records } = await persistently(
+      context,
+      (options) => context.logs.notices.read({ ...options, from: "tail-100" }),
+    );
+    if (!records.some((record) => parseObject(record.text())["threwAt"] === obstacle.at)) return;
+    this.#obstacle = { ...obstacle, error };
+    context.report(error);
+    await tellCallers(context, error);
   }
 
   /** What is recorded stands, since callers and other partitions may have acted on it. */

@@ -40,6 +40,7 @@ test.each([[0, 0], [1, 2]])(
       await errorOf(old);
       const { message } = await errorOf(await scene.serve(ledger(to, { apply: () => false })));
       expect(message).toContain('it would send nothing to an exchange, and another replica has sent "bad"');
+      expect(message).not.toContain("start that code");
       await scene.serve(ledger(to));
       expect(await call).toEqual({ "a/m": true, "b/m": true });
     })(),
