@@ -58,6 +58,8 @@ export interface PartitionNotice {
   readonly reason: string;
   /** For people. It may quote results, and the errors of your code. */
   readonly message: string;
+  /** That of the replica, or the one that an operator has accepted. */
+  readonly version?: number;
   /** In Unix milliseconds. Absent with `cluster.merge = "rr"`. */
   readonly atMs?: number;
   /** As in `PartitionStatus`. */
@@ -223,7 +225,7 @@ function headerOf(record: LogRecord | undefined): Readonly<Record<string, unknow
 
 function noticeOf(record: LogRecord): PartitionNotice[] {
   const fields = parseObject(record.text());
-  const { offset, message } = fields;
+  const { offset, message, version } = fields;
   if (!isNatural(offset) || typeof message !== "string") return [];
   const { reason, partitions, needs, threwAt } = typeof fields["reason"] === "string"
     ? fields
@@ -234,6 +236,7 @@ function noticeOf(record: LogRecord): PartitionNotice[] {
     message,
     ...record.appendedAtMs !== undefined && { atMs: record.appendedAtMs },
     ...Array.isArray(partitions) && { awaits: partitions.filter(isPartitionName) },
+    ...isNatural(version) && { version },
     ...isNatural(needs) && { needs },
     ...isNatural(threwAt) && { threwAt },
   }];
@@ -242,8 +245,11 @@ function noticeOf(record: LogRecord): PartitionNotice[] {
 function causeIn(
   notices: readonly PartitionNotice[],
 ): Pick<PartitionStatus, "cause" | "awaits" | "needs" | "threwAt"> | null {
-  const open = notices.slice(
-    notices.findLastIndex(({ reason }) => reason === "decision" || reason === "stopped") + 1,
+  // An accepted replay helps only the replicas of its version.
+  const open = notices.filter(({ version = 0 }, at) =>
+    !notices.slice(at + 1).some((later) =>
+      later.reason === "stopped" || later.reason === "decision" && later.version === version
+    )
   );
   const lastOf = (causes: readonly string[]): PartitionNotice | undefined =>
     open.findLast(({ reason }) => causes.includes(reason));

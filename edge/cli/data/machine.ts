@@ -109,10 +109,26 @@ export async function skip(call: Call): Promise<number> {
 
 export async function accept(call: Call): Promise<number> {
   const [partition, version] = operandsOf(call, "VERSION");
-  const { until } = await decide(
-    call,
-    (carillon) => acceptReplay(carillon, partition, { version, force: call.on("force"), ...timeoutOf(call) }),
-  );
+  const { until } = await decide(call, async (carillon, { notices, offset }) => {
+    const accepted = await acceptReplay(carillon, partition, {
+      version,
+      force: call.on("force"),
+      ...timeoutOf(call),
+    });
+    const waiting = new Set(
+      notices.filter((one) => one.offset === offset && one.reason !== "decision").flatMap((one) =>
+        one.version ?? []
+      ),
+    );
+    if (waiting.size > 0 && !waiting.has(version)) {
+      await call.output.note(
+        `warning: the replicas that have reported have version ${
+          [...waiting].join(" or ")
+        }, not ${version}. Accepting another version replaces this decision`,
+      );
+    }
+    return accepted;
+  });
   await call.output.result(
     { partition, version, until },
     `version ${version} may replay the commands of ${partition} before offset ${until}; start a replica of it`,
@@ -173,9 +189,12 @@ function operandsOf(call: Call, name: string): [partition: string, number: numbe
 }
 
 /** A mistyped name must not append to logs that only look like those of a partition. */
-function decide<T>(call: Call, decision: (carillon: Carillon) => Promise<T>): Promise<T> {
+function decide<T>(
+  call: Call,
+  decision: (carillon: Carillon, status: PartitionStatus) => Promise<T>,
+): Promise<T> {
   return withNode(call, async (carillon) => {
-    await partitionStatus(carillon, call.operands[0]!, timeoutOf(call));
-    return await decision(carillon);
+    const status = await partitionStatus(carillon, call.operands[0]!, timeoutOf(call));
+    return await decision(carillon, status);
   });
 }

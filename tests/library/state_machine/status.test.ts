@@ -128,6 +128,10 @@ test("a partition whose old replicas are lost names their version, and continues
   expect(await listed(cluster)).toEqual([
     expect.stringContaining("its replicas lack the rules of version 1"),
   ]);
+  expect((await cluster.carillon("n1", ["machine", "accept", "a/m", "20"])).stderr).toContain(
+    "version 2, not 20",
+  );
+  expect((await partitionStatus(cluster.node("n1"), "a/m")).cause).toBe("version");
   expect((await cluster.carillon("n1", ["machine", "accept", "a/m", "2"])).stdout).toStartWith(
     "version 2 may replay",
   );
