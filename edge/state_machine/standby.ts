@@ -19,6 +19,8 @@ const [takeoverMs, blockedTakeoverMs] = [3_000, 30_000];
 /** A replica that disagrees waits this much longer for a snapshot. */
 const disagreementMs = 10_000;
 const [askEveryMsMin, askEveryMsMax] = [1_000, 60_000];
+/** Old replicas that make progress get this long to reach a request. Those of 0.3.0 pass it without a snapshot. */
+const handoverMsMax = 30_000;
 const reportEveryMs = 60_000;
 
 /** The ends of a partition's logs. */
@@ -135,7 +137,8 @@ export class Standby {
     await this.#ask(view, current);
     const waitedMs = clock.mono() - (defers ? this.#activeAtMs : this.#writtenAtMs);
     if (error !== undefined && waitedMs >= waitMs + disagreementMs) throw error;
-    if (error === undefined && waitedMs >= waitMs) await this.#report(view, current);
+    const isOverdue = clock.mono() - this.#activeAtMs >= waitMs || waitedMs >= handoverMsMax;
+    if (error === undefined && isOverdue) await this.#report(view, current);
     return null;
   }
 

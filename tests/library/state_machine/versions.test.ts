@@ -347,3 +347,13 @@ test("a slow rebuild after a poison command does not hide the failure", async ()
   const { records } = await scene.node.log("a/m/notices").read();
   expect(records.map((record) => record.json())).toMatchObject([{ reason: "machine-failed", threwAt: 1 }]);
 });
+
+test("a new version reports nothing while the old one works through a backlog", async () => {
+  await using scene = await startLedgers();
+  await scene.serve(ledger(1, { apply: () => scene.sleep(1_000) }));
+  const calls = Array.from({ length: 7 }, () => scene.call("slow"));
+  await calls[0];
+  const { reported } = await scene.serve(ledger(2));
+  await Promise.all(calls);
+  expect([await scene.call("deposit"), reported]).toEqual([true, []]);
+});
