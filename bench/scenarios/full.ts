@@ -90,17 +90,16 @@ export const fills = {
   ranges: (client) =>
     untilRefused(1, 64, () => client.place(`${randomName().padEnd(500, "r")}/`, "second", patient)),
   /** The second group is far away. The transactions have many keys, since admission would bound large bodies first. */
-  async parked(client, { nodes: [, , third] }) {
-    await using other = await open(third!.url);
-    const large = new Uint8Array(64 << 10);
+  async parked(client, { nodes: [first] }) {
+    // By default, a client would retry the refusal.
+    await using impatient = await open(first!.url, { backOff: false });
     const callers = Math.ceil((await client.status()).memory!.budgetBytes / (2 << 20));
     return await untilRefused(1, callers, async (n) => {
-      const txn = (n % 2 === 0 ? client : other).txn().put(`~/${n}`, "").put(`${n}`, large);
-      for (let key = 0; key < 400; key++) txn.delete(`${n}/${key}`);
-      // The large ones move in waves, and all are admitted before the first is parked.
-      const probe = new Promise((resolve) => setTimeout(resolve, n % callers / callers * 5 * farMs))
-        .then(() => client.txn().put(`~probe/${n}`, "").put(`probe/${n}`, "").commit(patient));
-      await Promise.all([txn.commit(patient), probe]);
+      // Otherwise all are admitted before the first is parked.
+      await new Promise((resolve) => setTimeout(resolve, Math.random() * farMs));
+      const txn = impatient.txn().put(`~/${n}`, "");
+      for (let key = 0; key < 900; key++) txn.delete(`${n}/${key}`);
+      await txn.commit(patient);
     }, 5 * callers);
   },
 } satisfies Record<string, Fill>;

@@ -38,6 +38,7 @@ export class FullIndexes implements KeySpace {
   own: readonly Shortfall[] = [];
   readonly #options: FullIndexesOptions;
   readonly #peers = new Map<NodeId, { readonly shortfalls: readonly Shortfall[]; readonly until: Millis }>();
+  #expectedBytes = 0;
   #reportedAt: Millis = -Infinity;
   #cancel: () => void = () => {};
   #closed = false;
@@ -84,6 +85,12 @@ export class FullIndexes implements KeySpace {
     return full;
   }
 
+  expectParked(bytes: number): () => void {
+    this.#expectedBytes += bytes;
+    if (this.#expectedBytes >= this.#options.limits.parkedBytes) this.#poll();
+    return () => void (this.#expectedBytes -= bytes);
+  }
+
   #poll(): void {
     if (this.#closed) return;
     const { clock } = this.#options;
@@ -98,9 +105,9 @@ export class FullIndexes implements KeySpace {
   /** Returns the bytes until the next refusal. */
   #assess(): number {
     const { self, topology, clock, limits, measure, commandLevel, largeRecordBytes, log } = this.#options;
-    const before = this.own;
+    const [before, state] = [this.own, measure()];
     const { shortfalls, roomBytes } = assess(
-      measure(),
+      { ...state, parked: Math.max(state.parked, this.#expectedBytes) },
       limits,
       before,
       commandLevel() < 5 ? largeRecordBytes() : 0,

@@ -26,6 +26,9 @@ const ofAppend: Growths = ["extensions", "values", "parked"];
 /** The idempotency record of a transaction whose keys total more is several times the usual size. */
 const smallNamesBytes = 512;
 
+/** The limits on the number of commands suffice for those with up to this many claims. */
+export const fewClaims = 32;
+
 /** The reader is at the command's body. */
 export function growthOf(
   context: Context,
@@ -42,7 +45,10 @@ export function growthOf(
     case txnService: {
       const own = readTxn(reader)?.filter((one) => one.group === group) ?? [];
       const growths = own.flatMap((one) => ofOperation(store, one));
-      return isKeyed ? [...growths, ...ofRecord(store, own, growths.length > 0)] : growths;
+      if (isKeyed) growths.push(...ofRecord(store, own, growths.length > 0));
+      // Deletions and checks store nothing, but their claims take memory while they wait.
+      if (own.length > fewClaims) growths.push("parked");
+      return growths;
     }
     case logService:
       return [log.opAppend, log.opAppendDated, log.opBegin].includes(reader.u8()) ? ofAppend : [];

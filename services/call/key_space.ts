@@ -18,9 +18,15 @@ export interface KeySpace {
   readonly isShort: boolean;
   /** Null if all replicas of the group have room for it. Default: `entries`. */
   fullIndexOf(group: GroupId, growth?: Growth): FullIndex | null;
+  /** Counts a proposed command as parked, until the returned function is called. A burst is admitted before any of it is parked. */
+  expectParked(bytes: number): () => void;
 }
 
-export const unlimitedKeys: KeySpace = { isShort: false, fullIndexOf: () => null };
+export const unlimitedKeys: KeySpace = {
+  isShort: false,
+  fullIndexOf: () => null,
+  expectParked: () => () => {},
+};
 
 /** These divide one share of the budget among them. */
 const sharingKinds = ["keys", "deadlines", "logs", "catalog", "queues", "ranges"] as const;

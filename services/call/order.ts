@@ -9,11 +9,12 @@ import { type Effects, effectsOf, withOutcome } from "./effects.ts";
 import { plainKey } from "../machines/idempotency/tenant.ts";
 import { inProgress, parseScopedKey } from "./idempotency.ts";
 import { refuseBlocked, until } from "./blocked.ts";
-import type { Parked } from "../machines/parking/parked.ts";
+import { claimBytes, type Parked } from "../machines/parking/parked.ts";
 import { KeyInUse } from "../machines/parking/errors.ts";
 import { keyedBit, stamp, withKey } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import { timerOf } from "../phases.ts";
+import { fewClaims } from "./growth.ts";
 import { refuseGrowth } from "./new_keys.ts";
 import { checkStrict, passedByAll } from "./strict.ts";
 import { changedNothing } from "./writes.ts";
@@ -30,6 +31,8 @@ export interface Command {
   readonly bytes: Uint8Array;
   /** What one of `groups` gets instead of `bytes`, so that its log holds no data of the others. */
   readonly partOf?: ((group: GroupId) => Uint8Array) | undefined;
+  /** About how many keys and logs it holds while it is parked. */
+  readonly claims?: number;
   /** Its one group treats it as a multi-group command. This node then needs no replica of it. */
   readonly hasCommitVotes?: boolean;
   /** The bytes that identify the request under its idempotency key. Default: `bytes`. */
@@ -166,9 +169,13 @@ function keyFreed(
 }
 
 function send<T>(context: Context, command: Command, parts: number): Promise<T> {
+  const isWide = isMultiGroup(command) && (command.claims ?? 0) > fewClaims;
   if (context.keySpace.isShort && !command.isAdmitted) {
     const checking = refuseGrowth(context, command, isMultiGroup(command));
-    if (checking !== null) return checking.then(() => send(context, { ...command, isAdmitted: true }, parts));
+    // Of wide commands that have waited together, the first may take all the room.
+    if (checking !== null) {
+      return checking.then(() => send(context, { ...command, isAdmitted: !isWide }, parts));
+    }
   }
   const { what, options, service, group, groups, awaited, bytes, partOf } = command;
   const { orderer, limits, outages, requests, commit, restoreGate } = context;
@@ -192,6 +199,10 @@ function send<T>(context: Context, command: Command, parts: number): Promise<T> 
     }
   });
   if (isMultiGroup(command)) replies.then(() => end?.(), () => end?.());
+  if (isWide) {
+    const release = context.keySpace.expectParked(claimBytes * command.claims!);
+    replies.then(release, release);
+  }
   const effects = effectsOf(options);
   if (effects !== undefined) record(effects, replies as Promise<Ordered>);
   return replies;

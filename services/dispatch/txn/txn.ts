@@ -309,6 +309,7 @@ export class Transaction extends Steps {
       group: groups[0]!,
       groups,
       bytes,
+      claims: operations.length,
       partOf: (group: GroupId) => encodeTxn(operations.filter((one) => one.group === group)),
       identity: options?.idempotencyKey === undefined ? bytes : encodeTxn(steps.map(asked)),
       what: this.#what,

@@ -119,8 +119,10 @@ export function readParked(taken: Omit<Taken, "outcome">, outcome: Outcome, read
 
 /** The estimated memory of a parked command. Its claims, its vote and the history have copies of its keys. */
 export function heldBytesOf({ bytes, claims }: Parked): number {
-  return 1_500 + 2 * bytes.byteLength + 500 * claims.length;
+  return 1_500 + 2 * bytes.byteLength + claimBytes * claims.length;
 }
+
+export const claimBytes = 500;
 
 /**
  * A read lock has no effect, so its groups need not agree on its outcome: each may give it up alone, and the reader

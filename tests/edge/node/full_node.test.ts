@@ -295,6 +295,22 @@ test("parked commands refuse further ones until they are decided or blocked", as
   expect((await write(1, 1)).ok).toBe(true);
 });
 
+test("a burst of wide transactions is refused before it is parked", async () => {
+  await using cluster = await start({
+    delayMs: (from, to) => from !== to && (from === 3 || to === 3) ? 60 : 0,
+  });
+  const write = (n: number) => {
+    const txn = cluster.node("small").txn().put(`x/${n}`, "");
+    for (let key = 0; key < 200; key++) txn.delete(`a/${n}/${key}`);
+    return failureOf(txn.commit());
+  };
+  const failures = await Promise.all(Array.from({ length: 20 }, (_, n) => write(n)));
+  expect(failures.filter((one) => one === null).length).toBeWithin(5, 13);
+  expect(failures.at(-1)).toMatchObject(refused("parked", "overloaded"));
+  await cluster.sleep(400);
+  expect(await write(20)).toBeNull();
+});
+
 test("deleted counters leave the cache of every replica alike", async () => {
   await using cluster = await start();
   const { kv } = cluster.node("large");
