@@ -38,7 +38,7 @@ export class FullIndexes implements KeySpace {
   own: readonly Shortfall[] = [];
   readonly #options: FullIndexesOptions;
   readonly #peers = new Map<NodeId, { readonly shortfalls: readonly Shortfall[]; readonly until: Millis }>();
-  #expectedBytes = 0;
+  #reservedBytes = 0;
   #reportedAt: Millis = -Infinity;
   #cancel: () => void = () => {};
   #closed = false;
@@ -85,10 +85,13 @@ export class FullIndexes implements KeySpace {
     return full;
   }
 
-  expectParked(bytes: number): () => void {
-    this.#expectedBytes += bytes;
-    if (this.#expectedBytes >= this.#options.limits.parkedBytes) this.#poll();
-    return () => void (this.#expectedBytes -= bytes);
+  reserveParked(bytes: number): (() => void) | FullIndex {
+    const { self, topology, limits: { parkedBytes: limitBytes } } = this.#options;
+    if (this.#reservedBytes >= limitBytes) {
+      return { growth: "parked", kind: "parked", limitBytes, node: nameOf(topology.nodes)(self) };
+    }
+    this.#reservedBytes += bytes;
+    return () => void (this.#reservedBytes -= bytes);
   }
 
   #poll(): void {
@@ -105,9 +108,9 @@ export class FullIndexes implements KeySpace {
   /** Returns the bytes until the next refusal. */
   #assess(): number {
     const { self, topology, clock, limits, measure, commandLevel, largeRecordBytes, log } = this.#options;
-    const [before, state] = [this.own, measure()];
+    const before = this.own;
     const { shortfalls, roomBytes } = assess(
-      { ...state, parked: Math.max(state.parked, this.#expectedBytes) },
+      measure(),
       limits,
       before,
       commandLevel() < 5 ? largeRecordBytes() : 0,

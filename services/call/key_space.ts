@@ -18,14 +18,17 @@ export interface KeySpace {
   readonly isShort: boolean;
   /** Null if all replicas of the group have room for it. Default: `entries`. */
   fullIndexOf(group: GroupId, growth?: Growth): FullIndex | null;
-  /** Counts a proposed command as parked, until the returned function is called. A burst is admitted before any of it is parked. */
-  expectParked(bytes: number): () => void;
+  /**
+   * Reserves room for a command of this node that will be parked, and returns the function that releases it, or what is full.
+   * Otherwise a whole burst would be admitted before any of it is parked.
+   */
+  reserveParked(bytes: number): (() => void) | FullIndex;
 }
 
 export const unlimitedKeys: KeySpace = {
   isShort: false,
   fullIndexOf: () => null,
-  expectParked: () => () => {},
+  reserveParked: () => () => {},
 };
 
 /** These divide one share of the budget among them. */

@@ -15,6 +15,7 @@ import { keyedBit, stamp, withKey } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import { timerOf } from "../phases.ts";
 import { fewClaims } from "./growth.ts";
+import { indexFull } from "./key_space.ts";
 import { refuseGrowth } from "./new_keys.ts";
 import { checkStrict, passedByAll } from "./strict.ts";
 import { changedNothing } from "./writes.ts";
@@ -169,15 +170,17 @@ function keyFreed(
 }
 
 function send<T>(context: Context, command: Command, parts: number): Promise<T> {
-  const isWide = isMultiGroup(command) && (command.claims ?? 0) > fewClaims;
   if (context.keySpace.isShort && !command.isAdmitted) {
     const checking = refuseGrowth(context, command, isMultiGroup(command));
-    // Of wide commands that have waited together, the first may take all the room.
     if (checking !== null) {
-      return checking.then(() => send(context, { ...command, isAdmitted: !isWide }, parts));
+      return checking.then(() => send(context, { ...command, isAdmitted: true }, parts));
     }
   }
-  const { what, options, service, group, groups, awaited, bytes, partOf } = command;
+  const { what, options, service, group, groups, awaited, bytes, partOf, claims = 0 } = command;
+  const release = claims > fewClaims && isMultiGroup(command)
+    ? context.keySpace.reserveParked(claimBytes * claims)
+    : null;
+  if (release !== null && "node" in release) return Promise.reject(indexFull(what(), release));
   const { orderer, limits, outages, requests, commit, restoreGate } = context;
   let end = null as (() => void) | null;
   const replies = requests.ask<T>({ what, options, write: true, parts }, function start(request): void {
@@ -199,10 +202,7 @@ function send<T>(context: Context, command: Command, parts: number): Promise<T> 
     }
   });
   if (isMultiGroup(command)) replies.then(() => end?.(), () => end?.());
-  if (isWide) {
-    const release = context.keySpace.expectParked(claimBytes * command.claims!);
-    replies.then(release, release);
-  }
+  if (release !== null) replies.then(release, release);
   const effects = effectsOf(options);
   if (effects !== undefined) record(effects, replies as Promise<Ordered>);
   return replies;
