@@ -73,11 +73,12 @@ export class Bank implements Users {
   async #operate(fleet: Fleet): Promise<void> {
     const { world } = this.#kit;
     const change = async (): Promise<void> => {
-      // A change shows little unless calls were made since the last one.
+      // A change shows little unless a call was completed since the last one.
       for (let changes = 0, calls = 0; !world.closing; await world.loop.sleep(50)) {
-        const isDue = changes < changesMax && (fleet.isStuck || this.#ledger.calls.length > calls);
+        const completed = this.#ledger.historyOf(fleet.partition).length;
+        const isDue = changes < changesMax && (fleet.isStuck || completed > calls);
         if (!isDue && !fleet.isPoisoned) continue;
-        [changes, calls] = [changes + 1, this.#ledger.calls.length];
+        [changes, calls] = [changes + 1, completed];
         await fleet.changeRashly();
       }
     };
