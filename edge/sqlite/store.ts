@@ -2,6 +2,7 @@
  * A machine's state in a database (docs/design/services.md#the-sqlite-adapter). A transaction is open from the first change
  * until the next `commit`. Its first write marks the state as partial, so that nothing else can save changes under an old cursor.
  */
+import { storeFailure } from "../state_machine/acquire.ts";
 import { digestOf } from "../state_machine/records.ts";
 import { warnOnce } from "../util/warnings.ts";
 import type { SqliteRules } from "./api.ts";
@@ -352,10 +353,11 @@ export class Store {
         if (checksForeignKeys) this.#checkForeignKeys(tables.map(({ name }) => name));
       } catch (error) {
         const why = error instanceof Error ? error.message : error;
-        throw unusable(
+        const failure = unusable(
           `migration ${at} has failed (${why}); correct it or roll back, since skipping a command does not help`,
           error,
         );
+        throw Object.assign(failure, { [storeFailure]: true });
       }
     }
     this.#migrated = Math.max(this.#migrated, version);

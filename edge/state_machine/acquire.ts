@@ -19,3 +19,6 @@ export interface Acquired {
   /** Called when the replica has ended, or has failed to start. */
   readonly release: () => void;
 }
+
+/** Marks an error of `apply` that any command would have met, such as a failed migration. Skipping the command does not help. */
+export const storeFailure: unique symbol = Symbol.for("carillon.storeFailure");

@@ -6,7 +6,7 @@ import { CarillonError, restated } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import { sleep } from "../../services/call/activities.ts";
 import { hasCode } from "../util/errors.ts";
-import { type Acquirable, acquire, type Acquired } from "./acquire.ts";
+import { type Acquirable, acquire, type Acquired, storeFailure } from "./acquire.ts";
 import type { Machine, Replica } from "./api.ts";
 import { appendNote, type Context, persistently, postNotice } from "./context.ts";
 import { Execution } from "./execution.ts";
@@ -269,7 +269,7 @@ async function tellCallers(
       offset,
       message: error.message,
       reason: reasonOf(error),
-      ...isMachineFailure(error) && threwAt !== null && { threwAt },
+      ...isMachineFailure(error) && threwAt !== null && !(storeFailure in Object(error.cause)) && { threwAt },
     });
   }
 }

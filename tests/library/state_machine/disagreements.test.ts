@@ -1,5 +1,6 @@
 /** Poison commands, wrong replicas and foreign records: what is recorded stands, and the partition has a way to continue. */
 import { expect, test } from "bun:test";
+import { storeFailure } from "../../../edge/state_machine/acquire.ts";
 import { acceptReplay, skipCommand } from "../../../edge/state_machine/decisions.ts";
 import { digestOfItems } from "../../../edge/state_machine/items.ts";
 import { failure } from "../../harness/failure.ts";
@@ -266,4 +267,14 @@ test("a forced skip frees a replica that waits for an exchange", async () => {
   await scene.sleep(200);
   await skipCommand(scene.node, "a/m", { offset: 0, force: true });
   expect([(await call).outcome, await scene.call("balance")]).toEqual(["unknown", 0]);
+});
+
+test("a failure of the store blames no command", async () => {
+  await using scene = await startLedgers();
+  const error = Object.assign(new Error("a migration has failed"), { [storeFailure]: true });
+  const served = await scene.serve(ledger(1, { apply: () => Promise.reject(error) }));
+  scene.call("deposit").catch(() => {});
+  await errorOf(served);
+  const { records: [notice] } = await scene.node.log("a/m/notices").read();
+  expect(notice!.json()).not.toHaveProperty("threwAt");
 });
