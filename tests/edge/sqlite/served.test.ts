@@ -164,7 +164,7 @@ test("a view that the program creates during an exchange is local", async () => 
     },
   });
   const exchange = () =>
-    new Promise((resolve) => setTimeout(() => resolve(db.run("CREATE VIEW mine AS SELECT 1"))));
+    new Promise((resolve) => setImmediate(() => resolve(db.run("CREATE VIEW mine AS SELECT 1"))));
   await machine.apply(null, { exchange } as never);
   const [header] = await Array.fromAsync(await machine.snapshot({ resume() {} }));
   expect(header).toMatchObject({ objects: [{ name: "first" }, { name: "last" }] });
