@@ -67,7 +67,7 @@ export async function findLatest(
 ): Promise<Latest> {
   // Its time is compared with that of a command, which is raw.
   const { records, next } = await read({ from: "tail-1", rawTimes: true });
-  for (let record = records[0]; record !== undefined;) {
+  for (let record = records.at(0); record !== undefined;) {
     const { offset, appendedAtMs: atMs } = record;
     const [header] = parse(partition, record);
     if (header !== undefined) {
