@@ -16,7 +16,10 @@ import { mirror } from ${JSON.stringify(join(root, "mirror.ts"))};
 let shared, copy;
 const flags = new Map();
 
-export default {
+// workerd only closes the connection of a handler that throws.
+export default { fetch: (request) => handler.fetch(request).catch((error) => new Response(String(error))) };
+
+const handler = {
   async fetch(request) {
     if (request.method === "DELETE") {
       await copy.close();
@@ -88,7 +91,8 @@ test("a worker writes, compares, reads and follows a log, and requests share a c
       true,
     ]]);
     const withSharedClient = async (): Promise<string> => await (await fetch(url, { method: "POST" })).text();
-    expect(await Promise.all(Array.from({ length: 10 }, withSharedClient))).toEqual(Array(10).fill("300"));
+    // Together they stay below the calls that a node admits.
+    expect(await Promise.all(Array.from({ length: 5 }, withSharedClient))).toEqual(Array(5).fill("300"));
 
     const mirrored = async (method: string): Promise<string> => await (await fetch(url, { method })).text();
     await carillon.kv.put("flag", "on");
@@ -98,7 +102,8 @@ test("a worker writes, compares, reads and follows a log, and requests share a c
     // Another request replaces the frozen mirror, and then one that is not yet known to be frozen.
     expect([await mirrored("DELETE"), await mirrored("DELETE")]).toEqual(["off live", "off live"]);
   } finally {
-    running.kill();
+    // After SIGTERM, it waits for its connections.
+    running.kill("SIGKILL");
     await running.exited;
   }
 }, 120_000);
