@@ -95,7 +95,7 @@ test("without a directory everything is in memory, and nothing listens", async (
 test("a directory belongs to one node at a time", async () => {
   const data = join(directory, "taken");
   await using _ = await open({ data });
-  const [code, message] = await failure({ data });
+  const [code, message] = await failure({ data, memoryMb: 512 });
   expect(code).toBe("config");
   expect(message).toContain(data);
 });
