@@ -209,6 +209,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "JWT lifetime": () => [constant("edge/", "jwtLifetimeMsMax"), constant("edge/admin", "defaultLifetimeMs")],
   "Issuer's clock": () => [constant("edge/security/credentials", "clockToleranceMs")],
   "Public keys per issuer": () => [constant("edge/", "issuerKeysMax"), constant("edge/", "keysTriedMax")],
+  "Required claims per issuer": () => [constant("edge/security/credentials", "requirementsMax")],
   "JWKS response": () =>
     ["jwksBytesMax", "jwksKeysMax", "jwksTimeoutMs"].map((name) => constant("edge/", name)),
   "JWKS age": () => [constant("edge/", "jwksRefreshMs"), constant("edge/", "jwksPauseMs")],

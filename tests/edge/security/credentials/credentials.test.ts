@@ -176,7 +176,7 @@ describe("administration", () => {
     expect(await (await sender(app, root)("GET /v1/audit")).json()).toMatchObject({
       records: [{ by: "root", target: "shop" }],
     });
-    await services.cluster!.put(credentialsKey, { json: { ...fixture.credentials, format: 2 } });
+    await services.cluster!.put(credentialsKey, { json: { ...fixture.credentials, format: 3 } });
     expect(await statusOf(sender(app, root)("GET /v1/credentials"))).toBe(500);
     expect(await statusOf(send("GET /v1/whoami"))).toBe(503);
   });
