@@ -22,6 +22,8 @@ const differentFrom010: Readonly<Record<string, string>> = {
     "after a broken connection, a client probes whether the port expects TLS: one request more",
   "a stream goes on behind the last event when its connection breaks, at the same node":
     "the records are the same, but the reconnect has one more parameter, which detects reused offsets",
+  "a directory belongs to one node at a time":
+    "a second open in one process was wrongly blamed on another process, and now shares the one node",
   "a server that is no node is told apart from one": "the message differs, but not the error code",
   "what cannot be is refused with a sentence": "the same",
   "a node that cannot get ready in time says what it waits for": "the same",
