@@ -63,7 +63,10 @@ const releases = [{
     "library/state_machine/calls",
     "library/transact_writes",
   ]),
-  different: {},
+  different: {
+    "each partition stores only its own command, and exchanged values reach all":
+      "the results are the same, but it counts the log's records, which now include notes of the exchanges",
+  },
 }, {
   commit: "a419f3e2",
   tests: [
@@ -94,6 +97,7 @@ function runTestsOf({ commit, tests, different }: typeof releases[number]): void
     expect(Bun.spawnSync(["tar", "-x", "-C", folder], { stdin: archive.stdout }).exitCode).toBe(0);
     if (tests.includes("chaos/watch")) pinWriter(join(folder, "tests/chaos/watch.test.ts"));
     if (commit === "1c42a026") acceptLaterLevels(join(folder, "tests/harness/cluster.ts"));
+    followMovedDocument(folder);
     const entryPoints = ["mod.ts", "client.ts", "server.ts", "mirror.ts", "state-machine.ts"];
     for (const name of ["core", "services", "edge", "node_modules", ...entryPoints]) {
       symlinkSync(join(root, name), join(folder, name));
@@ -115,6 +119,15 @@ function runTestsOf({ commit, tests, different }: typeof releases[number]): void
     expect([...new Set(names("fail"))].filter((name) => !(name in different)), output).toEqual([]);
   } finally {
     rmSync(folder, { recursive: true, force: true });
+  }
+}
+
+/** Some tests build their topology with this internal module. */
+function followMovedDocument(folder: string): void {
+  for (const file of new Bun.Glob("tests/**/*.ts").scanSync({ cwd: folder, absolute: true })) {
+    const source = readFileSync(file, "utf8");
+    const moved = source.replace("/edge/cluster/document.ts", "/edge/cluster/document/document.ts");
+    if (moved !== source) writeFileSync(file, moved);
   }
 }
 
