@@ -20,6 +20,7 @@ import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
 import { refusalOfGrowth } from "./call/new_keys.ts";
 import { MovePacer } from "./call/move_pacer.ts";
 import { type FreeBytes, Room } from "./call/room.ts";
+import { Quotas } from "./call/quotas/quotas.ts";
 import { ReadGate } from "./call/read_gate.ts";
 import { RestoreGate } from "./call/restore_gate.ts";
 import { Expiry } from "./kv/expiry.ts";
@@ -135,6 +136,7 @@ export interface Services
   reclaimKeys(move: KeyMove): Promise<void>;
   discardKeys(move: KeyMove): Promise<void>;
   readonly logMover: LogMover;
+  readonly quotas: Quotas;
   readonly restoreGate: RestoreGate;
   /** The same calls, also for data that is closed for a restore. */
   readonly forRestore: ReturnType<typeof dispatched>;
@@ -252,6 +254,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     commit,
     limits,
     keySpace: options.keySpace ?? unlimitedKeys,
+    quotas: new Quotas(),
     room: new Room(options.freeBytes, mono),
     movePacer: new MovePacer({
       mono,
@@ -345,6 +348,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     reclaimKeys: (move) => reclaimKeys(context, move),
     discardKeys: (move) => discardKeys(context, move),
     logMover: new LogMover(context),
+    quotas: context.quotas,
     clientOrder: new ClientOrder(context),
     context,
     barrier: () => barrier(context),

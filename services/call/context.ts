@@ -8,6 +8,7 @@ import type { Freshness } from "./freshness.ts";
 import type { KeySpace } from "./key_space.ts";
 import type { LagPoll } from "./lag_poll.ts";
 import type { MovePacer } from "./move_pacer.ts";
+import type { Quotas } from "./quotas/quotas.ts";
 import type { Room } from "./room.ts";
 import type { ReadGate } from "./read_gate.ts";
 import type { RestoreGate } from "./restore_gate.ts";
@@ -36,6 +37,7 @@ export interface Context {
   readonly commit: AtomicCommit;
   readonly limits: ServiceLimits;
   readonly keySpace: KeySpace;
+  readonly quotas: Quotas;
   readonly room: Room;
   readonly movePacer: MovePacer;
   readonly readGate: ReadGate;

@@ -13,6 +13,7 @@ import { kvService } from "../command.ts";
 import type { DataFiles } from "../store/data_files.ts";
 import { KeyIndex } from "../store/key_index.ts";
 import { Deadlines } from "./deadlines.ts";
+import { Footprints } from "./footprint.ts";
 import type { KeyRange } from "../keys.ts";
 import type { CurrentEntry, Stored } from "./outcome.ts";
 import { RangeDigests } from "./range_digests.ts";
@@ -43,6 +44,7 @@ export class Entries {
   readonly index = new KeyIndex();
   readonly deadlines: Deadlines;
   readonly files: DataFiles;
+  readonly footprints: Footprints;
   readonly digests: RangeDigests = new RangeDigests(this);
   /** Total size of all keys and values. */
   bytes = 0;
@@ -52,6 +54,7 @@ export class Entries {
 
   constructor(files: DataFiles) {
     this.files = files;
+    this.footprints = new Footprints(this.index, files, keyAt);
     this.deadlines = new Deadlines(this.index, files);
     this.deadlines.onSet = (key) => this.digests.touch(key);
   }

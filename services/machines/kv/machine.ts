@@ -499,6 +499,10 @@ export class KvMachine implements Machine {
     return this.#entries.deadlines;
   }
 
+  get footprints(): Entries["footprints"] {
+    return this.#entries.footprints;
+  }
+
   get digests(): Entries["digests"] {
     return this.#entries.digests;
   }

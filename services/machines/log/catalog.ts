@@ -464,6 +464,11 @@ export class Catalog implements Machine {
     return this.#state.entries.view();
   }
 
+  /** The logs with this prefix, by name. A deleted one has home 0, so that callers can bound their work. */
+  *under(prefix: string): Generator<Homed, void> {
+    for (const [, entry] of this.#state.entries.entries(prefix, `${prefix}\xff`)) yield homedOf(entry);
+  }
+
   /** The first `limit` logs whose names come after `cursor`, sorted by name. */
   all(cursor = "", limit = Infinity): { readonly name: string; readonly home: GroupId }[] {
     const all: { readonly name: string; readonly home: GroupId }[] = [];

@@ -211,6 +211,10 @@ export class KeyIndex {
     return keyOf(this.#leaf, this.#at);
   }
 
+  get keyLength(): number {
+    return keyBytes(this.#leaf.bytes, this.#leaf.starts[this.#at]!);
+  }
+
   /** Null for an entry without a TTL. */
   get deadline(): Micros | null {
     const { bytes, starts } = this.#leaf;
