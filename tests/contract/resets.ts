@@ -41,8 +41,8 @@ export function resets(): void {
       else await elapse(200, "the node would store the part");
       socket.destroy();
     };
-    // Open finding: Deno sometimes stores the part of a reset body that has no length.
-    const lengths = "Deno" in globalThis ? ["9", "9000"] : ["", "9", "9000"];
+    // Deno reports a reset later if there are many.
+    const lengths = ["9", "9000", ...Array<string>(25).fill("")];
     // RST_STREAM with NO_ERROR and with CANCEL.
     await Promise.all(
       [0, 8].flatMap((code) =>

@@ -1,5 +1,5 @@
 /** Reads request bodies up to a limit, and their content types. */
-import { connectionOf } from "#runtime";
+import { awaitReset, connectionOf } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { checkedType } from "../../formats/content_type.ts";
 import { mediaType } from "../../formats/media_type.ts";
@@ -50,7 +50,7 @@ export async function readBody(request: Request, limit: number): Promise<Uint8Ar
   // Bun before 1.5 mistakes trailer fields for a malformed next request, and responds with 400. The client takes that
   // for the response to its request, so the request must not be executed.
   const clock = sessionOf(request)?.clock;
-  if (clock !== undefined) await new Promise<void>((resolve) => clock.soon(resolve));
+  if (clock !== undefined) await awaitReset(request, () => new Promise((resolve) => clock.soon(resolve)));
   if (signal.aborted) {
     throw new CarillonError(
       "cancelled",
