@@ -191,6 +191,18 @@ const queues = byOp(queue, {
   opTakeBy: (reader) => ({ kind: "take", ...consumerOf(reader) }),
   opPostpone: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opDelay: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
+  opSettleV3: (reader) => ({ kind: "settle", ...consumerOf(reader) }),
+  opSeekV3: (reader) => ({ kind: "seek", ...consumerOf(reader) }),
+  opTrimKeeping: (reader) => ({ kind: "trim", logs: [logName(reader)] }),
+  opCancel: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
+  opDelayJobs: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
+  opPostponeJobs: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
+  opRestoreRows: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
+  opAppendJobs: (reader, nameOf) => {
+    reader.skip(reader.u8());
+    queue.readTiming(reader);
+    return logs(reader, nameOf);
+  },
   opAppendDelayed: (reader, nameOf) => {
     reader.skip(reader.u8() + 7 + 2);
     return logs(reader, nameOf);

@@ -32,6 +32,16 @@ export interface TakeOptions extends HandingOut, CallOptions {
   readonly generation?: number;
 }
 
+/** How a new record reaches the consumers of its log. Readers see it immediately. */
+export interface JobOptions {
+  /** Withholds the record from consumers for this long. */
+  readonly delayMs?: number;
+  /** Withholds it until this time instead: a date, or Unix milliseconds. A time in the past means no delay. */
+  readonly dueAt?: Date | number;
+  /** Names the job, in at most 200 bytes. It replaces a waiting job with the same id, and `Log.cancel` drops it. */
+  readonly id?: string;
+}
+
 /** A record that is withheld from consumers until a given time. */
 export interface Delay {
   readonly offset: number;

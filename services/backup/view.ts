@@ -163,8 +163,12 @@ export class ReplicaView {
   #filesOfKeys(context: Context): KeyFiles {
     const files = new FilesView(this.#replica.files);
     const logs = this.#machines?.logs.view("");
+    const rows = this.#machines?.queues.rows.view();
     return {
       async *all() {
+        for await (const addresses of stepwise(context, rows?.addresses() ?? [], () => 0.1)) {
+          for (const address of addresses) files.leaveOut(address);
+        }
         for await (const runs of stepwise(context, logs?.runs() ?? [], () => 0.1)) {
           for (const { address } of runs) files.leaveOut(address);
         }

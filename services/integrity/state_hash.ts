@@ -10,6 +10,8 @@ import { LogMachine } from "../machines/log/machine.ts";
 import type { LogsView, LogView } from "../machines/log/view.ts";
 import { bodyAt, runHead } from "../machines/log/records.ts";
 import { pass } from "../machines/log/tail_run.ts";
+import { QueueMachine } from "../machines/queue/machine.ts";
+import type { RowsView } from "../machines/queue/rows.ts";
 import { positionBytes } from "../memory/bytes.ts";
 import { Hash } from "../memory/hash.ts";
 import { adoptedKind, machineKind, type Section } from "../machines/checkpoint.ts";
@@ -105,6 +107,14 @@ export class StateHasher {
     }
     const items = state.snapshot(this.#position);
     this.#items.push(items);
+    if (state instanceof QueueMachine && !state.rows.isEmpty) {
+      const rows = state.rows.view();
+      return {
+        name,
+        hash: async () =>
+          new Hash().text(await this.#ofItems(items, 0)).text(await this.#ofRows(rows)).digest(),
+      };
+    }
     // The position of the last change only limits watches, and a checkpoint of a group without keys leaves it out.
     return { name, hash: () => this.#ofItems(items, state instanceof KvMachine ? positionBytes : 0) };
   }
@@ -142,6 +152,17 @@ export class StateHasher {
     const sum = new Sum();
     for (const work of this.#files.checksums(this.#crc32, (checksum) => sum.add(checksum))) {
       if (this.#shouldPause(work)) await this.#rest();
+    }
+    return sum.text;
+  }
+
+  /** Also excludes their items from the view. */
+  async #ofRows(rows: RowsView): Promise<string> {
+    const sum = new Sum();
+    for (const address of rows.addresses()) {
+      sum.add(this.#files.checksum(address, this.#crc32));
+      this.#files.leaveOut(address);
+      if (this.#shouldPause(40 + this.#files.size(address) / 64)) await this.#rest();
     }
     return sum.text;
   }

@@ -73,6 +73,14 @@ export class PackedMap {
     return page !== undefined && compareAt(page, this.#at, to) < 0 ? rowAt(page, this.#at) : undefined;
   }
 
+  /** The number of keys with `from ≤ key < to`. It visits their pages, but not the keys. */
+  count(from: string, to: string): number {
+    this.#seek(from);
+    let [page, count] = [this.#page, -this.#at];
+    for (this.#seek(to); page < this.#page; page++) count += this.#pages[page]!.count;
+    return from < to ? count + this.#at : 0;
+  }
+
   /** Returns the row that it replaces. */
   set(key: string, row: Row): Row | undefined {
     const size = pack(key, row);

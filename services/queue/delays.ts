@@ -12,12 +12,28 @@ import { parseOffset, pastTail } from "../log/offsets.ts";
 import type { LogResult } from "../machines/log/outcome.ts";
 import { parseCount } from "../call/parse.ts";
 import { queueService } from "../machines/command.ts";
-import { type Due, encodeAppendDelayed, encodeDelay } from "../machines/queue/command.ts";
+import { type Due, encodeAppendDelayed, encodeDelay, type Timing } from "../machines/queue/command.ts";
 import { delayedMax } from "../machines/queue/consumer.ts";
 import type { QueueResult, TooManyDelays } from "../machines/queue/machine.ts";
 import { checkTimed, unixMs } from "../call/time.ts";
 import type { Reply } from "../machines/machine.ts";
 import type { Times } from "../../core/timekeeper.ts";
+import { binaryString } from "../memory/bytes.ts";
+import type { ParsedJobOptions } from "./times.ts";
+
+/** Without `times`, the result is the same at every node and time, as the fingerprint of a request must be. */
+export function timingOf({ delayMs = 0, dueAt, id = "" }: ParsedJobOptions, times?: Times): Timing {
+  return { micros: delayMs * 1_000, due: dueAt === undefined ? 0 : stampAt(dueAt, times), id: storedId(id) };
+}
+
+export function storedId(id: string): string {
+  const bytes = new TextEncoder().encode(id);
+  return binaryString(bytes, 0, bytes.length);
+}
+
+export function stampAt(unixMs: number, times?: Times): Micros {
+  return Math.max(0, (unixMs - wallBeginsAtMs) * 1_000 + Math.round(times?.shift ?? 0));
+}
 
 /** Orders the append built by `encode` and the delay of its records as one command. */
 export async function appendDelayed(
@@ -67,7 +83,7 @@ export async function delayRecords(
 }
 
 /** Throws `bad-request` or `too-large`. */
-export function parseDelays(delays: readonly Delay[], max: number, { shift }: Times): readonly Due[] {
+export function parseDelays(delays: readonly Delay[], max: number, times: Times): readonly Due[] {
   if (!Array.isArray(delays)) {
     throw new CarillonError("bad-request", "Cannot use these delays: give a list of { offset, untilMs }");
   }
@@ -75,7 +91,7 @@ export function parseDelays(delays: readonly Delay[], max: number, { shift }: Ti
   return delays.map((delay: Delay | null) => {
     const offset = parseOffset(delay?.offset ?? NaN, "offset");
     const untilMs = parseCount(delay?.untilMs ?? NaN, 0, wallBeginsAtMs + durationMsMax, "untilMs");
-    return [offset, Math.max(0, (untilMs - wallBeginsAtMs) * 1_000 + Math.round(shift))];
+    return [offset, stampAt(untilMs, times)];
   });
 }
 

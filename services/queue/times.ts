@@ -1,6 +1,9 @@
 /**
  * Validates leases and delays, for an embedded node and for the client. Fractions of a millisecond round up.
  */
+import { CarillonError } from "../../core/errors.ts";
+import type { JobOptions } from "../api.ts";
+import { durationMsMax } from "../call/duration.ts";
 import { parseCount } from "../call/parse.ts";
 
 export const whyLost =
@@ -9,7 +12,7 @@ export const whyLost =
 export const recordsMax = 1_000;
 export const triesDefault = 5;
 export const leaseMsDefault = 30_000;
-/** A lease, or a delay, is at most a week. */
+/** A lease is at most a week. */
 export const msMax: number = 7 * 24 * 60 * 60 * 1_000;
 
 /** Throws `bad-request` or `too-large`. */
@@ -19,5 +22,53 @@ export function parseLease(ms: number = leaseMsDefault): number {
 
 /** Throws `bad-request` or `too-large`. */
 export function parseDelay(ms: number = 0, name: string = "afterMs"): number {
-  return ms === 0 ? 0 : parseCount(Math.ceil(ms), 0, msMax, name);
+  return ms === 0 ? 0 : parseCount(Math.ceil(ms), 0, durationMsMax, name);
+}
+
+/** `JobOptions` as they are sent: valid, in whole milliseconds, and without those that have no effect. */
+export interface ParsedJobOptions {
+  readonly delayMs?: number;
+  readonly dueAt?: number;
+  readonly id?: string;
+}
+
+export const idBytesMax = 200;
+/** The year 2200. */
+const dueAtMax = 7_258_118_400_000;
+/** 1973. A smaller number is in seconds, or is a duration, and its job would run immediately. */
+const dueAtMin = 1e11;
+
+/** Undefined for a plain append. Throws `bad-request` or `too-large`. */
+export function parseJobOptions(options: JobOptions | undefined, records = 1): ParsedJobOptions | undefined {
+  const delayMs = parseDelay(options?.delayMs, "delayMs");
+  if (options?.dueAt === undefined && options?.id === undefined) {
+    return delayMs === 0 ? undefined : { delayMs };
+  }
+  const { dueAt, id } = options;
+  if (dueAt !== undefined && options.delayMs !== undefined) {
+    throw refusal("dueAt", "give either a delay or a due time");
+  }
+  if (id !== undefined && records !== 1) throw refusal("id", "it names one job, so append one record");
+  return {
+    ...delayMs > 0 && { delayMs },
+    ...dueAt !== undefined && { dueAt: parseDueAt(dueAt) },
+    ...id !== undefined && { id: parseId(id) },
+  };
+}
+
+/** Throws `bad-request`. */
+export function parseId(id: string): string {
+  const isText = typeof id === "string" && /^[^\p{Cc}\p{Cs}]+$/u.test(id);
+  if (isText && new TextEncoder().encode(id).length <= idBytesMax) return id;
+  throw refusal("id", `it must be text of 1 to ${idBytesMax} bytes, without control characters`);
+}
+
+function parseDueAt(dueAt: Date | number): number {
+  const ms = dueAt instanceof Date || typeof dueAt === "number" ? Math.ceil(+dueAt) : NaN;
+  if (ms >= dueAtMin && ms <= dueAtMax) return ms;
+  throw refusal("dueAt", "it must be a date or Unix milliseconds, between the years 1974 and 2200");
+}
+
+function refusal(parameter: string, why: string): CarillonError {
+  return new CarillonError("bad-request", `Cannot use this ${parameter}: ${why}`, { facts: { parameter } });
 }

@@ -53,6 +53,8 @@ export class LogMachine implements Machine {
   forgetMoves: (name: string) => boolean = () => true;
   /** Set by the queues, whose totals depend on the extents of the logs. */
   onChange: (name: string) => void = () => {};
+  /** Set by the queues. Unlike retention, a trim by a user also deletes unfinished jobs. */
+  onTrim: (name: string, offset: number) => void = () => {};
   readonly #home: GroupId;
   /** Positions contain timestamps (merge `ts`). */
   readonly #isTimed: boolean;
@@ -441,6 +443,7 @@ export class LogMachine implements Machine {
     if (refusal !== null) return refusal;
     const { next } = this.extent(name);
     if (offset > next) return { kind: "past-tail", tail: next };
+    this.onTrim(name, offset);
     this.trimTo(name, offset);
     return { kind: "trimmed", extent: this.extent(name) };
   }

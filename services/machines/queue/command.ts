@@ -25,6 +25,18 @@
  *   take:     12 · names · the last timestamp at which it applies 7 bytes · the rest of 5
  *   postpone: 13 · names (no consumer: the log's delays) · µs 7 bytes · records as in 11, with their old due timestamps
  *
+ * Command level 5. These keep waiting jobs in tables (tables.ts), where their number has no limit:
+ *
+ *   append:   14 · log · timing · the body of a log's append
+ *   cancel:   15 · log · id
+ *   settle:   16 · as 6; a `retry` ends with its reason (length u16 · UTF-8)
+ *   delay:    17 · as 11
+ *   postpone: 18 · as 13
+ *   trim:     19 · as 9 · the rows that keep waiting records aside
+ *   restore:  20 · log · rows
+ *   seek:     21 · as 7
+ *   timing:   delay in µs, due timestamp 7 bytes each · id (length u8 · UTF-8)
+ *
  * Logs are identified by their stored names.
  */
 import type { Micros } from "../../../core/ids.ts";
@@ -46,6 +58,22 @@ export const opAppendDelayed = 10;
 export const opDelay = 11;
 export const opTakeBy = 12;
 export const opPostpone = 13;
+export const opAppendJobs = 14;
+export const opCancel = 15;
+export const opSettleV3 = 16;
+export const opDelayJobs = 17;
+export const opPostponeJobs = 18;
+export const opTrimKeeping = 19;
+export const opRestoreRows = 20;
+export const opSeekV3 = 21;
+
+/** A new job is due after `micros`, but not before the timestamp `due`. */
+export interface Timing {
+  readonly micros: Micros;
+  readonly due: Micros;
+  /** A binary string; "" if the job has none. */
+  readonly id: string;
+}
 
 /** A record, and the timestamp before which it is not delivered. */
 export type Due = readonly [offset: number, due: Micros];
@@ -55,8 +83,14 @@ export type Disposition =
   | { readonly kind: "done"; readonly offset: number; readonly lease: number }
   /** Extends the lease by this long. */
   | { readonly kind: "extend"; readonly offset: number; readonly lease: number; readonly micros: number }
-  /** Redelivers the record after this delay. */
-  | { readonly kind: "retry"; readonly offset: number; readonly lease: number; readonly micros: number }
+  /** Redelivers the record after this delay. Only `opSettleV3` carries the reason. */
+  | {
+    readonly kind: "retry";
+    readonly offset: number;
+    readonly lease: number;
+    readonly micros: number;
+    readonly reason?: Uint8Array;
+  }
   /** No handler has seen the record, so it is redelivered without counting this attempt. */
   | { readonly kind: "release"; readonly offset: number; readonly lease: number }
   /** It goes to the dead-letter log as `record`, followed by `original` if that is too large to be a part of it. */
@@ -71,7 +105,7 @@ export type Disposition =
 /** Their indices are in commands, so only append to this list. */
 const dispositions = ["done", "extend", "retry", "release", "fail", "fail-with-original"] as const;
 
-function beginForLog(op: number, log: string, more: number): Writer {
+export function beginForLog(op: number, log: string, more: number): Writer {
   const writer = new Writer(headerBytes + 2 + log.length + more);
   writer.at = headerBytes;
   return writer.u8(op).u8(log.length).binary(log);
@@ -103,15 +137,20 @@ export function encodeSettle(
   consumer: string,
   deadLetterLog: string,
   all: readonly Disposition[],
+  op: number = opSettleV2,
 ): Uint8Array {
-  const size = all.reduce((sum, disposition) => sum + 15 + extraBytes(disposition), 0);
-  const writer = begin(opSettleV2, log, consumer, 3 + deadLetterLog.length + size);
+  const size = all.reduce((sum, disposition) => sum + 15 + extraBytes(disposition, op), 0);
+  const writer = begin(op, log, consumer, 3 + deadLetterLog.length + size);
   writer.u8(deadLetterLog.length).binary(deadLetterLog).u16(all.length);
   for (const disposition of all) {
     const records = deadLettersOf(disposition);
     const kind = records.length > 1 ? "fail-with-original" : disposition.kind;
     writer.u53(disposition.offset).u53(disposition.lease).u8(dispositions.indexOf(kind));
     if ("micros" in disposition) writer.u53(disposition.micros);
+    if (disposition.kind === "retry" && op === opSettleV3) {
+      writer.u16(disposition.reason?.byteLength ?? 0);
+      if (disposition.reason !== undefined) writer.bytes(disposition.reason);
+    }
     for (const { type, bytes } of records) {
       writeType(writer.u32(bytes.byteLength), type);
       writer.bytes(bytes);
@@ -128,7 +167,8 @@ export function deadLettersOf(disposition: Disposition): readonly Content[] {
     : [disposition.record, disposition.original];
 }
 
-function extraBytes(disposition: Disposition): number {
+function extraBytes(disposition: Disposition, op: number): number {
+  if (disposition.kind === "retry" && op === opSettleV3) return 9 + (disposition.reason?.byteLength ?? 0);
   if ("micros" in disposition) return 7;
   return deadLettersOf(disposition).reduce(
     (sum, { type, bytes }) => sum + 4 + typeBytes(type) + bytes.byteLength,
@@ -145,8 +185,9 @@ export function encodeSeek(
   consumer: string,
   from: OffsetSpec,
   unfinished: readonly Due[],
+  op: number = opSeekV2,
 ): Uint8Array {
-  const writer = writeFrom(begin(opSeekV2, log, consumer, 8 + 2 + 14 * unfinished.length), from);
+  const writer = writeFrom(begin(op, log, consumer, 8 + 2 + 14 * unfinished.length), from);
   return writeDues(writer, unfinished).out;
 }
 
@@ -169,8 +210,41 @@ export function encodeAppendDelayed(
   return beginForLog(opAppendDelayed, log, 9 + body.byteLength).u53(micros).u16(records).bytes(body).out;
 }
 
-export function encodeDelay(log: string, dues: readonly Due[]): Uint8Array {
-  return writeDues(beginForLog(opDelay, log, 2 + 14 * dues.length), dues).out;
+/** `append`: as in `encodeAppendDelayed`. */
+export function encodeAppendJobs(log: string, timing: Timing, append: Uint8Array): Uint8Array {
+  const body = append.subarray(headerBytes);
+  return writeTiming(beginForLog(opAppendJobs, log, timingBytes(timing) + body.byteLength), timing).bytes(
+    body,
+  ).out;
+}
+
+export function timingBytes({ id }: Timing): number {
+  return 15 + id.length;
+}
+
+export function writeTiming(writer: Writer, { micros, due, id }: Timing): Writer {
+  return writer.u53(micros).u53(due).u8(id.length).binary(id);
+}
+
+export function readTiming(reader: Reader): Timing {
+  return { micros: reader.u53(), due: reader.u53(), id: reader.binary(reader.u8()) };
+}
+
+export function encodeCancel(log: string, id: string): Uint8Array {
+  return beginForLog(opCancel, log, 1 + id.length).u8(id.length).binary(id).out;
+}
+
+/** `rows`: from `encodeRows`, here and in the next function. */
+export function encodeTrimKeeping(log: string, offset: number, rows: Uint8Array): Uint8Array {
+  return beginForLog(opTrimKeeping, log, 7 + rows.byteLength).u53(offset).bytes(rows).out;
+}
+
+export function encodeRestoreRows(log: string, rows: Uint8Array): Uint8Array {
+  return beginForLog(opRestoreRows, log, rows.byteLength).bytes(rows).out;
+}
+
+export function encodeDelay(log: string, dues: readonly Due[], op: number = opDelay): Uint8Array {
+  return writeDues(beginForLog(op, log, 2 + 14 * dues.length), dues).out;
 }
 
 export function encodePostpone(
@@ -178,8 +252,9 @@ export function encodePostpone(
   consumer: string,
   micros: Micros,
   dues: readonly Due[],
+  op: number = opPostpone,
 ): Uint8Array {
-  return writeDues(begin(opPostpone, log, consumer, 9 + 14 * dues.length).u53(micros), dues).out;
+  return writeDues(begin(op, log, consumer, 9 + 14 * dues.length).u53(micros), dues).out;
 }
 
 function writeFrom(writer: Writer, from: OffsetSpec): Writer {
@@ -202,7 +277,7 @@ export function readDues(reader: Reader, hasStamps: boolean): Due[] {
 }
 
 /** Null for an unknown kind. The caller must also check the reader. */
-export function readDisposition(reader: Reader, isV2: boolean): Disposition | null {
+export function readDisposition(reader: Reader, op: number): Disposition | null {
   const [offset, lease] = [reader.u53(), reader.u53()];
   const kind = dispositions[reader.u8()];
   switch (kind) {
@@ -210,12 +285,15 @@ export function readDisposition(reader: Reader, isV2: boolean): Disposition | nu
     case "release":
       return { kind, offset, lease };
     case "extend":
-    case "retry":
       return { kind, offset, lease, micros: reader.u53() };
+    case "retry": {
+      const [micros, length] = [reader.u53(), op === opSettleV3 ? reader.u16() : 0];
+      return { kind, offset, lease, micros, ...length > 0 && { reason: reader.slice(length) } };
+    }
     case "fail":
       return { kind, offset, lease, record: readContent(reader) };
     case "fail-with-original":
-      if (!isV2) return null;
+      if (op === opSettle) return null;
       return { kind: "fail", offset, lease, record: readContent(reader), original: readContent(reader) };
     default:
       return null;

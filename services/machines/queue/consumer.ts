@@ -1,10 +1,9 @@
 /**
  * The state of one consumer of a log: the offset up to which records have been delivered, and which of those are
- * unfinished. All others below that offset are finished.
+ * unfinished. All others below that offset are finished, or wait in a table (jobs.ts).
  */
 import type { Micros } from "../../../core/ids.ts";
 import { OffsetHeap } from "./heap.ts";
-import type { Extent } from "../log/outcome.ts";
 
 /** An unfinished record that was delivered, or skipped because it is delayed. */
 export interface Open {
@@ -20,9 +19,9 @@ export interface Open {
   readonly settledAt?: Micros;
 }
 
-/** The maximum of unfinished records per consumer. At this limit, it gets only redeliveries. */
+/** The maximum of open records per consumer. At this limit, it gets only redeliveries. */
 export const openMax = 10_000;
-/** A log may have this many records whose delivery is delayed. They do not count towards `openMax`. */
+/** Below level 5, a log may have this many records whose delivery is delayed. They do not count towards `openMax`. */
 export const delayedMax = 50_000;
 
 export interface QueueStats {
@@ -63,6 +62,8 @@ export class Consumer {
   failed = 0;
   /** Its share of `QueueState.totals`. */
   counted: QueueStats | null = null;
+  /** See `QueueState.reservedFor`. */
+  reservedBytes = 0;
   #records: Unfinished = none;
 
   constructor(next: number) {
@@ -104,13 +105,11 @@ export class Consumer {
     return next;
   }
 
-  stats({ first, next }: Extent): QueueStats {
-    let unfinished = next - Math.max(this.next, first) + this.open.size;
-    if (this.#records.lowest < first) {
-      this.#records.lowest = this.needed;
-      for (const offset of this.open.keys()) if (offset < first) unfinished--;
-    }
-    return { consumers: 1, unfinished, retried: this.retried, failed: this.failed };
+  /** The open records that a log with this first offset no longer has. */
+  openBefore(first: number): readonly number[] {
+    if (this.#records.lowest >= first) return [];
+    this.#records.lowest = this.needed;
+    return [...this.open.keys()].filter((offset) => offset < first);
   }
 
   /** The oldest record that is still needed. */

@@ -12,7 +12,8 @@
  *   delays:   size u32 · 0 u8 · kind 2 u8 · log · records, each: offset, due 7 bytes each
  */
 import { Reader, readU32, Writer } from "../../memory/bytes.ts";
-import { corrupt, type Loader } from "../restore.ts";
+import { corrupt, type ItemLoader } from "../restore.ts";
+import type { DataFiles } from "../store/data_files.ts";
 import type { Extent } from "../log/outcome.ts";
 import type { Due } from "./command.ts";
 import { Consumer } from "./consumer.ts";
@@ -80,14 +81,19 @@ function itemOf(
   return writer.out;
 }
 
-export class ConsumersLoader implements Loader {
-  readonly #state: QueueState = new QueueState();
+export class ConsumersLoader implements ItemLoader {
+  readonly #state: QueueState;
   readonly #put: (state: QueueState) => void;
   readonly #reader = new Reader();
   readonly #extentOf: (log: string) => Extent | null;
 
   /** `extentOf`: in the restored state. */
-  constructor(put: (state: QueueState) => void, extentOf: (log: string) => Extent | null = () => null) {
+  constructor(
+    files: DataFiles,
+    put: (state: QueueState) => void,
+    extentOf: (log: string) => Extent | null = () => null,
+  ) {
+    this.#state = new QueueState(files);
     this.#extentOf = extentOf;
     this.#put = put;
   }
@@ -109,10 +115,18 @@ export class ConsumersLoader implements Loader {
     return true;
   }
 
+  takeItem(head: Reader, address: number): void {
+    this.#state.rows.load(head, address);
+  }
+
+  /** No row refers to another in a way that could stop a command. */
+  check(): void {}
+
   *complete(): Generator<void, void> {
     let counted = 0;
     for (const [key, consumer] of this.#state.consumers.entries()) {
-      this.#state.count(consumer, this.#extentOf(logOfKey(key)));
+      const log = logOfKey(key);
+      this.#state.count(log, key.slice(log.length + 1), consumer, this.#extentOf(log));
       if (++counted % countedPerStep === 0) yield;
     }
   }

@@ -302,7 +302,8 @@ class Copier {
         sum + queues.heldBytesOf(name) + (this.#copied?.[index]?.next === 0 ? machine.heldBytesOf(name) : 0),
       0,
     );
-    return { indexBytes, dataBytes };
+    const rowBytes = this.#logs.reduce((sum, { name }) => sum + queues.bytesOf(name), 0);
+    return { indexBytes, dataBytes: dataBytes + rowBytes };
   }
 
   /** See `LogVerifier.compare`. */
@@ -325,6 +326,9 @@ class Copier {
       for (const piece of replicas.queue(source).machine.pieces(name)) {
         MARK: mark?.("log move: a queue is copied");
         await this.#addInOrder(command.queueItem(name, piece));
+      }
+      for await (const piece of replicas.queue(source).machine.rowPieces(name)) {
+        await this.#add(command.queueItem(name, piece));
       }
     }
     await this.#flushInOrder();

@@ -1,0 +1,170 @@
+/** Applies the commands that make jobs wait, cancel them, and trim around them. */
+import type { Reader } from "../../memory/bytes.ts";
+import { orderedKey } from "../../memory/packed_map.ts";
+import type { Offsets } from "../log/outcome.ts";
+import { readRecord } from "../log/tail_run.ts";
+import { badRequest } from "../machine.ts";
+import { readDues, readTiming, type Timing } from "./command.ts";
+import { encodeKept, isRecord } from "./kept.ts";
+import type { QueueResult, Target } from "./result.ts";
+import { consumerKey, consumersOf, type QueuesView } from "./state.ts";
+import { offsetOf, readRows, tableLayouts, tableOf, type WholeRow } from "./tables.ts";
+
+const applied: QueueResult = { kind: "applied" };
+
+export function appendJobs(target: Target, reader: Reader): QueueResult {
+  const timing = readTiming(reader);
+  if (!reader.ok) return badRequest;
+  const result = target.logs.apply(target.position, reader, true);
+  if (result?.kind === "unexpected") return result;
+  if (result?.kind !== "appended") return badRequest;
+  timeJobs(target, result.parts[0]!, timing);
+  return result;
+}
+
+/** For records that the command has just appended. The first gets the id. */
+export function timeJobs(
+  { jobs, position: { major: now } }: Target,
+  { first, next }: Offsets,
+  timing: Timing,
+): void {
+  const due = Math.min(Math.max(now + timing.micros, timing.due), Number.MAX_SAFE_INTEGER);
+  // A log without workers has no takes that would do this.
+  jobs.expire(now, 2 * (next - first));
+  if (timing.id !== "") jobs.identify(first, timing.id, now);
+  for (let offset = first; offset < next && due > now; offset++) jobs.delay(offset, due, now);
+}
+
+export function cancelJob({ jobs, position }: Target, reader: Reader): QueueResult {
+  const id = reader.binary(reader.u8());
+  return reader.done ? { kind: "deleted", existed: jobs.cancel(id, position.major) } : badRequest;
+}
+
+export function delayJobs(
+  { state, logs, log, jobs, position: { major: now } }: Target,
+  reader: Reader,
+): QueueResult {
+  const dues = readDues(reader, true);
+  if (!reader.done) return badRequest;
+  const { first, next } = logs.extent(log);
+  if (dues.some(([offset]) => offset >= next)) return { kind: "past-tail", next };
+  for (const [offset, due] of dues) {
+    if (offset < first || due <= now) continue;
+    // A delay from before level 5 stays where it is.
+    if (state.delays.get(log)?.keyOf(offset) !== undefined) state.delays.edit(log)!.set(offset, due);
+    else jobs.delay(offset, due, now);
+  }
+  return applied;
+}
+
+/** Leaves due times that have changed. Restores delays that a command after the leap has dropped as expired. */
+export function postponeJobs(
+  { state: { rows }, logs, log, jobs, position }: Target,
+  reader: Reader,
+): QueueResult {
+  const [name, micros, dues] = [reader.binary(reader.u8()), reader.u53(), readDues(reader, true)];
+  if (!reader.done) return badRequest;
+  const table = tableOf(log, name === "" ? "delays" : "waiting", name);
+  const { first, next } = logs.extent(log);
+  for (const [offset, old] of dues) {
+    const due = Math.min(old + micros, Number.MAX_SAFE_INTEGER);
+    const row = rows.get(table, orderedKey(offset));
+    if (row?.numbers[0] === old) rows.set(table, row.key, row.numbers.with(0, due));
+    else if (row === undefined && name === "" && offset >= first && offset < next && due > position.major) {
+      jobs.delay(offset, due, position.major);
+    }
+  }
+  return applied;
+}
+
+/** The oldest record of the log that is open, or that some consumer has not reached. Retention never passes it. */
+export function oldestActive(state: QueuesView, log: string, first: number): number {
+  let oldest = Infinity;
+  for (const [, consumer] of consumersOf(state, log)) oldest = Math.min(oldest, consumer.neededFrom(first));
+  return oldest;
+}
+
+/**
+ * Passes a waiting record only if the command carries it. The bound is checked here, because a consumer may have been created or
+ * moved since the trim was proposed.
+ */
+export function trimFinished(
+  { state, logs, log, jobs }: Target,
+  reader: Reader,
+  mayCarry: boolean,
+): QueueResult {
+  const wanted = reader.u53();
+  const carried = mayCarry ? readRows(reader, log) : [];
+  if (!reader.done || !carried?.every(({ kind, body }) => kind === "kept" && isRecord(body))) {
+    return badRequest;
+  }
+  if (logs.isDeleted(log)) return { kind: "gone" };
+  const bodies = new Map(carried.map(({ key, body }) => [offsetOf(key), body]));
+  const { first, next } = logs.extent(log);
+  let to = jobs.trimStep(first, Math.min(wanted, next, oldestActive(state, log, first)));
+  const spared = new Set<number>();
+  for (const [offset] of jobs.waitingBefore(to)) {
+    if (!bodies.has(offset)) {
+      to = offset;
+      break;
+    }
+    state.rows.set(tableOf(log, "kept"), orderedKey(offset), [], "", bodies.get(offset));
+    spared.add(offset);
+  }
+  jobs.trim(first, to, spared);
+  logs.trimTo(log, to);
+  return applied;
+}
+
+/** Adds rows of a backup. They come from a client, so those that would break an invariant of `Jobs` are skipped. */
+export function restoreRows(target: Target, reader: Reader): QueueResult {
+  const rows = readRows(reader, target.log);
+  if (rows === null || rows.some(({ kind, body }) => kind === "kept" && !isRecord(body))) return badRequest;
+  const { next } = target.logs.extent(target.log);
+  if (rows.some(({ kind, key }) => tableLayouts[kind].isByOffset && offsetOf(key) >= next)) {
+    return { kind: "past-tail", next };
+  }
+  for (const row of rows) restoreRow(target, row);
+  return applied;
+}
+
+function restoreRow({ state: { rows, consumers }, logs, log, jobs, position }: Target, row: WholeRow): void {
+  const [offset, now, { first }] = [offsetOf(row.key), position.major, logs.extent(log)];
+  const consumer = consumers.get(consumerKey(log, row.consumer));
+  if (row.consumer !== "" && consumer === undefined) return;
+  switch (row.kind) {
+    case "delays":
+      if (offset >= first) jobs.delay(offset, row.numbers[0]!, now);
+      return;
+    case "waiting":
+      if (offset >= consumer!.next || consumer!.open.has(offset) || jobs.isGone(offset)) return;
+      return jobs.wait(row.consumer, offset, { due: row.numbers[0]!, lease: 0, tries: 0 }, now);
+    case "ids": {
+      // In the cluster that was backed up, a later job may have the id by now.
+      const isUsed = rows.get(row, row.key) ?? rows.get(tableOf(log, "offsets"), row.text);
+      if (!isUsed && !jobs.isGone(offset) && jobs.dueOf(offset) < Infinity) {
+        jobs.identify(offset, row.text, now);
+      }
+      return;
+    }
+    // The first follows from the ids, and attempts start anew after a restore.
+    case "offsets":
+    case "reasons":
+      return;
+    case "cancelled":
+      if (offset < first) return;
+      rows.delete(tableOf(log, "delays"), row.key);
+      break;
+    case "kept":
+      if (!jobs.isGone(offset)) return;
+      // Like every restored record, it gets a position of this cluster.
+      return rows.set(
+        row,
+        row.key,
+        [],
+        "",
+        encodeKept({ ...readRecord(row.body, 0, offset, true), position }),
+      );
+  }
+  rows.set(row, row.key, row.numbers, row.text, row.body);
+}

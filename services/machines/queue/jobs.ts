@@ -1,0 +1,286 @@
+/**
+ * The jobs of one log that wait, have an id, or are kept aside (docs/design/services.md#waiting-jobs). Invariants:
+ *
+ *  - A job is either open or waiting for a consumer, never both.
+ *  - A record before the log's first offset is a job only while it is kept, and is kept only while it is unfinished.
+ *  - A waiting row from the consumer's `next` on was left by a seek. It is void, and goes when it is reached or due.
+ */
+import type { Micros } from "../../../core/ids.ts";
+import { orderedKey } from "../../memory/packed_map.ts";
+import type { Extent } from "../log/outcome.ts";
+import type { StoredRecord } from "../log/tail_run.ts";
+import type { Consumer, Open } from "./consumer.ts";
+import { encodeKept } from "./kept.ts";
+import type { QueueRows } from "./rows.ts";
+import { consumerKey, consumersOf, type QueueState } from "./state.ts";
+import { offsetOf, type QueueRow, type Table, type TableKind, tableOf } from "./tables.ts";
+
+/** One command changes about this many rows of a table, at most. */
+export const rowsPerStep = 1_024;
+/** With more waiting jobs than this, due retries take turns with new jobs instead of preceding them. */
+export const crowdedFrom = 1_000;
+/** The tables whose rows end with their records. */
+const trimmedKinds: readonly TableKind[] = ["delays", "cancelled", "kept", "ids", "waiting", "reasons"];
+
+export class Jobs {
+  readonly #state: QueueState;
+  readonly #rows: QueueRows;
+  readonly #log: string;
+  readonly #extent: Extent;
+
+  /** Valid while the log has this extent. */
+  constructor(state: QueueState, log: string, extent: Extent) {
+    this.#state = state;
+    this.#rows = state.rows;
+    this.#log = log;
+    this.#extent = extent;
+  }
+
+  /** Whether the record has been trimmed, and not kept aside. */
+  isGone(offset: number): boolean {
+    return offset < this.#extent.first && this.#get("kept", offset) === undefined;
+  }
+
+  /** The first offset from `from` on that has a row; Infinity if there is none. */
+  firstIn(kind: TableKind, from: number, consumer = ""): number {
+    const [row] = this.#rows.entries(this.#table(kind, consumer), orderedKey(from));
+    return row === undefined ? Infinity : offsetOf(row.key);
+  }
+
+  waiting(name: string, { next }: Consumer, offset: number): Open | undefined {
+    const row = offset < next ? this.#get("waiting", offset, name) : undefined;
+    return row && openOf(row);
+  }
+
+  /** When the first of the consumer's waiting jobs is due; Infinity if there is none. */
+  soonest(name: string): Micros {
+    const [row] = this.#rows.byDue(this.#table("waiting", name));
+    return row?.numbers[0] ?? Infinity;
+  }
+
+  /** When a consumer that reaches the record may get it: 0 without a delay, and Infinity if it was cancelled. */
+  dueOf(offset: number): Micros {
+    return this.#get("delays", offset)?.numbers[0] ?? (this.#get("cancelled", offset) ? Infinity : 0);
+  }
+
+  delay(offset: number, due: Micros, begun: Micros): void {
+    if (this.#get("cancelled", offset) !== undefined) return;
+    this.#rows.set(this.#table("delays"), orderedKey(offset), [due, begun]);
+  }
+
+  /** Drops some of the log's delays that have ended. */
+  expire(now: Micros, limit: number): void {
+    const table = this.#table("delays");
+    for (const { key, numbers } of this.#rows.byDue(table)) {
+      if (numbers[0]! > now || limit-- === 0) return;
+      this.#rows.delete(table, key);
+    }
+  }
+
+  /** Gives an id to a new record. A job that has it is cancelled if it waits, and otherwise only loses it. */
+  identify(offset: number, id: string, now: Micros): void {
+    const earlier = this.#offsetOf(id);
+    if (earlier !== undefined && !this.cancel(id, now)) this.#dropId(earlier);
+    this.#rows.set(this.#table("offsets"), id, [offset]);
+    this.#rows.set(this.#table("ids"), orderedKey(offset), [], id);
+  }
+
+  /** Whether some consumer has neither finished the job nor has it under a lease. */
+  isCancellable(id: string, now: Micros): boolean {
+    const offset = this.#offsetOf(id);
+    if (offset === undefined) return false;
+    const consumers = [...consumersOf(this.#state, this.#log)];
+    return consumers.length === 0 ||
+      consumers.some(([name, one]) => this.#needs(name, one, offset) && !isLeased(one.open.get(offset), now));
+  }
+
+  /** Never ends a lease that still runs: commit votes rely on that. */
+  cancel(id: string, now: Micros): boolean {
+    if (!this.isCancellable(id, now)) return false;
+    const offset = this.#offsetOf(id)!;
+    for (const [name, { open }] of consumersOf(this.#state, this.#log)) {
+      if (isLeased(open.get(offset), now)) continue;
+      if (open.has(offset)) this.#state.consumers.edit(consumerKey(this.#log, name))!.delete(offset);
+      this.#leave(name, offset);
+    }
+    this.#delete("delays", offset);
+    if (offset >= this.#extent.first) this.#rows.set(this.#table("cancelled"), orderedKey(offset));
+    this.#dropId(offset);
+    this.collect(offset);
+    return true;
+  }
+
+  /** Lets a job wait that is not open. */
+  wait(name: string, offset: number, { due, lease, tries }: Omit<Open, "isBack">, begun: Micros): void {
+    this.#rows.set(this.#table("waiting", name), orderedKey(offset), [due, begun, lease, tries]);
+  }
+
+  /**
+   * Makes a record a new job of one consumer, unless that has yet to finish it. The record is kept aside if the log no longer has it.
+   * Returns false if there is no such consumer or offset.
+   */
+  give(name: string, record: StoredRecord, now: Micros): boolean {
+    const { offset } = record;
+    const consumer = this.#state.consumers.edit(consumerKey(this.#log, name));
+    if (consumer === undefined || offset >= this.#extent.next) return false;
+    consumer.next = Math.max(consumer.next, this.#extent.first);
+    if (this.isGone(offset)) {
+      this.#rows.set(this.#table("kept"), orderedKey(offset), [], "", encodeKept(record));
+    }
+    if (!this.#needs(name, consumer, offset)) this.wait(name, offset, { due: now, lease: 0, tries: 0 }, now);
+    return true;
+  }
+
+  /** Opens up to `limit` of the waiting jobs that are due, the earliest first. */
+  openDue(name: string, consumer: Consumer, now: Micros, limit: number): void {
+    const table = this.#table("waiting", name);
+    // A delivery raises one of the two counters, so takes of a single job alternate too.
+    const half = limit + (consumer.retried + consumer.next) % 2 >> 1;
+    const fresh = this.#extent.next - consumer.next;
+    let retries = this.#rows.size(table) > crowdedFrom ? Math.max(half, limit - fresh) : limit;
+    let steps = rowsPerStep;
+    for (const row of this.#rows.byDue(table)) {
+      const [offset, open] = [offsetOf(row.key), openOf(row)];
+      if (open.due > now || limit <= 0 || steps-- === 0 || open.tries > 0 && retries-- <= 0) return;
+      this.#rows.delete(table, row.key);
+      if (offset >= consumer.next) continue;
+      consumer.set(offset, open);
+      limit--;
+    }
+  }
+
+  /** The first offset from `from` on for which a take has to call `reach`. */
+  plainUntil(name: string, from: number): number {
+    return Math.min(
+      this.firstIn("delays", from),
+      this.firstIn("cancelled", from),
+      this.firstIn("waiting", from, name),
+    );
+  }
+
+  /** Returns whether a record that the consumer has just reached is delivered now. A delayed one waits instead. */
+  reach(name: string, offset: number, now: Micros): boolean {
+    this.#leave(name, offset);
+    const [due = 0, begun = 0] = this.#get("delays", offset)?.numbers ?? [];
+    if (due <= now) return this.#get("cancelled", offset) === undefined;
+    this.wait(name, offset, { due, lease: 0, tries: 0 }, begun);
+    return false;
+  }
+
+  /** Ends a job of one consumer. */
+  end(name: string, consumer: Consumer, offset: number): void {
+    consumer.delete(offset);
+    if (!this.#rows.has(this.#log)) return;
+    this.#leave(name, offset);
+    this.collect(offset);
+  }
+
+  /** Frees the id and the kept record of a job, unless some consumer needs it. */
+  collect(offset: number): void {
+    if (offset >= this.#extent.first && this.#get("ids", offset) === undefined) return;
+    for (const [name, one] of consumersOf(this.#state, this.#log)) if (this.#needs(name, one, offset)) return;
+    this.#delete("kept", offset);
+    // A consumer that is created later would still get a delayed record.
+    if (this.#get("delays", offset) === undefined) this.#dropId(offset);
+  }
+
+  /**
+   * For a seek, after `next` is set: ends the open jobs, and the waiting ones before `from`. Kept records from there on stay jobs,
+   * since the consumer will not reach them again. Returns false if it has to be repeated.
+   */
+  restart(name: string, consumer: Consumer, from: number, now: Micros): boolean {
+    for (const offset of [...consumer.open.keys()].sort((a, b) => a - b)) {
+      if (offset >= from && offset < this.#extent.first && !this.isGone(offset)) {
+        consumer.set(offset, { lease: now, due: now, tries: 0, isBack: true });
+      } else this.end(name, consumer, offset);
+    }
+    let steps = rowsPerStep;
+    for (const { key } of this.#rows.entries(this.#table("waiting", name), "", orderedKey(from))) {
+      if (steps-- === 0) return false;
+      this.end(name, consumer, offsetOf(key));
+    }
+    return true;
+  }
+
+  /** How far one command may trim, of the way from `from` to `to`. It is beyond `from` if `to` is. */
+  trimStep(from: number, to: number): number {
+    for (const table of this.#trimmedTables()) {
+      let steps = rowsPerStep;
+      for (const { key } of this.#rows.entries(table, orderedKey(from), orderedKey(to))) {
+        if (steps-- > 0) continue;
+        to = offsetOf(key);
+        break;
+      }
+    }
+    return to;
+  }
+
+  /** Drops the rows of trimmed records. Those that are `spared` stay jobs. */
+  trim(from: number, to: number, spared?: ReadonlySet<number>): void {
+    for (const table of this.#trimmedTables()) {
+      const isForUnreached = table.kind === "delays" || table.kind === "cancelled";
+      for (const { key } of this.#rows.entries(table, orderedKey(from), orderedKey(to))) {
+        if (!isForUnreached && spared?.has(offsetOf(key))) continue;
+        if (table.kind === "ids") this.#dropId(offsetOf(key));
+        else this.#rows.delete(table, key);
+      }
+    }
+  }
+
+  /** The records of the log before `to` that wait for some consumer, in order, each with its earliest due time. */
+  waitingBefore(to: number): readonly (readonly [offset: number, due: Micros])[] {
+    const dues = new Map<number, Micros>();
+    for (const table of this.#rows.tables(this.#log)) {
+      if (table.kind !== "waiting") continue;
+      for (
+        const { key, numbers } of this.#rows.entries(table, orderedKey(this.#extent.first), orderedKey(to))
+      ) {
+        dues.set(offsetOf(key), Math.min(numbers[0]!, dues.get(offsetOf(key)) ?? Infinity));
+      }
+    }
+    return [...dues].sort(([a], [b]) => a - b);
+  }
+
+  #trimmedTables(): readonly Table[] {
+    return [...this.#rows.tables(this.#log)].filter(({ kind }) => trimmedKinds.includes(kind));
+  }
+
+  #needs(name: string, { next, open }: Consumer, offset: number): boolean {
+    if (offset >= next) return offset >= this.#extent.first;
+    return open.has(offset) || this.#get("waiting", offset, name) !== undefined;
+  }
+
+  #leave(name: string, offset: number): void {
+    this.#delete("waiting", offset, name);
+    this.#delete("reasons", offset, name);
+  }
+
+  #offsetOf(id: string): number | undefined {
+    return this.#rows.get(this.#table("offsets"), id)?.numbers[0];
+  }
+
+  #dropId(offset: number): void {
+    const row = this.#delete("ids", offset);
+    if (row !== undefined) this.#rows.delete(this.#table("offsets"), row.text);
+  }
+
+  #get(kind: TableKind, offset: number, consumer = ""): QueueRow | undefined {
+    return this.#rows.get(this.#table(kind, consumer), orderedKey(offset));
+  }
+
+  #delete(kind: TableKind, offset: number, consumer = ""): QueueRow | undefined {
+    return this.#rows.delete(this.#table(kind, consumer), orderedKey(offset));
+  }
+
+  #table(kind: TableKind, consumer = ""): Table {
+    return tableOf(this.#log, kind, consumer);
+  }
+}
+
+function openOf({ numbers }: QueueRow): Open {
+  return { due: numbers[0]!, lease: numbers[2]!, tries: numbers[3]!, isBack: true };
+}
+
+function isLeased(open: Open | undefined, now: Micros): boolean {
+  return open !== undefined && !open.isBack && open.due > now;
+}

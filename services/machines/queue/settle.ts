@@ -1,0 +1,91 @@
+/** Applies the settlement of jobs. */
+import type { Reader } from "../../memory/bytes.ts";
+import { orderedKey } from "../../memory/packed_map.ts";
+import { badRequest } from "../machine.ts";
+import { deadLettersOf, type Disposition, opSettle, opSettleV3, readDisposition } from "./command.ts";
+import type { Consumer } from "./consumer.ts";
+import type { DispositionResult, QueueResult, Target } from "./result.ts";
+import { consumerKey } from "./state.ts";
+import { tableOf } from "./tables.ts";
+
+/** What the dispositions of a command share. */
+export interface Settling {
+  readonly op: number;
+  readonly name: string;
+  /** From `ObjectMap.edit`. */
+  readonly consumer: Consumer;
+  readonly deadLetterLog: string;
+}
+
+export function settle(target: Target, reader: Reader, name: string, op: number): QueueResult {
+  const deadLetterLog = reader.binary(reader.u8());
+  const dispositions: Disposition[] = [];
+  for (let left = reader.u16(); left > 0 && reader.ok; left--) {
+    const disposition = readDisposition(reader, op);
+    if (disposition === null || disposition.kind === "fail" && deadLetterLog === "" && op === opSettle) {
+      return badRequest;
+    }
+    dispositions.push(disposition);
+  }
+  if (!reader.done) return badRequest;
+  if (target.logs.isDeleted(target.log)) return { kind: "gone" };
+  const consumer = target.state.consumers.edit(consumerKey(target.log, name));
+  const settling = consumer && { op, name, consumer, deadLetterLog };
+  const results = dispositions.map((one) =>
+    settling === undefined ? "lost" : applyDisposition(target, settling, one)
+  );
+  return { kind: "settled", results };
+}
+
+/**
+ * From version 2, a record that was given back cannot be extended or released, and a release also undoes `retried`. From version 3, a job
+ * in back-off is no longer open, so it leaves room for others.
+ */
+export function applyDisposition(
+  { state, logs, log, jobs, position }: Target,
+  { op, name, consumer, deadLetterLog }: Settling,
+  disposition: Disposition,
+): DispositionResult {
+  const { offset, lease } = disposition;
+  const [now, isV2] = [position.major, op !== opSettle];
+  if (lease < consumer.since) return "lost";
+  const open = consumer.open.get(offset) ?? jobs.waiting(name, consumer, offset);
+  // Already finished. This may be a retry after a lost response.
+  if (open === undefined) return offset < consumer.next && disposition.kind !== "extend" ? "fine" : "lost";
+  if (open.lease !== lease) return "lost";
+  let { tries } = open;
+  switch (disposition.kind) {
+    case "done":
+      jobs.end(name, consumer, offset);
+      consumer.done++;
+      return "fine";
+    case "fail":
+      if (
+        deadLetterLog !== "" && logs.appendAt(position, deadLetterLog, deadLettersOf(disposition)) === null
+      ) {
+        return "no-dead-letter-log";
+      }
+      jobs.end(name, consumer, offset);
+      consumer.failed++;
+      return "fine";
+    case "release":
+      if (isV2 && open.isBack) return "fine";
+      if (isV2 && tries > 1 && consumer.retried > 0) consumer.retried--;
+      if (!open.isBack) tries--;
+      break;
+    case "extend":
+      if (isV2 && open.isBack) return "lost";
+      break;
+    case "retry":
+      if (disposition.reason === undefined || jobs.isGone(offset)) break;
+      state.rows.set(tableOf(log, "reasons", name), orderedKey(offset), [], "", disposition.reason);
+      break;
+  }
+  const due = now + ("micros" in disposition ? disposition.micros : 0);
+  const isBack = disposition.kind !== "extend";
+  if (op === opSettleV3 && isBack && due > now || !consumer.open.has(offset)) {
+    consumer.delete(offset);
+    if (!jobs.isGone(offset)) jobs.wait(name, offset, { lease, due, tries }, now);
+  } else consumer.set(offset, { lease, due, tries, isBack, settledAt: now });
+  return "fine";
+}
