@@ -9,7 +9,7 @@ import { checkConnectOptions } from "./edge/client/option_warnings.ts";
 import { lazyParts } from "./edge/client/parts.ts";
 import { type ClientOptions, connectWith } from "./edge/client/remote.ts";
 import { checked } from "./edge/library/warnings.ts";
-import type { Placement, Purging } from "./services/api.ts";
+import type { Extensions, Purging } from "./services/api.ts";
 
 export type * from "./client.ts";
 export { CarillonError } from "./core/errors.ts";
@@ -19,7 +19,7 @@ export { version } from "./edge/version.ts";
 export function open(
   urls: string | readonly string[],
   options: ClientOptions = {},
-): Promise<CarillonWithAdmin & Placement & Purging> {
+): Promise<CarillonWithAdmin & Extensions & Purging> {
   checkConnectOptions(options);
   return new Promise((resolve) => resolve(checked(connectWith(lazyParts, urls, options))));
 }

@@ -20,7 +20,7 @@ import type { CarillonWithAdmin } from "./edge/admin/api.ts";
 import { type ClientOptions, connect } from "./edge/client.ts";
 import { checkConnectOptions } from "./edge/client/option_warnings.ts";
 import { checked } from "./edge/library/warnings.ts";
-import type { Placement, Purging } from "./services/api.ts";
+import type { Extensions, Purging } from "./services/api.ts";
 
 export type {
   Admin,
@@ -99,6 +99,7 @@ export { CarillonError, type ErrorCode, type ErrorDetails, type Outcome } from "
 export type { Reason } from "./core/reasons.ts";
 export type {
   Added,
+  Amounts,
   Appended,
   AppendOptions,
   AppendResult,
@@ -120,19 +121,24 @@ export type {
   Delivered,
   DeliveryEvent,
   Entry,
+  Extensions,
   From,
   GroupStatus,
   HistoryStatus,
   Home,
   IdempotentOptions,
   Incremented,
+  Inventory,
   Job,
   Key,
   KeyBounds,
   Kv,
   KvReadOptions,
+  Largest,
+  LargestOptions,
   LastingOptions,
   LeasedJob,
+  ListedConsumer,
   Located,
   LocateOptions,
   Lock,
@@ -156,9 +162,12 @@ export type {
   Purging,
   PurgingKv,
   PutOptions,
+  QueuePage,
+  QueuesOptions,
   RangeDeleted,
   ReadOptions,
   Refused,
+  RegionUsage,
   Renewal,
   RenewalWatchOptions,
   RenewResult,
@@ -179,6 +188,8 @@ export type {
   Txn,
   TxnOutcome,
   TxnResult,
+  Usage,
+  UsageOptions,
   Value,
   Version,
   Wait,
@@ -197,7 +208,7 @@ export { version } from "./edge/version.ts";
 export function open(
   urls: string | readonly string[],
   options: ClientOptions = {},
-): Promise<CarillonWithAdmin & Placement & Purging> {
+): Promise<CarillonWithAdmin & Extensions & Purging> {
   checkConnectOptions(options);
   return new Promise((resolve) => resolve(checked(connect(urls, options))));
 }

@@ -82,7 +82,9 @@ export type UnmetKind =
   | "erasure-overdue"
   | "partition-stalled"
   | "partition-diverged"
-  | "snapshots-failing";
+  | "snapshots-failing"
+  | "jobs-overdue"
+  | "dead-letters";
 
 export type StopKind =
   | "needed"

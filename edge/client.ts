@@ -1,5 +1,5 @@
 /** The client with all its parts. It has no dynamic import, which some builds and service workers refuse. */
-import type { Placement } from "../services/api.ts";
+import type { Extensions } from "../services/api.ts";
 import type { CarillonWithAdmin } from "./admin/api.ts";
 import { loadedParts } from "./client/loaded_parts.ts";
 import { type ClientOptions, connectWith, type Path } from "./client/remote.ts";
@@ -13,6 +13,6 @@ export function connect(
   options?: ClientOptions,
   pass?: Pass,
   path?: Path,
-): CarillonWithAdmin & Placement {
+): CarillonWithAdmin & Extensions {
   return connectWith(loadedParts, urls, options, pass, path);
 }

@@ -7,12 +7,15 @@
  */
 import type { Outcome } from "../core/errors.ts";
 import type { CallOptions, IdempotentOptions, Value, Version } from "./api/common.ts";
+import type { Inventory } from "./api/inventory.ts";
 import type { Kv } from "./api/kv.ts";
 import type { Appended, Log, LogInfo, LogsOptions } from "./api/log.ts";
+import type { Placement } from "./api/placement.ts";
 import type { NewTxn, Transaction } from "./api/txn.ts";
 import type { ClusterStatus } from "./api/status.ts";
 
 export type * from "./api/common.ts";
+export type * from "./api/inventory.ts";
 export type * from "./api/kv.ts";
 export type * from "./api/log.ts";
 export type * from "./api/placement.ts";
@@ -125,6 +128,9 @@ export interface Carillon extends AsyncDisposable {
   /** Releases locks, ends job leases, and stops all pending calls, streams and timers. */
   close(): Promise<void>;
 }
+
+/** What the handle that `open` returns adds to `Carillon`. It is apart, so that programs' own implementations of that stay valid. */
+export interface Extensions extends Placement, Inventory {}
 
 /**
  * A handle whose reads have the consistency `session` by default: they reflect what the session has written and read, and

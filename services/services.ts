@@ -6,7 +6,7 @@ import { CarillonError } from "../core/errors.ts";
 import type { GroupId, Micros, Millis, NodeId, Now } from "../core/ids.ts";
 import { formatPosition } from "../core/position.ts";
 import { Activities } from "./call/activities.ts";
-import type { Blocked, CallOptions, Carillon, Kv, Purging, Version } from "./api.ts";
+import type { Blocked, CallOptions, Carillon, Inventory, Kv, Purging, Version } from "./api.ts";
 import type { Backup, BackupOptions } from "./backup/backup.ts";
 import { takeBackup } from "./dispatch/gather/backup.ts";
 import { ClientOrder } from "./call/client_order.ts";
@@ -26,6 +26,7 @@ import { RestoreGate } from "./call/restore_gate.ts";
 import { Expiry } from "./kv/expiry.ts";
 import { clearKeys, discardKeys, type KeyMove, moveKeys, reclaimKeys } from "./move/keys/mover.ts";
 import { type RangeSize, rangeSizes } from "./dispatch/gather/sizes.ts";
+import { inventoryOf, type LogVisibility } from "./dispatch/inventory/inventory.ts";
 import type { Move } from "./machines/kv/moves.ts";
 import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./limits.ts";
 import { CatalogMove } from "./log/catalog_move.ts";
@@ -183,6 +184,7 @@ export interface Services
   /** The commands at this node's replicas that are blocked by other groups. */
   blocked(): readonly Blocked[];
   stats(): ServiceStats;
+  inventory(visibility?: LogVisibility): Inventory;
   rangeSizes(): readonly RangeSize[];
   readonly movingMachines: Pick<Replicas, "kvs" | "logMoves">;
   /** The history of each group of which this node has a store. */
@@ -376,6 +378,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       replicas: replicas.stats(),
     }),
     movingMachines: replicas,
+    inventory: (visibility) => inventoryOf(applications, visibility),
     rangeSizes: () => rangeSizes(context),
     histories: () => new Map(Array.from(replicas.kvs, ([group, { machine }]) => [group, machine.history])),
     shedMessages: () => replicas.shedMessages(),

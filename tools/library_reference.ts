@@ -103,6 +103,7 @@ const handles: Readonly<Record<string, string>> = {
   Log: "log",
   Consumer: "consumer",
   Placement: "carillon",
+  Inventory: "carillon",
   Admin: "admin",
 };
 

@@ -41,7 +41,7 @@ export interface AccessOptions extends NodeFigures {
   readonly carillon:
     & Pick<Services, "kv">
     & Pick<Carillon, "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
-    & Pick<Services, "commit" | "commands" | "linearizablePosition" | "snapshot" | "backup">
+    & Pick<Services, "commit" | "commands" | "linearizablePosition" | "snapshot" | "backup" | "inventory">
     & Partial<Pick<Services, "supports" | "rangeSizes" | "restoreGate" | "forRestore">>
     & Partial<Pick<Services, "context" | "clientOrder">>;
   /** The furthest position that any replica of this node has applied. */

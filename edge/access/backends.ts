@@ -1,17 +1,27 @@
 /** This node's services as one caller gets them: administration is audited under its name, and results are filtered. */
+import type { Inventory } from "../../services/api.ts";
+import type { Services } from "../../services/services.ts";
 import type { AdminService, DescribedEvent } from "../admin/api.ts";
 import { audited, auditedRequest } from "../admin/audited.ts";
 import { auditedKv } from "../admin/audited_kv.ts";
 import { type AdminSources, localAdmin } from "../admin/local.ts";
 import { localPlacement } from "../admin/placement.ts";
+import { checkedInventory } from "../library/inventory.ts";
 import { type Caller, identityOf } from "./caller.ts";
-import { type Allows, visibleBlocked, visibleEvent, visibleLogs } from "./filters.ts";
+import {
+  type Allows,
+  logVisibility,
+  visibleBlocked,
+  visibleEvent,
+  visibleGoal,
+  visibleLogs,
+} from "./filters.ts";
 import type { Policy } from "./policy.ts";
 import type { Backend } from "./service.ts";
 
 /** Returns a function that caches the backend of each caller. */
 export function callerBackends(
-  data: Omit<Backend, "admin" | "place" | "locate">,
+  data: Omit<Backend, "admin" | "place" | "locate" | keyof Inventory> & Pick<Services, "inventory">,
   sources: AdminSources,
   policy: Policy,
 ): (caller: Caller) => Backend {
@@ -23,6 +33,7 @@ export function callerBackends(
     let admin: AdminService | undefined;
     return {
       ...data,
+      ...checkedInventory(() => data.inventory(logVisibility(allows))),
       kv: auditedKv(data.kv, () => sources.audit, identity),
       ...localPlacement(sources, identity),
       backup: (options) =>
@@ -36,7 +47,7 @@ export function callerBackends(
       // Most callers never use it.
       get admin(): AdminService {
         admin ??= audited(localAdmin(sources, identity), sources.audit, identity);
-        return isAdmin ? admin : withVisibleEvents(admin, allows);
+        return isAdmin ? admin : filtered(admin, allows);
       },
       ...!isAdmin && {
         logs: (options) => visibleLogs(allows, data.logs, options),
@@ -57,7 +68,7 @@ export function callerBackends(
   };
 }
 
-function withVisibleEvents(admin: AdminService, allows: Allows): AdminService {
+function filtered(admin: AdminService, allows: Allows): AdminService {
   async function* visible(events: AsyncIterable<DescribedEvent>): AsyncGenerator<DescribedEvent> {
     for await (const event of events) {
       const shown = visibleEvent(allows, event);
@@ -71,6 +82,10 @@ function withVisibleEvents(admin: AdminService, allows: Allows): AdminService {
       const all = page.events.flatMap((event) => visibleEvent(allows, event) ?? []);
       const events = all.slice(0, limit);
       return { events, next: events.length < all.length ? events.at(-1)!.id : page.next };
+    },
+    async unmet(options) {
+      const list = await admin.unmet(options);
+      return { ...list, unmet: list.unmet.map((goal) => visibleGoal(allows, goal)) };
     },
     followEvents: (options) => visible(admin.followEvents(options)),
   };

@@ -1,7 +1,10 @@
 /** Removes from lists and diagnostics the names of keys and logs that a caller must not learn. */
 import type { Blocked, LogInfo, LogsOptions } from "../../services/api.ts";
 import { parseCount } from "../../services/call/parse.ts";
+import type { LogVisibility } from "../../services/dispatch/inventory/inventory.ts";
+import type { UnmetGoal } from "../admin/api.ts";
 import { describe, type NodeEvent } from "../health/event.ts";
+import { anonymousQueueTexts } from "../health/queue_goals.ts";
 import type { Need } from "./needs.ts";
 
 export type Allows = (need: Need) => boolean;
@@ -28,6 +31,21 @@ export async function visibleLogs(
     if (page.length < pageLogs || visible.length >= limit) return visible.slice(0, limit);
     next = { ...options, cursor: page.at(-1)!.name };
   }
+}
+
+export function logVisibility(allows: Allows): LogVisibility {
+  return {
+    reads: (name) => allows({ resource: "log", right: "read", name }),
+    // No log has this name, so only a grant on a prefix matches it.
+    covers: (prefix) =>
+      seesLog(allows, `${prefix}\0`) || allows({ resource: "log", right: "append", name: `${prefix}\0` }),
+  };
+}
+
+export function visibleGoal(allows: Allows, goal: UnmetGoal): UnmetGoal {
+  const { subject = "", next: _, ...rest } = goal;
+  const text = anonymousQueueTexts[goal.kind];
+  return text === undefined || seesLog(allows, subject) ? goal : { ...rest, text };
 }
 
 /** The reported keys are not exact, so they are shown only to a caller that may read all keys. */

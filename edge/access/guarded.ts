@@ -1,6 +1,7 @@
 /** Builds a caller's `Service`, whose calls pass its pipeline. Its objects hold no reference that an adapter could reach. */
 import type { Consumer, Entry, Key, Kv, KvReadOptions, Log, PurgingKv } from "../../services/api.ts";
 import { withTrail } from "../../services/call/peers/trail.ts";
+import { headOf } from "../../services/dispatch/inventory/matches.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { parseConsumer, parseLogName } from "../../services/log/names.ts";
 import { carillonOperations, InvokedTxn } from "../../services/operations/carillon.ts";
@@ -27,7 +28,9 @@ import {
   toBackUp,
   toIdentify,
   toInspectAccess,
+  toListQueues,
   toLocate,
+  toMeasure,
   toObserve,
   toPlace,
   toReadCommands,
@@ -155,6 +158,18 @@ export class GuardedService implements Service {
       [],
       (backend) => backend.linearizablePosition(...args),
     );
+  }
+
+  usage(...args: ArgsOf<Service, "usage">): ResultOf<Service, "usage"> {
+    return this.#pipeline.call(() => toMeasure(args[0]), [], (backend) => backend.usage(...args));
+  }
+
+  largest(...args: ArgsOf<Service, "largest">): ResultOf<Service, "largest"> {
+    return this.#pipeline.call(() => toMeasure(headOf(args[0])), [], (backend) => backend.largest(...args));
+  }
+
+  queues(...args: ArgsOf<Service, "queues">): ResultOf<Service, "queues"> {
+    return this.#pipeline.call(() => toListQueues, [], (backend) => backend.queues(...args));
   }
 
   place(...args: ArgsOf<Service, "place">): ResultOf<Service, "place"> {

@@ -110,6 +110,12 @@ export function toReadRanges(ranges: readonly KeyRange[]): Intent {
   return { needs: ranges.map((range) => keysNeed(range, false)), kind: "read" };
 }
 
+export function toMeasure(prefix: string): Intent {
+  return toReadRanges([parseRange({ prefix }, anyLength)]);
+}
+
+export const toListQueues: Intent = { needs: [{ resource: "catalog", right: "read" }], kind: "read" };
+
 export function toPlace(prefix: string): Intent {
   const { from, to } = parseRange({ prefix }, anyLength);
   return { needs: [{ resource: "keys", right: "place", from, to }], kind: "write", waits: true };

@@ -1,5 +1,5 @@
 /** The one interface that protocol adapters call. Every method is authorized and admitted before it runs. */
-import type { Carillon, Log, Placement, PurgingKv } from "../../services/api.ts";
+import type { Carillon, Extensions, Log, PurgingKv } from "../../services/api.ts";
 import type { BackupOptions } from "../../services/backup/backup.ts";
 import type { Services } from "../../services/services.ts";
 import type { UpdatingTxn } from "../../services/txn/steps.ts";
@@ -23,7 +23,7 @@ export interface Service extends ServiceCalls {
 export interface ServiceCalls
   extends
     Pick<Carillon, "logs" | "append" | "multicast" | "deliveries" | "status">,
-    Placement,
+    Extensions,
     Pick<Services, "commands" | "linearizablePosition" | "snapshot"> {
   backup(options?: BackupOptions): Promise<BackupFile>;
   /** This node's figures, for metrics. */

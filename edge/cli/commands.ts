@@ -16,6 +16,7 @@ import { shellCommands } from "./commands/shell.ts";
 import { tokenCommands } from "./commands/tokens.ts";
 import { txnCommands } from "./commands/txn.ts";
 import { upgradeCommands } from "./commands/upgrade.ts";
+import { usageCommands } from "./commands/usage.ts";
 
 export const commands: readonly Command[] = [
   ...nodeCommands,
@@ -29,6 +30,7 @@ export const commands: readonly Command[] = [
   ...txnCommands,
   ...backupCommands,
   ...inspectCommands,
+  ...usageCommands,
   ...clusterCommands,
   ...placementCommands,
   ...upgradeCommands,

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { extended } from "../../core/reasons.ts";
 import type { Value } from "../../services/api.ts";
-import type { Placement } from "../../services/api.ts";
+import type { Extensions } from "../../services/api.ts";
 import type { Admin, CarillonWithAdmin, ClusterConfig } from "../admin/api.ts";
 import { fewRanges, isAbridged } from "../cluster/document/range_lists.ts";
 import { isLoopback } from "../config/read.ts";
@@ -46,7 +46,7 @@ export function tokenOf(call: Call): string | undefined {
 /** Gives `work` a client, and closes the client afterwards, also after an error. */
 export async function withNode<T>(
   call: Call,
-  work: (carillon: CarillonWithAdmin & Placement) => Promise<T>,
+  work: (carillon: CarillonWithAdmin & Extensions) => Promise<T>,
   urls: readonly string[] = urlsOf(call),
   headers?: Outgoing["headers"],
 ): Promise<T> {
@@ -88,7 +88,7 @@ export async function wholeConfig(call: Call, admin: Admin, config: ClusterConfi
 /** Like `withNode`, with a client that may use data that is closed for a restore. */
 export function withRestoringNode<T>(
   call: Call,
-  work: (carillon: CarillonWithAdmin & Placement) => Promise<T>,
+  work: (carillon: CarillonWithAdmin & Extensions) => Promise<T>,
 ): Promise<T> {
   return withNode(call, work, urlsOf(call), { [restoreHeader]: "1" });
 }

@@ -25,12 +25,14 @@ import { issuerFindings, issuersIn } from "./doctor/issuers.ts";
 import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
 import { memoryFindings } from "./doctor/memory.ts";
 import { causesFirst, outageFindings, renewal, withLinksFolded } from "./doctor/outages.ts";
+import { queueFindings } from "./doctor/queues.ts";
 import { regionFindings } from "./doctor/regions.ts";
 import { restoringFindings } from "./doctor/restoring.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
 import { deploymentOf, setupIn } from "./doctor/setup.ts";
 import { shardFindings } from "./doctor/shards.ts";
 import { statesIn } from "./doctor/states.ts";
+import { tenantFindings } from "./doctor/tenants.ts";
 import { timeFindings } from "./doctor/time.ts";
 import { inferredList, unmetFindings } from "./doctor/unmet.ts";
 import { sampledTimes, writerFindings } from "./doctor/writers.ts";
@@ -63,12 +65,13 @@ export async function doctor(call: Call): Promise<number> {
     }),
   );
   const urlFlag = ` --url ${quoted(urlsOf(call)[0])}`;
-  const [reports, checked, storage, balance, listed] = await Promise.all([
+  const [reports, checked, storage, balance, listed, queues] = await Promise.all([
     examined,
     cluster === null ? [] : withNode(call, ({ admin }) => checkFindings(admin, urlFlag)),
     storageFindings(call, { ...status, nodes: members }, urlFlag),
     cluster === null ? [] : withNode(call, ({ admin }) => balanceOf(call, admin, cluster)),
     withNode(call, ({ admin }) => unmetAt(admin)),
+    withNode(call, queueFindings),
   ]);
   const goals = listed ?? inferredList(cluster, reports);
   const evidence = cluster && await evidenceOf(call, cluster, status, reports);
@@ -82,6 +85,8 @@ export async function doctor(call: Call): Promise<number> {
     ...checked,
     ...timeFindings(reports),
     ...memoryFindings(reports),
+    ...await withNode(call, (carillon) => tenantFindings(carillon, reports, urlFlag)),
+    ...queues,
     ...historyFindings(reports),
     ...exposureFindings(reports),
     ...issuerFindings(reports),

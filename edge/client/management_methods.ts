@@ -1,11 +1,10 @@
-/** The methods of `admin`, and `place` and `locate`, which exist before their code is loaded. */
-import type { Placement } from "../../services/api.ts";
-import type { Admin, AdminOptions } from "../admin/api.ts";
+/** The methods of `admin` and of `Extensions`, which exist before their code is loaded. */
+import type { AdminOptions } from "../admin/api.ts";
 import { copyOfData } from "../library/copies.ts";
+import type { Management } from "./management.ts";
 import type { Parts } from "./parts.ts";
 import type { Transport } from "./transport.ts";
 
-type Management = Admin & Placement;
 type Method = keyof Management;
 
 export function managementMethods(transport: Transport, { management }: Parts): Management {
@@ -74,6 +73,9 @@ export function managementMethods(transport: Transport, { management }: Parts): 
     readiness: call,
     metrics: call,
     backup: stream,
+    prefixUsage: call,
+    largest: call,
+    queues: call,
     place: call,
     locate: call,
   };

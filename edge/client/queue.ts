@@ -189,6 +189,8 @@ export function consumerOf(document: Document): ConsumerInfo {
     done: numberOf(document, "done"),
     retried: numberOf(document, "retried"),
     failed: numberOf(document, "failed"),
+    ...maybeNumber(document, "deadLetters"),
+    ...maybeNumber(document, "oldestDueMs"),
     needed: numberOf(document, "needed"),
     position: textOf(document, "position"),
   };

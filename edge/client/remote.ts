@@ -11,9 +11,9 @@ import type {
   Carillon,
   ClusterStatus,
   DeliveryEvent,
+  Extensions,
   IdempotentOptions,
   Multicasted,
-  Placement,
   Value,
 } from "../../services/api.ts";
 import { checkDuration } from "../../services/call/duration.ts";
@@ -109,7 +109,7 @@ export function connectWith(
   options: ClientOptions = {},
   pass?: Pass,
   path: Path = {},
-): CarillonWithAdmin & Placement {
+): CarillonWithAdmin & Extensions {
   const bases = (typeof urls === "string" ? [urls] : urls).map(baseOf);
   if (bases.length === 0) throw new CarillonError("config", "Cannot connect: no URL is given");
   if (options.ca !== undefined) {
@@ -135,10 +135,13 @@ export function connectWith(
   });
 }
 
-class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placement {
+class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extensions {
   readonly admin: Admin;
-  readonly place: Placement["place"];
-  readonly locate: Placement["locate"];
+  readonly usage: Extensions["usage"];
+  readonly largest: Extensions["largest"];
+  readonly queues: Extensions["queues"];
+  readonly place: Extensions["place"];
+  readonly locate: Extensions["locate"];
   readonly #transport: Transport;
   readonly #onClose: (() => Promise<void>) | undefined;
   #closing: Promise<void> | null = null;
@@ -182,8 +185,11 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Placem
     };
     super(calls, path.platform, "client");
     this.#transport = transport;
-    const { place, locate, ...admin } = managementMethods(transport, parts);
+    const { place, locate, prefixUsage, largest, queues, ...admin } = managementMethods(transport, parts);
     this.admin = admin;
+    this.usage = prefixUsage;
+    this.largest = largest;
+    this.queues = queues;
     this.place = place;
     this.locate = locate;
     this.#onClose = onClose;

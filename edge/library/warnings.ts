@@ -40,13 +40,16 @@ const transact: Signature = { label: "transact", method: "transact", parameters:
 const commit: Signature = { ...carillonOperations.commit, label: "txn.commit", parameters: [] };
 
 export function checked(
-  carillon: CarillonWithAdmin & api.Placement,
-): CarillonWithAdmin & api.Placement & api.Purging {
+  carillon: CarillonWithAdmin & api.Extensions,
+): CarillonWithAdmin & api.Extensions & api.Purging {
   const checker = new Checker(carillon, null);
   return {
     ...checkedSession(carillon),
     session: (token) => checkedSession(carillon.session(token)),
     deliveries: (...args) => checker.invoke(carillonOperations.deliveries, args),
+    usage: (...args) => carillon.usage(...args),
+    largest: (...args) => carillon.largest(...args),
+    queues: (...args) => carillon.queues(...args),
     status: (...args) => checkedCall(carillon, status, args),
     place: (...args) => carillon.place(...args),
     locate: (...args) => carillon.locate(...args),

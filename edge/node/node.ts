@@ -1,7 +1,7 @@
 /** A complete node in this process: starts its components, serves clients, and shuts down in the right order. */
 import { CarillonError } from "../../core/errors.ts";
 import { metaId } from "../../core/topology.ts";
-import type { Carillon, ClusterStatus, DeliveryEvent, Placement } from "../../services/api.ts";
+import type { Carillon, ClusterStatus, DeliveryEvent, Extensions, Placement } from "../../services/api.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import type { Services } from "../../services/services.ts";
 import { Access, type AccessOptions } from "../access/access.ts";
@@ -23,6 +23,7 @@ import { clusterMs, type NodeHealth } from "../health/health.ts";
 import { Observer } from "../health/observer.ts";
 import { clusterStatus, nameOf, notReady, type NotReadySources } from "../health/status.ts";
 import { embeddedAdmin } from "../library/embedded_admin.ts";
+import { checkedInventory } from "../library/inventory.ts";
 import { checkedPlacement } from "../library/placement.ts";
 import { TrackedSession } from "../library/sessions.ts";
 import { keyText } from "../network/link/keys/key.ts";
@@ -74,7 +75,7 @@ export interface Parts extends ResolvedOptions {
   readonly balance?: Internals["balance"];
 }
 
-export class LocalNode implements LocalCarillon, Placement {
+export class LocalNode implements LocalCarillon, Extensions {
   readonly #options: NodeOptions;
   readonly #resolved: Parts;
   readonly #clock: Runtime["clock"];
@@ -289,6 +290,10 @@ export class LocalNode implements LocalCarillon, Placement {
     );
   }
 
+  readonly #inventory = checkedInventory(() => this.#services.inventory());
+  readonly usage: Extensions["usage"] = this.#inventory.usage;
+  readonly largest: Extensions["largest"] = this.#inventory.largest;
+  readonly queues: Extensions["queues"] = this.#inventory.queues;
   readonly place: Placement["place"] = (...args) => this.#placement.place(...args);
   readonly locate: Placement["locate"] = (...args) => this.#placement.locate(...args);
 

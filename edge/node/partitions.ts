@@ -210,11 +210,15 @@ export class PartitionWatch {
   /** A replica that is cut off or replays may have a command and lack its result. */
   #isCurrent(home: GroupId): boolean {
     const { context, view } = this.#options;
-    this.#current ??= new Set(
-      view().groups.filter(({ group, coordinator, toReplay, behind }) =>
-        coordinator !== 0 && toReplay === 0 && (behind?.ms ?? 0) < timeoutMs && context.peers.serves(group)
-      ).map(({ group }) => group),
-    );
-    return this.#current.has(home);
+    return (this.#current ??= currentGroups(context, view())).has(home);
   }
+}
+
+/** The groups whose replicas at this node keep up. */
+export function currentGroups({ peers }: Context, { groups }: NodeView): ReadonlySet<GroupId> {
+  return new Set(
+    groups.filter(({ group, coordinator, toReplay, behind }) =>
+      coordinator !== 0 && toReplay === 0 && (behind?.ms ?? 0) < timeoutMs && peers.serves(group)
+    ).map(({ group }) => group),
+  );
 }

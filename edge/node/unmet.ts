@@ -18,6 +18,7 @@ import { nameOf } from "../health/status.ts";
 import type { Logs } from "../state_machine/api.ts";
 import { failureLog } from "../util/failure_log.ts";
 import { PartitionWatch } from "./partitions.ts";
+import { QueueWatch } from "./queue_watch.ts";
 
 export interface UnmetOptions {
   readonly context: Context;
@@ -51,6 +52,7 @@ export class Unmet {
   readonly #setOwn = this.#reported.reporter();
   readonly moves: FailingMoves = new FailingMoves(this.#mono);
   readonly #partitions: PartitionWatch;
+  readonly #queues: QueueWatch;
   readonly #onFailure: (error: unknown) => void;
   #sampledAt: Millis = -Infinity;
   /** A configuration that had no unmet goals while all nodes were up. */
@@ -60,6 +62,7 @@ export class Unmet {
     this.#options = options;
     this.#onFailure = failureLog(options.log, "Cannot list the unmet goals");
     this.#partitions = new PartitionWatch({ ...options, onFailure: this.#onFailure });
+    this.#queues = new QueueWatch(options.context);
     lists.set(options.context.replicas, this);
   }
 
@@ -128,13 +131,14 @@ export class Unmet {
   #sample(isAsked: boolean): void {
     const { context: { orderer: { topology, self }, upgraded: { held } }, erasure } = this.#options;
     const name = nameOf(topology.nodes)(self);
+    const [document, view] = [this.#options.document(), this.#options.view()];
     this.#setOwn([
       ...held === null ? [] : [heldUpgrade(held)],
       ...overdueErasure(name, erasure()),
       ...this.moves.goals(name),
       ...this.#partitions.goals(),
+      ...this.#queues.pass(view),
     ]);
-    const [document, view] = [this.#options.document(), this.#options.view()];
     const areAllUp = silentIn(view).length === 0 && !("sick" in view);
     // Deriving runs the planner for every shard, which an idle node should not do.
     if (!isAsked && areAllUp && document === this.#settled) return;

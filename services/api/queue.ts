@@ -120,6 +120,10 @@ export interface ConsumerInfo {
   readonly retried: number;
   /** The number of records moved to the dead-letter log. */
   readonly failed: number;
+  /** How many of those are neither replayed, discarded nor trimmed. Older nodes omit it. */
+  readonly deadLetters?: number;
+  /** For how long the oldest job that a worker could take has been due. Absent if there is none, and from older nodes. */
+  readonly oldestDueMs?: number;
   /** The offset of the oldest unfinished record. Retention deletes nothing from this offset on. */
   readonly needed: number;
   readonly position: Version;

@@ -1,5 +1,4 @@
 /** Commands that use logs as work queues. */
-import type { ConsumerInfo } from "../../../services/api.ts";
 import { retentionText } from "../../../services/log/amounts.ts";
 import type { Command } from "../command.ts";
 import { onNode } from "../data/on_node.ts";
@@ -85,15 +84,12 @@ export const queueCommands: readonly Command[] = [
   },
   {
     words: ["queue", "ls"],
-    summary: "list the consumers of a log with their waiting, leased and failed records",
-    operands: [log],
-    examples: ["queue ls jobs"],
-    ...onNode(async ({ carillon, operands: [name], options, output }) => {
-      const consumers = await carillon.log(name).consumers(options);
-      // Scripts read the columns by position, so only a terminal gets the extra one.
-      if (!output.human) await output.list(consumers, headings, row);
-      else await output.list(consumers, [...headings, "DELAYED"], (one) => [...row(one), one.delayed]);
-    }),
+    summary: "list the consumers of all queues or of one, with their jobs and dead letters",
+    operands: [{ ...log, optional: true }],
+    flags: [{ name: "prefix", value: "PREFIX", help: "only the logs that begin with this" }],
+    client: true,
+    examples: ["queue ls", "queue ls jobs"],
+    run: async (call) => (await import("../data/inventory.ts")).listQueues(call),
   },
   {
     words: ["queue", "seek"],
@@ -121,9 +117,3 @@ export const queueCommands: readonly Command[] = [
     }),
   },
 ];
-
-const headings = ["CONSUMER", "WAITING", "LEASED", "DONE", "RETRIED", "FAILED", "NEEDS FROM"];
-
-function row({ name, waiting, leased, done, retried, failed, needed }: ConsumerInfo): (string | number)[] {
-  return [name, waiting, leased, done, retried, failed, needed];
-}

@@ -267,11 +267,25 @@ export function alertsOf(job: string): readonly Alert[] {
       "Reduce the load or add nodes.",
     ),
     warning(
+      "JobsOverdue",
+      unmet("jobs-overdue", 900),
+      "1m",
+      "A job has been due for 15 minutes",
+      "Run carillon doctor, which names the queue. Start or add workers.",
+    ),
+    warning(
+      "DeadLetters",
+      unmet("dead-letters", 0),
+      "1m",
+      "A queue has dead letters",
+      "Run carillon doctor, which names the queue. Replay or discard them with carillon queue replay.",
+    ),
+    warning(
       "QueueGrowing",
       "max by (job, group) (deriv(carillon_queue_unfinished[15m])) > 0 and max by (job, group) (carillon_queue_unfinished) > 1000",
       "30m",
       `Unfinished records keep accumulating in group ${group}`,
-      "Run carillon queue ls LOG. Add workers, or remove the consumer with carillon queue forget.",
+      "Run carillon queue ls. Add workers, or remove the consumer with carillon queue forget.",
     ),
     warning(
       "HistoryCutShort",

@@ -17,7 +17,7 @@ const timeoutMs = 2_000;
 const namesMax = 5;
 const logsMax = 10_000;
 /** As in the alert for a filling disk. */
-const freeShareMin = 0.2;
+export const freeShareMin = 0.2;
 const unscrapedSecondsMax = 300;
 
 interface NodeCheck {

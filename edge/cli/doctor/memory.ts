@@ -6,7 +6,7 @@ import { bytesText } from "../../util/units.ts";
 import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";
 
 /** State above this fraction of its limit needs attention. */
-const nearlyFull = 0.8;
+export const nearlyFull = 0.8;
 
 export function memoryFindings(reports: readonly Pick<Report, "name" | "memory">[]): Finding[] {
   const known = reports.flatMap(({ name, memory }) => memory === undefined ? [] : [{ name, ...memory }]);

@@ -17,6 +17,8 @@ const topics: Readonly<Record<string, string>> = {
   "move-failing": "keys",
   "upgrade-held": "upgrade",
   "erasure-overdue": "erasure",
+  "jobs-overdue": "queues",
+  "dead-letters": "queues",
   "partition-stalled": "state machine",
   "partition-diverged": "state machine",
   "snapshots-failing": "state machine",

@@ -1,4 +1,4 @@
-/** The activity view: transactions, locks and queues, as far as the token may see them. */
+/** The activity view: transactions, locks, queues and usage, as far as the token may see them. */
 import type { JSX } from "preact";
 import type { Cluster } from "../api/cluster.ts";
 import { orderPath } from "../api/order.ts";
@@ -6,23 +6,28 @@ import { usePermissions } from "../api/rights.ts";
 import { Curl } from "../parts/curl.tsx";
 import { tabIn, Tabs } from "../parts/tabs.tsx";
 import { Locks, scanPath } from "./locks.tsx";
-import { Queues } from "./queues.tsx";
+import { Queues, queuesPath } from "./queues.tsx";
 import { Transactions } from "./transactions.tsx";
+import { usagePath, UsageTable } from "./usage.tsx";
 
 const transactions = { name: "transactions", title: "Transactions", hint: "key or log" };
 const locks = { name: "locks", title: "Locks", hint: "prefix" };
-const queues = { name: "queues", title: "Queues", hint: "log name" };
+const queues = { name: "queues", title: "Queues", hint: "prefix" };
+const usage = { name: "usage", title: "Usage", hint: "prefix or pattern" };
 
 export function Activity(
   { cluster, of }: { readonly cluster: Cluster; readonly of: URLSearchParams },
 ): JSX.Element {
   const permissions = usePermissions();
   const { isAdmin, observes, listsLogs, homePrefix } = permissions;
-  const tabs = [observes && transactions, homePrefix !== null && locks, listsLogs && queues].filter((tab) =>
-    tab !== false
-  );
+  const tabs = [
+    observes && transactions,
+    homePrefix !== null && locks,
+    listsLogs && queues,
+    homePrefix !== null && usage,
+  ].filter((tab) => tab !== false);
   const open = tabIn(of, tabs);
-  const filter = of.get("filter") ?? (open === locks ? homePrefix! : "");
+  const filter = of.get("filter") ?? (open === locks || open === usage ? homePrefix! : "");
   const { status, scope } = cluster;
   const start = of.get("start");
   return (
@@ -33,13 +38,20 @@ export function Activity(
         {open === locks && (
           <Locks key={scanPath(filter, start)} cluster={cluster} prefix={filter} start={start} />
         )}
-        {open === queues && <Queues filter={filter} />}
+        {open === queues && <Queues prefix={filter} start={start} />}
+        {open === usage && <UsageTable filter={filter} />}
       </section>
       {open === transactions && isAdmin && status !== null
         ? <Curl command="-N" path={orderPath(scope.groups.map(({ name }) => name), status.merge)} />
         : (
           <Curl
-            path={open === locks ? scanPath(filter, start) : open === queues ? "/v1/logs" : "/v1/cluster"}
+            path={open === locks
+              ? scanPath(filter, start)
+              : open === queues
+              ? queuesPath(filter, start)
+              : open === usage
+              ? usagePath(filter)
+              : "/v1/cluster"}
           />
         )}
     </main>

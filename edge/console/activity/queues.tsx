@@ -1,77 +1,52 @@
-/** The consumers of all logs. Each log must be asked, so the number of logs is bounded. */
+/** The consumers of all logs, one page at a time. */
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
-import type { ConsumerInfo } from "../../../services/api.ts";
-import { pause } from "../api/follow.ts";
-import { useLive, usePoll } from "../api/live.ts";
-import { asProblem, type Problem, requestJson } from "../api/request.ts";
-import { usePermissions } from "../api/rights.ts";
-import { consumersPath, counts } from "../data/consumers.tsx";
-import { type Log, logsMax, logsPath } from "../data/logs.tsx";
+import type { QueuePage } from "../../../services/api.ts";
+import { usePoll } from "../api/live.ts";
+import { consumerCells, consumerHeadings } from "../data/consumers.tsx";
 import { addressOf } from "../parts/route.ts";
 import { Empty, ProblemAlert } from "../parts/states.tsx";
 import { Table } from "../parts/table.tsx";
 
-const askedMax = 100;
-const listMs = 10_000;
-/** The pause between two rounds, and the pause that each request adds. */
-const pollMs = 1_500;
-const requestMs = 100;
-/** Logs without consumers are asked in one of this many rounds. */
-const rounds = 5;
+const pollMs = 3_000;
 
-export function Queues({ filter }: { readonly filter: string }): JSX.Element {
-  const permissions = usePermissions();
-  const { value, problem } = usePoll<{ logs: Log[] }>(logsPath, listMs);
-  const matching = value?.logs.filter(({ name }) => name.includes(filter) && permissions.onLog(name, "read"));
-  const logs = matching?.slice(0, askedMax) ?? [];
-  const [known, show] = useState<ReadonlyMap<string, readonly ConsumerInfo[] | Problem>>(new Map());
-  useLive(async (signal) => {
-    const plain = new Set<string>();
-    for (let round = 0; !signal.aborted; round++) {
-      const asked = logs.filter(({ name }) => round % rounds === 0 || !plain.has(name));
-      for (const { name } of asked) {
-        const result = await requestJson<{ consumers: ConsumerInfo[] }>(consumersPath(name), { signal })
-          .then(({ consumers }) => consumers, asProblem);
-        if (signal.aborted) return;
-        if (result instanceof Error || result.length === 0) plain.add(name);
-        else plain.delete(name);
-        show((before) => new Map(before).set(name, result));
-      }
-      await pause(pollMs + asked.length * requestMs, signal);
-    }
-  }, [JSON.stringify(logs.map(({ name }) => name))]);
-  if (matching === undefined) {
-    return problem === null ? <Empty>Loading…</Empty> : <ProblemAlert problem={problem} />;
-  }
-  const rows = logs.flatMap(({ name, group }) => {
-    const consumers = known.get(name) ?? [];
-    const link = <a href={addressOf("logs", { log: name })}>{name}</a>;
-    if (consumers instanceof Error) {
-      return [{
-        id: name,
-        isBroken: true,
-        cells: [link, group, consumers.message, ...counts.map(() => null)],
-      }];
-    }
-    return consumers.map((consumer) => ({
-      id: JSON.stringify([name, consumer.name]),
-      isBroken: false,
-      cells: [link, group, consumer.name, ...counts.map((count) => consumer[count].toLocaleString("en"))],
-    }));
-  });
+export function queuesPath(prefix: string, cursor: string | null): string {
+  return `/v1/queues?${new URLSearchParams({
+    limit: "100",
+    ...prefix && { prefix },
+    ...cursor && { cursor },
+  })}`;
+}
+
+export function Queues(
+  { prefix, start }: { readonly prefix: string; readonly start: string | null },
+): JSX.Element {
+  const { value, problem } = usePoll<QueuePage>(queuesPath(prefix, start), pollMs);
+  if (value === null) return problem === null ? <Empty>Loading…</Empty> : <ProblemAlert problem={problem} />;
+  const { consumers, cursor, unavailable } = value;
   return (
     <>
       <ProblemAlert problem={problem} />
+      {unavailable.length > 0 && <p class="broken">These groups did not respond: {unavailable.join(", ")}</p>}
       <Table
-        headings={["log", "group", "consumer", ...counts]}
-        rows={rows}
-        empty={logs.every(({ name }) => known.has(name)) ? "No log has a consumer." : "Loading…"}
+        headings={["log", "group", "consumer", ...consumerHeadings]}
+        rows={consumers.map((one) => ({
+          id: JSON.stringify([one.log, one.name]),
+          isBroken: Boolean(one.deadLetters),
+          cells: [
+            <a key="log" href={addressOf("logs", { log: one.log })}>{one.log}</a>,
+            one.group,
+            one.name,
+            ...consumerCells(one),
+          ],
+        }))}
+        empty={(start ?? cursor) === null ? "No log has a consumer." : "None of these logs has a consumer."}
       />
-      {matching.length > askedMax && (
-        <p class="hint">Searched {askedMax} of {matching.length} logs. Enter a name to search others.</p>
+      {cursor !== null && (
+        <p class="hint">
+          Searched up to {cursor}. Enter a prefix, or{" "}
+          <a href={addressOf("activity", { show: "queues", filter: prefix, start: cursor })}>continue</a>.
+        </p>
       )}
-      {value!.logs.length >= logsMax && <p class="hint">Only the first {logsMax} logs are listed.</p>}
     </>
   );
 }

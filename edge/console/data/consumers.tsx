@@ -1,11 +1,23 @@
 /** The progress of a log's consumers. Renders nothing if there are none. */
 import type { JSX } from "preact";
 import type { ConsumerInfo } from "../../../services/api.ts";
+import { span } from "../../util/units.ts";
 import { usePoll } from "../api/live.ts";
 
-export const counts = ["waiting", "delayed", "leased", "done", "retried", "failed"] as const;
+const counts = ["waiting", "delayed", "leased", "done", "retried", "failed"] as const;
 
-export function consumersPath(log: string): string {
+export const consumerHeadings: readonly string[] = [...counts, "oldest due", "dead letters"];
+
+export function consumerCells(consumer: ConsumerInfo): string[] {
+  const { oldestDueMs, deadLetters } = consumer;
+  return [
+    ...counts.map((count) => consumer[count].toLocaleString("en")),
+    oldestDueMs === undefined ? "–" : span(oldestDueMs),
+    deadLetters?.toLocaleString("en") ?? "–",
+  ];
+}
+
+function consumersPath(log: string): string {
   return `/v1/logs/${encodeURIComponent(log)}/consumers`;
 }
 
@@ -18,15 +30,14 @@ export function Consumers({ log }: { readonly log: string }): JSX.Element | null
       <thead>
         <tr>
           <th>consumer</th>
-          {counts.map((count) => <th key={count} class="number">{count}</th>)}
+          {consumerHeadings.map((heading) => <th key={heading} class="number">{heading}</th>)}
         </tr>
       </thead>
       <tbody>
         {value.consumers.map((consumer) => (
           <tr key={consumer.name}>
             <th>{consumer.name}</th>
-            {counts.map((count) => <td key={count} class="number">{consumer[count].toLocaleString("en")}
-            </td>)}
+            {consumerCells(consumer).map((cell, at) => <td key={at} class="number">{cell}</td>)}
           </tr>
         ))}
       </tbody>

@@ -10,6 +10,7 @@ import { docsRoutes } from "./routes/docs.ts";
 import { eventRoutes } from "./routes/event.ts";
 import { healthRoutes } from "./routes/health.ts";
 import { importRoutes } from "./routes/import.ts";
+import { queueListRoutes, usageRoutes } from "./routes/inventory.ts";
 import { kvRoutes } from "./routes/kv.ts";
 import { logRoutes } from "./routes/log.ts";
 import { messageRoutes } from "./routes/multicast.ts";
@@ -27,12 +28,13 @@ export const families: readonly Family[] = [
   { name: "Logs", description: "Logs and their records.", routes: logRoutes },
   { name: "Transactions", description: "Atomic operations on keys and logs.", routes: txnRoutes },
   { name: "Batches", description: "Independent calls in one request.", routes: batchRoutes },
-  { name: "Queues", description: "Logs as work queues.", routes: queueRoutes },
+  { name: "Queues", description: "Logs as work queues.", routes: { ...queueListRoutes, ...queueRoutes } },
   {
     name: "Messages",
     description: "Atomic multicast, and the total order of commands.",
     routes: messageRoutes,
   },
+  { name: "Usage", description: "What prefixes store.", routes: usageRoutes },
   { name: "Placement", description: "The home region of a prefix.", routes: placementRoutes },
   {
     name: "Cluster",

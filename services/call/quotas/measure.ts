@@ -20,7 +20,12 @@ export const keysPerStep = 8_192;
  * Counts in bounded steps, and a small prefix within this tick. Copies that a move has brought or left do not count.
  * `prefix` is a binary string. Throws as `Replicas.kv` does.
  */
-export async function measureUsage(context: Context, group: GroupId, prefix: string): Promise<Amounts> {
+export async function measureUsage(
+  context: Context,
+  group: GroupId,
+  prefix: string,
+  withLogs = true,
+): Promise<Amounts> {
   const { replicas, orderer } = context;
   const sum: Amounts = { keys: 0, bytes: 0, keyMemory: 0, logs: 0 };
   let [ranges, pausedAt] = [0, 0];
@@ -32,6 +37,7 @@ export async function measureUsage(context: Context, group: GroupId, prefix: str
       await nextTick(context);
     }
   }
+  if (!withLogs) return sum;
   let visited = 0;
   for (const log of replicas.catalog().machine.under(prefix)) {
     if (log.home === group) {

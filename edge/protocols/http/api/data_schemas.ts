@@ -58,9 +58,19 @@ const consumer = {
   done: count(),
   retried: count("The number of redeliveries."),
   failed: count("Records moved to the dead-letter log."),
+  "deadLetters?": count("Those that are neither replayed, discarded nor trimmed."),
+  "oldestDueMs?": count("For how long the oldest available job has been due."),
   needed: count("The offset of the oldest unfinished record."),
   position,
 };
+const amounts = {
+  keys: count(),
+  bytes: count("Of current entries and retained records."),
+  keyMemory: count("The estimated memory of keys, logs and queues, in bytes."),
+  logs: count(),
+  ranges: count("Placed key ranges."),
+};
+const unavailable = { ...nameList, description: "The groups that did not respond, and are left out." };
 const extent = { log: text(), first: count("The first new offset."), next: count("The offset after them.") };
 const message = { position, groups: nameList, ...payload };
 const caughtUp = object(
@@ -197,6 +207,25 @@ export const dataSchemas = {
   Deleted: object({ existed: boolean, position }),
   Consumer: object(consumer),
   ConsumerList: object({ consumers: list("Consumer") }),
+  QueuePage: object({
+    consumers: { type: "array", items: object({ ...consumer, group: text() }) },
+    cursor: orNull(text("Null on the last page.")),
+    unavailable,
+  }),
+  MeasuredPrefix: object({
+    prefix: text(),
+    ...amounts,
+    regions: { type: "array", items: object({ region: text(), ...amounts }) },
+    quota: orNull(object({
+      ...Object.fromEntries(Object.keys(amounts).map((name) => [`${name}?`, count()])),
+      "localLogs?": boolean,
+    }, "The limits in each region.")),
+    "omitsLogs?": {
+      ...boolean,
+      description: "No grant of the caller covers these logs, so they are not counted.",
+    },
+  }),
+  LargestPrefixes: object({ prefixes: list("MeasuredPrefix"), unavailable }),
   Job: object({
     id: text("Identifies this delivery of the record (a receipt handle)."),
     tries: count("Delivery attempts, including this one."),

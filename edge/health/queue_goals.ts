@@ -1,0 +1,49 @@
+/** When a consumer needs attention. */
+import type { Millis } from "../../core/ids.ts";
+import type { ConsumerInfo } from "../../services/api.ts";
+import { quoted } from "../cluster/document/refusals.ts";
+import type { UnmetReason } from "../cluster/document/unmet.ts";
+import { count } from "../util/units.ts";
+
+/** Longer than a restart of the workers. */
+export const overdueMs: Millis = 5 * 60_000;
+
+/** The kinds, each with its text for a caller that may not learn the names. */
+export const anonymousQueueTexts: Readonly<Record<string, string>> = {
+  "jobs-overdue": "a consumer of a queue has a due job that no worker has taken",
+  "dead-letters": "a consumer of a queue has dead letters",
+};
+
+export function queueGoals(
+  { log, name, waiting, delayed, leased, oldestDueMs = 0, deadLetters = 0 }: ConsumerInfo,
+): UnmetReason[] {
+  const goals: UnmetReason[] = [];
+  if (oldestDueMs < overdueMs && deadLetters === 0) return goals;
+  const common = { subject: log, key: name, needsOperator: true };
+  const operands = (...names: string[]): string =>
+    (names.some((one) => one.startsWith("-")) ? "-- " : "") + names.map((one) => quoted(one)).join(" ");
+  if (oldestDueMs >= overdueMs) {
+    goals.push({
+      ...common,
+      kind: "jobs-overdue",
+      text: `consumer ${name} of queue ${log} has ${
+        count(waiting - delayed, "due job")
+      }, and no worker has taken the oldest`,
+      outlook: leased === 0
+        ? "no job is in progress, so start a worker or delete the consumer"
+        : "its workers do not keep up",
+      next: `carillon queue ls ${operands(log)}`,
+      ageMs: oldestDueMs,
+    });
+  }
+  if (deadLetters > 0) {
+    goals.push({
+      ...common,
+      kind: "dead-letters",
+      text: `consumer ${name} of queue ${log} has ${count(deadLetters, "dead letter")}`,
+      outlook: "they are not tried again unless you replay them",
+      next: `carillon queue replay ${operands(log, name)}`,
+    });
+  }
+  return goals;
+}

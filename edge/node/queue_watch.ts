@@ -1,0 +1,98 @@
+/** Finds the consumers with overdue jobs or dead letters among this node's replicas. It reads only memory, in bounded passes. */
+import type { GroupId } from "../../core/ids.ts";
+import type { NodeView } from "../../core/view.ts";
+import type { ConsumerInfo } from "../../services/api.ts";
+import type { Context } from "../../services/call/context.ts";
+import { plainName } from "../../services/machines/log/command.ts";
+import { logOfKey } from "../../services/machines/queue/state.ts";
+import { infoOf } from "../../services/queue/queue.ts";
+import type { UnmetReason } from "../cluster/document/unmet.ts";
+import { overdueMs, queueGoals } from "../health/queue_goals.ts";
+import { currentGroups } from "./partitions.ts";
+
+interface Address {
+  readonly home: GroupId;
+  /** See `consumerKey`. */
+  readonly key: string;
+}
+
+interface Examined extends Address {
+  readonly info: ConsumerInfo;
+}
+
+export interface QueueWatchLimits {
+  readonly consumersPerPass: number;
+  /** Of each kind, the worst are kept. */
+  readonly goalsMax: number;
+}
+
+const start: Address = { home: 0, key: "" };
+
+export class QueueWatch {
+  readonly #context: Context;
+  readonly #limits: QueueWatchLimits;
+  /** Examined in every pass, so that a goal ends when its cause does. */
+  #troubled: readonly Address[] = [];
+  /** Where the walk over all consumers continues. */
+  #cursor: Address = start;
+
+  constructor(context: Context, limits: QueueWatchLimits = { consumersPerPass: 2_000, goalsMax: 100 }) {
+    this.#context = context;
+    this.#limits = limits;
+  }
+
+  /** Returns the goals that this pass and earlier ones have found, and that are still unmet. */
+  pass(view: NodeView): UnmetReason[] {
+    const current = currentGroups(this.#context, view);
+    const examined = new Map<string, Examined>();
+    for (const { home, key } of [...this.#troubled, ...this.#walk(current)]) {
+      const info = current.has(home) ? this.#infoAt({ home, key }) : null;
+      if (info !== null) examined.set(key, { home, key, info });
+    }
+    const worst = (field: "oldestDueMs" | "deadLetters", min: number): Examined[] =>
+      [...examined.values()].filter(({ info }) => (info[field] ?? 0) >= min)
+        .sort((a, b) => b.info[field]! - a.info[field]!).slice(0, this.#limits.goalsMax);
+    const [overdue, failed] = [worst("oldestDueMs", overdueMs), worst("deadLetters", 1)];
+    this.#troubled = [...new Set([...overdue, ...failed])];
+    return [
+      ...overdue.flatMap(({ info }) => queueGoals({ ...info, deadLetters: 0 })),
+      ...failed.flatMap(({ info }) => queueGoals({ ...info, oldestDueMs: 0 })),
+    ];
+  }
+
+  *#walk(current: ReadonlySet<GroupId>): Generator<Address, void> {
+    const [{ replicas }, from] = [this.#context, this.#cursor];
+    let left = this.#limits.consumersPerPass;
+    for (
+      const home of [...current].filter((id) => id >= from.home && replicas.logs.has(id)).sort((a, b) =>
+        a - b
+      )
+    ) {
+      for (
+        const key of replicas.queues.get(home)!.machine.current.consumers.keys(
+          home === from.home ? from.key : "",
+        )
+      ) {
+        this.#cursor = { home, key };
+        if (left-- === 0) return;
+        yield this.#cursor;
+      }
+    }
+    this.#cursor = start;
+  }
+
+  /** Null if the consumer is gone, or another group serves its log. */
+  #infoAt({ home, key }: Address): ConsumerInfo | null {
+    const { replicas } = this.#context;
+    const [hosted, name] = [replicas.logs.get(home), logOfKey(key)];
+    const state = replicas.queues.get(home)?.machine.current.consumers.get(key);
+    if (state === undefined || hosted?.machine.refusal(name) !== null) return null;
+    return infoOf(
+      this.#context,
+      { name, home, ...hosted },
+      plainName(name),
+      key.slice(name.length + 1),
+      state,
+    );
+  }
+}
