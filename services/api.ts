@@ -7,6 +7,7 @@
  */
 import type { Outcome } from "../core/errors.ts";
 import type { CallOptions, IdempotentOptions, Value, Version } from "./api/common.ts";
+import type { PrefixErasing } from "./api/erase.ts";
 import type { Inventory } from "./api/inventory.ts";
 import type { Kv } from "./api/kv.ts";
 import type { Appended, Log, LogInfo, LogsOptions } from "./api/log.ts";
@@ -15,6 +16,7 @@ import type { NewTxn, Transaction } from "./api/txn.ts";
 import type { ClusterStatus } from "./api/status.ts";
 
 export type * from "./api/common.ts";
+export type * from "./api/erase.ts";
 export type * from "./api/inventory.ts";
 export type * from "./api/kv.ts";
 export type * from "./api/log.ts";
@@ -130,7 +132,7 @@ export interface Carillon extends AsyncDisposable {
 }
 
 /** What the handle that `open` returns adds to `Carillon`. It is apart, so that programs' own implementations of that stay valid. */
-export interface Extensions extends Placement, Inventory {}
+export interface Extensions extends Placement, Inventory, PrefixErasing {}
 
 /**
  * A handle whose reads have the consistency `session` by default: they reflect what the session has written and read, and

@@ -411,6 +411,7 @@ export function freesSpace(command: Uint8Array): boolean {
     return readTxn(reader)?.every(({ kind }) => storesNothing.has(kind)) ?? false;
   }
   if (service === header.kvService && command[reader.at] === kv.opReadLock) return true;
+  if (service === header.kvService && command[reader.at] === kv.opPurge) return true;
   if (service === header.kvService && command[reader.at] === opAnnounce) return true;
   if (service === header.kvService && endingMoves.has(reader.u8())) return true;
   if (service === header.logMoveService) return !copyingLogs.has(reader.u8());

@@ -4,6 +4,7 @@ import type { Services } from "../../services/services.ts";
 import type { AdminService, DescribedEvent } from "../admin/api.ts";
 import { audited, auditedRequest } from "../admin/audited.ts";
 import { auditedKv } from "../admin/audited_kv.ts";
+import { localErase } from "../admin/erase.ts";
 import { type AdminSources, localAdmin } from "../admin/local.ts";
 import { localPlacement } from "../admin/placement.ts";
 import { checkedInventory } from "../library/inventory.ts";
@@ -21,7 +22,7 @@ import type { Backend } from "./service.ts";
 
 /** Returns a function that caches the backend of each caller. */
 export function callerBackends(
-  data: Omit<Backend, "admin" | "place" | "locate" | keyof Inventory> & Pick<Services, "inventory">,
+  data: Omit<Backend, "admin" | "place" | "locate" | "erase" | keyof Inventory> & Pick<Services, "inventory">,
   sources: AdminSources,
   policy: Policy,
 ): (caller: Caller) => Backend {
@@ -36,6 +37,7 @@ export function callerBackends(
       ...checkedInventory(() => data.inventory(logVisibility(allows))),
       kv: auditedKv(data.kv, () => sources.audit, identity),
       ...localPlacement(sources, identity),
+      erase: localErase(sources, identity),
       backup: (options) =>
         sources.audit.record(
           auditedRequest(identity, "backup", "", {

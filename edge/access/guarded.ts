@@ -26,6 +26,7 @@ import {
   intentOf,
   toAdminister,
   toBackUp,
+  toErase,
   toIdentify,
   toInspectAccess,
   toListQueues,
@@ -175,6 +176,11 @@ export class GuardedService implements Service {
   place(...args: ArgsOf<Service, "place">): ResultOf<Service, "place"> {
     const run = (backend: Backend, given: readonly unknown[]) => backend.place(...given as typeof args);
     return this.#pipeline.call(() => toPlace(args[0]), args, run, 2);
+  }
+
+  erase(...args: ArgsOf<Service, "erase">): ResultOf<Service, "erase"> {
+    const run = (backend: Backend, given: readonly unknown[]) => backend.erase(...given as typeof args);
+    return this.#pipeline.call(() => toErase(args[0], args[1]?.unplace), args, run, 1);
   }
 
   locate(...args: ArgsOf<Service, "locate">): ResultOf<Service, "locate"> {

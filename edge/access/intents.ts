@@ -121,6 +121,11 @@ export function toPlace(prefix: string): Intent {
   return { needs: [{ resource: "keys", right: "place", from, to }], kind: "write", waits: true };
 }
 
+export function toErase(prefix: string, unplace = false): Intent {
+  const own: Need = { resource: "keys", right: "erase", ...parseRange({ prefix }, anyLength) };
+  return { needs: [own, ...unplace ? toPlace(prefix).needs : []], kind: "cleanup", waits: true };
+}
+
 export function toLocate(prefix: string): Intent {
   const { from, to } = parseRange({ prefix }, anyLength);
   return { needs: [{ resource: "keys", right: "locate", from, to }], kind: "read" };

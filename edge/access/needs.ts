@@ -10,7 +10,7 @@ export type Need =
   | {
     readonly resource: "keys";
     /** Every right on keys includes `locate`. */
-    readonly right: "read" | "write" | "purge" | "place" | "locate";
+    readonly right: "read" | "write" | "purge" | "erase" | "place" | "locate";
     readonly from: string;
     readonly to: string | null;
   }

@@ -20,6 +20,7 @@ export class Rights {
   readonly #readable: readonly KeyRange[];
   readonly #writable: readonly KeyRange[];
   readonly #purgeable: readonly KeyRange[];
+  readonly #erasable: readonly KeyRange[];
   readonly #placeable: readonly KeyRange[];
   readonly #locatable: readonly KeyRange[];
 
@@ -32,6 +33,7 @@ export class Rights {
     const onKeys = grants.filter((grant) => grant.kind === "keys");
     this.#locatable = rangesOf(onKeys);
     this.#purgeable = rangesOf(onKeys.filter(({ rights }) => rights.includes("purge")));
+    this.#erasable = rangesOf(onKeys.filter(({ rights }) => rights.includes("erase")));
     this.#placeable = rangesOf(onKeys.filter(({ rights }) => rights.includes("place")));
     this.#readable = rangesOf(
       onKeys.filter(({ rights }) => rights.includes("read") || rights.includes("write")),
@@ -54,6 +56,7 @@ export class Rights {
     switch (need.resource) {
       case "keys": {
         if (need.right === "purge") return covers(this.#purgeable, need);
+        if (need.right === "erase") return covers(this.#erasable, need);
         if (need.right === "place") return covers(this.#placeable, need);
         if (need.right === "locate") return covers(this.#locatable, need);
         const ranges = need.right === "write" ? this.#writable : this.#readable;

@@ -88,6 +88,11 @@ const newerFeatures = [{
   feature: "required claims",
   isUsedBy: (credential: Credential): boolean => formatOf([credential]) > 1,
 }, {
+  level: 5,
+  feature: "grants with the right erase",
+  isUsedBy: ({ grants }: Credential): boolean =>
+    grants.some(({ rights }) => rights.some((right) => right === "erase")),
+}, {
   // An earlier release would take `place` or `purge` for the right to read, and a placeholder for one prefix of all subjects.
   level: 4,
   feature: "the rights place and purge, and claims in grants,",

@@ -3,6 +3,7 @@ import type { Extensions } from "../../services/api.ts";
 import type { Admin } from "../admin/api.ts";
 import { validated } from "../library/validated_admin.ts";
 import { remoteAdmin } from "./admin.ts";
+import { remoteErase } from "./erase.ts";
 import { remoteInventory } from "./inventory.ts";
 import { remotePlacement } from "./placement.ts";
 import type { Transport } from "./transport.ts";
@@ -12,5 +13,11 @@ export type Management = Admin & Omit<Extensions, "usage"> & { readonly prefixUs
 
 export function managementOf(transport: Transport): Management {
   const { usage: prefixUsage, ...listings } = remoteInventory(transport);
-  return { ...validated(remoteAdmin(transport)), ...remotePlacement(transport), prefixUsage, ...listings };
+  return {
+    ...validated(remoteAdmin(transport)),
+    ...remotePlacement(transport),
+    erase: remoteErase(transport),
+    prefixUsage,
+    ...listings,
+  };
 }

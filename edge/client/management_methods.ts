@@ -78,6 +78,7 @@ export function managementMethods(transport: Transport, { management }: Parts): 
     queues: call,
     place: call,
     locate: call,
+    erase: call,
   };
   return Object.fromEntries(
     Object.entries(starts).map((

@@ -142,6 +142,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
   readonly queues: Extensions["queues"];
   readonly place: Extensions["place"];
   readonly locate: Extensions["locate"];
+  readonly erase: Extensions["erase"];
   readonly #transport: Transport;
   readonly #onClose: (() => Promise<void>) | undefined;
   #closing: Promise<void> | null = null;
@@ -185,13 +186,17 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin, Extens
     };
     super(calls, path.platform, "client");
     this.#transport = transport;
-    const { place, locate, prefixUsage, largest, queues, ...admin } = managementMethods(transport, parts);
+    const { place, locate, erase, prefixUsage, largest, queues, ...admin } = managementMethods(
+      transport,
+      parts,
+    );
     this.admin = admin;
     this.usage = prefixUsage;
     this.largest = largest;
     this.queues = queues;
     this.place = place;
     this.locate = locate;
+    this.erase = erase;
     this.#onClose = onClose;
   }
 

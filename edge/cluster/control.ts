@@ -32,6 +32,7 @@ import { formatInvitation } from "./document/invitation.ts";
 import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./document/refusals.ts";
 import { addGroups, type NamedGroup } from "./changes/spanning.ts";
 import { awaitedPolicies } from "./status/pending.ts";
+import type { Eraser } from "./erase/eraser.ts";
 import type { PrefixPlacer } from "./controllers/prefix_placer.ts";
 import { prefixRange } from "./document/prefixes.ts";
 import type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval } from "./regions/arguments.ts";
@@ -99,6 +100,7 @@ export interface ControlOptions {
   /** The groups that have some of these logs. If absent, there are no logs. */
   readonly homesOf?: (selection: LogSelection) => Promise<readonly GroupId[]>;
   readonly placer?: PrefixPlacer | undefined;
+  readonly eraser?: Eraser | undefined;
   readonly restores: RestoreSteps;
   readonly announceRestore?: (options: CallOptions, replaces: boolean) => Promise<boolean>;
   readonly finishUpgrade?: (lost: readonly string[], options: CallOptions) => Promise<number>;
@@ -139,6 +141,10 @@ export class ClusterControl {
   /** Undefined if the cluster has no configuration group. */
   get placer(): PrefixPlacer | undefined {
     return this.#options.placer;
+  }
+
+  get eraser(): Eraser | undefined {
+    return this.#options.eraser;
   }
 
   /** Whether an operator has drained this node. */

@@ -53,6 +53,7 @@ export function checked(
     status: (...args) => checkedCall(carillon, status, args),
     place: (...args) => carillon.place(...args),
     locate: (...args) => carillon.locate(...args),
+    erase: (...args) => carillon.erase(...args),
     admin: checkedAdmin(carillon.admin),
     fetch: carillon.fetch,
     close: () => carillon.close(),

@@ -22,6 +22,7 @@ import { announcementOf } from "../cluster/recovery/losses.ts";
 import { advanceJobs } from "../cluster/changes/move_jobs.ts";
 import { withNewGroups } from "../cluster/changes/new_groups.ts";
 import { silentIn } from "../cluster/document/placement.ts";
+import { Eraser } from "../cluster/erase/eraser.ts";
 import { LossChecker } from "../cluster/controllers/loss_checker.ts";
 import { PrefixPlacer } from "../cluster/controllers/prefix_placer.ts";
 import type { Stored } from "../cluster/document/range_layers.ts";
@@ -242,6 +243,13 @@ export class ClusterAgent {
         }),
       homesOf,
       placer: this.#placer,
+      eraser: this.#placer && new Eraser(kv!, {
+        services,
+        configStore: this.#configStore!,
+        placer: this.#placer,
+        report: this.unmet.reporter(),
+        log,
+      }),
       newToken: () => {
         const validMs = inviteMs - Math.round(node.orderer.timekeeping.times().error / 1_000);
         const { token, listing } = newToken(runtime, runtime.clock.unixMs() + validMs);
@@ -269,6 +277,12 @@ export class ClusterAgent {
     this.#reconciler?.wake();
   }
 
+  /** Call this often. */
+  poll(): void {
+    this.unmet.poll();
+    this.control.eraser?.poll();
+  }
+
   async close(): Promise<void> {
     this.health.close();
     this.unmet.close();
@@ -276,6 +290,7 @@ export class ClusterAgent {
     this.#reconciler?.close();
     this.balancing?.close();
     this.#lossChecker?.close();
+    this.control.eraser?.close();
     this.#placer?.close();
     this.#diskRegistry?.close();
     await this.#configStore?.close();

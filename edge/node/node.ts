@@ -1,7 +1,7 @@
 /** A complete node in this process: starts its components, serves clients, and shuts down in the right order. */
 import { CarillonError } from "../../core/errors.ts";
 import { metaId } from "../../core/topology.ts";
-import type { Carillon, ClusterStatus, DeliveryEvent, Extensions, Placement } from "../../services/api.ts";
+import type { Carillon, ClusterStatus, DeliveryEvent, Extensions } from "../../services/api.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import type { Services } from "../../services/services.ts";
 import { Access, type AccessOptions } from "../access/access.ts";
@@ -13,7 +13,6 @@ import type { Admin } from "../admin/api.ts";
 import { audited } from "../admin/audited.ts";
 import { localAdmin } from "../admin/local.ts";
 import { auditedKv } from "../admin/audited_kv.ts";
-import { localPlacement } from "../admin/placement.ts";
 import { inProcessAdmin } from "../client/admin.ts";
 import type { ClusterDocument } from "../cluster/document/document.ts";
 import { formatAddress, isLoopback } from "../config/read.ts";
@@ -24,7 +23,6 @@ import { Observer } from "../health/observer.ts";
 import { clusterStatus, nameOf, notReady, type NotReadySources } from "../health/status.ts";
 import { embeddedAdmin } from "../library/embedded_admin.ts";
 import { checkedInventory } from "../library/inventory.ts";
-import { checkedPlacement } from "../library/placement.ts";
 import { TrackedSession } from "../library/sessions.ts";
 import { keyText } from "../network/link/keys/key.ts";
 import { type App, createApp } from "../protocols/http/app.ts";
@@ -54,6 +52,7 @@ import { NodeSecurity } from "./security.ts";
 import type { ServedCertificate } from "./served_certificate.ts";
 import { servicesOf } from "./services.ts";
 import type { RunningNode } from "./start_node.ts";
+import { embeddedTenancy } from "./tenancy.ts";
 import type { Traces } from "./traces.ts";
 
 const pollMs = 2;
@@ -244,7 +243,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       poll: (isFull) => {
         this.#history.poll();
         forPeers.poll();
-        this.#agent.unmet.poll();
+        this.#agent.poll();
         observer.poll(isFull);
       },
     });
@@ -294,14 +293,12 @@ export class LocalNode implements LocalCarillon, Extensions {
   readonly usage: Extensions["usage"] = this.#inventory.usage;
   readonly largest: Extensions["largest"] = this.#inventory.largest;
   readonly queues: Extensions["queues"] = this.#inventory.queues;
-  readonly place: Placement["place"] = (...args) => this.#placement.place(...args);
-  readonly locate: Placement["locate"] = (...args) => this.#placement.locate(...args);
+  readonly place: Extensions["place"] = (...args) => this.#tenancy.place(...args);
+  readonly locate: Extensions["locate"] = (...args) => this.#tenancy.locate(...args);
+  readonly erase: Extensions["erase"] = (...args) => this.#tenancy.erase(...args);
 
-  get #placement(): Placement {
-    const root = { name: rootName, grants: adminGrants };
-    return checkedPlacement(
-      localPlacement({ cluster: this.#agent.control, audit: this.#security.audit }, root),
-    );
+  get #tenancy(): ReturnType<typeof embeddedTenancy> {
+    return embeddedTenancy({ cluster: this.#agent.control, audit: this.#security.audit });
   }
 
   get url(): string | null {

@@ -1,4 +1,4 @@
-/** Commands for the home region of a prefix. */
+/** Commands for all keys and logs of a prefix. */
 import type { Command } from "../command.ts";
 
 const prefix = { name: "PREFIX", help: "the keys and logs that begin with this" };
@@ -28,5 +28,22 @@ export const placementCommands: readonly Command[] = [
     client: true,
     examples: ["locate tenant/42/", "locate tenant/42/ --json | jq .movingTo"],
     run: async (call) => (await import("../cluster/placement.ts")).locate(call),
+  },
+  {
+    words: ["erase"],
+    summary: "delete the keys, logs and history of a tenant for good",
+    operands: [prefix],
+    flags: [
+      { name: "dry-run", help: "check and count, without deleting anything" },
+      { name: "several-tenants", help: "allow a prefix that may cover several tenants" },
+      { name: "unplace", help: "then return the prefix to the region of the keys around it" },
+    ],
+    client: true,
+    examples: ["erase tenant/42/ --dry-run", "erase tenant/42/"],
+    notes: [
+      "It cannot be undone, and needs the right erase on the keys. Stop the tenant's writers first: the command fails if they leave something.",
+      "It waits up to 2 minutes for the deletion unless --timeout is given. If it is interrupted, the cluster continues.",
+    ],
+    run: async (call) => (await import("../data/erase.ts")).erase(call),
   },
 ];

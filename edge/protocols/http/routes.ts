@@ -14,6 +14,7 @@ import { queueListRoutes, usageRoutes } from "./routes/inventory.ts";
 import { kvRoutes } from "./routes/kv.ts";
 import { logRoutes } from "./routes/log.ts";
 import { messageRoutes } from "./routes/multicast.ts";
+import { eraseRoutes } from "./routes/erase.ts";
 import { placementRoutes } from "./routes/placement.ts";
 import { queueRoutes } from "./routes/queue.ts";
 import { txnRoutes } from "./routes/txn.ts";
@@ -36,6 +37,7 @@ export const families: readonly Family[] = [
   },
   { name: "Usage", description: "What prefixes store.", routes: usageRoutes },
   { name: "Placement", description: "The home region of a prefix.", routes: placementRoutes },
+  { name: "Erasure", description: "Removing data for good.", routes: eraseRoutes },
   {
     name: "Cluster",
     description: "Membership, regions, groups and key ranges.",

@@ -5,7 +5,7 @@ import { fields, invalid, listUpTo, shown, textUpTo } from "./fields.ts";
 
 /** The rights of each kind of grant. `write` and `consume` include `read`; `admin` includes every other right. */
 export const rightsByKind = {
-  keys: ["read", "write", "place", "purge"],
+  keys: ["read", "write", "place", "purge", "erase"],
   logs: ["read", "append", "consume", "manage"],
   groups: ["send", "listen"],
   cluster: ["observe", "admin"],
@@ -54,8 +54,9 @@ export const Grant: Schema<Grant> = refined(
   (grant) => {
     const rights = rightsOf(grant.kind, grant.rights);
     checkNames(grant.kind, grant.name, grant.prefix);
-    if (grant.name !== undefined && rights.includes("place")) {
-      reject("the right place needs a prefix, as in 'tenant/*=place'");
+    const onPrefix = rights.find((right) => right === "place" || right === "erase");
+    if (grant.name !== undefined && onPrefix !== undefined) {
+      reject(`the right ${onPrefix} needs a prefix, as in 'tenant/*=${onPrefix}'`);
     }
     return { ...grant, rights } as Grant;
   },

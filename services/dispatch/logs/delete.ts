@@ -25,15 +25,22 @@ import type { LogResult } from "../../machines/log/outcome.ts";
 import { relocated } from "./relocation.ts";
 import { durably } from "../../call/synced.ts";
 
+export interface DeletionOptions extends IdempotentOptions {
+  /** Leaves a log of any other generation, such as one that was created after the caller had listed it. */
+  readonly onlyGeneration?: number;
+}
+
 export async function deleteLog(
   context: Context,
   name: string,
-  options: IdempotentOptions | undefined,
+  options: DeletionOptions | undefined,
 ): Promise<LogDeleted> {
   const what = () => `delete log "${name}"`;
   const rest = withoutConsistency(options);
   const { log, wasReplayed } = await which(context, name, options, what);
-  if (log === undefined || isLost(context, log, what)) {
+  const isOther = options?.onlyGeneration !== undefined &&
+    log?.name !== storedName(name, options.onlyGeneration);
+  if (log === undefined || isOther || isLost(context, log, what)) {
     return { existed: false, position: formatPosition(catalogPosition(context, start)), ...wasReplayed };
   }
   // The group that `which` names may be outdated.

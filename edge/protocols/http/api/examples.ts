@@ -201,6 +201,15 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Recovered: { groups: ["main"] },
   Recovery: { ...config, repaired: [], unchecked: [] },
   Upgraded: { commandLevel: 5 },
+  Erased: {
+    prefix: "tenant/42/",
+    keys: 1200,
+    logs: 2,
+    left: { keys: 0, logs: 0 },
+    hasGlobalData: false,
+    returnedTo: null,
+    erasure: null,
+  },
   Placed: {
     prefix: "tenant/42/",
     region: "sin",

@@ -12,7 +12,11 @@ function required(name: string, description: string, example: string) {
   return { ...parsed, required: true, missing } as typeof parsed & { required: true; missing: string };
 }
 
-const prefix = required("prefix", "The prefix of the keys and logs.", "tenant/42/");
+export const prefix: parameter.Parsed<string | undefined> & { missing: string } = required(
+  "prefix",
+  "The prefix of the keys and logs.",
+  "tenant/42/",
+);
 
 export const placementRoutes: Routes = {
   "GET /v1/placement": route({

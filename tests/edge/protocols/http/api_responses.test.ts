@@ -276,6 +276,7 @@ test("changes of the cluster that cannot be made now", async () => {
       moveKeys: wait,
       moveLogs: wait,
       placer: { place: wait, locate: wait },
+      eraser: { erase: wait },
       removeRegion: wait,
       addGlobal: wait,
       removeGlobal: wait,
@@ -304,7 +305,7 @@ test("changes of the cluster that cannot be made now", async () => {
 
 test("a prefix that is too long, or whose move is cancelled", async () => {
   await using cluster = await start();
-  await askAll(cluster.node, called("place", "locate"), { query: { prefix: "k".repeat(2_177) } });
+  await askAll(cluster.node, called("place", "locate", "erase"), { query: { prefix: "k".repeat(2_177) } });
   const placer = { place: () => Promise.reject(new CarillonError("exists-differently", "Cannot place it")) };
   await using cancelling = await start({ cluster: { placer } as unknown as ClusterControl });
   await askAll(cancelling.node, called("place"));

@@ -18,6 +18,7 @@ const table: readonly (readonly [RegExp, string])[] = [
   [/^\w+ \/v1\/(kv|add|increment|renew|revert|txn|batch)/, "keys write"],
   [/^POST \/v1\/purge$/, "keys purge"],
   [/^PUT \/v1\/placement$/, "keys place"],
+  [/^POST \/v1\/erase$/, "keys erase"],
   [/^GET \/v1\/logs/, "logs read"],
   [/^POST \/v1\/(append|logs\/\{log\}\/records)$/, "logs append"],
   [/\/consumers\//, "logs consume"],
@@ -127,7 +128,7 @@ const onData = routes.filter((route) =>
 );
 const named = (keys: readonly string[], logs: readonly string[], groups: readonly string[]): string =>
   tokenWith(
-    ...keys.map((key) => `keys ${key}=write,purge${key.endsWith("*") ? ",place" : ""}`),
+    ...keys.map((key) => `keys ${key}=write,purge${key.endsWith("*") ? ",place,erase" : ""}`),
     ...logs.map((log) => `logs ${log}=append,consume,manage`),
     ...groups.map((group) => `groups ${group}=send,listen`),
   );

@@ -1,0 +1,38 @@
+/** carillon erase. */
+import type { Erased } from "../../../services/api.ts";
+import { quote } from "../../cluster/document/refusals.ts";
+import { type Call, exits } from "../command.ts";
+import { timeoutOf, withNode } from "../connect.ts";
+import { interruptible } from "../io/interruptible.ts";
+
+const withinMs = 120_000;
+
+export function erase(call: Call): Promise<number> {
+  const { output, operands: [prefix] } = call;
+  const dryRun = call.on("dry-run");
+  const flags = { dryRun, severalTenants: call.on("several-tenants"), unplace: call.on("unplace") };
+  return withNode(call, async (carillon) => {
+    const run = (): Promise<Erased> =>
+      carillon.erase(prefix!, { timeoutMs: withinMs, ...timeoutOf(call), ...flags });
+    const continues =
+      ". An erase that has begun continues in the background; repeat the command to wait for it";
+    const erased = await (dryRun ? run() : interruptible(call, "waiting", run, continues));
+    const { left, hasGlobalData, returnedTo } = erased;
+    const what =
+      `${amounts(erased)} under ${quote(prefix!)}${hasGlobalData ? ", including global data" : ""}` +
+      (returnedTo === null ? "" : `, and ${dryRun ? "return" : "returned"} the prefix to ${returnedTo}`);
+    if (output.format !== "text") await output.json(erased);
+    else await output.line(dryRun ? `Would erase ${what}; nothing was changed` : `Erased ${what}`);
+    if (left.keys + left.logs > 0) {
+      await output.note(
+        `Written meanwhile, and not erased: ${amounts(left)}. Stop the writers, and repeat the command`,
+      );
+      return exits.failed;
+    }
+    return exits.fine;
+  });
+}
+
+function amounts({ keys, logs }: Erased["left"]): string {
+  return `${keys} ${keys === 1 ? "key" : "keys"} and ${logs} ${logs === 1 ? "log" : "logs"}`;
+}

@@ -1,0 +1,86 @@
+/**
+ * Deletes what a prefix has. A command may be applied long after it was sent, when another node has finished the job and the
+ * prefix is in use again. So each step lists a page, confirms that the job is unfinished, and deletes only what it has listed.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import { mark } from "../../../core/mark.ts";
+import type { Erased, Page } from "../../../services/api.ts";
+import type { DeletionOptions } from "../../../services/dispatch/logs/delete.ts";
+import { generationOf, plainName } from "../../../services/machines/log/command.ts";
+import { binaryString } from "../../../services/memory/bytes.ts";
+import { selectedLogs } from "../../../services/move/logs/selected_logs.ts";
+import type { Services } from "../../../services/services.ts";
+
+const keysPerPage = 5_000;
+const deletionsInFlight = 128;
+
+export interface Sweep {
+  readonly services: Pick<Services, "context" | "kv" | "log" | "txn">;
+  readonly prefix: string;
+  readonly signal: AbortSignal;
+  /** Throws unless the job is unfinished. */
+  readonly confirm: () => Promise<void>;
+}
+
+export async function countUnder(
+  { services, prefix, signal }: Omit<Sweep, "confirm">,
+): Promise<Erased["left"]> {
+  const [{ count }, logs] = await Promise.all([
+    services.kv.count({ prefix, signal }),
+    selectedLogs(services.context, { prefix }, {}, { signal }),
+  ]);
+  return { keys: count, logs: logs.length };
+}
+
+/** Logs go first, which stops the workers and state machines that would write more. */
+export async function sweep(terms: Sweep): Promise<void> {
+  await sweepLogs(terms);
+  await sweepKeys(terms);
+}
+
+async function sweepLogs({ services, prefix, signal, confirm }: Sweep): Promise<void> {
+  const logs = await selectedLogs(services.context, { prefix }, {}, { signal });
+  if (logs.length === 0) return;
+  await confirm();
+  MARK: mark?.("erase: has listed logs");
+  await inBatches(logs, ({ name }) => {
+    const options: DeletionOptions = { signal, onlyGeneration: generationOf(name) };
+    return services.log(plainName(name)).delete(options);
+  });
+}
+
+async function sweepKeys(terms: Sweep): Promise<void> {
+  const { services: { kv }, prefix, signal, confirm } = terms;
+  // Without this bound, a writer of ascending keys could keep the sweep from ending.
+  const [last] = (await kv.scan({ prefix, reverse: true, limit: 1, keysOnly: true, signal })).entries;
+  for (let start: Uint8Array | undefined; last !== undefined;) {
+    const page = await kv.scan({ prefix, ...start && { start }, limit: keysPerPage, keysOnly: true, signal });
+    if (page.entries.length === 0) return;
+    await confirm();
+    MARK: mark?.("erase: has listed keys");
+    await deletePage(terms, page);
+    start = page.entries.at(-1)!.keyBytes;
+    if (page.cursor === null || binaryString(start) >= binaryString(last.keyBytes)) return;
+  }
+}
+
+/** One command deletes all but the last key, unless some have changed or no transaction can span their groups. */
+async function deletePage({ services, signal }: Sweep, { entries, position }: Page): Promise<void> {
+  const range = { start: entries[0]!.keyBytes, end: entries.at(-1)!.keyBytes };
+  const isDeleted = entries.length > deletionsInFlight &&
+    await services.txn().checkRange(range, position).deleteRange(range).commit({ signal }).then(
+      ({ ok }) => ok,
+      (error: unknown) => error instanceof CarillonError ? false : Promise.reject(error),
+    );
+  MARK: mark?.("erase: deletes a page in one command", isDeleted);
+  await inBatches(
+    isDeleted ? entries.slice(-1) : entries,
+    ({ keyBytes, version }) => services.kv.delete(keyBytes, { ifVersion: version, signal }),
+  );
+}
+
+export async function inBatches<T>(items: readonly T[], run: (item: T) => Promise<unknown>): Promise<void> {
+  for (let at = 0; at < items.length; at += deletionsInFlight) {
+    await Promise.all(items.slice(at, at + deletionsInFlight).map(run));
+  }
+}

@@ -1,0 +1,147 @@
+/** `erase` with crashes, pauses, outages, moves and writers. */
+import { expect, spyOn, test } from "bun:test";
+import { failure } from "../../../harness/failure.ts";
+import { reaching } from "../../../harness/marks.ts";
+import { until } from "../../../harness/until.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+import { amounts, fill, prefix, start } from "./kit.ts";
+
+onVirtualTime();
+
+test(
+  "another node finishes the erase of one that has crashed",
+  reaching(["erase: is taken over"], async () => {
+    await using cluster = await start({ fra: 3 }, { durability: "async" });
+    const db = cluster.node(2);
+    for (const [step, node] of [["is recorded", 3], ["has deleted", 1]] as const) {
+      await fill(db, prefix);
+      const at = (await db.kv.get(`${prefix}k0`))!.version;
+      const paused = cluster.pauseAt(`erase: ${step}`, [node]);
+      void cluster.node(node).erase(prefix);
+      await paused;
+      cluster.kill(node);
+      await cluster.sleep(10_000);
+      expect(await amounts(db)).toEqual([0, 0]);
+      expect((await failure(db.kv.get(`${prefix}k0`, { at }))).code).toBe("compacted");
+      await cluster.open(node);
+      await cluster.settled();
+    }
+  }),
+);
+
+test("a single node resumes an erase after its restart", async () => {
+  await using cluster = await start({ fra: 1 }, { durability: "sync", hasPageCache: true });
+  await fill(cluster.node(1), prefix);
+  const paused = cluster.pauseAt("erase: is recorded");
+  void cluster.node(1).erase(prefix);
+  await paused;
+  cluster.cutPower(1);
+  await cluster.open(1);
+  await cluster.sleep(6_000);
+  expect(await amounts(cluster.node(1))).toEqual([0, 0]);
+});
+
+test("a late step deletes nothing that is written after the erase", async () => {
+  await using cluster = await start({ fra: 3 });
+  const [db, late] = [cluster.node(1), cluster.at(3)];
+  const log = late.log(`${prefix}events`);
+  spyOn(late, "log").mockReturnValue(log);
+  const steps = [[late.kv, "scan", 1], [late.kv, "delete", 1], [log, "delete", 1], [
+    Object.getPrototypeOf(late.txn()),
+    "commit",
+    200,
+  ]];
+  for (
+    const [target, method, keys] of steps as [
+      Record<string, (...args: unknown[]) => unknown>,
+      string,
+      number,
+    ][]
+  ) {
+    await fill(db, prefix, keys);
+    const [reached, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const original = target[method]!;
+    target[method] = async function (...args) {
+      target[method] = original;
+      reached.resolve();
+      await released.promise;
+      return original.apply(this, args);
+    };
+    const slow = cluster.node(3).erase(prefix);
+    await reached.promise;
+    const result = await db.erase(prefix);
+    await fill(db, prefix, keys, "new");
+    released.resolve();
+    expect([method, await slow, await amounts(db)]).toEqual([method, result, [keys, 1]]);
+  }
+});
+
+test("a writer neither blocks an erase nor goes unnoticed, and keeps its region", async () => {
+  await using cluster = await start({ fra: 1, sin: 1 }, { delayMs: () => 5 });
+  const db = cluster.node(1);
+  await db.place(prefix, "sin");
+  await fill(db, prefix, 200);
+  let isWriting = true;
+  const writer = (async () => {
+    for (; isWriting; await cluster.sleep(5)) await cluster.node(2).kv.put(`${prefix}k1`, "new");
+  })();
+  const { code, stdout, stderr } = await cluster.carillon(1, ["erase", prefix, "--unplace", "--json"]);
+  isWriting = false;
+  await writer;
+  expect(JSON.parse(stdout)).toMatchObject({ keys: 200, left: { keys: 1, logs: 0 }, returnedTo: null });
+  expect([code === 0, stderr]).toEqual([false, expect.stringContaining("Written meanwhile")]);
+  expect((await db.locate(prefix)).region).toBe("sin");
+});
+
+test("a tenant that is moving does not come back", async () => {
+  await using cluster = await start({ fra: 1, sin: 1 }, { delayMs: () => 5 });
+  const db = cluster.node(1);
+  for (const [at, afterMs] of [0, 20, 60, 120].entries()) {
+    await fill(db, prefix, 150);
+    const moving = db.place(prefix, at % 2 === 0 ? "sin" : "fra");
+    await cluster.sleep(afterMs);
+    await Promise.all([cluster.node(2).erase(prefix), moving]);
+    expect(await amounts(db)).toEqual([0, 0]);
+  }
+});
+
+test("an erase that waits for a region says so, becomes overdue, and ends without its caller", async () => {
+  await using cluster = await start({ fra: 1, iad: 1, sin: 1 });
+  const [db, client] = [cluster.node(1), await cluster.client(1)];
+  await fill(db, prefix);
+  const heal = cluster.partition(["sin-1"]);
+  const unbegun = await failure(client.erase("sin/tenant/4/", { timeoutMs: 3_000 }));
+  expect([unbegun.outcome, unbegun.message]).toEqual(["none", expect.stringContaining("Nothing was erased")]);
+  const error = await failure(client.erase(prefix, { timeoutMs: 12_000 }));
+  expect(error).toMatchObject({ code: "timeout", outcome: "unknown", facts: { isErasing: true } });
+  expect(error.message).toMatch(/sin.*The erase continues/);
+  expect(await amounts(db)).toEqual([0, 0]);
+
+  const isOverdue = async () => (await db.admin.unmet()).unmet.some(({ kind }) => kind === "erasure-overdue");
+  expect(await isOverdue()).toBe(false);
+  const [store, key] = [cluster.at(1).cluster!, `erase/${prefix}`];
+  // This is also the stored format.
+  const job = { format: 1, prefix, keys: 1, logs: 1, node: 1, sinceMs: 0, unplace: false, calls: [] };
+  await store.put(key, { json: job });
+  await cluster.sleep(5_000);
+  expect(await isOverdue()).toBe(true);
+  heal();
+  await cluster.sleep(10_000);
+  await until("the erase has finished", async () => !await isOverdue());
+  expect((await store.get(key))!.json<object>()).toMatchObject({ prefix, result: { keys: 1, logs: 1 } });
+  await store.put(key, { json: { ...job, result: {} } });
+  await until("an old result is dropped", async () => await store.get(key) === null);
+});
+
+test("a tenant that has filled the disks can be erased", async () => {
+  await using cluster = await start({ fra: 3 });
+  const db = await cluster.client(2);
+  await fill(db, prefix, 200);
+  for (const { disks, orderer } of cluster.ids.map((id) => cluster.running(id))) {
+    orderer.full = true;
+    disks.setFull(true);
+  }
+  await cluster.sleep(500);
+  await db.erase(prefix);
+  expect([await amounts(db), (await failure(db.kv.put("other", "x"))).code]).toEqual([[0, 0], "disk-full"]);
+});
