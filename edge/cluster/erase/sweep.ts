@@ -53,7 +53,9 @@ async function sweepKeys(terms: Sweep): Promise<void> {
   const { services: { kv }, prefix, signal, confirm } = terms;
   // Without this bound, a writer of ascending keys could keep the sweep from ending.
   const [last] = (await kv.scan({ prefix, reverse: true, limit: 1, keysOnly: true, signal })).entries;
-  for (let start: Uint8Array | undefined; last !== undefined;) {
+  if (last === undefined) return;
+  let start: Uint8Array | undefined;
+  for (;;) {
     const page = await kv.scan({ prefix, ...start && { start }, limit: keysPerPage, keysOnly: true, signal });
     if (page.entries.length === 0) return;
     await confirm();

@@ -1,6 +1,7 @@
 /** The routes that choose and report the home region of a prefix. Every node serves them itself. */
 import { carrying } from "../../../../services/call/effects.ts";
 import { guarded } from "../api/failures.ts";
+import type { Parsed } from "../api/operation.ts";
 import * as parameter from "../api/parameters.ts";
 import { route, type Routes } from "../route.ts";
 import { admittedOf } from "../sessions.ts";
@@ -12,7 +13,7 @@ function required(name: string, description: string, example: string) {
   return { ...parsed, required: true, missing } as typeof parsed & { required: true; missing: string };
 }
 
-export const prefix: parameter.Parsed<string | undefined> & { missing: string } = required(
+export const prefix: Parsed<string | undefined> & { missing: string } = required(
   "prefix",
   "The prefix of the keys and logs.",
   "tenant/42/",
