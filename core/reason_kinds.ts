@@ -27,6 +27,7 @@ export type ErrorKind =
   | "closed-target"
   | "ends-history"
   | "etcd-keys"
+  | "quota"
   | "local-reads"
   | "unfinished-recovery"
   | "contested-recovery"

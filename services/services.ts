@@ -20,6 +20,7 @@ import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
 import { refusalOfGrowth } from "./call/new_keys.ts";
 import { MovePacer } from "./call/move_pacer.ts";
 import { type FreeBytes, Room } from "./call/room.ts";
+import { refusalOfQuota } from "./call/quotas/admit.ts";
 import { Quotas } from "./call/quotas/quotas.ts";
 import { ReadGate } from "./call/read_gate.ts";
 import { RestoreGate } from "./call/restore_gate.ts";
@@ -232,8 +233,10 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     commitsKept: limits.commitsKept,
     readSynced: (replica, read) => readSynced(context, replica, read),
     hasLevel3: () => upgraded.reached(3),
-    refusal: (replica, part) =>
-      refusalOfPart(orderer, replica, part) ?? refusalOfGrowth(context, replica, part),
+    refusal: (replica, part, { position, origin }) =>
+      refusalOfPart(orderer, replica, part) ?? refusalOfGrowth(context, replica, part) ??
+        // This node has reserved room for its own commands already.
+        (origin === orderer.origin ? null : refusalOfQuota(context, replica, part, position)),
   });
   const feeds = new Set<Endable>();
   const context: StreamContext = {
@@ -256,7 +259,8 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     commit,
     limits,
     keySpace: options.keySpace ?? unlimitedKeys,
-    quotas: new Quotas(),
+    quotas: new Quotas((): Context => context),
+    obeysQuotas: false,
     room: new Room(options.freeBytes, mono),
     movePacer: new MovePacer({
       mono,
@@ -293,7 +297,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   upgraded.onLevel((level) => level >= 5 && replicas.storeMetadata());
   const restoreGate = new RestoreGate();
   restoreGate.adopt(orderer.topology, replicas.all);
-  const applications = { ...context, restoreGate };
+  const applications = { ...context, restoreGate, obeysQuotas: true };
   applications.peers = new Peers(applications, options.peers, kinds, peers);
   applications.anywhere = anywhereFor(applications);
   const catalogMove = new CatalogMove(context);
@@ -329,6 +333,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     remap: () => {
       replicas.adopt();
       restoreGate.adopt(orderer.topology, replicas.all);
+      context.quotas.adopt();
       expiry.adopt();
       ageProbes.adopt();
       revisions.adopt();
@@ -339,7 +344,9 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     },
     dropReplicas: (kept) => {
       endStreams();
-      return replicas.drop(kept);
+      const hasDropped = replicas.drop(kept);
+      if (hasDropped) context.quotas.adopt();
+      return hasDropped;
     },
     callsInFlight: () => requests.inFlight(),
     onNewReplica: (made) => {
@@ -388,6 +395,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     close() {
       requests.close();
       context.outages.close();
+      context.quotas.close();
       context.freshness.close();
       ageProbes.close();
       outcomeQueries.close();

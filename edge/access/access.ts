@@ -88,7 +88,7 @@ export interface Credentials {
   readonly token: string | null;
   /** Where the protocol carries the token, for the error about a missing token. */
   readonly tokenField: string;
-  /** The request belongs to a restore. With the right `admin`, it may use closed data. */
+  /** The request belongs to a restore. With the right `admin`, it may use closed data and exceed quotas. */
   readonly isRestore?: boolean;
   /** Returns the client's IP address, if that is known. It grants nothing, and only keeps floods from other callers. */
   readonly address?: () => string | null;
@@ -207,8 +207,9 @@ export class Access {
   }
 
   /** While this is false, `isRestore` makes no difference. */
-  get mayBeClosed(): boolean {
-    return this.#node.carillon.restoreGate?.isActive === true;
+  get favoursRestores(): boolean {
+    const { restoreGate, context } = this.#node.carillon;
+    return restoreGate?.isActive === true || context?.quotas.isActive === true;
   }
 
   get requiresToken(): boolean {

@@ -38,10 +38,12 @@ export interface Context {
   readonly limits: ServiceLimits;
   readonly keySpace: KeySpace;
   readonly quotas: Quotas;
+  /** False in the context of the node itself and of restores. */
+  readonly obeysQuotas: boolean;
   readonly room: Room;
   readonly movePacer: MovePacer;
   readonly readGate: ReadGate;
-  /** A node has two contexts, which differ in this, `peers` and `anywhere`. Only that of applications is ever refused. */
+  /** A node has two contexts, which differ in this, `obeysQuotas`, `peers` and `anywhere`. Only that of applications is ever refused. */
   readonly restoreGate: RestoreGate;
   readonly cbor: Cbor;
   /** The command level that all nodes support. */

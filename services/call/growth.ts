@@ -11,6 +11,7 @@ import type { KvMachine } from "../machines/kv/machine.ts";
 import * as log from "../machines/log/command.ts";
 import { keyClaim } from "../machines/parking/claims.ts";
 import * as queue from "../machines/queue/command.ts";
+import type { Consumer } from "../machines/queue/consumer.ts";
 import { type Operation, readTxn } from "../machines/txn/command.ts";
 import { positionBytes, type Reader } from "../memory/bytes.ts";
 import type { Hosted } from "../replica/replicas.ts";
@@ -136,7 +137,7 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
   if (op === queue.opAppendDelayed || op === queue.opDelay) return ofNewEntry;
   const isTake = op === queue.opTakeV2 || op === queue.opTakeBy;
   if (!isTake && op !== queue.opSeekV2 && op !== queue.opCreateConsumer) return [];
-  const { machine, replica } = context.replicas.queues.get(group)!;
+  const { machine } = context.replicas.queues.get(group)!;
   const name = reader.binary(reader.u8());
   if (context.replicas.logs.get(group)!.machine.refusal(name) !== null) return [];
   const consumer = machine.consumer(name, reader.binary(reader.u8()));
@@ -146,10 +147,15 @@ function ofQueue(context: Context, group: GroupId, reader: Reader): Growths {
     return reader.u16() > consumer.open.size ? ["entries"] : [];
   }
   if (!isTake || context.keySpace.fullIndexOf(group, "leases") === null) return [];
-  // The take is for one job then. A redelivery adds nothing, but each delayed record that it skips would.
+  // The take is for one job then.
+  return leasesMore(context, group, name, consumer) ? ["leases"] : [];
+}
+
+/** Whether a take of one job may leave the consumer with more than before, and more than one. Delayed records that it skips count. */
+export function leasesMore(context: Context, group: GroupId, name: string, consumer: Consumer): boolean {
+  const { machine, replica } = context.replicas.queues.get(group)!;
   const now = Math.max(replica.applied.major, context.now());
-  if (consumer.ready > 0 || consumer.soonest <= now) return [];
-  const grows = consumer.open.size > 0 ||
+  if (consumer.ready > 0 || consumer.soonest <= now) return false;
+  return consumer.open.size > 0 ||
     machine.delayed(name, now).some(([offset]) => offset === consumer.next);
-  return grows ? ["leases"] : [];
 }

@@ -4,7 +4,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { start } from "../../core/position.ts";
 import { metaId } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
-import { headerBytes, keyedBit, readKey } from "../machines/command.ts";
+import { headerBytes, type Keyed, keyedBit, readKey } from "../machines/command.ts";
 import { Reader } from "../memory/bytes.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Context } from "./context.ts";
@@ -33,10 +33,7 @@ export function refuseGrowth(
   const short = awaited.flatMap((id) => context.replicas.replicaOf(id, service % keyedBit) ?? [])
     .filter((replica) => fullAt(replica) !== null);
   if (short.length === 0) return null;
-  const waiting = {
-    ...options?.signal && { signal: options.signal },
-    ...options?.timeoutMs !== undefined && { timeoutMs: options.timeoutMs },
-  };
+  const waiting = waitingOf(options);
   // Another node may have acknowledged the key, or an earlier attempt.
   return Promise.all(short.map((replica) => ready(context, replica, waiting, what))).then(() => {
     const full = short.map(fullAt).find((one) => one !== null);
@@ -58,21 +55,31 @@ export function refusalOfGrowth(
     "fullNode" in error.facts ? error : undefined) ?? null;
 }
 
+/** The options of a write that apply to the waits of its check. */
+export function waitingOf(options: CallOptions | undefined): CallOptions {
+  return {
+    ...options?.signal && { signal: options.signal },
+    ...options?.timeoutMs !== undefined && { timeoutMs: options.timeoutMs },
+  };
+}
+
+/** A retry must get the result of its first attempt. A lookup at the start of time evicts no record. */
+export function isRetry({ parking, idempotency }: Replica, keyed: Keyed, group: GroupId): boolean {
+  return parking.holderOf(keyed.key) !== undefined || idempotency.find(keyed, { ...start, group }).length > 0;
+}
+
 function fullFor(
   context: Context,
   replica: Replica,
   { service: header, group, bytes }: Proposed,
   isMultiGroup: boolean,
 ): FullIndex | null {
-  const { home, parking, idempotency, applied } = replica;
+  const { home, parking, applied } = replica;
   // Cluster changes and credentials have limits of their own, and must work on a full node.
   if (home === metaId) return null;
   const reader = new Reader().reset(bytes, headerBytes);
   const keyed = header >= keyedBit ? readKey(reader) : null;
-  if (keyed !== null) {
-    // A retry must get the result of its first attempt. A lookup at the start of time evicts no record.
-    if (parking.holderOf(keyed.key) || idempotency.find(keyed, { ...start, group }).length > 0) return null;
-  }
+  if (keyed !== null && isRetry(replica, keyed, group)) return null;
   const [service, bodyAt] = [header % keyedBit, reader.at];
   const willPark = (): boolean =>
     isMultiGroup ||

@@ -17,6 +17,7 @@ import { timerOf } from "../phases.ts";
 import { fewClaims } from "./growth.ts";
 import { indexFull } from "./key_space.ts";
 import { refuseGrowth } from "./new_keys.ts";
+import { sendWithinQuotas } from "./quotas/admit.ts";
 import { checkStrict, passedByAll } from "./strict.ts";
 import { changedNothing } from "./writes.ts";
 
@@ -172,10 +173,19 @@ function keyFreed(
 function send<T>(context: Context, command: Command, parts: number): Promise<T> {
   if (context.keySpace.isShort && !command.isAdmitted) {
     const checking = refuseGrowth(context, command, isMultiGroup(command));
-    if (checking !== null) {
-      return checking.then(() => send(context, { ...command, isAdmitted: true }, parts));
-    }
+    if (checking !== null) return checking.then(() => sendFitting(context, command, parts));
   }
+  return sendFitting(context, command, parts);
+}
+
+/** The replicas have memory for the command. */
+function sendFitting<T>(context: Context, command: Command, parts: number): Promise<T> {
+  return context.quotas.isActive && context.obeysQuotas
+    ? sendWithinQuotas<T>(context, command, parts, sendAdmitted)
+    : sendAdmitted(context, command, parts);
+}
+
+function sendAdmitted<T>(context: Context, command: Command, parts: number): Promise<T> {
   const { what, options, service, group, groups, awaited, bytes, partOf, claims = 0 } = command;
   const release = claims > fewClaims && isMultiGroup(command)
     ? context.keySpace.reserveParked(claimBytes * claims)

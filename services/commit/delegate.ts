@@ -35,6 +35,7 @@ export interface DelegateOptions {
   readonly refusal: (
     replica: Replica,
     part: Uint8Array,
+    command: Pick<MultiGroupId, "position" | "origin">,
   ) => CarillonError | Promise<CarillonError | undefined> | null;
 }
 
@@ -113,7 +114,7 @@ export class Delegate {
     }
     if (timing === null) return results.forEach((result) => this.#sendMissed(result));
     const payloads = part.payloads.map((payload, index) => {
-      const error = refusal(replica, payload);
+      const error = refusal(replica, payload, results[index]!.command);
       if (error instanceof Promise) {
         error.then((found) => this.#options.requests.closed || this.#sendMissed(results[index]!, found))
           .catch((unexpected) => orderer.report(unexpected));

@@ -9,11 +9,12 @@ import type { Context } from "../call/context.ts";
 import type { Content } from "../memory/content.ts";
 import { readable } from "../call/blocked.ts";
 import { logClaim } from "../machines/parking/claims.ts";
+import { createWithinQuotas } from "../call/quotas/new_log.ts";
 import { ready } from "../call/ready.ts";
 import type { BadRequest } from "../machines/machine.ts";
 import { parseValue } from "../call/values.ts";
 import { type CatalogResult, encodeCreate, encodeReplace, type Fenced } from "../machines/log/catalog.ts";
-import { hasLeftFirstGroup, orderInCatalog } from "./catalog_calls.ts";
+import { hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
 import { generationOf, type Homed, plainName, storedName } from "../machines/log/command.ts";
 import { type Found, hasArrived, isLost, knownLog, withoutConsistency } from "./find.ts";
 import { retentionOf } from "./retain.ts";
@@ -39,6 +40,7 @@ export class Logs {
     home: GroupId,
     what: () => string,
     options: (LogSettings & CallOptions) | undefined,
+    purpose?: "completion",
   ): Promise<Exclude<CatalogResult, BadRequest>> {
     const { context } = this;
     const isChosen = options?.group !== undefined;
@@ -62,18 +64,27 @@ export class Logs {
     };
     const beginning = untilBegun(context, [home], what, options);
     if (beginning !== null) await beginning;
-    return await pastFence<Exclude<CatalogResult, BadRequest>>(
+    const create = (): Promise<Exclude<CatalogResult, BadRequest>> =>
+      pastFence<Exclude<CatalogResult, BadRequest>>(
+        context,
+        bytes,
+        what,
+        async (bytes) =>
+          (await orderInCatalog<CatalogResult | Fenced>(context, { bytes, what, options, check })).result,
+      );
+    if (!context.obeysQuotas || !context.quotas.rules.covers(name)) return await create();
+    const catchUp = (waiting: CallOptions): Promise<unknown> => readCatalog(context, waiting, what);
+    return await createWithinQuotas(
       context,
-      bytes,
-      what,
-      async (bytes) =>
-        (await orderInCatalog<CatalogResult | Fenced>(context, { bytes, what, options, check })).result,
+      { name, group: home, purpose },
+      { what, options, catchUp },
+      create,
     );
   }
 
   /** Lists a log in a group, which this node need not replicate, unless it is listed in any. */
   async listIn(name: string, home: GroupId, options: CallOptions | undefined): Promise<Homed> {
-    const result = await this.list(name, home, () => `create log "${name}"`, options);
+    const result = await this.list(name, home, () => `create log "${name}"`, options, "completion");
     return knownLog(this.context, name) ?? { name: storedName(name, result.generation), home: result.home };
   }
 

@@ -62,6 +62,6 @@ export function failureOf(
 
 /** The queue works, but its dead-letter log cannot be created now. That must not block the other jobs. */
 export function awaitsDeadLetterLog(error: unknown): error is CarillonError {
-  return error instanceof CarillonError && error.code === "no-quorum" &&
+  return error instanceof CarillonError && (error.code === "no-quorum" || "quota" in error.facts) &&
     error.facts["failures"] !== undefined;
 }

@@ -26,6 +26,7 @@ import { queueService } from "../machines/command.ts";
 import { encodeForget, encodeSeek, encodeTake } from "../machines/queue/command.ts";
 import { type Consumer as State, delayedMax, openMax } from "../machines/queue/consumer.ts";
 import { parseDelays } from "./delays.ts";
+import { leasesWithinQuotas } from "../call/quotas/log_demands.ts";
 import { awaitsDeadLetterLog, OneJob, parseJobId } from "./job.ts";
 import type { LeasedRecord, QueueResult } from "../machines/queue/machine.ts";
 import { parseSettlement, parseTake, parseUnfinished, type Taking } from "./options.ts";
@@ -171,10 +172,10 @@ export class OneConsumer implements Consumer {
     const isBounded = context.upgraded.reached(3) && context.times().steady > 0;
     const postponement = ({ home }: Homed): QueuePostponement =>
       QueuePostponement.of(context, context.replicas.queue(home));
-    const fitting = ({ home }: Homed): Taking =>
-      context.keySpace.isShort && context.keySpace.fullIndexOf(home, "leases")
+    const fitting = (log: Homed): Taking =>
+      context.keySpace.isShort && context.keySpace.fullIndexOf(log.home, "leases")
         ? { ...taking, limit: 1 }
-        : taking;
+        : { ...taking, limit: leasesWithinQuotas(context, log, taking.limit) };
     const { log, reply: { result, position } } = await orderFor<QueueResult>(context, name, {
       service: queueService,
       encode: (log) =>

@@ -43,7 +43,7 @@ export async function measureUsage(
     if (log.home === group) {
       // A run that is partly trimmed counts in full until it has been read.
       const reading = replicas.logs.get(group)?.machine.bytes(log.name);
-      if (reading instanceof Promise) await reading;
+      if (reading instanceof Promise) await Promise.allSettled([reading]);
       const { bytes, keyMemory } = footprintOfLog(replicas, group, log.name);
       sum.logs++;
       sum.bytes += bytes;

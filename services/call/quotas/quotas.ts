@@ -1,12 +1,83 @@
-/** The quotas of one node. */
+/** The quotas of one node: its rules, and a ledger for each group in which it checks writes (docs/design/quotas.md). */
+import type { GroupId, Millis } from "../../../core/ids.ts";
+import { metaId } from "../../../core/topology.ts";
 import type { QuotaRule } from "../../api/quota.ts";
+import type { Context } from "../context.ts";
+import { Ledger } from "./ledger.ts";
 import { QuotaRules } from "./rules.ts";
+
+/** Of all ledgers. Each takes about 250 bytes. */
+export const accountsMax = 100_000;
+const evictedAtOnce = 1_024;
 
 export class Quotas {
   rules: QuotaRules = new QuotaRules([]);
+  /** While this is false, callers skip everything else, and no replica counts. */
+  isActive = false;
+  /** Rises with each change of the rules or the topology. */
+  epoch = 0;
+  /** By prefix: resolves when the last write that waits for its check has been proposed or refused. */
+  readonly lines: Map<string, Promise<void>> = new Map();
+  readonly #context: () => Context;
+  readonly #ledgers = new Map<GroupId, Ledger>();
+  readonly #timers = new Set<() => void>();
+
+  constructor(context: () => Context) {
+    this.#context = context;
+  }
 
   /** Replaces all rules. Their patterns must be valid. */
   setRules(rules: readonly QuotaRule[]): void {
     this.rules = new QuotaRules(rules);
+    this.isActive = rules.length > 0;
+    this.adopt();
+  }
+
+  /** Call when the topology or the replicas have changed. */
+  adopt(): void {
+    this.epoch++;
+    for (const [group, ledger] of this.#ledgers) {
+      if (this.isActive && this.#context().replicas.kvs.get(group)?.replica === ledger.replica) continue;
+      ledger.close();
+      this.#ledgers.delete(group);
+    }
+  }
+
+  /** Undefined if there are no rules, or this node has no users' data of the group. */
+  ledgerOf(group: GroupId): Ledger | undefined {
+    const known = this.#ledgers.get(group);
+    if (known?.isCurrent) return known;
+    const context = this.#context();
+    if (!this.isActive || group === metaId || !context.replicas.kvs.has(group)) return undefined;
+    const ledger = new Ledger(context, group);
+    this.#ledgers.set(group, ledger);
+    for (const { machine } of context.replicas.catalogs.values()) {
+      machine.onChange = (log) => this.#ledgers.forEach((one) => one.onLog(log));
+    }
+    return ledger;
+  }
+
+  /** Call it while holding no account. */
+  evict(): void {
+    let size = 0;
+    for (const ledger of this.#ledgers.values()) size += ledger.size;
+    if (size < accountsMax) return;
+    [...this.#ledgers.values()].reduce((a, b) => a.size >= b.size ? a : b).evict(evictedAtOnce);
+  }
+
+  /** A timer that ends with the node. */
+  after(ms: Millis, callback: () => void): void {
+    const { after, requests } = this.#context();
+    if (requests.closed) return;
+    const cancel = after(ms, () => {
+      this.#timers.delete(cancel);
+      callback();
+    });
+    this.#timers.add(cancel);
+  }
+
+  close(): void {
+    for (const cancel of this.#timers) cancel();
+    this.setRules([]);
   }
 }

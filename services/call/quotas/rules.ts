@@ -39,8 +39,6 @@ interface Branch {
  */
 export class QuotaRules {
   readonly all: readonly QuotaRule[];
-  /** Bit N is set if a pattern has N + 1 segments. */
-  readonly depths: number = 0;
   readonly #root: Branch = { next: new Map() };
 
   constructor(all: readonly QuotaRule[]) {
@@ -54,7 +52,6 @@ export class QuotaRules {
       }
       const limits = Object.entries({ keys, bytes, keyMemory, logs, ranges, localLogs });
       branch.match = { pattern, limits: Object.fromEntries(limits.filter(([, one]) => one !== undefined)) };
-      this.depths |= 1 << segments.length - 1;
     }
   }
 
@@ -84,11 +81,46 @@ export class QuotaRules {
     return matches;
   }
 
+  /** Whether `matches` would find any. */
+  covers(name: string): boolean {
+    return someBranch(this.#root, name, 0, hasRule);
+  }
+
+  /** Whether no shorter or longer prefix has a quota for names under this one. */
+  isOnly(prefix: string): boolean {
+    return !someBranch(
+      this.#root,
+      prefix,
+      0,
+      (branch, at) => at < prefix.length ? hasRule(branch) : branch.next.size > 0,
+    );
+  }
+
   /** The quota of exactly this prefix. */
   of(prefix: string): QuotaMatch | undefined {
     const last = this.matches(prefix).at(-1);
     return last?.prefix === prefix ? last : undefined;
   }
+}
+
+/** Tests the branches that match the name up to some index, from `at` on. */
+function someBranch(
+  branch: Branch | undefined,
+  name: string,
+  at: number,
+  test: (branch: Branch, at: number) => boolean,
+): boolean {
+  if (branch === undefined) return false;
+  if (test(branch, at)) return true;
+  const end = name.indexOf("/", at);
+  if (end < 0) return false;
+  const segment = name.slice(at, end);
+  return someBranch(branch.next.get("*"), name, end + 1, test) ||
+    segment !== "*" && someBranch(branch.next.get(segment), name, end + 1, test);
+}
+
+function hasRule({ match }: Branch): boolean {
+  return match !== undefined;
 }
 
 function segmentsOf(pattern: string): string[] {

@@ -72,6 +72,9 @@ export class Entries {
   ): number {
     const { files } = this;
     const { left } = entry;
+    if (this.footprints.observer !== null) {
+      this.footprints.beforePut(exists, entry, keyLength, deadline !== null);
+    }
     if (exists) this.#subtract();
     const address = files.add(keyAt + left);
     this.bytes += left;
@@ -99,6 +102,7 @@ export class Entries {
   /** Like `delete`, if the caller removes it from the index. */
   release(): void {
     if (!this.digests.isEmpty) this.digests.touch(this.index.key);
+    if (this.footprints.observer !== null) this.footprints.beforeDelete();
     this.deadlines.releaseFound();
     this.#subtract();
   }

@@ -220,6 +220,8 @@ const outcomes: Outcomes = {
 export class Catalog implements Machine {
   readonly outcomes: Outcomes = outcomes;
   readonly tags: readonly number[] = [catalogTag];
+  /** For quotas. Null: any entry may have changed. */
+  onChange: ((name: string | null) => void) | null = null;
   #state: CatalogState;
   /** A call looks its log up several times. */
   #recent: CatalogEntry | undefined;
@@ -408,6 +410,7 @@ export class Catalog implements Machine {
 
   #set(entry: CatalogEntry): void {
     setEntry(this.#state, this.#recent = entry);
+    this.onChange?.(entry.name);
   }
 
   /** That of the log, or of the next one with this name. */
@@ -515,5 +518,6 @@ export class Catalog implements Machine {
   readonly #replace = (state: CatalogState): void => {
     this.#state = state;
     this.#recent = undefined;
+    this.onChange?.(null);
   };
 }

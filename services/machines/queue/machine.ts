@@ -71,6 +71,8 @@ const uncountedMax = 1_024;
 
 export class QueueMachine implements Machine {
   readonly outcomes: Outcomes = outcomes;
+  /** For quotas: a log or its queue has changed. Null: any may have. */
+  onChange: ((log: string | null) => void) | null = null;
   readonly #logs: LogMachine;
   #state: QueueState;
   readonly #watchers = new Map<string, Set<() => void>>();
@@ -302,6 +304,7 @@ export class QueueMachine implements Machine {
   }
 
   #recount(log: string): void {
+    this.onChange?.(log);
     if (this.#uncounted.size >= uncountedMax) this.stats();
     if (this.#state.consumers.size > 0) this.#uncounted.add(log);
   }
@@ -354,6 +357,7 @@ export class QueueMachine implements Machine {
 
   #replace(state: QueueState): void {
     this.#state = state;
+    this.onChange?.(null);
     for (const watchers of [...this.#watchers.values()]) for (const changed of watchers) changed();
   }
 

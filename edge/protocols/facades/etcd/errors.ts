@@ -92,7 +92,10 @@ export function toRpcError(error: unknown): RpcError {
       "Cannot serve this call, which may have been applied; see the node's log",
     );
   }
-  if (error.code === "too-large" && error.outcome === "none" && "fullNode" in error.facts) {
+  if (
+    error.code === "too-large" && error.outcome === "none" &&
+    ("fullNode" in error.facts || "quota" in error.facts)
+  ) {
     return etcdError("noSpace", error.message);
   }
   // This is etcd's error for a write that may have been applied.

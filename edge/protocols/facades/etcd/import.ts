@@ -82,7 +82,7 @@ export async function importEtcd(
     return { keys, leases: leases.size, bytes, revision, latestRevision: await currentRevision(source) };
   } catch (cause) {
     if (!(cause instanceof CarillonError)) throw cause;
-    const remedy = cause.code === "too-large" && !("fullNode" in cause.facts)
+    const remedy = cause.code === "too-large" && !("fullNode" in cause.facts || "quota" in cause.facts)
       ? " (a value needs store.valueKb = 1536 on every node)"
       : "";
     throw extended(cause, {

@@ -1,0 +1,194 @@
+/** The counters of one prefix in one of this node's replicas. They are derived from its state, and never stored. */
+import type { GroupId, Millis } from "../../../core/ids.ts";
+import { metaId } from "../../../core/topology.ts";
+import type { Quota } from "../../api/quota.ts";
+import { contains, type KeyRange } from "../../machines/keys.ts";
+import type { Footprint } from "../../machines/kv/footprint.ts";
+import type { Catalog } from "../../machines/log/catalog.ts";
+import { plainName } from "../../machines/log/command.ts";
+import { rangeFrom } from "../../machines/sorted_ranges.ts";
+import type { Replicas } from "../../replica/replicas.ts";
+import { logsPerStep } from "../stepwise.ts";
+import { type Amounts, footprintOfLog, keysPerStep } from "./measure.ts";
+
+export type Resource = keyof Amounts;
+export const resources: readonly Resource[] = ["keys", "bytes", "keyMemory", "logs"];
+
+/** What the prefix uses in another group of the region, as that group has last reported. */
+export interface Sibling {
+  usage: Footprint;
+  askedMs: Millis;
+  asking: Promise<void> | null;
+}
+
+interface Logs {
+  /** By plain name. Those of other groups have no size here. */
+  readonly rows: Map<string, { readonly home: GroupId; readonly bytes: number; readonly keyMemory: number }>;
+  readonly byHome: Map<GroupId, number>;
+  readonly changed: Set<string>;
+  /** The logs whose size may still include trimmed records. */
+  readonly trimmed: Set<string>;
+}
+
+/** A log is measured when the next write is checked, or when this many have changed. */
+const changedMax = 256;
+
+export class Account implements Footprint {
+  readonly prefix: string;
+  readonly group: GroupId;
+  /** The next account with the same hash. */
+  next: Account | undefined = undefined;
+  /** The version of the rules and the topology for which `limits` and `siblings` were found. */
+  epoch = -1;
+  limits: Quota = noLimits;
+  /** No name under the prefix has a second quota. */
+  isOnly = false;
+  keys = 0;
+  bytes = 0;
+  keyMemory = 0;
+  /** What this node has admitted, and the replica may not have applied. */
+  pendingKeys = 0;
+  pendingBytes = 0;
+  pendingMemory = 0;
+  pendingLogs = 0;
+  /** Null if no other group of the region has any of the prefix. */
+  siblings: Map<GroupId, Sibling> | null = null;
+  logs: Logs | null = null;
+  /** The group's part of the prefix; null if it owns all. */
+  readonly ranges: readonly KeyRange[] | null;
+  /** Null once the first count is complete. */
+  counting: Promise<void> | null = null;
+  /** The count has yet to reach the keys from this one on. */
+  #uncounted: string | null = "";
+  #waiters: (() => void)[] | null = null;
+
+  constructor(prefix: string, group: GroupId, ranges: readonly KeyRange[] | null) {
+    this.prefix = prefix;
+    this.group = group;
+    this.ranges = ranges;
+  }
+
+  /** Yields between steps. The replica continues to apply commands meanwhile. */
+  *count(replicas: Replicas, ranges: readonly KeyRange[]): Generator<void, void> {
+    const { footprints } = replicas.kvs.get(this.group)!.machine;
+    let work = 0;
+    for (const range of ranges) {
+      for (let from: string | null = range.from; from !== null;) {
+        const before = this.keys;
+        from = footprints.sum({ from, to: range.to }, keysPerStep, this);
+        this.#uncounted = from ?? range.to;
+        if ((work += 8 + this.keys - before) < keysPerStep) continue;
+        work = 0;
+        yield;
+      }
+    }
+    this.#uncounted = null;
+    work = 0;
+    for (const { name } of catalogOf(replicas)?.under(this.prefix) ?? []) {
+      this.onLog(replicas, plainName(name));
+      if (++work % logsPerStep === 0) yield;
+    }
+  }
+
+  /** Whether `counts` is true for every key of the prefix. */
+  get countsAll(): boolean {
+    return this.ranges === null && this.#uncounted === null;
+  }
+
+  /** Whether a change of this key changes the counters. A move's copies count where they are served. */
+  counts(key: string): boolean {
+    if (this.#uncounted !== null && key >= this.#uncounted) return false;
+    if (this.ranges === null) return true;
+    const range = this.ranges[rangeFrom(this.ranges, key)];
+    return range !== undefined && contains(range, key);
+  }
+
+  onLog(replicas: Replicas, name: string): void {
+    this.logs ??= { rows: new Map(), byHome: new Map(), changed: new Set(), trimmed: new Set() };
+    if (this.logs.changed.size >= changedMax) this.measureLogs(replicas);
+    this.logs.changed.add(name);
+  }
+
+  /** Brings the counters up to date with the logs that have changed. */
+  measureLogs(replicas: Replicas): void {
+    if (this.logs === null || this.logs.changed.size === 0) return;
+    const { rows, changed, trimmed } = this.logs;
+    const machine = replicas.logs.get(this.group)?.machine;
+    for (const name of changed) {
+      const [old, log] = [rows.get(name), catalogOf(replicas)?.find(name)];
+      const { bytes = 0, keyMemory = 0 } = log ? footprintOfLog(replicas, this.group, log.name) : {};
+      this.bytes += bytes - (old?.bytes ?? 0);
+      this.keyMemory += keyMemory - (old?.keyMemory ?? 0);
+      if (log === undefined) rows.delete(name);
+      else rows.set(name, { home: log.home, bytes, keyMemory });
+      if (bytes > 0 && machine!.begin(log!.name) === null) trimmed.add(name);
+      else trimmed.delete(name);
+      if (old?.home === log?.home) continue;
+      if (old !== undefined) this.#countLog(old.home, -1);
+      if (log !== undefined) this.#countLog(log.home, 1);
+    }
+    changed.clear();
+  }
+
+  #countLog(home: GroupId, sign: 1 | -1): void {
+    const { byHome } = this.logs!;
+    const before = byHome.get(home) ?? 0;
+    if (before + sign === 0) byHome.delete(home);
+    else byHome.set(home, before + sign);
+    // The siblings may have changed.
+    if (before === 0 || before + sign === 0) this.epoch = -1;
+  }
+
+  /** A run that is partly trimmed counts in full until it has been read. So does one that cannot be read. */
+  async readTrimmed(replicas: Replicas): Promise<void> {
+    this.measureLogs(replicas);
+    for (const name of [...this.logs?.trimmed ?? []]) {
+      const log = catalogOf(replicas)?.find(name);
+      if (log) await Promise.allSettled([replicas.logs.get(this.group)?.machine.bytes(log.name)]);
+      this.onLog(replicas, name);
+    }
+  }
+
+  /** In the whole region. */
+  usage(resource: Resource): number {
+    const logsIn = (group: GroupId): number => this.logs?.byHome.get(group) ?? 0;
+    let sum = resource === "logs" ? logsIn(this.group) : this[resource];
+    for (const [group, { usage }] of this.siblings ?? []) {
+      sum += resource === "logs" ? logsIn(group) : usage[resource];
+    }
+    return sum;
+  }
+
+  get pending(): Amounts {
+    const { pendingKeys: keys, pendingBytes: bytes, pendingMemory: keyMemory, pendingLogs: logs } = this;
+    return { keys, bytes, keyMemory, logs };
+  }
+
+  get isIdle(): boolean {
+    return this.counting === null && resources.every((resource) => this.pending[resource] === 0);
+  }
+
+  /** Negative amounts end a reservation. */
+  reserve(keys: number, bytes: number, keyMemory: number, logs: number): void {
+    this.pendingKeys += keys;
+    this.pendingBytes += bytes;
+    this.pendingMemory += keyMemory;
+    this.pendingLogs += logs;
+    if (this.#waiters === null) return;
+    for (const waiter of this.#waiters) waiter();
+    this.#waiters = null;
+  }
+
+  /** Resolves when a reservation next begins or ends. */
+  changed(): Promise<void> {
+    return new Promise((resolve) => (this.#waiters ??= []).push(resolve));
+  }
+}
+
+export const noLimits: Quota = {};
+
+/** Unlike `Replicas.catalog`, it does not throw: keys must stay writable while the catalog is withheld. */
+function catalogOf({ catalogs, firstGroup }: Replicas): Catalog | undefined {
+  const own = catalogs.get(metaId)?.machine;
+  return own?.hasMoved ? own : catalogs.get(firstGroup ?? metaId)?.machine;
+}
