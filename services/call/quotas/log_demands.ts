@@ -3,18 +3,26 @@ import type { GroupId } from "../../../core/ids.ts";
 import * as log from "../../machines/log/command.ts";
 import { recordHeaderBytes } from "../../machines/log/tail_run.ts";
 import * as queue from "../../machines/queue/command.ts";
+import { tableOf } from "../../machines/queue/tables.ts";
 import type { Reader } from "../../memory/bytes.ts";
+import { orderedKey } from "../../memory/packed_map.ts";
 import type { Context } from "../context.ts";
 import { leasesMore } from "../growth.ts";
 import { allowed, type Demand } from "./verdict.ts";
 
 const consumerBytes = 200;
 const leaseBytes = 220;
-const delayBytes = 96;
+const rowBytes = 112;
+const fewBackOffs = 16;
 /** A record's length and the code of its type, in a command. */
 const framingBytes = 5;
 
-export function ofLog(context: Context, group: GroupId, reader: Reader): readonly Demand[] {
+export function ofLog(
+  context: Context,
+  group: GroupId,
+  reader: Reader,
+  timing?: queue.Timing,
+): readonly Demand[] {
   const op = reader.u8();
   if (op !== log.opAppend && op !== log.opAppendDated) return [];
   const names: string[] = [];
@@ -25,7 +33,7 @@ export function ofLog(context: Context, group: GroupId, reader: Reader): readonl
   if (reader.u8() === 1) reader.u53();
   const records = reader.u16();
   return names.flatMap((name) =>
-    ofAppend(context, group, name, records, reader.left - framingBytes * records)
+    ofAppend(context, group, name, records, reader.left - framingBytes * records, timing)
   );
 }
 
@@ -35,43 +43,93 @@ export function ofAppend(
   name: string,
   records: number,
   payloadBytes: number,
+  timing?: queue.Timing,
 ): readonly Demand[] {
-  return isChecked(context, group, name)
-    ? [{ group, name, bytes: payloadBytes + recordHeaderBytes * records }]
-    : [];
+  if (!isChecked(context, group, name)) return [];
+  const jobs = timing && ofJobs(context, group, name, records, timing);
+  return [{ ...jobs, group, name, bytes: payloadBytes + recordHeaderBytes * records }];
 }
 
 export function ofQueue(context: Context, group: GroupId, reader: Reader): readonly Demand[] {
   const [op, name] = [reader.u8(), reader.binary(reader.u8())];
-  if (op === queue.opSettleV2) return ofDeadLetters(context, group, reader);
+  if (op === queue.opSettleV2 || op === queue.opSettleV3) return ofDeadLetters(context, group, reader);
   if (!isChecked(context, group, name)) return [];
-  const memory = (keyMemory: number): Demand => ({ group, name, keyMemory });
   switch (op) {
-    case queue.opAppendDelayed:
-      reader.u53();
-      return [memory(delayBytes * reader.u16()), ...ofLog(context, group, reader)];
+    case queue.opAppendJobs: {
+      const timing = queue.readTiming(reader);
+      return ofLog(context, group, reader, timing);
+    }
+    case queue.opAppendDelayed: {
+      const micros = reader.u53();
+      reader.u16();
+      return ofLog(context, group, reader, { micros, due: 0, id: "" });
+    }
     case queue.opDelay:
-      return [memory(delayBytes * reader.u16())];
+    case queue.opDelayJobs:
+      return [ofJobs(context, group, name, reader.u16(), { micros: 1, due: 0, id: "" })];
+    case queue.opRestoreRows:
+      // A row takes about three times its head in memory.
+      return [{ group, name, bytes: reader.left, keyMemory: 3 * reader.left }];
     case queue.opCreateConsumer:
     case queue.opSeekV2:
+    case queue.opSeekV3:
     case queue.opTakeV2:
-    case queue.opTakeBy: {
-      const consumer = context.replicas.queues.get(group)!.machine.consumer(name, reader.binary(reader.u8()));
-      const created = consumer === undefined ? consumerBytes : 0;
-      if (op === queue.opSeekV2) {
-        reader.skip(8);
-        return [memory(created + leaseBytes * (reader.u16() - (consumer?.open.size ?? 0)))];
-      }
-      if (op === queue.opCreateConsumer) return [memory(created)];
-      if (op === queue.opTakeBy) reader.u53();
-      // Each consumer can always work on one job.
-      const leases = reader.u16() -
-        (consumer !== undefined && leasesMore(context, group, name, consumer) ? 0 : 1);
-      return [memory(created), { ...memory(leaseBytes * leases), purpose: "lease" }];
-    }
+    case queue.opTakeBy:
+      return ofConsumer(context, group, name, op, reader);
     default:
       return [];
   }
+}
+
+/** The rows of delays and ids. Every consumer gets one for a delayed job. */
+function ofJobs(
+  context: Context,
+  group: GroupId,
+  name: string,
+  count: number,
+  { micros, due, id }: queue.Timing,
+): Demand {
+  const { machine } = context.replicas.queues.get(group)!;
+  const rows = (micros > 0 || due > 0 ? count * (1 + machine.of(name).size) : 0) + (id === "" ? 0 : 2);
+  return { group, name, keyMemory: rowBytes * rows + 3 * id.length };
+}
+
+function ofConsumer(
+  context: Context,
+  group: GroupId,
+  name: string,
+  op: number,
+  reader: Reader,
+): readonly Demand[] {
+  const { machine } = context.replicas.queues.get(group)!;
+  const consumerName = reader.binary(reader.u8());
+  const consumer = machine.consumer(name, consumerName);
+  const delayed = machine.rows.size(tableOf(name, "delays"));
+  const waiting = machine.rows.size(tableOf(name, "waiting", consumerName));
+  const created = { group, name, keyMemory: consumer === undefined ? consumerBytes + rowBytes * delayed : 0 };
+  if (op === queue.opCreateConsumer) return [created];
+  if (op === queue.opSeekV2 || op === queue.opSeekV3) {
+    const [isTail, from] = [reader.u8() === 1, reader.u53()];
+    const ahead = (offset: number): number => machine.rows.count(tableOf(name, "delays"), orderedKey(offset));
+    const target = isTail
+      ? Math.max(0, context.replicas.logs.get(group)!.machine.extent(name).next - from)
+      : from;
+    const rows = ahead(target) - ahead(consumer?.next ?? 0) - waiting;
+    const leases = reader.u16() - (consumer?.open.size ?? 0);
+    return [{ group, name, keyMemory: created.keyMemory + rowBytes * rows + leaseBytes * leases }];
+  }
+  if (op === queue.opTakeBy) reader.u53();
+  // Each consumer can always work on one job.
+  const leases = reader.u16() -
+    (consumer !== undefined && leasesMore(context, group, name, consumer) ? 0 : 1);
+  const demands: Demand[] = [created, { group, name, keyMemory: leaseBytes * leases, purpose: "lease" }];
+  // A retry always passes, so the takes before it must bound the jobs in back-off.
+  const now = context.now();
+  const isPilingUp = waiting - delayed > fewBackOffs && consumer?.ready === 0 &&
+    Math.min(consumer.soonest, machine.jobs(name).soonest(consumerName)) > now;
+  return isPilingUp
+    ? [...demands, { group, name, bytes: rowBytes, keyMemory: rowBytes, purpose: "back-off" }]
+    : demands;
 }
 
 /** How many of `limit` jobs a take may ask for. It leaves half of the room to other takes. */

@@ -18,7 +18,7 @@ export interface Demand extends Partial<Readonly<Amounts>> {
   readonly group: GroupId;
   readonly name: string;
   /** These may exceed a limit, so that a full queue can be drained; see `allowed`. */
-  readonly purpose?: "lease" | "completion" | undefined;
+  readonly purpose?: "lease" | "back-off" | "completion" | undefined;
 }
 
 /** Ends a reservation. */
@@ -189,7 +189,7 @@ function exceeded(action: string, { kind, account, resource, demand, needed }: E
     : needed > 0
     ? `, and this needs ${needed} more`
     : "";
-  const isTemporary = kind === "pending" || demand.purpose === "lease";
+  const isTemporary = kind === "pending" || demand.purpose === "lease" || demand.purpose === "back-off";
   return errorFrom(isTemporary ? "overloaded" : "too-large", {
     kind: "quota",
     subject: prefix,
