@@ -162,6 +162,7 @@ export type {
   PlaceOptions,
   PrefixErasing,
   Purged,
+  PurgeOptions,
   Purging,
   PurgingKv,
   PutOptions,

@@ -26,6 +26,7 @@ export type ErrorKind =
   | "closed-source"
   | "closed-target"
   | "ends-history"
+  | "covers-neighbour"
   | "etcd-keys"
   | "quota"
   | "local-reads"

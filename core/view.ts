@@ -161,6 +161,11 @@ export function everyGroup(
   return outside.length === 0 ? groups : [...groups, ...outside];
 }
 
+/** The groups without a quorum. */
+export function lostIn(view: Pick<NodeView, "groups" | "outside">): readonly GroupId[] {
+  return everyGroup(view).filter(({ missing }) => missing.length > 0).map(({ group }) => group);
+}
+
 export interface SubscriptionView {
   readonly subscription: number;
   readonly groups: readonly GroupId[];

@@ -10,6 +10,7 @@ import type {
   Entry,
   Incremented,
   Key,
+  KeyBounds,
   Kv,
   KvReadOptions,
   LastingOptions,
@@ -258,11 +259,18 @@ class RemoteKv implements PurgingKv {
 
   async purge(...[range, options = {}]: Parameters<PurgingKv["purge"]>): Promise<Purged> {
     const keys = parseErased(range as DeletedRange, { keyBytesMax }, "purge");
+    // The node guards only a prefix. So `insist` needs no parameter, which an earlier release would refuse.
+    const { prefix }: KeyBounds = options.insist ? {} : range as KeyBounds;
+    const bounds = rangeQuery(keys);
     return await send(this.#transport, kvOperations.purge, options, {
       method: "POST",
-      path: withQuery("/v1/purge", rangeQuery(keys)),
+      path: withQuery("/v1/purge", prefix?.length && !bounds["key"] ? { ...bounds, prefix } : bounds),
       lane: laneOf(keys.from),
-      result: (result) => ({ position: textOf(result, "position"), groups: result["groups"] as string[] }),
+      result: (result) => ({
+        position: textOf(result, "position"),
+        groups: result["groups"] as string[],
+        ...Array.isArray(result["warnings"]) && { warnings: result["warnings"] },
+      }),
     }).catch((error: unknown) => {
       throw explainMissingRoute(error, "purge these keys", "joining");
     });

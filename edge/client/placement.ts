@@ -28,11 +28,15 @@ async function place(
   transport: Transport,
   prefix: string,
   region: string,
-  { signal, timeoutMs = changeTimeoutMs, dryRun = false, keepHistory, job }: PlaceOptions,
+  { signal, timeoutMs = changeTimeoutMs, dryRun = false, keepHistory, insist, job }: PlaceOptions,
 ): Promise<Placed> {
   const { clock } = transport;
   const until = clock.mono() + checkDuration(timeoutMs, "timeoutMs", { minMs: 1 });
-  const flags = { ...dryRun && { "dry-run": "1" }, ...keepHistory && { "keep-history": "1" } };
+  const flags = {
+    ...dryRun && { "dry-run": "1" },
+    ...keepHistory && { "keep-history": "1" },
+    ...insist && { insist: "1" },
+  };
   const path = `/v1/placement?${new URLSearchParams({ prefix, region, ...flags })}`;
   const what = `place ${JSON.stringify(prefix)} in ${JSON.stringify(region)}`;
   const isResumed = job !== undefined;
@@ -84,6 +88,8 @@ function ofWholeCall(error: CarillonError, late: string, mayHaveBegun: boolean):
   const isMoving = error.facts["isMoving"] === true;
   const isLate = error.code === "timeout" && (isMoving || reasonOf(error)?.kind === "not-placed-yet");
   const restated = isLate ? reworded(error, { action: undefined, text: `Cannot ${late}` }) : error;
+  // The node's remark then names the groups.
+  if (isMoving && error.facts["blockedBy"] !== undefined) return restated;
   if (!mayHaveBegun || !isLate && error.outcome !== "none") return restated;
   const remark = `. The move ${isMoving ? "continues" : "may have begun"}; repeat the call to wait for it`;
   return reworded(restated, { remark, next: undefined }, { outcome: "unknown" });

@@ -9,6 +9,7 @@ const placeOptions = optional(
     ...AdminOptions.entries,
     dryRun: optional(flag),
     keepHistory: optional(flag),
+    insist: optional(flag),
     job: optional(count),
   }),
 );

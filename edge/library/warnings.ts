@@ -51,7 +51,11 @@ export function checked(
     largest: (...args) => carillon.largest(...args),
     queues: (...args) => carillon.queues(...args),
     status: (...args) => checkedCall(carillon, status, args),
-    place: (...args) => carillon.place(...args),
+    async place(...args) {
+      const placed = await carillon.place(...args);
+      for (const { text } of placed.warnings ?? []) warnOnce(text);
+      return placed;
+    },
     locate: (...args) => carillon.locate(...args),
     erase: (...args) => carillon.erase(...args),
     admin: checkedAdmin(carillon.admin),

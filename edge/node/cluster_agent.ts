@@ -49,6 +49,7 @@ import { StopInquiry } from "./stop_inquiry.ts";
 import { Unmet } from "./unmet.ts";
 import { knownHosts } from "../cluster/controllers/known_hosts.ts";
 import { MemberHealth } from "../cluster/controllers/member_health.ts";
+import { lostIn } from "../../core/view.ts";
 
 /** How long an invitation is valid. */
 const inviteMs = 3_600_000;
@@ -149,7 +150,8 @@ export class ClusterAgent {
       isUnmixed: () => node.releases.clusterLevel > 0,
       complete: (next, before = next) => {
         const level = services.commandLevel();
-        return advanceJobs(withLeaseHolders(withNewGroups(before, next, level), level));
+        const lost = next.moveJobs?.length ? lostIn(view()) : [];
+        return advanceJobs(withLeaseHolders(withNewGroups(before, next, level), level), lost);
       },
       adopt: (_, stored) => this.#adopt(stored),
       after,
@@ -209,6 +211,7 @@ export class ClusterAgent {
       configStore: this.#configStore,
       topology,
       homesOf,
+      lost: () => lostIn(view()),
       after,
     });
     const check = new ClusterCheck({ services, configStore: this.#configStore, topology, view, log });

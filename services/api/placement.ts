@@ -1,4 +1,5 @@
 /** Choosing and finding the home region of a prefix, such as a tenant's. */
+import type { Reason } from "../../core/reasons.ts";
 
 /** The methods of the handle that `open` returns, besides those of `Carillon`. */
 export interface Placement {
@@ -20,6 +21,8 @@ export interface PlaceOptions {
   readonly dryRun?: boolean | undefined;
   /** Throws `bad-request` instead of starting a move that would end the history of keys. */
   readonly keepHistory?: boolean | undefined;
+  /** Accepts a prefix that ends inside a name, such as `tenant/4`, although it also covers `tenant/42/`. */
+  readonly insist?: boolean | undefined;
   /**
    * The `facts.job` of an earlier call's `timeout`. The call then only waits for that move, so it cannot undo a later one.
    * With 0, it waits for any unfinished move of the prefix to this region, and starts one only if there is none.
@@ -48,6 +51,8 @@ export interface Placed extends Home {
   readonly from: readonly Home[];
   /** Keys leave a region, which erases them. Reads with `at` and reverts then cannot reach before the move. */
   readonly endsHistory: boolean;
+  /** Present if the prefix ends inside a name, unless the call has `insist`. */
+  readonly warnings?: readonly Reason[];
 }
 
 /** The result of `locate`. */

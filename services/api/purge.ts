@@ -1,4 +1,5 @@
 /** Erasing deleted and replaced values. It is apart from `Kv`, so that programs' own implementations of that stay valid. */
+import type { Reason } from "../../core/reasons.ts";
 import type { CallOptions, Key, Version } from "./common.ts";
 import type { DeletedRange, Kv } from "./kv.ts";
 
@@ -9,7 +10,7 @@ export interface PurgingKv extends Kv {
    * reads, watches and reverts of these keys from before the purge throw `compacted`. The values leave the files of all nodes
    * within 30 minutes, but **remain in backups**. It needs the right `purge`, and is safe to repeat.
    */
-  purge(range: DeletedRange | { readonly key: Key }, options?: CallOptions): Promise<Purged>;
+  purge(range: DeletedRange | { readonly key: Key }, options?: PurgeOptions): Promise<Purged>;
 }
 
 /** What the handle that `open` returns has besides `Carillon`. */
@@ -17,9 +18,16 @@ export interface Purging {
   readonly kv: PurgingKv;
 }
 
+export interface PurgeOptions extends CallOptions {
+  /** Accepts a prefix that ends inside a name, such as `tenant/4`, although it also covers `tenant/42/`. */
+  readonly insist?: boolean | undefined;
+}
+
 export interface Purged {
   /** The history of the keys now begins here. With several groups, the latest of their positions. */
   readonly position: Version;
   /** The groups that have or had some of the keys. Each of their nodes reports the event `erased` when it is done. */
   readonly groups: readonly string[];
+  /** Present if the prefix ends inside a name, unless the call has `insist`. */
+  readonly warnings?: readonly Reason[];
 }

@@ -93,7 +93,8 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     deletes: true,
     scope: erased,
     parameters: [deletedRange],
-    options: call,
+    options: { ...call, insist: true },
+    warning: ({ warnings }) => warnings?.[0]?.text ?? null,
     refusesKey: ["purge keys", "a purge is safe to repeat"],
   },
   lock: {

@@ -1,20 +1,32 @@
 /** carillon place and locate. */
+import { reasonOf } from "../../../core/reasons.ts";
 import type { Home, Placed, Placement } from "../../../services/api.ts";
 import { quote, quoted } from "../../cluster/document/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
-import { alsoCovered, lacksSeparator, refuseWildcard } from "../prefixes.ts";
+import { alsoCovered, lacksSeparator } from "../../../services/call/neighbours.ts";
+import { refuseWildcard } from "../prefixes.ts";
 import { warnOfHistory, withinMs } from "./cluster.ts";
 
 export function place(call: Call): Promise<number> {
   const [prefix, region] = call.operands as [string, string];
   const { output } = call;
-  const options = { timeoutMs: withinMs, ...timeoutOf(call), keepHistory: call.on("keep-history") };
+  const insist = call.on("insist");
+  const options = { timeoutMs: withinMs, ...timeoutOf(call), keepHistory: call.on("keep-history"), insist };
   refuseWildcard(call, prefix);
   return withNode(call, async (carillon) => {
-    const planned = await carillon.place(prefix, region, { ...options, dryRun: true });
-    if (planned.from.length > 0 && lacksSeparator(prefix)) await checkNeighbours(call, carillon, planned);
+    const planned = await carillon.place(prefix, region, { ...options, dryRun: true }).catch(
+      async (error) => {
+        if (reasonOf(error)?.kind === "covers-neighbour") {
+          await checkNeighbours(call, carillon, { prefix, region });
+        }
+        throw error;
+      },
+    );
+    if (planned.from.length > 0 && lacksSeparator(prefix) && !insist) {
+      await checkNeighbours(call, carillon, planned);
+    }
     if (planned.endsHistory) await warnOfHistory(call);
     const isDry = call.on("dry-run");
     const placed = isDry ? planned : await interruptible(
@@ -54,7 +66,11 @@ export function locate(call: Call): Promise<number> {
 }
 
 /** Several homes show that other tenants begin with the prefix, unless the command repeats a move that has begun. */
-async function checkNeighbours(call: Call, carillon: Placement, { prefix, region }: Placed): Promise<void> {
+async function checkNeighbours(
+  call: Call,
+  carillon: Placement,
+  { prefix, region }: Pick<Placed, "prefix" | "region">,
+): Promise<void> {
   const { homes, movingTo } = await carillon.locate(prefix, timeoutOf(call));
   if (homes.length > 1 && movingTo !== region) {
     call.fail(

@@ -181,7 +181,10 @@ export const kvCommands: readonly Command[] = [
     words: ["kv", "purge"],
     summary: "erase the deleted and replaced values of a key or a key range",
     operands: [{ ...key, optional: true }],
-    flags: [...destructiveRange, denoPath],
+    flags: [...destructiveRange, denoPath, {
+      name: "insist",
+      help: "accept a prefix that ends inside a name",
+    }],
     examples: ["kv purge --prefix tenant/42/", "kv purge user/ada"],
     notes: [
       "Current values stay: delete them first. This cannot be undone. Reads, watches and reverts of these keys\ncan no longer reach before the purge.",

@@ -10,6 +10,7 @@ export const placementCommands: readonly Command[] = [
     operands: [prefix, { name: "REGION", help: "their new home: a region, or a group" }],
     flags: [
       { name: "keep-history", help: "refuse a move that would end the history of the keys" },
+      { name: "insist", help: "accept a prefix that ends inside a name, and move all that it covers" },
       { name: "dry-run", help: "show the result without changing anything" },
     ],
     client: true,

@@ -1,6 +1,7 @@
 /** carillon kv purge: erases the deleted and replaced values of a range of keys. */
 import type { PurgingKv } from "../../../services/api.ts";
-import { alsoCovered, lacksSeparator, refuseWildcard } from "../prefixes.ts";
+import { alsoCovered, lacksSeparator } from "../../../services/call/neighbours.ts";
+import { refuseWildcard } from "../prefixes.ts";
 import type { Connected } from "./on_node.ts";
 import { rangeOf } from "./revert.ts";
 
@@ -8,7 +9,7 @@ export async function purge({ call, kv, options: { timeoutMs }, output }: Connec
   const prefix = call.text("prefix");
   refuseWildcard(call, prefix);
   // A warning would come too late, and a scan would not show neighbours whose keys are all deleted.
-  if (prefix !== undefined && lacksSeparator(prefix)) {
+  if (prefix !== undefined && lacksSeparator(prefix) && !call.on("insist")) {
     call.fail(
       `${alsoCovered(prefix)}. Nothing was purged. Add the slash, or give the range with --start and --end`,
     );
@@ -19,7 +20,10 @@ export async function purge({ call, kv, options: { timeoutMs }, output }: Connec
       `warning: this purges only the key ${JSON.stringify(key)}; for all keys of a prefix, use --prefix`,
     );
   }
-  const result = await (kv as PurgingKv).purge(rangeOf(call), timeoutMs === undefined ? {} : { timeoutMs });
+  const result = await (kv as PurgingKv).purge(rangeOf(call), {
+    ...timeoutMs !== undefined && { timeoutMs },
+    insist: call.on("insist"),
+  });
   await output.result(
     result,
     output.human

@@ -16,10 +16,10 @@ import { type Arrival, type GroupSpec, type KeyRange, metaId, nextGroupOf } from
 import type { Change } from "../document/change.ts";
 import {
   type ClusterDocument,
+  groupsNeeded,
   isActive,
   type KeyMove,
   type MoveJob,
-  type MoveProgress,
   movesOf,
 } from "../document/document.ts";
 import { isSame, learnersNamed, learnersOf } from "./learners.ts";
@@ -135,11 +135,6 @@ export function startMove(from: string, to: string | null, targetName: string): 
         "keys ls",
       );
     }
-    if (moves.length >= openMovesMax) {
-      refuse(`${openMovesMax} moves are not finished yet, which is the limit`, "keys ls", {
-        kind: "too-many-moves",
-      });
-    }
     return withNewMove(document, wanted);
   };
 }
@@ -244,12 +239,6 @@ export function advanceMove({ number }: KeyMove, stage: "committed" | "reclaimed
     const before = stage === "committed" ? "copying" : "cancelled";
     return move?.stage === before ? withMove(document, { ...move, stage }) : document;
   };
-}
-
-/** The groups that the next step of the move needs. */
-export function groupsNeeded(move: MoveProgress): readonly GroupId[] {
-  if (isActive(move)) return [move.source, move.target];
-  return [move.stage === "reclaimed" ? move.target : move.source];
 }
 
 /** The groups in which the move has steps left. */

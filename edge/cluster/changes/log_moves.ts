@@ -6,12 +6,19 @@ import type { GroupId } from "../../../core/ids.ts";
 import { groupName, type GroupSpec } from "../../../core/topology.ts";
 import { type LogSelection, selectionsOverlap } from "../../../services/log/selection.ts";
 import type { Change } from "../document/change.ts";
-import { type ClusterDocument, isActive, type KeyMove, type LogMove, movesOf } from "../document/document.ts";
+import {
+  type ClusterDocument,
+  isActive,
+  type KeyMove,
+  type LogMove,
+  movesOf,
+  rivalsAmong,
+} from "../document/document.ts";
 import { prefixRange } from "../document/prefixes.ts";
 import { overlap } from "../document/ranges.ts";
 import { groupNamed, quote, quoted, refuse } from "../document/refusals.ts";
 
-const logMovesMax = 256;
+export const logMovesMax = 256;
 
 /** No log begins with any other prefix. */
 export function isLogPrefix(prefix: string): boolean {
@@ -59,9 +66,11 @@ export function logsMustWait(
   selection: LogSelection,
   homes: readonly GroupId[],
   target: GroupId,
+  lost: readonly GroupId[] = [],
 ): boolean {
   const sources = homes.filter((home) => home !== target);
-  return sources.length > 0 && logMoves.length + sources.length > logMovesMax ||
+  return sources.length > 0 &&
+      rivalsAmong(logMoves, [...sources, target], lost) + sources.length > logMovesMax ||
     logMoves.some((move) =>
       (continues(move) || isActive(move)) && homes.some((home) => competes(move, selection, home, target))
     );
@@ -104,11 +113,6 @@ function started(
         { kind: "move-in-progress" },
       );
     }
-  }
-  if (logMoves.length >= logMovesMax) {
-    refuse(`${logMovesMax} log moves are not finished yet, which is the limit`, "keys ls", {
-      kind: "too-many-moves",
-    });
   }
   const number = logBatches + 1;
   const move: LogMove = {

@@ -14,6 +14,7 @@ import {
   type MoveJob,
   type MoveProgress,
   movesOf,
+  rivalsAmong,
 } from "../document/document.ts";
 import {
   checkMovable,
@@ -122,12 +123,16 @@ export function jobFor(document: ClusterDocument, request: MoveRequest): MoveJob
   return isSame ? job : undefined;
 }
 
-/** Starts the moves that can start, and ends the jobs that are complete or cancelled. Part of every change. */
-export function advanceJobs(document: ClusterDocument): ClusterDocument {
+/**
+ * Starts the moves that can start, and ends the jobs that are complete or cancelled. Part of every change. `lost`: the
+ * groups without a quorum.
+ */
+export function advanceJobs(document: ClusterDocument, lost: readonly GroupId[] = []): ClusterDocument {
   const { moveJobs = [], groups } = document;
   if (moveJobs.length === 0) return document;
   const progress = progressOfJobs(document);
   const ids = new Set(groups.map(({ id }) => id));
+  const hasRoom = roomDespite(lost);
   let next = document;
   const left: MoveJob[] = [];
   for (let job of moveJobs) {
@@ -139,7 +144,9 @@ export function advanceJobs(document: ClusterDocument): ClusterDocument {
     }
     if (hasLostLogs && job.logs !== undefined) job = without(job, "logs");
     const { started } = job;
-    if (job.next !== undefined && hasRoom(next, open)) [next, job] = advanced(next, job, left, open);
+    if (job.next !== undefined && hasRoom(next, job, open)) {
+      [next, job] = advanced(next, job, left, open, hasRoom);
+    }
     MARK: mark?.("job: starts further moves", started > 0 && job.started > started);
     if (job.next !== undefined || job.logs !== undefined || isBusy || job.started > started) left.push(job);
   }
@@ -155,7 +162,11 @@ export function jobsAtLogs(document: ClusterDocument): readonly MoveJob[] {
 }
 
 /** Moves the job's logs, or ends it if none is left. `homes`: the groups that had some after its keys had moved. */
-export function settleLogs({ id }: MoveJob, homes: readonly GroupId[]): Change {
+export function settleLogs(
+  { id }: MoveJob,
+  homes: readonly GroupId[],
+  lost: readonly GroupId[] = [],
+): Change {
   return (document) => {
     const job = jobsAtLogs(document).find((one) => one.id === id);
     if (job === undefined) return document;
@@ -163,7 +174,7 @@ export function settleLogs({ id }: MoveJob, homes: readonly GroupId[]): Change {
     const sources = homes.filter(isSourceOf(document, job)).filter((home) =>
       canMoveLogs(document, home, job.target)
     );
-    if (logsMustWait(document, selection, homes, job.target)) return document;
+    if (logsMustWait(document, selection, homes, job.target, lost)) return document;
     if (sources.length === 0) {
       return { ...document, moveJobs: document.moveJobs!.filter((one) => one !== job) };
     }
@@ -189,6 +200,17 @@ export function sourcesLeft(document: ClusterDocument, job: MoveJob): readonly G
   const isSource = isSourceOf(document, job);
   if (from === undefined) return [];
   return document.groups.filter(({ id, keys }) => isSource(id) && overlapsAny(keys, { from, to }));
+}
+
+/** `subject`: the group that the jobs wait for. */
+export function refuseJob(why: string, subject?: string): never {
+  throw errorFrom("overloaded", {
+    kind: "too-many-moves",
+    subject,
+    action: "start the move",
+    text: `${why}, which is the limit`,
+    remark: ". Nothing was changed; try again",
+  }, { retryable: true, retryAfterMs: 1_000 });
 }
 
 /** Whether the job will move keys that `other` is about. */
@@ -245,18 +267,10 @@ function withJob(document: ClusterDocument, job: MoveJob, request: MoveRequest):
         job.target,
       ));
   if (isDone && (job.source === undefined || request.logs === undefined)) return document;
-  if (moveJobs.length >= moveJobsMax || earlier.filter((one) => contains(one, job)).length >= queuedMax) {
-    const why = moveJobs.length >= moveJobsMax
-      ? `${moveJobsMax} moves are in progress or waiting`
-      : `${queuedMax} earlier moves of these keys are in progress or waiting`;
-    throw errorFrom("overloaded", {
-      kind: "too-many-moves",
-      action: "start the move",
-      text: `${why}, which is the limit`,
-      remark: ". Nothing was changed; try again",
-    }, { retryable: true, retryAfterMs: 1_000 });
+  if (earlier.filter((one) => contains(one, job)).length >= queuedMax) {
+    refuseJob(`${queuedMax} earlier moves of these keys are in progress or waiting`);
   }
-  const [next, begun] = advanced(document, job, moveJobs, 0);
+  const [next, begun] = advanced(document, job, moveJobs, 0, roomDespite([]));
   return { ...next, moveJobsStarted: job.id, moveJobs: [...moveJobs, begun] };
 }
 
@@ -266,18 +280,15 @@ function advanced(
   job: MoveJob,
   earlier: readonly MoveJob[],
   open: number,
+  hasRoom: HasRoom,
 ): [ClusterDocument, MoveJob] {
   if (earlier.some((one) => waitsFor(job, one))) {
     MARK: mark?.("job: waits for an earlier one");
     return [document, job];
   }
-  for (; job.next !== undefined && hasRoom(document, open); open++) {
+  for (; job.next !== undefined && hasRoom(document, job, open); open++) {
     const rest = { from: job.next, to: job.to };
-    const [first] = sourcesLeft(document, job).map((source) => ({
-      ...firstWithin(source.keys, rest)!,
-      source,
-    }))
-      .sort((a, b) => isBefore(a.from, b.from) ? -1 : 1);
+    const first = nextPart(document, job);
     // The keys before the next part belong to the target, and must not be on their way out.
     const passed = job.source === undefined ? { from: rest.from, to: first ? first.to : rest.to } : first;
     if (movesOf(document).some((move) => passed && isActive(move) && overlap(move, passed))) break;
@@ -297,8 +308,27 @@ function advanced(
   return [document, job];
 }
 
-function hasRoom(document: ClusterDocument, open: number): boolean {
-  return open < movesPerJob && movesOf(document).length < openMovesMax;
+/** The first keys that the job has yet to start moving. */
+function nextPart(document: ClusterDocument, job: MoveJob): KeyRange & { source: GroupSpec } | undefined {
+  return sourcesLeft(document, job)
+    .map((source) => ({ ...firstWithin(source.keys, { from: job.next!, to: job.to })!, source }))
+    .sort((a, b) => isBefore(a.from, b.from) ? -1 : 1)[0];
+}
+
+/** Whether a job with this many open moves may start another. */
+type HasRoom = (document: ClusterDocument, job: MoveJob, open: number) => boolean;
+
+/** Hundreds of jobs may ask in each change, so the moves of a document are counted once. */
+function roomDespite(lost: readonly GroupId[]): HasRoom {
+  let counted: { readonly document: ClusterDocument; readonly running: number } | undefined;
+  return (document, job, open) => {
+    const moves = movesOf(document);
+    if (open >= movesPerJob) return false;
+    if (moves.length < openMovesMax) return true;
+    if (counted?.document !== document) counted = { document, running: rivalsAmong(moves, [], lost) };
+    return counted.running < openMovesMax && !lost.includes(job.target) &&
+      !lost.includes(nextPart(document, job)?.source.id ?? job.target);
+  };
 }
 
 /** A job that empties a group waits only for those that fill it. */

@@ -7,10 +7,12 @@ import { covers, overlapsAny, ownerOf } from "../../../core/key_ranges.ts";
 import { mark } from "../../../core/mark.ts";
 import { groupName, type GroupSpec } from "../../../core/topology.ts";
 import type { Home, Located, Placed } from "../../../services/api.ts";
+import { lacksSeparator, refuseNeighbours } from "../../../services/call/neighbours.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
 import { areShards } from "../../../services/call/residency.ts";
 import { selectionsOverlap } from "../../../services/log/selection.ts";
 import { type ClusterDocument, isActive, type MoveJob, movesOf } from "../document/document.ts";
+import { jobsAwaiting } from "./blocked_jobs.ts";
 import { canMoveLogs, logsMustWait, startLogMoves } from "./log_moves.ts";
 import { type MoveRequest, queueJob, sourcesOf } from "./move_jobs.ts";
 import { prefixRange } from "../document/prefixes.ts";
@@ -80,6 +82,43 @@ export function withPlacement(document: ClusterDocument, request: MoveRequest): 
   return request.keepsShards && document.version > 0 ? withPlacedPrefix(next, request.from) : next;
 }
 
+/** Throws if the placement that has led to `after` takes a neighbour, which may still be on its way to a range of its own. */
+export function checkNeighbours(before: ClusterDocument, after: ClusterDocument, prefix: string): void {
+  if (!lacksSeparator(prefix) || after.moveJobsStarted === before.moveJobsStarted) return;
+  const coming = [...movesOf(before).filter(isActive), ...before.moveJobs ?? []];
+  refuseNeighbours("start the move", prefix, [
+    ...before.groups.map(({ keys }) => keys),
+    ...coming.map((one) => [one]),
+  ]);
+}
+
+export interface Obstacle {
+  readonly blockedBy: readonly string[];
+  readonly text: string;
+}
+
+/** Names the `lost` groups that the job of a prefix waits for. The caller may not know that its owner is involved. */
+export function obstacleOf(
+  document: ClusterDocument,
+  prefix: string,
+  id: number,
+  lost: readonly GroupId[],
+): Obstacle | undefined {
+  const job = document.moveJobs?.find((one) => one.id === id && one.from === prefix);
+  const groups = document.groups.filter((group) =>
+    lost.includes(group.id) && jobsAwaiting(document, group.id).has(id)
+  );
+  if (job === undefined || groups.length === 0) return undefined;
+  const sentences = groups.map((group) => {
+    const { region } = homeOf(document, group);
+    const name = region === group.name ? region : `${group.name} in ${region}`;
+    return `It waits for group ${name}, which ${
+      overlapsAny(group.keys, job) ? "owns the prefix now and " : ""
+    }has no quorum`;
+  });
+  return { blockedBy: groups.map(({ name }) => name), text: sentences.join(". ") };
+}
+
 /** The unfinished job of an earlier request. `id` is 0 if its response was lost. The job of another prefix is never returned. */
 export function earlierJob(
   document: ClusterDocument,
@@ -118,12 +157,17 @@ export function locationOf(document: ClusterDocument, prefix: string, logHomes: 
  * Lets a new log follow its key, if that has left the log's group. Returns null while other moves are in the way.
  * See `PrefixPlacer.checkNewLog`.
  */
-export function withLogAtKey(document: ClusterDocument, name: string, home: GroupId): ClusterDocument | null {
+export function withLogAtKey(
+  document: ClusterDocument,
+  name: string,
+  home: GroupId,
+  lost: readonly GroupId[] = [],
+): ClusterDocument | null {
   const owner = ownerOf(document.groups, name);
   // Jobs need command level 4, and so nodes of earlier releases see no move that nobody has asked for.
   if (document.moveJobsStarted === undefined || owner === undefined || owner.id === home) return document;
   if (!canMoveLogs(document, home, owner.id)) return document;
-  if (logsMustWait(document, { name }, [home], owner.id)) return null;
+  if (logsMustWait(document, { name }, [home], owner.id, lost)) return null;
   MARK: mark?.("job: has missed a new log");
   return startLogMoves({ name }, [home], owner.name)(document);
 }

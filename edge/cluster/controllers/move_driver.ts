@@ -11,7 +11,7 @@ import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { isNewGroup, metaId } from "../../../core/topology.ts";
-import type { NodeView } from "../../../core/view.ts";
+import { lostIn, type NodeView } from "../../../core/view.ts";
 import { MoveFailure } from "../../../services/call/move_steps.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 import { textBinary } from "../../../services/memory/text.ts";
@@ -20,6 +20,7 @@ import type { Change } from "../document/change.ts";
 import type { ConfigStore } from "../store/config_store.ts";
 import {
   type ClusterDocument,
+  groupsNeeded,
   isActive,
   type KeyMove,
   type LogMove,
@@ -27,7 +28,7 @@ import {
   type MoveProgress,
   movesOf,
 } from "../document/document.ts";
-import { advanceMove, endMove, groupsNeeded, moveIn, switchKeys } from "../changes/keys.ts";
+import { advanceMove, endMove, moveIn, switchKeys } from "../changes/keys.ts";
 import { advanceBatch, batchIn, endBatch, waitsForKeys } from "../changes/log_moves.ts";
 import { failBatch, failMove } from "../changes/move_failures.ts";
 import { jobsAtLogs, settleLogs } from "../changes/move_jobs.ts";
@@ -133,10 +134,10 @@ export class MoveDriver {
   }
 
   async #findLogs(job: MoveJob): Promise<void> {
-    const { configStore, homesOf } = this.#options;
+    const { configStore, homesOf, view } = this.#options;
     const homes = await homesOf?.({ prefix: job.logs! }) ?? [];
     MARK: mark?.("job: has listed its logs");
-    await configStore.change(settleLogs(job, homes), { actor: "reconciler" });
+    await configStore.change(settleLogs(job, homes, lostIn(view())), { actor: "reconciler" });
   }
 
   /**

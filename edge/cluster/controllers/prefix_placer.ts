@@ -7,6 +7,7 @@ import type { Located, LocateOptions, Placed, PlaceOptions, ReadOptions } from "
 import { sleep } from "../../../services/call/activities.ts";
 import { checkDuration } from "../../../services/call/duration.ts";
 import { Effects, effectsOf } from "../../../services/call/effects.ts";
+import { prefixWarnings } from "../../../services/call/neighbours.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 import { parseBound } from "../../../services/machines/keys.ts";
@@ -14,9 +15,12 @@ import type { ConfigStore } from "../store/config_store.ts";
 import { type ClusterDocument, initialDocument } from "../document/document.ts";
 import { jobFor } from "../changes/move_jobs.ts";
 import {
+  checkNeighbours,
   earlierJob,
   hasArrived,
   locationOf,
+  type Obstacle,
+  obstacleOf,
   planPlacement,
   withLogAtKey,
   withPlacement,
@@ -33,6 +37,8 @@ export interface PlacerOptions {
   readonly topology: Topology;
   /** The groups that have some of these logs. */
   readonly homesOf: (selection: LogSelection, options: ReadOptions) => Promise<readonly GroupId[]>;
+  /** The groups without a quorum. */
+  readonly lost: () => readonly GroupId[];
   readonly after: (ms: number, callback: () => void) => () => void;
 }
 
@@ -44,6 +50,7 @@ interface Call {
   readonly effects: Effects;
   /** Once the move is in the configuration: what a caller needs to go on waiting for it. */
   begun: { readonly job: number } & Partial<Placed> | null;
+  obstacle?: (job: number) => Obstacle | undefined;
 }
 
 interface Waiter {
@@ -81,12 +88,21 @@ export class PrefixPlacer {
     }
   }
 
-  place(prefix: string, region: string, options: PlaceOptions, audit: Audit): Promise<Placed> {
+  async place(prefix: string, region: string, options: PlaceOptions, audit: Audit): Promise<Placed> {
+    return {
+      ...await this.#place(prefix, region, options, audit),
+      ...!options.insist && prefixWarnings(prefix),
+    };
+  }
+
+  #place(prefix: string, region: string, options: PlaceOptions, audit: Audit): Promise<Placed> {
     const { dryRun = false, keepHistory = false, timeoutMs = placeTimeoutMs, job: resumed } = options;
-    const { configStore } = this.#options;
+    const { configStore, lost } = this.#options;
     const what = `place ${quote(prefix)} in ${quote(region)}`;
     return this.#bounded(what, { ...options, timeoutMs }, async (call) => {
       const { signal, effects } = call;
+      call.obstacle = (job) =>
+        configStore.newest ? obstacleOf(configStore.newest, prefix, job, lost()) : undefined;
       const isKnown = resumed !== undefined && resumed > 0;
       if (isKnown && !dryRun) call.begun = { job: resumed };
       const [seen, homes] = await this.#read(prefix, { signal });
@@ -97,7 +113,9 @@ export class PrefixPlacer {
       const start = (): Promise<ClusterDocument> =>
         configStore.change((current) => {
           ({ request, placed } = planPlacement(current, wish));
-          return withPlacement(current, request);
+          const next = withPlacement(current, request);
+          if (!options.insist) checkNeighbours(current, next, prefix);
+          return next;
         }, { actor: "place", dryRun, logHomes: homes, effects, signal });
       const isNeeded = !onlyWaits && withPlacement(seen, request) !== seen;
       const document = isNeeded ? await (dryRun ? start() : audit(start)) : seen;
@@ -143,17 +161,20 @@ export class PrefixPlacer {
    * after the key has moved, and this reads the key's owner after the log is in the catalog. So one of them sees the other.
    */
   async checkNewLog(name: string, home: GroupId): Promise<void> {
-    const { configStore, topology, after } = this.#options;
+    const { configStore, topology, after, lost } = this.#options;
     const { signal } = this.#closing;
     for (let tries = 0; tries < checksMax && topology.groups.length > 1 && !signal.aborted; tries++) {
       try {
         const seen = await configStore.current(signal);
-        let next = withLogAtKey(seen, name, home);
+        let next = withLogAtKey(seen, name, home, lost());
         if (next !== null && next !== seen) {
-          await configStore.change((current) => (next = withLogAtKey(current, name, home)) ?? current, {
-            actor: "reconciler",
-            signal,
-          });
+          await configStore.change(
+            (current) => (next = withLogAtKey(current, name, home, lost())) ?? current,
+            {
+              actor: "reconciler",
+              signal,
+            },
+          );
         }
         if (next !== null) return;
       } catch (error) {
@@ -206,11 +227,15 @@ export class PrefixPlacer {
         const state = isUntouched
           ? "Nothing was changed"
           : `The move ${call.begun ? "continues" : "may have begun"}; repeat the call to wait for it`;
+        const obstacle = code === "timeout" && call.begun ? call.obstacle?.(call.begun.job) : undefined;
+        const remark = obstacle ? `. ${state}. ${obstacle.text}` : `. ${state}`;
         reject(
-          errorFrom(code, { kind: "not-placed-yet", text: `Cannot ${what}${why}`, remark: `. ${state}` }, {
+          errorFrom(code, { kind: "not-placed-yet", text: `Cannot ${what}${why}`, remark }, {
             outcome: isUntouched ? "none" : "unknown",
             retryable: code === "timeout",
-            facts: call.begun ? { isMoving: true, ...call.begun } : {},
+            facts: call.begun
+              ? { isMoving: true, ...call.begun, ...obstacle && { blockedBy: obstacle.blockedBy } }
+              : {},
           }),
         );
         cleanUp();

@@ -94,6 +94,27 @@ export function isActive({ isOver, stage }: Pick<MoveProgress, "isOver" | "stage
   return !isOver && stage !== "cancelled" && stage !== "reclaimed";
 }
 
+/** The groups that the next step of the move needs. */
+export function groupsNeeded(move: MoveProgress): readonly GroupId[] {
+  if (isActive(move)) return [move.source, move.target];
+  return [move.stage === "reclaimed" ? move.target : move.source];
+}
+
+/** Those of them that are among `lost`, the groups without a quorum. */
+export function blockersOf(move: MoveProgress, lost: readonly GroupId[]): readonly GroupId[] {
+  return groupsNeeded(move).filter((id) => lost.includes(id));
+}
+
+/** How many of these moves count against one between `groups`. Blocked moves count only against each other. */
+export function rivalsAmong(
+  moves: readonly MoveProgress[],
+  groups: readonly GroupId[],
+  lost: readonly GroupId[],
+): number {
+  if (lost.length === 0 || groups.some((id) => lost.includes(id))) return moves.length;
+  return moves.filter((move) => blockersOf(move, lost).length === 0).length;
+}
+
 /** A node that is leaving or has left. */
 export interface Departure {
   readonly id: NodeId;

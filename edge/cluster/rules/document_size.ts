@@ -2,10 +2,12 @@
  * Keeps the stored configuration within its limits. Growth is refused early. The rest of the space is for the changes
  * that must not fail: the steps of a move that has begun, the replacement of a node, and a recovery.
  */
+import type { GroupId } from "../../../core/ids.ts";
 import { compareKeys, firstIndex, type KeyRange, rangeAt } from "../../../core/key_ranges.ts";
 import { type FullIndex, fullText, remedyText } from "../../../services/call/key_space.ts";
 import { clusterValueBytesMax } from "../../../services/limits.ts";
-import { type ClusterDocument, isActive, movesOf } from "../document/document.ts";
+import { blockedJobs } from "../changes/blocked_jobs.ts";
+import { blockersOf, type ClusterDocument, isActive, movesOf } from "../document/document.ts";
 import { rangeCountOf, withoutRanges } from "../document/range_layers.ts";
 import { refuse } from "../document/refusals.ts";
 
@@ -32,7 +34,13 @@ export interface Room {
   readonly full?: FullIndex | null | undefined;
 }
 
-export function checkRoom(before: ClusterDocument, after: ClusterDocument, room: Room): void {
+/** `lost` returns the groups without a quorum. */
+export function checkRoom(
+  before: ClusterDocument,
+  after: ClusterDocument,
+  room: Room,
+  lost: () => readonly GroupId[] = () => [],
+): void {
   // A job moves whole ranges between its own two bounds, so it needs the room of one move.
   const jobs = after.moveJobs ?? [];
   const started = [
@@ -47,19 +55,40 @@ export function checkRoom(before: ClusterDocument, after: ClusterDocument, room:
   const moving = [...movesOf(after).filter(isActive), ...jobs.filter(({ next }) => next !== undefined)];
   if (addsRanges && room.full) refuse(`${fullText(room.full)}. ${remedyText(room.full)}`, "keys ls", about);
   if (addsRanges && room.boundsSize !== null) checkRanges(after, moving, room.boundsSize);
-  // At its end, a move adds a range to its source, and a range and an arrival to its target.
   const { openMoves = [], moveJobs: _, ...rest } = room.boundsSize === null ? after : withoutRanges(after);
   const peak = bytesOf(rest) + [...openMoves, ...jobs].reduce((sum, one) => sum + sizesOf(one).whole, 0) +
-    moving.reduce((sum, one) => sum + 3 * sizesOf(one).bounds + progressBytes, 0);
+    moving.reduce((sum, one) => sum + growthOf(one), 0);
   const grows = addsGroup || addsRanges;
   const limit = grows ? room.bytesMax : startBytesMax;
   if (peak <= limit) return;
+  // The releases that store ranges apart can write a larger document, so blocked moves need not keep others from starting.
+  if (
+    room.boundsSize !== null && peak <= startBytesMax && peak - blockedBytes(after, moving, lost()) <= limit
+  ) return;
   refuse(
     `its configuration would take ${Math.ceil(peak / 1_024)} KiB, and the limit is ${limit >> 10} KiB` +
       `${grows ? " (store.valueKb)" : ""}. ${advice}`,
     "keys ls",
     about,
   );
+}
+
+/** The share of the peak that belongs to moves and jobs that wait for one of the `lost` groups. */
+function blockedBytes(
+  document: ClusterDocument,
+  moving: readonly KeyRange[],
+  lost: readonly GroupId[],
+): number {
+  const [jobs, growing] = [blockedJobs(document, lost), new Set(moving)];
+  return [
+    ...movesOf(document).filter((move) => blockersOf(move, lost).length > 0),
+    ...(document.moveJobs ?? []).filter(({ id }) => jobs.has(id)),
+  ].reduce((sum, one) => sum + sizesOf(one).whole + (growing.has(one) ? growthOf(one) : 0), 0);
+}
+
+/** At its end, a move adds a range to its source, and a range and an arrival to its target. */
+function growthOf(move: KeyRange): number {
+  return 3 * sizesOf(move).bounds + progressBytes;
 }
 
 /** Refuses unless there is room for all of these ranges to move. */

@@ -2,10 +2,12 @@
  * The rules that every change of the configuration passes, for every actor (docs/design/placement.md#one-table-of-rules).
  * A rule's name is the kind of its refusal's reason.
  */
+import { lostIn } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { assertSurvival, assertWithinPolicy } from "./automatic.ts";
 import { checkRoom } from "./document_size.ts";
 import { checkCommandLevel } from "./levels.ts";
+import { checkMoveLimits } from "./move_limits.ts";
 import {
   checkClosedSource,
   checkClosedTarget,
@@ -30,8 +32,9 @@ export const rules: Readonly<Record<string, Rule>> = {
   "etcd-keys": { check: checkEtcdKeys, exempt: [] },
   "unchecked-loss": { check: checkUncheckedLoss, exempt: [] },
   "command-level": { check: checkCommandLevel, exempt: [] },
+  "too-many-moves": { check: checkMoveLimits, exempt: ["recovery", "repair"] },
   "configuration-size": {
-    check: (before, after, { room }) => checkRoom(before, after, room),
+    check: (before, after, { room, view }) => checkRoom(before, after, room, () => lostIn(view)),
     exempt: ["recovery"],
   },
   "within-policy": { check: assertWithinPolicy, exempt: asked },

@@ -2,13 +2,19 @@
 import type { GroupId } from "../../../core/ids.ts";
 import type { PendingReason, Reason } from "../../../core/reasons.ts";
 import { groupName, type GroupSpec } from "../../../core/topology.ts";
-import { everyGroup, type NodeView } from "../../../core/view.ts";
+import { lostIn, type NodeView } from "../../../core/view.ts";
 import { leavesRegion } from "../../../services/call/residency.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 import { groupedBy } from "../../../services/memory/grouped.ts";
 import type { ClusterConfig, LogMoveStatus, MoveJobStatus, MoveStatus } from "../document/config_view.ts";
-import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "../document/document.ts";
-import { groupsNeeded, keysCommand, rangeText } from "../changes/keys.ts";
+import {
+  blockersOf,
+  type ClusterDocument,
+  isActive,
+  type MoveProgress,
+  movesOf,
+} from "../document/document.ts";
+import { keysCommand, rangeText } from "../changes/keys.ts";
 import { cancelCommand, logsText, waitsForKeys } from "../changes/log_moves.ts";
 import { sourcesLeft } from "../changes/move_jobs.ts";
 import { uncheckedAmong } from "../document/unchecked.ts";
@@ -50,7 +56,7 @@ export function movesIn(document: ClusterDocument, view: NodeView): Moves {
   return {
     moves: moveStatuses(document, view),
     logMoves: logMoveStatuses(document, view),
-    ...(document.moveJobs?.length ?? 0) > 0 && { moveJobs: jobStatuses(document) },
+    ...(document.moveJobs?.length ?? 0) > 0 && { moveJobs: jobStatuses(document, lostIn(view)) },
   };
 }
 
@@ -98,7 +104,7 @@ export function moveStatuses(document: ClusterDocument, view: NodeView): MoveSta
   });
 }
 
-export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
+export function jobStatuses(document: ClusterDocument, lost: readonly GroupId[] = []): MoveJobStatus[] {
   const active = groupedBy(movesOf(document).filter(isActive), ({ job }) => job);
   // A job whose own moves are being cleaned up does not wait for others.
   const working = new Set(movesOf(document).map(({ job }) => job));
@@ -118,7 +124,10 @@ export function jobStatuses(document: ClusterDocument): MoveJobStatus[] {
     ]
       .some((group) => leavesRegion(document, group, job.target));
     const keys = `${rangeText(job)}${source === undefined ? "" : ` in group ${source}`}`;
-    const awaited = uncheckedAmong(document, [...left, job.target]) === undefined
+    const down = [...left, job.target].find((group) => lost.includes(group));
+    const awaited = down !== undefined
+      ? `a quorum of group ${groupName(document, down)}`
+      : uncheckedAmong(document, [...left, job.target]) === undefined
       ? "other moves"
       : "a check after the recovery (carillon recover --repair)";
     const description = moved === ranges
@@ -243,11 +252,6 @@ export function logMoveStatuses(document: ClusterDocument, view: NodeView): LogM
   });
 }
 
-/** The groups without a quorum. */
-function lostIn(view: NodeView): readonly GroupId[] {
-  return everyGroup(view).filter(({ missing }) => missing.length > 0).map(({ group }) => group);
-}
-
 /** `cancel`: the command that cancels the move; null if none does. */
 function statusOf(
   document: ClusterDocument,
@@ -261,7 +265,7 @@ function statusOf(
   const { stage, isOver } = move;
   const [source, target] = [nameOf(move.source), nameOf(move.target)];
   const state = isOver ? "moved" : stage === "cancelled" || stage === "reclaimed" ? "cancelled" : "moving";
-  const blockedBy = groupsNeeded(move).filter((id) => lost.includes(id)).map(nameOf);
+  const blockedBy = blockersOf(move, lost).map(nameOf);
   const description = [
     `${subject} ${progressOf(move, source, target)}`,
     ...blockedBy.map((name) => `group ${name} has no quorum`),

@@ -3,9 +3,10 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { extended } from "../../../core/reasons.ts";
-import type { DeletedRange, Purged, PurgingKv } from "../../api.ts";
+import type { DeletedRange, KeyBounds, Purged, PurgingKv } from "../../api.ts";
 import { executed } from "../../call/blocked.ts";
 import type { Context } from "../../call/context.ts";
+import { prefixWarnings, refuseNeighbours } from "../../call/neighbours.ts";
 import { order } from "../../call/order.ts";
 import { partitionsOf } from "../../call/partitions.ts";
 import { peerCall } from "../../call/peers/operations.ts";
@@ -33,6 +34,8 @@ export async function purge(
   }
   await context.upgraded.check(what, options, 4);
   const { topology } = context.orderer;
+  const prefix = options?.insist ? "" : prefixOf(range as KeyBounds);
+  refuseNeighbours(what(), prefix, topology.groups.map((group) => group.keys));
   const owners = new Set(partitionsOf(topology).covering(keys.from, keys.to).map(({ group }) => group));
   // Only a group itself knows whether it once had the keys.
   const groups = topology.groups.filter(({ spans }) => spans.length === 0);
@@ -61,6 +64,7 @@ export async function purge(
     return {
       position: formatPosition(positions.reduce<Position>((a, b) => latest(a, b ?? start), start)),
       groups: purged,
+      ...prefixWarnings(prefix),
     };
   }
   const error: unknown = failure.reason;
@@ -70,6 +74,10 @@ export async function purge(
     remark: `; they are purged in ${purged.join(", ")}, but may have old values in ${failed.join(", ")}; ` +
       "purge them again",
   }, { outcome: "unknown" });
+}
+
+function prefixOf({ prefix = "" }: KeyBounds): string {
+  return typeof prefix === "string" ? prefix : new TextDecoder().decode(prefix);
 }
 
 interface Asked {

@@ -351,7 +351,7 @@ describe("the reconciler", () => {
 
 describe("the placer", () => {
   const placerOn = (scene: Scene) =>
-    new PrefixPlacer(fake({ ...scene, topology: plain, homesOf: () => Promise.resolve([]) }));
+    new PrefixPlacer(fake({ ...scene, topology: plain, lost: () => [], homesOf: () => Promise.resolve([]) }));
 
   test("refuses a call that is cancelled already, or follows its close", async () => {
     const placer = placerOn(new Scene(plain));

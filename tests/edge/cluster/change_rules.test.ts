@@ -145,7 +145,7 @@ test.each<[string, ClusterDocument, Change]>([
   ['keys are moving from or to group "b"', moving, removeGroup("b")],
   ['logs are moving from or to group "b"', endMove(keyMove)(moving), removeGroup("b")],
   ["these keys belong to several groups", plain, startMove("a", "n", "c")],
-  ["512 moves are not finished yet", crowded, startMove("a", "b", "c")],
+  ["512 moves are not finished yet", crowded, judged(startMove("a", "b", "c"))],
   ["keys can move only with cluster.merge", roundRobin(plain), startMove("a", "b", "c")],
   ["group all spans others, and cannot own keys", spanned, startMove("a", "b", "all")],
   ['the range from "b" to "b" is empty', plain, startMove("b", "b", "c")],
@@ -157,7 +157,7 @@ test.each<[string, ClusterDocument, Change]>([
   ['no group owns the key "y"', plain, splitKeys("y", "c")],
   ['no group owns all keys from "y"', plain, startJob({ from: "y", to: null, target: "c" })],
   ["group all spans others, and cannot have logs", spanned, startLogMoves({ name: "x" }, [1], "all")],
-  ["256 log moves are not finished yet", crowded, startLogMoves({ name: "x" }, [1], "c")],
+  ["256 log moves are not finished yet", crowded, judged(startLogMoves({ name: "x" }, [1], "c"))],
   ["logs cannot move from group a to part", spanned, placing("part")],
   ["opens only as a whole", close("backup")(plain), open(["a"], new Map())],
   ['"syd" has not been added. Nothing', regional, setRegion("syd", {})],
@@ -365,7 +365,8 @@ test("a new replica of a group without a quorum can be withdrawn only while an o
 test("a shard is not emptied while the queue of jobs is full", () => {
   const jobs = Array(moveJobsMax).fill({ id: 1, from: "a", to: "b", target: 1, started: 0, ranges: 0 });
   const document = { ...withFields(sharded, { shards: 1, emptying: 2 }), moveJobs: jobs };
-  expect(stepShards(document, document.regions![0]!, [], allUp)).toBe(document);
+  const step = judged((now) => stepShards(now, now.regions![0]!, [], allUp), { actor: "automatic" });
+  expect(() => step(document)).toThrow("1024 moves are in progress");
 });
 
 test("only a region with local reads needs what leases need", () => {

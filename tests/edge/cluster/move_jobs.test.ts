@@ -38,6 +38,7 @@ import { Cluster } from "../../harness/cluster.ts";
 import { sample } from "../../harness/exhaustive.ts";
 import { reaching } from "../../harness/marks.ts";
 import { until } from "../../harness/until.ts";
+import { judged } from "./documents.ts";
 import { founded, nodesIn } from "./regional.ts";
 
 const tenants = (count: number): string[] => Array.from({ length: count }, (_, at) => `t/${1_000 + at}/`);
@@ -212,7 +213,7 @@ test("jobs beyond the limit of moves wait, and those beyond their own limit get 
   expect(movesOf(full)).toHaveLength(openMovesMax);
   expect(movesOf(step(full)).at(-1)).toMatchObject({ job: openMovesMax + 1 });
   const overloaded = expect.objectContaining({ code: "overloaded", retryable: true, outcome: "none" });
-  expect(() => queueJob(request("y/", "sin"))(full)).toThrow(overloaded);
+  expect(() => judged(queueJob(request("y/", "sin")))(full)).toThrow(overloaded);
   const turns = Array.from({ length: 9 }, (_, at) => queueJob(request("y/", at % 2 === 0 ? "sin" : "iad")));
   expect(() => after(withTenants(1), ...turns)).toThrow(overloaded);
   // The limit also holds for a prefix that is cut, and not for one around the keys of other jobs.

@@ -90,7 +90,7 @@ for (const flavour of ["embedded", "client"]) {
       outcome: "unknown",
       retryable: true,
       message:
-        'Cannot place "t/2/" in "sin" within 3000 ms. The move continues; repeat the call to wait for it',
+        'Cannot place "t/2/" in "sin" within 3000 ms. The move continues; repeat the call to wait for it. It waits for group sin, which has no quorum',
     });
     expect(await carillon.locate("t/2/")).toMatchObject({ region: "fra", movingTo: "sin" });
     const cancelled = failure(carillon.place("t/2/", "sin"));

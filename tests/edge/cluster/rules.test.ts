@@ -12,6 +12,7 @@ import { withGroupReplaced, withMeta } from "../../../edge/cluster/document/docu
 import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
 import { groupNamed } from "../../../edge/cluster/document/refusals.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
+import { blockedJobsMax } from "../../../edge/cluster/rules/move_limits.ts";
 import { actors } from "../../../edge/cluster/rules/rule.ts";
 import { rules } from "../../../edge/cluster/rules/table.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
@@ -145,6 +146,17 @@ const cases: Readonly<Record<string, Case>> = {
       call: (admin) => admin.setRegion("sin", { shards: "auto" }),
     },
     place: ["t/", "iad"],
+  },
+  "too-many-moves": {
+    async arrange(cluster, admin) {
+      await loseQuorum(cluster, admin);
+      const jobs = Array.from(
+        { length: blockedJobsMax },
+        (_, at) => startJob({ ...prefixRange(`sin/${at}/`), target: "iad" }),
+      );
+      await cluster.control(1).change((now) => jobs.reduce((next, job) => job(next), now), false);
+    },
+    ...moving("t/", "sin"),
   },
   "configuration-size": {
     options: { serviceLimits: { valueBytesMax: 4_096 } },

@@ -109,6 +109,7 @@ export const clusterSchemas = {
     ...home,
     from: list(object(home), "Where its keys and logs were. Empty if nothing had to move."),
     endsHistory: about(flag, "Keys leave a region, so reads and reverts cannot reach before the move."),
+    warnings: maybe(list(reason), "Present if the prefix ends inside a name."),
   }),
   Located: object({
     prefix: text,

@@ -145,6 +145,11 @@ export const dataSchemas = {
   PurgedEntries: object({
     position: { ...position, description: "The history of the keys now begins here." },
     groups: { type: "array", items: text(), description: "The groups that have or had some of the keys." },
+    "warnings?": {
+      type: "array",
+      items: object({ kind: text(), text: text() }),
+      description: "Present if the prefix ends inside a name.",
+    },
   }),
   RevertedEntries: object({
     to: {

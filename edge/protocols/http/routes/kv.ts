@@ -217,6 +217,7 @@ export const kvRoutes: Routes = {
     query: {
       ...parameter.key,
       ...parameter.range,
+      insist: parameter.flag("Accepts a prefix that ends inside a name, and so covers its neighbours."),
       everything: parameter.flag("Purge every key. Without this, a key or a range is required."),
     },
     refuses: parameter.noConditions("a purge changes no entry"),

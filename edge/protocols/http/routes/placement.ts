@@ -54,6 +54,7 @@ export const placementRoutes: Routes = {
         "keepHistory",
         parameter.flag("Refuses a move that would end the history of keys."),
       ),
+      insist: parameter.flag("Accepts a prefix that ends inside a name, and so covers its neighbours."),
       job: parameter.number(
         "The `job` of an earlier `timeout`: only waits for that move. 0: any unfinished move to this region, or else a new one.",
         0,

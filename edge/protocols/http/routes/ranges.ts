@@ -92,8 +92,11 @@ export async function revert(
   return call.answer(revertedData(await call.service.kv.revert(range, to, options)));
 }
 
-export async function purge(call: RouteCall<WatchRange & { readonly everything?: true }>): Promise<Reply> {
-  return call.answer({ ...await call.service.kv.purge(call.given, call.options) });
+export async function purge(
+  call: RouteCall<WatchRange & { readonly insist?: true; readonly everything?: true }>,
+): Promise<Reply> {
+  const { insist, ...range } = call.given;
+  return call.answer({ ...await call.service.kv.purge(range, { ...call.options, insist }) });
 }
 
 export async function deleteRange(
