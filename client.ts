@@ -93,6 +93,7 @@ export type {
   UnmetList,
   WriteReport,
 } from "./edge/admin/api.ts";
+export type { Quota, QuotaRule } from "./services/api/quota.ts";
 export type { ClientOptions, ConnectOptions } from "./edge/client.ts";
 export type { TokenFunction } from "./edge/client/token.ts";
 export { CarillonError, type ErrorCode, type ErrorDetails, type Outcome } from "./core/errors.ts";

@@ -74,6 +74,7 @@ export interface AccessOptions extends NodeFigures {
   readonly fingerprint?: () => string;
   /** See `PeerRequests.send`. Default: this node has no links. */
   readonly sendToNode?: SendToNode;
+  readonly quotaStore?: AdminSources["quotaStore"];
   readonly balance?: AdminSources["balance"];
   readonly unmet?: AdminSources["unmet"];
   readonly checkBackups?: AdminSources["checkBackups"];

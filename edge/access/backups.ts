@@ -10,15 +10,17 @@ import { savedLayout, type Settings } from "../backups/file/layout.ts";
 import type { ClusterControl } from "../cluster/control.ts";
 import { backupAheadMsMax } from "../formats/backup_frame.ts";
 import type { CredentialStore } from "../security/credentials/store.ts";
+import type { QuotaStore } from "../security/quota_store.ts";
 import type { Service } from "./service.ts";
 
 /** Each backup keeps old data files on disk, and up to 16 MiB of each group in memory. */
 const backupsMax = 4;
 
-/** What a backup holds besides data. Both are read from this node's replica, so that neither needs a quorum. */
+/** What a backup holds besides data. It is read from this node's replica, so that it needs no quorum. */
 export interface SettingSources {
   readonly cluster?: Pick<ClusterControl, "config"> | undefined;
   readonly credentials: Pick<CredentialStore, "list">;
+  readonly quotaStore?: Pick<QuotaStore, "list"> | undefined;
 }
 
 /** `shiftMs`: how far timestamps are ahead of `nowMs`. */
@@ -94,10 +96,18 @@ function withWait(options: BackupOptions, nowMs: number, shiftMs: number): Backu
   );
 }
 
-/** Omits credentials that cannot be read, so that the data is still saved. A restore reports their absence. */
-async function settingsOf({ cluster, credentials }: SettingSources, signal?: AbortSignal): Promise<Settings> {
+/** Omits credentials and quotas that cannot be read, so that the data is still saved. A restore reports their absence. */
+async function settingsOf(
+  { cluster, credentials, quotaStore }: SettingSources,
+  signal?: AbortSignal,
+): Promise<Settings> {
   const stored = await credentials.list(true, signal).catch(() => undefined);
-  return { ...cluster && { layout: savedLayout(cluster.config()) }, ...stored && { credentials: stored } };
+  const quotas = await quotaStore?.list(true, signal).catch(() => null);
+  return {
+    ...cluster && { layout: savedLayout(cluster.config()) },
+    ...stored && { credentials: stored },
+    ...quotas !== undefined && quotas?.length !== 0 && { quotas },
+  };
 }
 
 function lacksRequested({ missing, part }: Backup, { groups }: BackupOptions): boolean {

@@ -3,6 +3,7 @@
  * node and over HTTP, and knows no protocol.
  */
 import type { Carillon } from "../../services/api.ts";
+import type { Quota, QuotaRule } from "../../services/api/quota.ts";
 import type { Credential, IssuerCredential } from "../security/credentials/record.ts";
 import type { CredentialList, DescribedEvent } from "./results.ts";
 import type {
@@ -161,6 +162,12 @@ export interface AdminService extends AdminChanges, CredentialChanges {
   /** Needs a quorum of the configuration group unless `local` is set, and so does `audit`. */
   credentials(options?: ListOptions): Promise<CredentialList>;
   audit(options?: AuditOptions): Promise<AuditPage>;
+  /** The quota rules, by pattern. Needs a quorum of the configuration group unless `local` is set. */
+  quotas(options?: ListOptions): Promise<{ readonly quotas: readonly QuotaRule[] }>;
+  /** Limits each prefix that matches the pattern, and replaces the pattern's earlier rule. Data beyond a limit stays. */
+  setQuota(pattern: string, quota: Quota, options?: ChangeOptions): Promise<QuotaRule>;
+  /** Deletes the rule of exactly this pattern. An unknown one is not an error, so check `existed`. */
+  deleteQuota(pattern: string, options?: ChangeOptions): Promise<{ readonly existed: boolean }>;
   config(options?: AdminOptions): Promise<ClusterConfig>;
   recoveryStatus(options?: AdminOptions): Promise<RecoveryStatus>;
   /**

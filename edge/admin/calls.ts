@@ -24,6 +24,7 @@ import {
 } from "../util/schema.ts";
 import type { Admin } from "./api.ts";
 import * as args from "./arguments.ts";
+import { quotaLimits, quotaPattern } from "./quota_schemas.ts";
 
 export type AdminMethod = keyof Admin;
 
@@ -143,6 +144,9 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
     true,
   ),
   revokeCredential: call("DELETE /v1/credentials/{credential}", { name: credentialName }, args.RevokeOptions),
+  quotas: call("GET /v1/quotas", {}, args.ListOptions),
+  setQuota: change("PUT /v1/quotas", { pattern: quotaPattern, quota: quotaLimits }),
+  deleteQuota: change("DELETE /v1/quotas", { pattern: quotaPattern }),
   checkBackups: call("GET /v1/backup/check"),
   links: call("GET /v1/links"),
   writes: call("GET /v1/writes"),

@@ -40,6 +40,7 @@ import type {
 } from "./api.ts";
 import { createToken, type CredentialSources, importCredentials, revokeCredential } from "./credentials.ts";
 import { skipLostRevisions } from "./lost_revisions.ts";
+import { quotaAdmin, type QuotaSources } from "./quotas.ts";
 import { byPrefix, type KeySample, usageOf } from "./usage.ts";
 import type { Actor } from "../cluster/rules/rule.ts";
 import type { MoveOptions } from "./arguments.ts";
@@ -48,7 +49,7 @@ import type { MoveOptions } from "./arguments.ts";
 const followersMax = 256;
 
 /** The parts of a node that administration uses. */
-export interface AdminSources extends CredentialSources {
+export interface AdminSources extends CredentialSources, QuotaSources {
   readonly audit: AuditTrail;
   /** Absent if the node is not part of a cluster. */
   readonly cluster?: ClusterControl;
@@ -97,6 +98,7 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     createToken: (name, terms, options) => createToken(sources, name, terms, options),
     importCredentials: (credentials, options) => importCredentials(sources, credentials, options),
     revokeCredential: (name, options) => revokeCredential(sources, name, options),
+    ...quotaAdmin(sources),
 
     config: () => new Promise((resolve) => resolve(control().config())),
     async inviteNode(name, options = {}) {

@@ -11,6 +11,7 @@ import { machineCommands } from "./commands/machine.ts";
 import { nodeCommands } from "./commands/nodes.ts";
 import { placementCommands } from "./commands/placement.ts";
 import { queueCommands } from "./commands/queue.ts";
+import { quotaCommands } from "./commands/quotas.ts";
 import { rolloutCommands } from "./commands/rollout.ts";
 import { shellCommands } from "./commands/shell.ts";
 import { tokenCommands } from "./commands/tokens.ts";
@@ -36,5 +37,6 @@ export const commands: readonly Command[] = [
   ...upgradeCommands,
   ...tokenCommands,
   ...issuerCommands,
+  ...quotaCommands,
   ...shellCommands,
 ];

@@ -10,7 +10,7 @@ export const families: readonly (readonly [title: string, names: readonly string
   ["Data", ["kv", "lock", "log", "queue", "machine", "txn", "multicast", "erase", "backup", "etcd"]],
   ["Inspect", ["status", "links", "doctor", "usage", "events", "config", "journal", "version"]],
   ["Operate", ["nodes", "regions", "global", "groups", "keys", "place", "locate", "recover", "upgrade"]],
-  ["Access", ["token", "issuer", "audit"]],
+  ["Access", ["token", "issuer", "quota", "audit"]],
   ["Shell", ["completion"]],
 ];
 

@@ -1,4 +1,5 @@
 /** The administration interface over HTTP. */
+import type { QuotaRule } from "../../services/api/quota.ts";
 import { carrying, Effects } from "../../services/call/effects.ts";
 import {
   type Admin,
@@ -37,6 +38,7 @@ import {
   textOf,
   textsOf,
 } from "./items.ts";
+import { explainMissingRoute } from "./missing_route.ts";
 import { type Call, type FullAnswer, Transport } from "./transport.ts";
 
 /** Long enough for a node to restart while its events are followed. */
@@ -125,6 +127,11 @@ export function remoteAdmin(transport: Transport): Admin {
       (credentials) => ({ credentials }),
     ),
     revokeCredential: call("revokeCredential", ({ existed }) => ({ existed: existed === true })),
+    quotas: forQuotas(call("quotas", withLists<{ quotas: QuotaRule[] }>("quotas"))),
+    setQuota: forQuotas(
+      call("setQuota", (document) => ({ ...document, pattern: textOf(document, "pattern") })),
+    ),
+    deleteQuota: forQuotas(call("deleteQuota", ({ existed }) => ({ existed: existed === true }))),
     checkBackups: call("checkBackups", (document) => ({
       node: textOf(document, "node"),
       to: document.to === null ? null : textOf(document, "to"),
@@ -183,6 +190,13 @@ export function inProcessAdmin(
   );
 }
 
+function forQuotas<Args extends unknown[], T>(
+  call: (...args: Args) => Promise<T>,
+): (...args: Args) => Promise<T> {
+  return (...args) =>
+    call(...args).catch((error) => Promise.reject(explainMissingRoute(error, "use quotas", "joining")));
+}
+
 async function send<T>(
   transport: Transport,
   method: AdminMethod,
@@ -213,8 +227,9 @@ function requestOf(method: AdminMethod, given: readonly unknown[]): Pick<Call, "
   const [verb, pattern] = adminCalls[method].route!.split(" ") as [Call["method"], string];
   const query = fieldsOf(method).flatMap((field) => {
     const value = valueIn(given, field) ?? null;
-    // These two are on unless they are turned off.
-    const isOmitted = value === null || value === false && !["balance", "pin"].includes(field.name);
+    // For these, false differs from absence.
+    const isOmitted = value === null ||
+      value === false && !["balance", "pin", "localLogs"].includes(field.name);
     return field.parameter === null || isOmitted ? [] : [[field.parameter, String(value)]];
   });
   const path = pattern.replace(/\{\w+\}/, () => encodeURIComponent(given[0] as string));

@@ -42,10 +42,10 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
   let schedule: Schedule | null = null;
   let ownVolume = (): string | undefined => undefined;
   return {
-    start(node, { carillon, now, health, cluster, credentials, metrics }) {
+    start(node, { carillon, now, health, cluster, credentials, quotaStore, metrics }) {
       ownVolume = () => metrics?.space?.()?.volume;
       const nowMs = (): number => clusterMs(now().wall, health) + shiftMs(health);
-      const sources = { cluster, credentials: credentials! };
+      const sources = { cluster, credentials: credentials!, quotaStore };
       // The limit on clients' backups does not apply: the schedule takes each part once at a time.
       const take: ScheduleOptions["take"] = (options = {}) =>
         backupFile((options) => carillon.backup(options), nowMs, sources, options);

@@ -139,6 +139,7 @@ export class ClusterAgent {
         inlineBytes: services.context.limits.inlineRangeBytes,
       },
       valueBytesMax: services.context.limits.valueBytesMax,
+      quotas: () => services.quotas.rules,
       fullOfRanges: () => services.context.keySpace.fullIndexOf(metaId, "ranges"),
       keys: () => this.#keys,
       view,

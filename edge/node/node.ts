@@ -144,7 +144,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       tokens,
       ca: resolved.ca,
       disk: node.checkpointing.disk,
-      kv: this.#services.cluster,
+      services: this.#services,
       isReplayed: () =>
         this.#agent.isFilled &&
         node.wholeView().subscriptions.some(({ groups, lag }) => groups.includes(metaId) && lag === 0),
@@ -585,10 +585,7 @@ export class LocalNode implements LocalCarillon, Extensions {
             token: !this.#security.tokens.none,
           },
       }),
-      tokens: this.#security.tokens,
-      credentials: this.#security.credentials,
-      verifier: this.#security.verifier,
-      audit: this.#security.audit,
+      ...this.#security.parts,
       balance: this.#agent.balancing?.reports,
       unmet: (signal) => this.#agent.unmet.gather(signal),
       checkBackups: () => this.#resolved.backups?.check(),

@@ -1,5 +1,6 @@
-/** How a node authenticates its callers and records their changes: root tokens, credentials, JWT issuers and the audit trail. */
+/** How a node authenticates its callers and records their changes: root tokens, credentials, JWT issuers, quota rules and the audit trail. */
 import type { Services } from "../../services/services.ts";
+import type { AccessOptions } from "../access/access.ts";
 import { SavedKeys } from "../access/jwt/saved_keys.ts";
 import { JwtVerifier } from "../access/jwt/verifier.ts";
 import type { Tokens } from "../access/tokens.ts";
@@ -9,6 +10,7 @@ import type { Runtime } from "../runtime.ts";
 import { AuditTrail } from "../security/credentials/audit.ts";
 import type { TokenCredential } from "../security/credentials/record.ts";
 import { CredentialStore } from "../security/credentials/store.ts";
+import { QuotaStore } from "../security/quota_store.ts";
 import type { NodeOptions } from "./options.ts";
 import type { RunningNode } from "./start_node.ts";
 
@@ -19,8 +21,8 @@ export interface SecurityOptions {
   /** The CAs of `tls.ca`, as PEM. */
   readonly ca: string | undefined;
   readonly disk: RunningNode["checkpointing"]["disk"];
-  readonly kv: Services["cluster"];
-  /** Whether `kv` has applied all commands that this node knows of. */
+  readonly services: Pick<Services, "cluster" | "quotas">;
+  /** Whether the configuration group's replica has applied all commands that this node knows of. */
   readonly isReplayed: () => boolean;
   readonly nodeName: string;
   readonly nowMs: () => number;
@@ -33,13 +35,15 @@ export class NodeSecurity {
   readonly credentials: CredentialStore;
   readonly verifier: JwtVerifier;
   readonly audit: AuditTrail;
+  readonly #quotaStore: QuotaStore | undefined;
   readonly #savedKeys: SavedKeys;
   readonly #tell: SecurityOptions["tell"];
   #ownToken: string | undefined;
 
   constructor(
-    { runtime, options, tokens, ca, disk, kv, isReplayed, nodeName, nowMs, log, tell }: SecurityOptions,
+    { runtime, options, tokens, ca, disk, services, isReplayed, nodeName, nowMs, log, tell }: SecurityOptions,
   ) {
+    const kv = services.cluster;
     this.tokens = tokens;
     this.#tell = tell;
     this.#ownToken = [options.token ?? []].flat()[0];
@@ -48,6 +52,12 @@ export class NodeSecurity {
     this.#savedKeys = new SavedKeys(disk, runtime.crc32, log);
     this.verifier = new JwtVerifier({ runtime, ca, saved: this.#savedKeys, nowMs, log });
     this.credentials.onChange(() => this.verifier.follow(this.credentials.issuers));
+    this.#quotaStore = kv === null ? undefined : new QuotaStore({
+      kv,
+      clock: runtime.clock,
+      enforce: (rules) => services.quotas.setRules(rules),
+      log,
+    });
     this.audit = new AuditTrail({
       platform: runtime,
       kv,
@@ -55,6 +65,12 @@ export class NodeSecurity {
       nowMs,
       onRecord: ({ id: _id, at: _at, node: _node, ...record }) => tell({ kind: "audit", ...record }),
     });
+  }
+
+  /** What the service boundary uses. */
+  get parts(): Pick<AccessOptions, "tokens" | "credentials" | "verifier" | "audit" | "quotaStore"> {
+    const { tokens, credentials, verifier, audit } = this;
+    return { tokens, credentials, verifier, audit, quotaStore: this.#quotaStore };
   }
 
   /** An access token that this node currently accepts. */
@@ -69,6 +85,7 @@ export class NodeSecurity {
 
   /** Call once the replicas have been restored. */
   start(): void {
+    this.#quotaStore?.start();
     if (!this.tokens.none) this.credentials.follow();
   }
 
@@ -86,6 +103,7 @@ export class NodeSecurity {
   /** The audit trail is closed separately, before the node drains. */
   close(): Promise<void> {
     this.credentials.close();
+    this.#quotaStore?.close();
     return this.verifier.close();
   }
 }

@@ -1,4 +1,5 @@
 /** What a backup holds besides data: where that was stored, and who had access to it. */
+import type { QuotaRule } from "../../../services/api/quota.ts";
 import type { ClusterConfig, NodeConfig } from "../../cluster/document/config_view.ts";
 import type { Credential } from "../../security/credentials/record.ts";
 
@@ -11,11 +12,13 @@ export interface Layout extends
   readonly nodes: readonly Pick<NodeConfig, "name" | "region">[];
 }
 
-/** Backups of earlier releases have neither. */
+/** Backups of earlier releases have none of these. */
 export interface Settings {
   readonly layout?: Layout;
   /** Hashes of tokens, and issuers. Absent if the node could not read them. */
   readonly credentials?: readonly Credential[];
+  /** Absent if there are none, and null if the node could not read them. */
+  readonly quotas?: readonly QuotaRule[] | null;
 }
 
 export function savedLayout(config: ClusterConfig): Layout {

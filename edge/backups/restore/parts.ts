@@ -79,6 +79,7 @@ export async function joinParts(sources: readonly BackupSource[], onProgress?: O
     ...common,
     ...missing && { missing },
     ...credentials && { credentials },
+    ...newest.quotas === null && { quotas: surveys.find(({ head }) => head.quotas)?.head.quotas ?? null },
     keys: sum((one) => one.head.keys - stale(one)) - staleKeys.numbers.size,
     logs: owners.size,
     bytes: sum((one) => one.head.bytes),

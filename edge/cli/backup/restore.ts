@@ -29,6 +29,7 @@ import { undatedNote } from "./import.ts";
 import { type Input, withInput } from "./locations.ts";
 import { announceRestore, checkCluster } from "./restore_check.ts";
 import { type CredentialsMode, hasRevoked, neverHad, restoreCredentials } from "./restore_credentials.ts";
+import { quotaModeOf, restoreQuotas } from "./restore_quotas.ts";
 import {
   checkPlacement,
   type LayoutMode,
@@ -178,6 +179,7 @@ async function restoreInto(
   const addsCredentials = savedCredentials.length > 0 && !await isInUse() &&
     !await hasRevoked(call, carillon.admin, savedCredentials);
   if (addsCredentials) flags.push("--credentials", "add");
+  const quotaMode = await quotaModeOf(head, request.credentials, only === undefined, isInUse);
   const layout = await interruptible(call, "the restore", async () => {
     if (group !== undefined) return await checkPlacement(call, carillon, head, group);
     const touched = target.config?.groups.filter(({ name, keys }) =>
@@ -208,12 +210,14 @@ async function restoreInto(
   await noteMissing(call, missing);
   await noteStale(call, backup);
   const mode = addsCredentials ? "add" : request.credentials ?? (only === undefined ? "report" : "skip");
+  const quotas = await restoreQuotas(call, carillon.admin, head, quotaMode);
   const credentials = await restoreCredentials(call, carillon.admin, head, mode);
   const { changes, relocations, differences } = layout;
   const settings = {
     ...changes.length + relocations.length + differences.length > 0 &&
       { layout: { changes, relocations, differences } },
     ...credentials && { credentials },
+    ...quotas && { quotas },
   };
   if (restoring?.problems.size === 0) {
     await checkCluster(call, carillon.admin, (group) => isTarget(call, carillon, group));
@@ -233,7 +237,7 @@ function keepsTogether(layout: Head["layout"]): boolean {
 /** Then a backup without data is of use too. */
 function asksForSettings({ layout = "keep", credentials = "skip" }: Request, head: Head): boolean {
   return layout !== "keep" && Boolean(head.layout?.version) ||
-    credentials !== "skip" && Boolean(head.credentials?.length);
+    credentials !== "skip" && Boolean(head.credentials?.length || head.quotas?.length);
 }
 
 /**

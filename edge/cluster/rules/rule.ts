@@ -3,6 +3,7 @@ import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { errorFrom, type Parts } from "../../../core/reasons.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
+import type { QuotaRules } from "../../../services/call/quotas/rules.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import type { Room } from "./document_size.ts";
 
@@ -44,6 +45,7 @@ export interface Facts {
   /** The groups that have logs for a new job to find. */
   readonly logHomes: readonly GroupId[];
   readonly room: Room;
+  readonly quotas?: QuotaRules | undefined;
 }
 
 export interface Rule {

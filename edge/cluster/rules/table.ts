@@ -15,8 +15,9 @@ import {
   checkLeavingTarget,
   checkUncheckedLoss,
 } from "./moves.ts";
+import { checkRangeQuota } from "./range_quota.ts";
 import { checkLastCopy, checkLocalReads, checkNoRecovery } from "./roles.ts";
-import type { Actor, Facts, Rule } from "./rule.ts";
+import { type Actor, actors, type Facts, type Rule } from "./rule.ts";
 
 /** Somebody has asked for the changes of these. */
 const asked: readonly Actor[] = ["operator", "place", "reconciler", "recovery", "repair", "restore"];
@@ -32,6 +33,10 @@ export const rules: Readonly<Record<string, Rule>> = {
   "etcd-keys": { check: checkEtcdKeys, exempt: [] },
   "unchecked-loss": { check: checkUncheckedLoss, exempt: [] },
   "command-level": { check: checkCommandLevel, exempt: [] },
+  "quota": {
+    check: checkRangeQuota,
+    exempt: actors.filter((actor) => actor !== "operator" && actor !== "place"),
+  },
   "too-many-moves": { check: checkMoveLimits, exempt: ["recovery", "repair"] },
   "configuration-size": {
     check: (before, after, { room, view }) => checkRoom(before, after, room, () => lostIn(view)),

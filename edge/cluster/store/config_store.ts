@@ -77,6 +77,7 @@ export interface ConfigStoreOptions {
   readonly complete?: (document: ClusterDocument, before?: ClusterDocument) => ClusterDocument;
   /** The node's limit for values. See `checkRoom`. */
   readonly valueBytesMax?: number;
+  readonly quotas?: () => Facts["quotas"];
   readonly fullOfRanges?: () => Facts["room"]["full"];
   /** Applies the document to this node. */
   readonly adopt: (document: ClusterDocument, stored: Stored) => Promise<void>;
@@ -223,7 +224,8 @@ export class ConfigStore {
         full,
         boundsSize: this.#newest?.ranges?.size ?? (layers?.isSupported() ? 0 : null),
       };
-      judge(before, made, { actor, view, down, forced, commandLevel, usesEtcd, logHomes, room });
+      const quotas = this.#options.quotas?.();
+      judge(before, made, { actor, view, down, forced, commandLevel, usesEtcd, logHomes, room, quotas });
       const next = this.#options.complete?.(made, document) ?? made;
       (dryRun ? assertChange : assertAllButKeys)(document, next);
       return next;

@@ -45,7 +45,7 @@ export const families: readonly Family[] = [
   },
   {
     name: "Access",
-    description: "Credentials and the audit trail.",
+    description: "Credentials, quotas and the audit trail.",
     routes: adminRoutes(credentialOperations),
   },
   { name: "Backups", description: "Consistent snapshots of all data.", routes: backupRoutes },

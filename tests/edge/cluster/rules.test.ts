@@ -147,6 +147,13 @@ const cases: Readonly<Record<string, Case>> = {
     },
     place: ["t/", "iad"],
   },
+  "quota": {
+    async arrange(cluster, admin) {
+      await admin.setQuota("t/*/", { ranges: 1 });
+      await cluster.node(1).place("t/1/a/", "iad");
+    },
+    ...moving("t/1/b/", "iad"),
+  },
   "too-many-moves": {
     async arrange(cluster, admin) {
       await loseQuorum(cluster, admin);

@@ -1,4 +1,4 @@
-/** The routes for credentials and the audit trail. */
+/** The routes for credentials, quotas and the audit trail. */
 import { guarded } from "./failures.ts";
 import type { Failure, Operation } from "./operation.ts";
 import * as parameter from "./parameters.ts";
@@ -58,6 +58,29 @@ export const credentialOperations: Readonly<Record<string, Operation>> = {
     answers: { 200: { description: "Whether the credential existed.", body: { json: "Revoked" } } },
     errors: revoking,
     curl: 'curl -X DELETE "localhost:4100/v1/credentials/shop?dry-run"',
+  },
+  "GET /v1/quotas": {
+    id: "listQuotas",
+    summary: "List the quota rules",
+    answers: { 200: { description: "The rules, by pattern.", body: { json: "QuotaRules" } } },
+    errors: reading,
+    curl: "curl localhost:4100/v1/quotas",
+  },
+  "PUT /v1/quotas": {
+    id: "setQuota",
+    summary: "Limit each prefix that matches a pattern",
+    details:
+      "It replaces the pattern's earlier rule, and needs at least one limit. The limits apply in each region.",
+    answers: { 200: { description: "The rule.", body: { json: "QuotaRule" } } },
+    errors: [...revoking, "draining"],
+    curl: 'curl -X PUT "localhost:4100/v1/quotas?pattern=example/*/&keys=10000&dry-run"',
+  },
+  "DELETE /v1/quotas": {
+    id: "deleteQuota",
+    summary: "Delete a quota rule",
+    answers: { 200: { description: "Whether the rule existed.", body: { json: "DeletedQuota" } } },
+    errors: [...revoking, "draining"],
+    curl: 'curl -X DELETE "localhost:4100/v1/quotas?pattern=example/*/"',
   },
   "GET /v1/audit": {
     id: "listAuditRecords",

@@ -254,6 +254,9 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Credentials: { credentials: [{ ...shop, hash: `sha256:${"5e".repeat(32)}` }], configured: [] },
   ImportedCredentials: { changed: ["shop"] },
   Revoked: { existed: true },
+  QuotaRule: { pattern: "tenant/*/", keys: 10_000 },
+  QuotaRules: { quotas: [{ pattern: "tenant/*/", keys: 10_000 }] },
+  DeletedQuota: { existed: true },
   AuditPage: {
     records: [{
       id: "019c13ec5a00-7f3a9c1e",

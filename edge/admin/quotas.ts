@@ -1,0 +1,61 @@
+/** Administers the quota rules at the node in this process. */
+import { CarillonError } from "../../core/errors.ts";
+import { errorFrom } from "../../core/reasons.ts";
+import { effectsOf } from "../../services/call/effects.ts";
+import { parsePattern } from "../../services/call/quotas/rules.ts";
+import type { Services } from "../../services/services.ts";
+import type { StoreCallOptions } from "../security/credentials/store.ts";
+import type { QuotaStore } from "../security/quota_store.ts";
+import type { AdminService, ChangeOptions } from "./api.ts";
+import { quotaLimits } from "./quota_schemas.ts";
+
+export interface QuotaSources {
+  /** Absent without a configuration group. */
+  readonly quotaStore?: QuotaStore | undefined;
+  readonly supports?: Services["supports"] | undefined;
+}
+
+export function quotaAdmin(
+  { quotaStore, supports }: QuotaSources,
+): Pick<AdminService, "quotas" | "setQuota" | "deleteQuota"> {
+  return {
+    quotas: async ({ local = false, signal } = {}) => ({
+      quotas: await quotaStore?.list(local, signal) ?? [],
+    }),
+    async setQuota(pattern, quota, options = {}) {
+      const action = `set the quota of ${JSON.stringify(parsePattern(pattern))}`;
+      const remark = ". Nothing was changed";
+      const names = Object.keys(quotaLimits.entries) as (keyof typeof quota)[];
+      const limits = names.filter((name) => quota[name] !== undefined).map((name) => [name, quota[name]]);
+      if (limits.length === 0) {
+        throw errorFrom("bad-request", {
+          action,
+          text: `it needs at least one of ${names.join(", ")}`,
+          remark,
+        });
+      }
+      if (quotaStore === undefined) {
+        throw new CarillonError("config", `Cannot ${action}: this cluster has no configuration group`);
+      }
+      // A node of an earlier release would accept every write.
+      if (await supports?.(5) === false) {
+        const text = "quotas need all nodes to be upgraded";
+        throw errorFrom("joining", { kind: "command-level", action, text, remark, next: "carillon status" }, {
+          retryable: true,
+          retryAfterMs: 1_000,
+        });
+      }
+      const rule = { pattern, ...Object.fromEntries(limits) };
+      await quotaStore.change(pattern, rule, callOf(options));
+      return rule;
+    },
+    async deleteQuota(pattern, options = {}) {
+      parsePattern(pattern);
+      return { existed: await quotaStore?.change(pattern, null, callOf(options)) ?? false };
+    },
+  };
+}
+
+function callOf(options: ChangeOptions): StoreCallOptions {
+  return { signal: options.signal, dryRun: options.dryRun, effects: effectsOf(options) };
+}
