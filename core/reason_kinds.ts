@@ -27,6 +27,7 @@ export type ErrorKind =
   | "closed-target"
   | "ends-history"
   | "covers-neighbour"
+  | "quota"
   | "etcd-keys"
   | "quota"
   | "local-reads"

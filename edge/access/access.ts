@@ -32,6 +32,7 @@ import { byGrants, type Policy } from "./policy.ts";
 import { type Check, liveness, type Readiness, readiness } from "./probes.ts";
 import { Quotas } from "./quotas.ts";
 import { Session } from "./session.ts";
+import { stallCheck } from "./stall_check.ts";
 import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
 
@@ -137,6 +138,7 @@ export class Access {
     this.sendToNode = node.sendToNode ?? (() => Promise.reject(notSent("this node has no links")));
     const latency = this.latency = new Latency({
       slowMs: node.slowRequestMs ?? 0,
+      isStalled: stallCheck(clock, node.view),
       groupName: (group) => node.names.group(group),
       tell: (event) => node.events?.tell(event),
     });
@@ -300,6 +302,7 @@ function backends(
     backup: backupFiles((options) => carillon.backup(options), () => clusterMs(now().wall, health), {
       cluster,
       credentials,
+      quotaStore: node.quotaStore,
     }, () => shiftMs(health)),
     telemetry: () => Promise.resolve(telemetry()),
   };
@@ -315,6 +318,7 @@ function backends(
     credentials,
     audit,
     samples,
+    quotaStore: node.quotaStore,
     balance: node.balance,
     unmet: node.unmet,
     checkBackups: node.checkBackups,

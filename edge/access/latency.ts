@@ -8,6 +8,8 @@ export const defaultSlowRequestMs = 500;
 /** The log takes this many slow requests at once, and then one for each interval. */
 const slowBurst = 10;
 const slowIntervalMs = 10_000;
+/** A healthy cluster may need this long, so an earlier timeout may be the caller's own doing. */
+const fairDeadlineMs = 1_000;
 /** Further groups share one series. */
 const latencyGroupsMax = 100;
 
@@ -46,6 +48,8 @@ export interface LatencyOptions {
   /** 0: no request is slow. */
   readonly slowMs: Millis;
   readonly groupName: (group: GroupId) => string;
+  /** Whether commands are stuck, whatever their deadlines. */
+  readonly isStalled?: () => boolean;
   readonly tell: (event: Happening) => void;
 }
 
@@ -101,9 +105,10 @@ export class Latency {
     return this.#failed;
   }
 
-  /** Counts a request that has ended with a server error, if it was for data. */
-  observeFailure({ kind }: PhaseTimer): void {
-    if (kind !== null) this.#failed++;
+  /** Counts a request that has ended with a server error, if it was for data. `expiredMs`: its duration, if it has timed out. */
+  observeFailure({ kind }: PhaseTimer, expiredMs: Millis | null): void {
+    if (kind === null) return;
+    if (expiredMs === null || expiredMs >= fairDeadlineMs || this.#options.isStalled?.()) this.#failed++;
   }
 
   log(timer: PhaseTimer, totalMs: Millis, { request, status, servedBy, traceparent }: SlowRequest): void {

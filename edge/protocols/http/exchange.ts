@@ -224,7 +224,7 @@ export class Exchange implements Arrival {
 
   #observeLatency(status: number, totalMs: number): void {
     const { access } = this.#server;
-    if (status >= 500) access.latency.observeFailure(this.#timer);
+    if (status >= 500) access.latency.observeFailure(this.#timer, status === 504 ? totalMs : null);
     if (!access.latency.observe(this.#timer, totalMs)) return;
     const { servedBy } = this.#session!.trail;
     access.latency.log(this.#timer, totalMs, {

@@ -113,6 +113,12 @@ const own: Record<string, Case> = {
     await s.kv.deleteRange({ prefix: s.prefix });
     expect(textsOf({ entries: await Array.fromAsync(entries) })).toEqual(["2"]);
   },
+  async "kv.purge insist"(s) {
+    const warnings = async (insist: boolean) =>
+      (await s.call({ insist }, { prefix: `${s.prefix}1` })).warnings?.length;
+    using _ = spyOn(console, "warn").mockImplementation(() => {});
+    expect([await warnings(false), await warnings(true)]).toEqual([1, undefined]);
+  },
   async "kv.revert dryRun"(s) {
     await s.kv.delete(s.key);
     expect([(await s.call({ dryRun: true })).recreated, await s.kv.get(s.key)]).toEqual([1, null]);

@@ -213,7 +213,10 @@ export class EtcdServer {
     } catch (error) {
       const code = error instanceof ClientGone ? null : toRpcError(error).code;
       status = code === null ? "cancelled" : `gRPC code ${code}`;
-      if (code === codes.unavailable || code === codes.internal) latency.observeFailure(timer);
+      if (code === codes.unavailable || code === codes.internal) {
+        const isLate = hasCode(error, "timeout") || hasCode(error, "behind");
+        latency.observeFailure(timer, isLate ? clock.mono() - timer.startedMs : null);
+      }
       throw error;
     } finally {
       const totalMs = clock.mono() - timer.startedMs;

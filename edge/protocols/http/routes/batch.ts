@@ -152,7 +152,7 @@ class Batch {
     const [method, route, usual] = replaced[call.verb.name] ?? ["POST", `/v1/${call.verb.name}`, 200];
     const totalMs = access.clock.mono() - this.#since;
     this.#server.observe(method, route, status || usual, totalMs / 1_000);
-    if (status >= 500) access.latency.observeFailure(timer);
+    if (status >= 500) access.latency.observeFailure(timer, status === 504 ? totalMs : null);
     if (!access.latency.observe(timer, totalMs)) return;
     access.latency.log(timer, totalMs, {
       request: `${call.verb.name} in POST /v1/batch`,

@@ -386,8 +386,10 @@ test("credentials that cannot be verified, read or changed", async () => {
   };
   for (const code of ["timeout", "disk-full", "closed", "too-large"] as const) {
     using _ = failing(code);
-    const reads = code === "too-large" ? [] : called("listCredentials", "listAuditRecords");
-    await askAll(node, [...reads, ...called("createToken", "revokeCredential")], { headers });
+    const reads = code === "too-large" ? [] : called("listCredentials", "listAuditRecords", "listQuotas");
+    await askAll(node, [...reads, ...called("createToken", "revokeCredential", "setQuota", "deleteQuota")], {
+      headers,
+    });
     await askAll(node, called("importCredentials"), importing("0"));
   }
   for (const digit of "01") await askAll(node, called("importCredentials"), importing(digit));
