@@ -47,7 +47,7 @@ export function quotaAdmin(
       }
       const rule = { pattern, ...Object.fromEntries(limits) };
       await quotaStore.change(pattern, rule, callOf(options));
-      return rule;
+      return { ...rule };
     },
     async deleteQuota(pattern, options = {}) {
       parsePattern(pattern);

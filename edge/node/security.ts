@@ -11,6 +11,7 @@ import { AuditTrail } from "../security/credentials/audit.ts";
 import type { TokenCredential } from "../security/credentials/record.ts";
 import { CredentialStore } from "../security/credentials/store.ts";
 import { QuotaStore } from "../security/quota_store.ts";
+import { SavedQuotas } from "../security/saved_quotas.ts";
 import type { NodeOptions } from "./options.ts";
 import type { RunningNode } from "./start_node.ts";
 
@@ -54,6 +55,7 @@ export class NodeSecurity {
     this.credentials.onChange(() => this.verifier.follow(this.credentials.issuers));
     this.#quotaStore = kv === null ? undefined : new QuotaStore({
       kv,
+      saved: new SavedQuotas(disk, runtime.crc32, log),
       clock: runtime.clock,
       enforce: (rules) => services.quotas.setRules(rules),
       log,
@@ -78,9 +80,9 @@ export class NodeSecurity {
     return this.#ownToken;
   }
 
-  /** Reads the issuers' keys that were saved before the restart. */
-  load(): Promise<void> {
-    return this.#savedKeys.load();
+  /** Reads the issuers' keys and the quotas that were saved before the restart. */
+  async load(): Promise<void> {
+    await Promise.all([this.#savedKeys.load(), this.#quotaStore?.load()]);
   }
 
   /** Call once the replicas have been restored. */
@@ -101,9 +103,8 @@ export class NodeSecurity {
   }
 
   /** The audit trail is closed separately, before the node drains. */
-  close(): Promise<void> {
+  async close(): Promise<void> {
     this.credentials.close();
-    this.#quotaStore?.close();
-    return this.verifier.close();
+    await Promise.all([this.verifier.close(), this.#quotaStore?.close()]);
   }
 }

@@ -8,6 +8,7 @@ import { carrying } from "../../services/call/effects.ts";
 import { failureLog } from "../util/failure_log.ts";
 import type { Timers } from "../util/timer.ts";
 import { explain, type StoreCallOptions } from "./credentials/store.ts";
+import type { SavedQuotas } from "./saved_quotas.ts";
 
 const quotasKey = "quotas";
 const quotasFormat = 1;
@@ -20,6 +21,7 @@ const triesMax = 50;
 export interface QuotaStoreOptions {
   /** The store of the configuration group. */
   readonly kv: Kv;
+  readonly saved: SavedQuotas;
   readonly clock: Timers;
   /** Puts the rules into effect on this node. */
   readonly enforce: (rules: readonly QuotaRule[]) => void;
@@ -29,6 +31,7 @@ export interface QuotaStoreOptions {
 export class QuotaStore {
   readonly #options: QuotaStoreOptions;
   readonly #closing = new AbortController();
+  #rules: readonly QuotaRule[] = [];
   /** Of the rules in effect; null if none are stored. */
   #version: string | null = null;
   /** Of the newest read, so that an older one that finishes later is ignored. */
@@ -40,19 +43,29 @@ export class QuotaStore {
     this.#options = options;
   }
 
+  /** Puts the rules from before the restart into effect. Call before the node serves. */
+  async load(): Promise<void> {
+    const saved = await this.#options.saved.load();
+    if (!saved?.version) return;
+    this.#version = this.#position = saved.version;
+    this.#options.enforce(this.#rules = saved.rules);
+  }
+
   /** Keeps the node's rules current. Call once the replicas have been restored. */
   start(): void {
     void this.#follow();
   }
 
-  close(): void {
+  close(): Promise<void> {
     this.#closing.abort();
+    return this.#options.saved.flush();
   }
 
   /** Sorted by pattern. `isLocal` needs no quorum, and may be stale. */
   async list(isLocal: boolean, signal?: AbortSignal): Promise<readonly QuotaRule[]> {
     const options: ReadOptions = { ...signal && { signal }, ...isLocal && { consistency: "local" } };
-    return decodeRules(await this.#read(options).catch((error) => explain(error, "list the quotas")));
+    await this.#read(options).catch((error) => explain(error, "list the quotas"));
+    return structuredClone(this.#rules);
   }
 
   /** Replaces the rule of a pattern, or deletes it. Returns whether there was one. */
@@ -107,8 +120,10 @@ export class QuotaStore {
   #adopt(position: string, version: string | null, rules: () => readonly QuotaRule[]): void {
     if (position < this.#position) return;
     this.#position = position;
-    if (version !== this.#version) this.#options.enforce(rules());
+    if (version === this.#version) return;
+    this.#options.enforce(this.#rules = rules());
     this.#version = version;
+    if (!this.#closing.signal.aborted) this.#options.saved.save({ version, rules: this.#rules });
   }
 
   async #follow(): Promise<void> {
@@ -120,13 +135,13 @@ export class QuotaStore {
       void this.#poll(begun.signal);
       try {
         for await (const _ of kv.watch({ key: quotasKey }, { signal })) {
+          // A quorum has confirmed the replica. After a recovery, it may continue from an earlier position.
+          if (!begun.signal.aborted) this.#position = "";
           begun.abort();
           await this.#read({ consistency: "local", signal });
         }
       } catch (error) {
         if (signal.aborted || error instanceof CarillonError && error.code === "closed") return;
-        // After a recovery, the replica may continue from an earlier position.
-        this.#position = "";
         onFailure(error);
         await sleep(clock.after, retryMs, signal);
       } finally {
@@ -135,11 +150,11 @@ export class QuotaStore {
     }
   }
 
-  /** A watch begins only with a quorum, but a region that is cut off still accepts writes. The replica may be replaying. */
+  /** A watch begins only with a quorum, but the replica may advance without one. */
   async #poll(signal: AbortSignal): Promise<void> {
-    for (let pauseMs = 10; !signal.aborted; pauseMs = Math.min(retryMs, 2 * pauseMs)) {
+    while (!signal.aborted) {
       await this.#read({ consistency: "local", signal }).catch(() => {});
-      await sleep(this.#options.clock.after, pauseMs, signal);
+      await sleep(this.#options.clock.after, retryMs, signal);
     }
   }
 }

@@ -176,6 +176,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Unfinished key moves": () => [constant("edge/", "openMovesMax"), constant("edge/", "movesPerJob")],
   "Unfinished jobs, such as calls of `place`":
     () => [constant("edge/", "moveJobsMax"), constant("edge/cluster/", "queuedMax")],
+  "Jobs that wait for a group without a quorum": () => [constant("edge/", "blockedJobsMax")],
   "Size of a move": () => [constant("services/call/room", "journalBytes")],
   "Unfinished log moves": () => [constant("edge/", "logMovesMax"), constant("services/", "logsPerBatch")],
   "Slow requests in the log": () =>
@@ -197,6 +198,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
 
   "Credential name": () => [1 + find("edge/security/credentials/record", /\]\{0,(\d+)\}/)],
   "Stored credentials": () => ["credentialsMax", "credentialBytesMax"].map((name) => constant("edge/", name)),
+  "Quota rules": () => [constant("edge/", "quotaRulesMax")],
   "Grants per credential": () => [constant("edge/security/credentials", "grantsMax")],
   "Revoked subjects": () => [constant("edge/", "revokedSubjectsMax")],
   "Import of credentials": () => [constant("edge/", "credentialsBodyBytesMax")],

@@ -7,12 +7,15 @@ import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { until } from "../../harness/until.ts";
 import { nodesIn } from "./regional.ts";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseTopology } from "../../../core/topology.ts";
 import { quotaRulesMax } from "../../../edge/security/quota_store.ts";
 import { Upgraded } from "../../../services/call/upgraded.ts";
+import { SavedQuotas } from "../../../edge/security/saved_quotas.ts";
+import { fake } from "../../harness/fakes.ts";
+import { runtime } from "#runtime";
 
 const regions = [{ name: "fra" }, { name: "iad" }, { name: "sin" }];
 
@@ -141,4 +144,20 @@ test("concurrent placements through all nodes stop at the quota, also behind a m
   expect(await scatter("fra")).toMatchObject(refused);
   await node.admin.setQuota("t/*/", { ranges: 0 });
   expect((await node.place("t/é/", "sin")).region).toBe("sin");
+});
+
+test("a saved file of format 1 is read, and one that is cut off anywhere is reported and ignored", async () => {
+  const whole = readFileSync("tests/data/quotas_1");
+  let reports = 0;
+  const load = (bytes: Uint8Array) =>
+    new SavedQuotas(
+      fake({ list: () => ["quotas"], size: () => bytes.length, read: () => bytes }),
+      runtime.crc32,
+      () => reports++,
+    ).load();
+  expect((await load(whole))?.rules).toEqual([{ pattern: "t/*/", keys: 1 }]);
+  for (let length = 0; length < whole.length; length++) {
+    expect(await load(whole.subarray(0, length))).toBeUndefined();
+  }
+  expect(reports).toBe(whole.length);
 });

@@ -5,7 +5,6 @@ import { type ClusterDocument, movesOf, withMeta } from "../../../edge/cluster/d
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
-import { until } from "../../harness/until.ts";
 import { founded, nodesIn } from "./regional.ts";
 import { advanceMove, cancelMoves, openMovesMax, splitKeys } from "../../../edge/cluster/changes/keys.ts";
 import { logMovesMax, logsMustWait, startLogMoves } from "../../../edge/cluster/changes/log_moves.ts";
@@ -88,7 +87,7 @@ test("a sign-up names the owner that is down, and one under its region's prefix 
   await using cluster = await start();
   const [node, client] = [cluster.node(iad), await cluster.client(iad)];
   cluster.kill(fra);
-  await until("the loss is seen", () => cluster.control(iad).losses().length > 0);
+  await cluster.sleep(3_000);
   await client.log("iad/tenant/1/events").create();
   expect((await client.place("iad/tenant/1/", "iad")).from).toEqual([]);
   for (const handle of [node, client]) {
@@ -186,7 +185,9 @@ test("short deadlines count as failures only while the node is stuck", async () 
       await cluster.sleep(400);
     }
   };
-  for (const node of [fra, sin]) cluster.machine(node).disk.slowMs = 100;
+  // The first call of etcd prepares its revisions, whatever its deadline.
+  await fetch(`${cluster.node(1).etcdUrl}/v3/kv/put`, { method: "POST", body: '{"key":"YQ=="}' });
+  for (const node of [fra, sin]) cluster.machine(node).disk.slowMs = 300;
   await hurry();
   expect(await failed()).toBe(0);
   cluster.machine(fra).disk.slowMs = 10_000;

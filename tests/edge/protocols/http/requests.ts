@@ -89,7 +89,11 @@ export function requestFor(
     ? { limit: "1" }
     : {};
   // It needs one limit, whichever it is.
-  const limit = id === "retainLog" ? { "max-records": "1000000" } : {};
+  const limit = id === "retainLog"
+    ? { "max-records": "1000000" }
+    : id === "setQuota"
+    ? { keys: "1000000" }
+    : {};
   // Likewise, one of several parameters selects the keys.
   const keys = wholes[id];
   const isSpecified = keys === undefined ||
