@@ -1,6 +1,6 @@
 /**
  * The Carillon client for web pages. It has the interface of `@carillon/carillon/client`, but downloads the code of
- * `admin`, `place`, `locate`, `lock` and `consume` on first use.
+ * `admin`, `place`, `locate`, `lock`, `consume` and `work` on first use.
  *
  * @module
  */
@@ -9,7 +9,7 @@ import { checkConnectOptions } from "./edge/client/option_warnings.ts";
 import { lazyParts } from "./edge/client/parts.ts";
 import { type ClientOptions, connectWith } from "./edge/client/remote.ts";
 import { checked } from "./edge/library/warnings.ts";
-import type { Extensions, Purging } from "./services/api.ts";
+import type { Extensions, Jobs, Purging } from "./services/api.ts";
 
 export type * from "./client.ts";
 export { CarillonError } from "./core/errors.ts";
@@ -19,7 +19,7 @@ export { version } from "./edge/version.ts";
 export function open(
   urls: string | readonly string[],
   options: ClientOptions = {},
-): Promise<CarillonWithAdmin & Extensions & Purging> {
+): Promise<Jobs & CarillonWithAdmin & Extensions & Purging> {
   checkConnectOptions(options);
   return new Promise((resolve) => resolve(checked(connectWith(lazyParts, urls, options))));
 }

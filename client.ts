@@ -20,7 +20,7 @@ import type { CarillonWithAdmin } from "./edge/admin/api.ts";
 import { type ClientOptions, connect } from "./edge/client.ts";
 import { checkConnectOptions } from "./edge/client/option_warnings.ts";
 import { checked } from "./edge/library/warnings.ts";
-import type { Extensions, Purging } from "./services/api.ts";
+import type { Extensions, Jobs, Purging } from "./services/api.ts";
 
 export type {
   Admin,
@@ -133,6 +133,8 @@ export type {
   Incremented,
   Inventory,
   Job,
+  JobLog,
+  Jobs,
   Key,
   KeyBounds,
   Kv,
@@ -180,6 +182,7 @@ export type {
   Reverted,
   RevertedKey,
   RevertOptions,
+  RunningJob,
   ScanOptions,
   Session,
   Settled,
@@ -201,6 +204,8 @@ export type {
   Watch,
   WatchOptions,
   WatchRange,
+  Worker,
+  WorkOptions,
   WriteOptions,
   WriteResult,
 } from "./services/api.ts";
@@ -213,7 +218,7 @@ export { version } from "./edge/version.ts";
 export function open(
   urls: string | readonly string[],
   options: ClientOptions = {},
-): Promise<CarillonWithAdmin & Extensions & Purging> {
+): Promise<Jobs & CarillonWithAdmin & Extensions & Purging> {
   checkConnectOptions(options);
   return new Promise((resolve) => resolve(checked(connect(urls, options))));
 }

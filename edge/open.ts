@@ -1,5 +1,5 @@
 /** `open` starts an embedded node or connects over HTTP. Both have the same interface. */
-import type { Extensions, Purging } from "../services/api.ts";
+import type { Extensions, Jobs, Purging } from "../services/api.ts";
 import type { CarillonWithAdmin } from "./admin/api.ts";
 import { type ClientOptions, connect } from "./client.ts";
 import { checkConnectOptions } from "./client/option_warnings.ts";
@@ -21,20 +21,20 @@ export type { LocalCarillon, NodeOptions, PublicKeys } from "./node/options.ts";
 export function open(
   urls: string | readonly string[],
   options?: ClientOptions,
-): Promise<CarillonWithAdmin & Extensions & Purging>;
+): Promise<Jobs & CarillonWithAdmin & Extensions & Purging>;
 /**
  * Starts a node in this process. Resolves once it listens; a standalone node, or one with `readyWithinMs`, also waits
  * until it is ready. Throws CarillonError `config` for an unusable topology, directory or address, `corrupt` for a
  * damaged journal, and `joining` if it is not ready in time. If `data` is already open in this process with the same options,
  * this returns another handle of that node, which closes with its last handle.
  */
-export function open(options?: NodeOptions): Promise<LocalCarillon & Extensions & Purging>;
+export function open(options?: NodeOptions): Promise<Jobs & LocalCarillon & Extensions & Purging>;
 export async function open(
   ...given: [
     target?: string | readonly string[] | NodeOptions | undefined,
     options?: ClientOptions | undefined,
   ]
-): Promise<(CarillonWithAdmin | LocalCarillon) & Extensions & Purging> {
+): Promise<Jobs & (CarillonWithAdmin | LocalCarillon) & Extensions & Purging> {
   const [target = {}, options = {}] = given;
   if (typeof target === "string" || Array.isArray(target)) {
     checkConnectOptions(options);
@@ -54,7 +54,7 @@ export async function open(
 function handleOf(
   node: LocalCarillon & Extensions,
   close: () => Promise<void>,
-): LocalCarillon & Extensions & Purging {
+): Jobs & LocalCarillon & Extensions & Purging {
   return {
     ...checked(node),
     get url() {

@@ -18,6 +18,7 @@ import type { ClusterStatus } from "./api/status.ts";
 export type * from "./api/common.ts";
 export type * from "./api/erase.ts";
 export type * from "./api/inventory.ts";
+export type * from "./api/jobs.ts";
 export type * from "./api/kv.ts";
 export type * from "./api/log.ts";
 export type * from "./api/placement.ts";

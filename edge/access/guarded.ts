@@ -1,12 +1,12 @@
 /** Builds a caller's `Service`, whose calls pass its pipeline. Its objects hold no reference that an adapter could reach. */
-import type { Consumer, Entry, Key, Kv, KvReadOptions, Log, PurgingKv } from "../../services/api.ts";
+import type { Consumer, Entry, Key, Kv, KvReadOptions, PurgingKv } from "../../services/api.ts";
 import { withTrail } from "../../services/call/peers/trail.ts";
 import { headOf } from "../../services/dispatch/inventory/matches.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { parseConsumer, parseLogName } from "../../services/log/names.ts";
 import { carillonOperations, InvokedTxn } from "../../services/operations/carillon.ts";
 import { InvokedKv } from "../../services/operations/kv.ts";
-import { InvokedConsumer, InvokedLog } from "../../services/operations/log.ts";
+import { InvokedConsumer, InvokedLog, type ServedLog } from "../../services/operations/log.ts";
 import {
   type ArgsOf,
   callOn,
@@ -119,7 +119,7 @@ export class GuardedService implements Service {
     return guardedAdmin(this.#pipeline);
   }
 
-  log(name: string): Log {
+  log(name: string): ServedLog {
     return new GuardedLog(this.#pipeline, parseLogName(name));
   }
 

@@ -1,5 +1,6 @@
 /** The one interface that protocol adapters call. Every method is authorized and admitted before it runs. */
-import type { Carillon, Extensions, Log, PurgingKv } from "../../services/api.ts";
+import type { Carillon, Extensions, PurgingKv } from "../../services/api.ts";
+import type { ServedLog } from "../../services/operations/log.ts";
 import type { BackupOptions } from "../../services/backup/backup.ts";
 import type { Services } from "../../services/services.ts";
 import type { UpdatingTxn } from "../../services/txn/steps.ts";
@@ -11,7 +12,7 @@ import type { Telemetry } from "./telemetry.ts";
 export interface Service extends ServiceCalls {
   readonly kv: PurgingKv;
   /** A log, and its consumers. */
-  log(name: string): Log;
+  log(name: string): ServedLog;
   /** `stepsMax` raises the limit of checks and of operations, up to 32 767. */
   txn(stepsMax?: number): UpdatingTxn;
   /** Whether all nodes have this command level. It needs no right. */

@@ -1,6 +1,6 @@
 /** The whole client, for programs whose size does not matter, and whose files may be replaced while they run. */
 import * as locks from "../../services/kv/lock.ts";
-import * as workers from "../../services/queue/consume.ts";
+import * as workers from "../../services/queue/worker.ts";
 import * as management from "./management.ts";
 import type { Part } from "./part.ts";
 import type { Parts } from "./parts.ts";
@@ -12,5 +12,5 @@ export const loadedParts: Parts = {
 };
 
 function loaded<Module>(module: Module): Part<Module> {
-  return { use: (_transport, _limits, work) => work(module) };
+  return { loaded: module, use: (_transport, _limits, work) => work(module) };
 }

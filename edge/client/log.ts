@@ -11,8 +11,8 @@ import type {
   Delay,
   GenerationOptions,
   IdempotentOptions,
+  JobLog,
   LeasedJob,
-  Log,
   LogDeleted,
   LogInfo,
   LogPage,
@@ -24,6 +24,7 @@ import type {
   Retention,
   TailOptions,
   Value,
+  Worker,
 } from "../../services/api.ts";
 import { parseOffset } from "../../services/log/offsets.ts";
 import { parseDelay } from "../../services/queue/times.ts";
@@ -45,9 +46,9 @@ import {
   withContent,
 } from "./items.ts";
 import { laneOfAll, laneOfLog } from "./lanes.ts";
-import { iteratorIn } from "./part.ts";
+import { iteratorIn, workerIn } from "./part.ts";
 import type { Parts } from "./parts.ts";
-import { consumerOf, deletedOf, RemoteConsumer } from "./queue.ts";
+import { consumerOf, deletedOf, hostOf, RemoteConsumer } from "./queue.ts";
 import { type Body, type DataRequest, headersOf, jsonBody, polled, type Recorded, send } from "./request.ts";
 import type { Transport } from "./transport.ts";
 import { parseRetention, parseTimes } from "../../services/log/arguments.ts";
@@ -77,9 +78,13 @@ export class ClientLog extends InvokedLog {
   consumer(name: string): Consumer {
     return this.#log.consumer(name);
   }
+
+  work(...args: Parameters<JobLog["work"]>): Worker {
+    return this.#log.work(...args);
+  }
 }
 
-class RemoteLog implements Log {
+class RemoteLog implements JobLog {
   readonly name: string;
   readonly #transport: Transport;
   readonly #parts: Parts;
@@ -218,27 +223,24 @@ class RemoteLog implements Log {
 
   consume(consumer: string, options: ConsumeOptions = {}): AsyncIterableIterator<LeasedJob> {
     const transport = this.#transport;
-    const remote = this.consumer(consumer);
-    // One settlement may cover the jobs of several callers.
-    const inContext = currentContext();
-    const calls: Pick<Consumer, "take" | "settle"> = {
-      take: (options) => remote.take(options),
-      settle: (settlement) => inContext(() => remote.settle(settlement)),
-    };
-    const host = {
-      platform: transport.platform,
-      activities: transport.activities,
-      get isClosed() {
-        return transport.closed;
-      },
-    };
+    const calls = this.#callsOf(consumer);
     return transport.owned(
       iteratorIn(
         this.#parts.workers,
         transport,
         options?.signal,
-        ({ consume }) => consume(calls, this.name, options, host),
+        ({ consume }) => consume(calls, this.name, options, hostOf(transport)),
       ),
+    );
+  }
+
+  work(...[consumer, handler, given]: Parameters<JobLog["work"]>): Worker {
+    const [transport, calls, options] = [this.#transport, this.#callsOf(consumer), given ?? {}];
+    return workerIn(
+      this.#parts.workers,
+      transport,
+      options,
+      ({ work }) => work(calls, this.name, handler, options, hostOf(transport)),
     );
   }
 
@@ -262,6 +264,16 @@ class RemoteLog implements Log {
   async consumers(options: ReadOptions = {}): Promise<readonly ConsumerInfo[]> {
     const result = (list: Document): ConsumerInfo[] => documentsOf(list, "consumers").map(consumerOf);
     return await this.#send(logOperations.consumers, options, { method: "GET", path: "/consumers", result });
+  }
+
+  #callsOf(consumer: string): Pick<Consumer, "take" | "settle"> {
+    const remote = this.consumer(consumer);
+    // One settlement may cover the jobs of several callers.
+    const inContext = currentContext();
+    return {
+      take: (options) => remote.take(options),
+      settle: (settlement) => inContext(() => remote.settle(settlement)),
+    };
   }
 
   async #startOf(from: `tail-${number}`, signal: AbortSignal | undefined): Promise<Start> {

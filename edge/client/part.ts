@@ -1,6 +1,6 @@
 /** A part of the client that may have to be downloaded first (docs/design/calls.md). */
 import { errorFrom } from "../../core/reasons.ts";
-import type { CallOptions } from "../../services/api.ts";
+import type { CallOptions, Worker, WorkOptions } from "../../services/api.ts";
 import { cancelled, closed } from "../requests/failure.ts";
 import { inWorkerd } from "../requests/platform.ts";
 import { timeoutOf } from "./call.ts";
@@ -9,6 +9,8 @@ import type { Transport } from "./transport.ts";
 type Limits = { readonly [Name in "signal" | "timeoutMs"]?: CallOptions[Name] | undefined };
 
 export interface Part<Module> {
+  /** The module, if it never needs a download. */
+  readonly loaded?: Module;
   /** Runs the `work` of all calls in their order, and synchronously if the module is loaded. `limits` end the wait for it. */
   use<T>(transport: Transport, limits: Limits, work: (module: Module) => Promise<T>): Promise<T>;
 }
@@ -80,4 +82,27 @@ export function iteratorIn<Module, T>(
       return opened?.return?.(value) ?? Promise.resolve(end);
     },
   };
+}
+
+/** The worker that `start` returns. If its code cannot be loaded, it stops with that error. */
+export function workerIn<Module>(
+  part: Part<Module>,
+  transport: Transport,
+  { onError = ({ message }) => transport.activities.warn(message) }: WorkOptions,
+  start: (module: Module) => Worker,
+): Worker {
+  if (part.loaded !== undefined) return start(part.loaded);
+  let worker: Worker | undefined;
+  let isStopped = false;
+  const stopped = part.use(
+    transport,
+    {},
+    (module) => isStopped ? Promise.resolve() : (worker = start(module)).stopped,
+  );
+  stopped.catch((error: Error) => worker === undefined && !isStopped && onError(error));
+  const stop: Worker["stop"] = async (options) => {
+    isStopped = true;
+    await worker?.stop(options);
+  };
+  return { stopped, stop, [Symbol.asyncDispose]: stop };
 }

@@ -7,11 +7,11 @@ import { LazyPart, type Part } from "./part.ts";
 export interface Parts {
   readonly management: Part<typeof import("./management.ts")>;
   readonly locks: Part<typeof import("../../services/kv/lock.ts")>;
-  readonly workers: Part<typeof import("../../services/queue/consume.ts")>;
+  readonly workers: Part<typeof import("../../services/queue/worker.ts")>;
 }
 
 export const lazyParts: Parts = {
   management: new LazyPart("admin, place and locate", () => import("./management.ts")),
   locks: new LazyPart("lock", () => import("../../services/kv/lock.ts")),
-  workers: new LazyPart("consume", () => import("../../services/queue/consume.ts")),
+  workers: new LazyPart("consume", () => import("../../services/queue/worker.ts")),
 };

@@ -1,5 +1,4 @@
 /** Consumers of a log over HTTP. */
-import { CarillonError } from "../../core/errors.ts";
 import type {
   CallOptions,
   Consumer,
@@ -17,6 +16,8 @@ import type {
 } from "../../services/api.ts";
 import { parseConsumer } from "../../services/log/names.ts";
 import { consumerOperations } from "../../services/operations/log.ts";
+import type { WorkerHost } from "../../services/queue/consume.ts";
+import { takeRemotely } from "../../services/queue/remote_take.ts";
 import { type Batched, batchItem } from "./batch_item.ts";
 import {
   type Document,
@@ -32,8 +33,6 @@ import { laneOfLog } from "./lanes.ts";
 import { type DataRequest, jsonBody, polled, type Recorded, send, withQuery } from "./request.ts";
 import type { Transport } from "./transport.ts";
 
-/** A take without a response after this long is waiting for records, so the node notices an abort in time. */
-const responseMs = 500;
 /** Longer parameters are sent in the body, because servers and proxies refuse long URLs. */
 const queryLengthMax = 4_000;
 
@@ -50,38 +49,15 @@ export class RemoteConsumer implements Consumer {
     this.#path = `${logPath}/consumers/${encodeURIComponent(name)}`;
   }
 
-  /**
-   * A request that has just been sent is not aborted with the signal: its response may be on the way, with records that
-   * would lose an attempt. They are released instead.
-   */
-  async take(options: TakeOptions = {}): Promise<Taken> {
-    const { signal, timeoutMs } = options;
-    if (signal === undefined || signal.aborted) return await this.#take(options);
-    const request = new AbortController();
-    const sentAt = this.#transport.clock.mono();
-    let cancel = (): void => {};
-    const abort = (): void => {
-      cancel = this.#transport.clock.after(
-        Math.max(0, sentAt + responseMs - this.#transport.clock.mono()),
-        () => request.abort(signal.reason),
-      );
-    };
-    signal.addEventListener("abort", abort);
-    try {
-      const taken = await this.#take({ ...options, signal: request.signal });
-      if (!signal.aborted) return taken;
-      const release = taken.jobs.map(({ id }) => id);
-      if (release.length > 0) {
-        await this.settle({ release, ...(timeoutMs === undefined ? {} : { timeoutMs }) });
-      }
-      throw new CarillonError("cancelled", "Cannot take records: it was cancelled");
-    } finally {
-      signal.removeEventListener("abort", abort);
-      cancel();
-    }
+  take(options: TakeOptions = {}): Promise<Taken> {
+    return takeRemotely(
+      { take: (one) => this.#take(one), settle: (one) => this.settle(one) },
+      options,
+      hostOf(this.#transport),
+    );
   }
 
-  #take(options: TakeOptions): Promise<Taken> {
+  #take(options: TakeOptions = {}): Promise<Taken> {
     const maxTries = options.maxTries === Infinity ? 0 : options.maxTries;
     const ask = (waitMs: number, generation: number | undefined): Promise<Taken> => {
       const fields = { ...options, maxTries, waitMs, generation };
@@ -90,10 +66,8 @@ export class RemoteConsumer implements Consumer {
         method: "POST",
         path: "/take",
         waitMs,
-        // A long poll would hold a batch open, and a node learns of a cancellation only by the end of the request.
-        batched: waitMs === 0 && options.signal === undefined
-          ? this.#item(consumerOperations.take, fields)
-          : undefined,
+        // A long poll would hold a batch open.
+        batched: waitMs === 0 && !options.waitOnly ? this.#item(consumerOperations.take, fields) : undefined,
         result: (taken) => ({
           jobs: documentsOf(taken, "jobs").map(jobOf),
           ...taken.isolated === true && { isolated: true },
@@ -102,7 +76,7 @@ export class RemoteConsumer implements Consumer {
         }),
       });
     };
-    return polled(this.#transport, options, ask, ({ jobs }) => jobs.length === 0);
+    return polled(this.#transport, options, ask, ({ jobs }) => jobs.length === 0 && !options.waitOnly);
   }
 
   async settle(settlement: Settlement): Promise<Settled> {
@@ -164,6 +138,17 @@ export class RemoteConsumer implements Consumer {
     if (batched.item !== null) batched.item.consumer = this.name;
     return batched;
   }
+}
+
+export function hostOf(transport: Transport): WorkerHost {
+  return {
+    platform: transport.platform,
+    mono: () => transport.clock.mono(),
+    activities: transport.activities,
+    get isClosed() {
+      return transport.closed;
+    },
+  };
 }
 
 /** The deletion of a log or of a consumer. */

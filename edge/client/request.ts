@@ -126,6 +126,7 @@ const inHeaders: Readonly<Record<string, Place>> = {
   maxStalenessMs: ["carillon-max-staleness", stalenessText],
   session: ["carillon-session", String],
   generation: ["carillon-generation", String],
+  waitOnly: ["carillon-wait-only", flag],
   expect: ["carillon-expect-offset", String],
   ttlMs: ["carillon-ttl", ttlText],
 };

@@ -77,7 +77,7 @@ export class TrackedSession implements api.Session {
     return this.#state.token;
   }
 
-  log(name: string): api.Log {
+  log(name: string): api.JobLog {
     return new TrackedLog(this.#calls.log(name), this.#state);
   }
 
@@ -246,5 +246,9 @@ class TrackedLog extends InvokedLog {
   consumer(name: string): api.Consumer {
     const consumer = this.#log.consumer(name);
     return new InvokedConsumer(consumer.name, new Tracker(consumer, this.#state, this.name));
+  }
+
+  work(...args: Parameters<api.JobLog["work"]>): api.Worker {
+    return (this.#log as api.JobLog).work(...args);
   }
 }

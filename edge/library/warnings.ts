@@ -12,6 +12,7 @@ import {
   InvokedConsumer,
   InvokedLog,
   logOperations,
+  workSignature,
 } from "../../services/operations/log.ts";
 import {
   callOn,
@@ -41,7 +42,7 @@ const commit: Signature = { ...carillonOperations.commit, label: "txn.commit", p
 
 export function checked(
   carillon: CarillonWithAdmin & api.Extensions,
-): CarillonWithAdmin & api.Extensions & api.Purging {
+): api.Jobs & CarillonWithAdmin & api.Extensions & api.Purging {
   const checker = new Checker(carillon, null);
   return {
     ...checkedSession(carillon),
@@ -78,14 +79,14 @@ function checkedAdmin(admin: Admin): Admin {
   };
 }
 
-function checkedSession(carillon: api.Session): api.Session & api.Purging {
+function checkedSession(carillon: api.Session): api.Jobs & api.Session & api.Purging {
   const checker = new Checker(carillon, null);
   return {
     kv: bound(new InvokedKv(new Checker(carillon.kv, null)), kvOperations),
     log(...args) {
       const refusal = deferredRefusal(handles.log, args);
       const log = new CheckedLog(checkedCall(carillon, handles.log, args), refusal);
-      return bound(bound(log, logOperations), { consumer: handles.consumer });
+      return bound(bound(log, logOperations), { consumer: handles.consumer, work: workSignature });
     },
     txn(...args) {
       const refusal = deferredRefusal(handles.txn, args);
@@ -163,6 +164,10 @@ class CheckedLog extends InvokedLog {
     const consumer = checkedCall<api.Consumer>(this.#log, handles.consumer, args);
     const checker = new Checker(consumer, this.#deferred ?? refusal);
     return bound(new InvokedConsumer(consumer.name, checker), consumerOperations);
+  }
+
+  work(...args: Parameters<api.JobLog["work"]>): api.Worker {
+    return checkedCall(this.#log, workSignature, args);
   }
 }
 

@@ -28,6 +28,8 @@ export interface TakeOptions extends HandingOut, CallOptions {
   readonly limit?: number;
   /** Long polling: how long to wait if no record is available. */
   readonly waitMs?: number;
+  /** Leases nothing: it returns no jobs, as soon as some may be available. Nodes before 0.4.0 ignore it. */
+  readonly waitOnly?: boolean;
   /** The `generation` from an earlier take. Throws `not-found` if the log has been recreated since. */
   readonly generation?: number;
 }

@@ -20,6 +20,8 @@ export const policies = {
   /** A client's stream. A stopping node ends it with `closed`, and another can resume it. */
   stream: { firstMs: 50, lastMs: 2_000, honoursRetryAfter: true, also: ["closed", "joining"] },
   worker: { firstMs: 50, lastMs: 2_000, also: ["closed", "joining"] },
+  /** Nothing restarts the worker of `Log.work`, so it also outlasts the faults of a node or a proxy. */
+  jobs: { firstMs: 50, lastMs: 2_000, also: ["closed", "joining", "internal", "corrupt"] },
   /** Nobody waits for a mirror's error, so it also outlasts the faults of a node or a proxy. */
   mirror: {
     firstMs: 100,

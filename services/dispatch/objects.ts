@@ -25,7 +25,9 @@ import { type CarillonCalls, carillonOperations, InvokedTxn } from "../operation
 import { InvokedKv, kvOperations } from "../operations/kv.ts";
 import { InvokedConsumer, InvokedLog } from "../operations/log.ts";
 import { type Invoker, Runner, runOn } from "../operations/operation.ts";
-import { consume } from "../queue/consume.ts";
+import { consume, type WorkerHost } from "../queue/consume.ts";
+import { takeRemotely } from "../queue/remote_take.ts";
+import { work } from "../queue/worker.ts";
 import { tail } from "./gather/tail.ts";
 import { Dispatcher } from "./dispatcher.ts";
 import { IncrementingKv } from "./txn/increment.ts";
@@ -33,8 +35,9 @@ import { IncrementingKv } from "./txn/increment.ts";
 export function dispatched(
   context: Context,
 ):
+  & Pick<api.Jobs, "log">
   & api.Purging
-  & Pick<api.Carillon, "txn" | "log" | "logs" | "append" | "multicast">
+  & Pick<api.Carillon, "txn" | "logs" | "append" | "multicast">
   & Pick<CarillonCalls, "commit"> {
   const dispatcher = new Dispatcher(context, "logs");
   return {
@@ -165,10 +168,7 @@ class DispatchedLog extends InvokedLog {
   }
 
   consumer(name: string): api.Consumer {
-    return new InvokedConsumer(
-      name,
-      new Dispatcher(this.#context, { log: this.name, consumer: parseConsumer(name) }),
-    );
+    return new DispatchedConsumer(this.#context, this.name, name);
   }
 
   override tail(options?: api.TailOptions): AsyncIterable<api.LogRecord> {
@@ -176,13 +176,39 @@ class DispatchedLog extends InvokedLog {
   }
 
   override consume(consumer: string, options: api.ConsumeOptions = {}): AsyncIterableIterator<api.LeasedJob> {
-    const { platform, activities, requests } = this.#context;
-    return consume(this.consumer(consumer), this.name, options, {
-      platform,
-      activities,
-      get isClosed() {
-        return requests.closed;
-      },
-    });
+    return consume(this.consumer(consumer), this.name, options, hostOf(this.#context));
   }
+
+  work(...[consumer, handler, options]: Parameters<api.JobLog["work"]>): api.Worker {
+    return work(this.consumer(consumer), this.name, handler, options ?? {}, hostOf(this.#context));
+  }
+}
+
+class DispatchedConsumer extends InvokedConsumer {
+  readonly #context: Context;
+
+  constructor(context: Context, log: string, name: string) {
+    super(name, new Dispatcher(context, { log, consumer: parseConsumer(name) }));
+    this.#context = context;
+  }
+
+  override take(options?: api.TakeOptions): Promise<api.Taken> {
+    if (!this.#context.peers.isNeeded || options?.signal === undefined) return super.take(options);
+    return takeRemotely(
+      { take: (one) => super.take(one), settle: (one) => this.settle(one) },
+      options,
+      this.#context,
+    );
+  }
+}
+
+function hostOf({ platform, mono, activities, requests }: Context): WorkerHost {
+  return {
+    platform,
+    mono,
+    activities,
+    get isClosed() {
+      return requests.closed;
+    },
+  };
 }

@@ -1,7 +1,14 @@
 /** The operations of a log and of its consumers. */
 import type * as api from "../api.ts";
-import type { Consumer, Log } from "../api.ts";
-import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
+import type { Consumer, JobLog as Log } from "../api.ts";
+import {
+  type ArgsOf,
+  type Invoker,
+  type Operations,
+  operationsOf,
+  type ResultOf,
+  type Signature,
+} from "./operation.ts";
 import { call, defined, idempotent, isIdempotent, type Known, read } from "./options.ts";
 
 const append: Known<api.AppendOptions> = {
@@ -21,8 +28,26 @@ const appends = { scope: "log", right: "append", effect: "write" } as const;
 const manages = { scope: "log", right: "manage", effect: "write" } as const;
 const consumes = { scope: "log", right: "consume" } as const;
 
+/** A worker runs in its program, and a node serves only its takes and settlements. */
+export type ServedLog = Omit<Log, "work">;
+
 /** `consumer` only returns a handle. */
-type LogCalls = Omit<Log, "consumer">;
+type LogCalls = Omit<ServedLog, "consumer">;
+
+export const workSignature: Signature = {
+  label: "log.work",
+  method: "work",
+  parameters: ["other", "other"],
+  options: {
+    ...leasing,
+    concurrency: true,
+    backoff: true,
+    limit: true,
+    abortOnOutage: true,
+    onError: true,
+    signal: true,
+  } satisfies Known<api.WorkOptions>,
+};
 
 export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log.", {
   // A retention rejects unknown names itself.
@@ -83,7 +108,7 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
     leavesStrict: true,
     effect: "repeatable",
     parameters: [],
-    options: { ...call, ...leasing, limit: true, waitMs: true, generation: true },
+    options: { ...call, ...leasing, limit: true, waitMs: true, waitOnly: true, generation: true },
     refusesKey: ["take records", "records are redelivered if the response is lost"],
   },
   settle: {
@@ -128,7 +153,7 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
 });
 
 /** A `Log` whose calls go to an invoker. */
-export abstract class InvokedLog implements Log {
+export abstract class InvokedLog implements ServedLog {
   readonly name: string;
   readonly #invoker: Invoker;
 

@@ -3,10 +3,11 @@
  * and never prefetches, so an attempt is counted only for a record that a handler has received.
  */
 import { CarillonError } from "../../core/errors.ts";
+import type { Millis } from "../../core/ids.ts";
 import type { ConsumeOptions, Consumer, Job, LeasedJob, Settled, Settlement, Taken } from "../api.ts";
 import type { Activities } from "../call/activities.ts";
 import { parseCount } from "../call/parse.ts";
-import { policies, retry, type RetryHost } from "../call/retry.ts";
+import { policies, retry, type RetryHost, type RetryPolicy } from "../call/retry.ts";
 import { openMax } from "../machines/queue/consumer.ts";
 import { awaitsDeadLetterLog } from "./job.ts";
 import type { FailuresOptions } from "./options.ts";
@@ -32,6 +33,7 @@ const end: Next = { done: true, value: undefined };
 /** What a worker needs from its embedded node or client. */
 export interface WorkerHost {
   readonly platform: RetryHost;
+  readonly mono: () => Millis;
   readonly activities: Activities;
   /** The program has closed it. This is permanent, unlike the shutdown of a remote node. */
   readonly isClosed: boolean;
@@ -43,14 +45,15 @@ export function consume(
   options: ConsumeOptions,
   host: WorkerHost,
 ): AsyncIterableIterator<LeasedJob> {
-  return new JobIterator(consumer, log, options, host);
+  return new JobIterator(consumer, log, options, host, policies.worker);
 }
 
-class JobIterator implements AsyncIterableIterator<LeasedJob> {
+export class JobIterator implements AsyncIterableIterator<LeasedJob> {
   readonly #consumer: Pick<Consumer, "take" | "settle">;
   readonly #log: string;
   readonly #options: ConsumeOptions;
   readonly #host: WorkerHost;
+  readonly #policy: RetryPolicy;
   readonly #settler: Settler;
   /** Aborted when no more records are wanted, and when the client is closed, respectively. */
   readonly #stop: AbortController = new AbortController();
@@ -72,11 +75,13 @@ class JobIterator implements AsyncIterableIterator<LeasedJob> {
     log: string,
     options: ConsumeOptions,
     host: WorkerHost,
+    policy: RetryPolicy,
   ) {
     this.#consumer = consumer;
     this.#log = log;
     this.#options = options;
     this.#host = host;
+    this.#policy = policy;
     this.#settler = new Settler(log, (settlement) => this.#send(settlement));
   }
 
@@ -137,7 +142,7 @@ class JobIterator implements AsyncIterableIterator<LeasedJob> {
     givesUp: (pausedMs: number) => boolean,
     work: () => Promise<T>,
   ): Promise<T> {
-    return retry(this.#host.platform, policies.worker, work, {
+    return retry(this.#host.platform, this.#policy, work, {
       signal,
       givesUp: (_, pausedMs) => this.#host.isClosed || givesUp(pausedMs),
       onError: this.#options.onError,
@@ -194,16 +199,28 @@ class JobIterator implements AsyncIterableIterator<LeasedJob> {
   #leased(job: Job): LeasedJob {
     const { id } = job;
     return Object.assign(job, {
-      done: () => this.#settle({ id, kind: "done", more: "" }),
-      retry: async (afterMs?: number) => await this.#settle({ id, kind: "retry", more: parseDelay(afterMs) }),
-      release: () => this.#settle({ id, kind: "release", more: "" }),
-      fail: (reason: string) => this.#settle({ id, kind: "fail", more: reason }),
+      done: () => this.settle({ id, kind: "done", more: "" }),
+      retry: async (afterMs?: number) => await this.settle({ id, kind: "retry", more: parseDelay(afterMs) }),
+      release: () => this.settle({ id, kind: "release", more: "" }),
+      fail: (reason: string) => this.settle({ id, kind: "fail", more: reason }),
       extend: async (ms = this.#options.leaseMs) =>
-        await this.#settle({ id, kind: "extend", more: parseLease(ms) }),
+        await this.settle({ id, kind: "extend", more: parseLease(ms) }),
     });
   }
 
-  async #settle(action: JobAction): Promise<void> {
+  /** Resolves when no request is in progress. */
+  async idle(): Promise<void> {
+    while (this.#fetching ?? this.#settler.busy) await (this.#fetching ?? this.#settler.busy);
+  }
+
+  /** For a job that has ended without a settlement. */
+  forget(id: string): void {
+    this.#unsettled.delete(id);
+    if (this.#isolated?.id === id) this.#isolated.end();
+    this.#track();
+  }
+
+  async settle(action: JobAction): Promise<void> {
     const isFinal = action.kind !== "extend";
     if (isFinal) this.#unsettled.delete(action.id);
     try {
@@ -228,7 +245,8 @@ class JobIterator implements AsyncIterableIterator<LeasedJob> {
           (error) => {
             if (!awaitsDeadLetterLog(error)) throw error;
             onError?.(error);
-            return this.#consumer.settle({ retry: settlement.fail!, afterMs: postponeMs });
+            const { fail, ...why } = settlement;
+            return this.#consumer.settle({ ...why, retry: fail!, afterMs: postponeMs });
           },
         ),
     );

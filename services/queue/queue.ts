@@ -63,6 +63,7 @@ export class OneConsumer implements Consumer {
     const wait = new Wait(context, taking.waitMs, what);
     const waiter = { consumer: this.name, limit: taking.limit, signal: options.signal };
     try {
+      if (options.waitOnly) return await wait.only(name, waiter, options);
       // This node may not know of the newest records yet, so the first attempt always orders a command.
       let once = await this.#takeOnce(taking, options.generation, options, what);
       const generation = generationOf(once.log.name);

@@ -3,15 +3,18 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Settled, Settlement } from "../api.ts";
 import { whyLost } from "./times.ts";
 
-/** What to do with one job. It waits for the previous command, and is then batched with compatible ones. */
+/** What to do with one job. */
 export interface JobAction {
   readonly id: string;
   readonly kind: "done" | "retry" | "release" | "extend" | "fail";
   /** `afterMs`, `leaseMs` or `reason`. */
   readonly more: number | string;
+  /** The reason of a retry. */
+  readonly reason?: string | undefined;
 }
 
-interface Pending extends JobAction {
+interface Pending {
+  readonly action: JobAction;
   readonly resolve: () => void;
   readonly reject: (error: unknown) => void;
 }
@@ -29,7 +32,12 @@ const idsPerCommand = 100;
 export class Settler {
   readonly #log: string;
   readonly #settle: (settlement: Settlement) => Promise<Settled>;
-  #pending: Pending[] = [];
+  readonly #pending: Pending[] = [];
+  /** The kinds of action that are being sent, and their jobs. */
+  readonly #kinds: Set<JobAction["kind"]> = new Set();
+  readonly #ids: Set<string> = new Set();
+  #isStarting = false;
+  #onIdle = (): void => {};
   /** Resolves when everything added has been settled. Null if nothing is pending. */
   busy: Promise<void> | null = null;
 
@@ -40,55 +48,75 @@ export class Settler {
 
   add(action: JobAction): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.#pending.push({ ...action, resolve, reject });
-      this.busy ??= this.#settleAll();
+      this.#pending.push({ action, resolve, reject });
+      this.busy ??= new Promise((resolve) => this.#onIdle = resolve);
+      if (this.#isStarting || this.#kinds.has(action.kind)) return;
+      // Batch everything that is added in the same tick.
+      this.#isStarting = true;
+      void Promise.resolve().then(() => this.#start());
     });
   }
 
-  async #settleAll(): Promise<void> {
-    // Batch everything that is added in the same tick.
-    await Promise.resolve();
-    while (this.#pending.length > 0) await this.#send(this.#next());
-    this.busy = null;
-  }
-
   /**
-   * Takes the next batch. A settlement has one parameter per kind. Two requests for the same job keep their
-   * order, since a finished job cannot be extended. Failures are sent separately, so that a problem with the
-   * dead-letter log is not reported for finished jobs.
+   * An action waits for the previous ones of its kind, and is batched with those that arrive meanwhile. Kinds do not wait for
+   * each other, so a problem with the dead-letter log delays no renewal. The actions for one job keep their order, since a
+   * finished job cannot be extended.
    */
-  #next(): readonly Pending[] {
-    const isFailing = this.#pending[0]!.kind === "fail";
-    const chosen = new Map<JobAction["kind"], JobAction["more"]>();
-    const seen = new Set<string>();
-    const together = this.#pending.filter(({ id, kind, more }) => {
-      if (seen.has(id)) return false;
-      seen.add(id);
-      if ((kind === "fail") !== isFailing) return false;
-      if (!chosen.has(kind)) chosen.set(kind, more);
-      return chosen.get(kind) === more;
-    }).slice(0, idsPerCommand);
-    this.#pending = this.#pending.filter((action) => !together.includes(action));
-    return together;
+  #start(): void {
+    this.#isStarting = false;
+    const waiting = new Set<string>();
+    const ready: Pending[] = [];
+    for (const one of this.#pending.splice(0)) {
+      const { id, kind } = one.action;
+      const mustWait = this.#kinds.has(kind) || this.#ids.has(id) || waiting.has(id);
+      (mustWait ? this.#pending : ready).push(one);
+      (mustWait ? waiting : this.#ids).add(id);
+    }
+    for (const ofKind of grouped(ready, ({ kind }) => kind)) void this.#sendAll(ofKind);
+    if (this.#kinds.size > 0) return;
+    this.busy = null;
+    this.#onIdle();
   }
 
-  async #send(actions: readonly Pending[]): Promise<void> {
-    const settlement: Record<string, unknown> = {};
-    for (const { id, kind, more } of actions) {
-      settlement[kind] = [...settlement[kind] as string[] ?? [], id];
-      const parameter = parameters[kind];
-      if (parameter !== null) settlement[parameter] = more;
+  async #sendAll(ofKind: readonly Pending[]): Promise<void> {
+    const { kind } = ofKind[0]!.action;
+    this.#kinds.add(kind);
+    const sending: Promise<void>[] = [];
+    for (const alike of grouped(ofKind, ({ more, reason }) => reason ? `${more} ${reason}` : more)) {
+      while (alike.length > 0) sending.push(this.#send(alike.splice(0, idsPerCommand)));
     }
+    await Promise.all(sending);
+    for (const { action } of ofKind) this.#ids.delete(action.id);
+    this.#kinds.delete(kind);
+    this.#start();
+  }
+
+  async #send(alike: readonly Pending[]): Promise<void> {
+    const { kind, more, reason } = alike[0]!.action;
+    const parameter = parameters[kind];
     try {
-      const { lost } = await this.#settle(settlement as Settlement);
-      for (const { id, resolve, reject } of actions) {
+      const { lost } = await this.#settle({
+        [kind]: alike.map(({ action }) => action.id),
+        ...parameter !== null && { [parameter]: more },
+        ...reason !== undefined && { reason },
+      });
+      for (const { action: { id }, resolve, reject } of alike) {
         if (lost.includes(id)) reject(tooLate(this.#log, id));
         else resolve();
       }
     } catch (error) {
-      for (const { reject } of actions) reject(error);
+      for (const { reject } of alike) reject(error);
     }
   }
+}
+
+function grouped(all: readonly Pending[], keyOf: (action: JobAction) => unknown): Iterable<Pending[]> {
+  const groups = new Map<unknown, Pending[]>();
+  for (const one of all) {
+    const key = keyOf(one.action);
+    if (!groups.get(key)?.push(one)) groups.set(key, [one]);
+  }
+  return groups.values();
 }
 
 function tooLate(log: string, id: string): CarillonError {

@@ -2,15 +2,30 @@
  * Long polling for `take`. This node's waiting calls form a FIFO queue per consumer, and only as many are
  * woken as there are records, so a record costs the same however many workers are idle.
  */
-import type { Micros } from "../../core/ids.ts";
+import type { Micros, Millis } from "../../core/ids.ts";
+import { formatPosition } from "../../core/position.ts";
+import type { Taken, TakeOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import type { Found } from "../log/find.ts";
+import { findToRead, type Found } from "../log/find.ts";
+import { generationOf } from "../machines/log/command.ts";
 import type { QueueMachine } from "../machines/queue/machine.ts";
 
 interface Waiter {
   readonly limit: number;
   readonly wake: () => void;
 }
+
+interface Wanted {
+  readonly consumer: string;
+  readonly limit: number;
+  readonly signal: AbortSignal | undefined;
+}
+
+/** How long a caller that has only waited has for its take, before the next one is woken. */
+const comeBackMs = 100;
+
+/** When a group's latest timestamp was first seen here. It does not advance while the group is idle. */
+const sightings: WeakMap<QueueMachine, { readonly applied: Micros; readonly at: Millis }> = new WeakMap();
 
 /** By "log consumer". An entry exists while it has waiters. */
 const waitQueues: WeakMap<QueueMachine, Map<string, WaitQueue>> = new WeakMap();
@@ -66,6 +81,17 @@ class WaitQueue {
     else this.#checkSoon();
   }
 
+  /** Keeps the records for a woken waiter until the queue's next command, which is usually its take. */
+  leaveAfterTake(waiter: Waiter): void {
+    const leave = (): void => {
+      cancel();
+      unwatch();
+      this.leave(waiter);
+    };
+    const cancel = this.#context.after(comeBackMs, leave);
+    const unwatch = this.#queue.watch(this.#log.name, leave);
+  }
+
   /** Watchers are called in the middle of a command. */
   #checkSoon(): void {
     if (this.#isCheckPending) return;
@@ -90,12 +116,19 @@ class WaitQueue {
     if (due <= now) return this.#wake(first);
     if (due >= (this.#timer?.due ?? Infinity)) return;
     this.#timer?.cancel();
-    const cancel = this.#context.after(Math.ceil((due - now) / 1_000) + 1, () => {
+    const cancel = this.#context.after(Math.max(0, Math.ceil(this.#msUntil(due))) + 1, () => {
       this.#timer = null;
       this.#elapsed = due;
       this.#check();
     });
     this.#timer = { due, cancel };
+  }
+
+  /** At most a day, since timers overflow. One that is early costs an empty take. */
+  #msUntil(due: Micros): number {
+    const [applied, now] = [this.#log.replica.applied.major, this.#context.mono()];
+    if (sightings.get(this.#queue)?.applied !== applied) sightings.set(this.#queue, { applied, at: now });
+    return Math.min((due - applied) / 1_000 - (now - sightings.get(this.#queue)!.at), 86_400_000);
   }
 
   #wake(waiter: Waiter): void {
@@ -129,28 +162,34 @@ export class Wait {
     });
   }
 
-  /** Calls `take` when records may be available. Returns null if the wait ends first. */
+  /** Serves `waitOnly`. */
+  async only(name: string, wanted: Wanted, options: TakeOptions): Promise<Taken> {
+    const log = await findToRead(this.#context, name, options, this.#what);
+    if (!this.isOver) await this.enqueue(log, wanted, null);
+    return { jobs: [], generation: generationOf(log.name), position: formatPosition(log.replica.applied) };
+  }
+
+  /** Calls `take` when records may be available. Returns null if the wait ends first, or the caller takes them later. */
   async enqueue<T>(
     log: Found,
-    { consumer, limit, signal }: {
-      readonly consumer: string;
-      readonly limit: number;
-      readonly signal: AbortSignal | undefined;
-    },
-    take: () => Promise<T>,
+    { consumer, limit, signal }: Wanted,
+    take: (() => Promise<T>) | null,
   ): Promise<T | null> {
     const { requests } = this.#context;
     const waiters = WaitQueue.of(this.#context, log, consumer);
     const waiter: Waiter = { limit, wake: () => this.#wake() };
+    let isExpected = false;
     try {
       const options = { timeoutMs: this.#waitMs, ...(signal === undefined ? {} : { signal }) };
       await requests.ask<void>({ what: this.#what, write: false, options }, (request) => {
         this.#wake = () => requests.settle(request, undefined);
         waiters.enter(waiter);
       });
-      return this.isOver ? null : await take();
+      isExpected = !this.isOver && take === null;
+      return this.isOver || take === null ? null : await take();
     } finally {
-      waiters.leave(waiter);
+      if (isExpected) waiters.leaveAfterTake(waiter);
+      else waiters.leave(waiter);
     }
   }
 

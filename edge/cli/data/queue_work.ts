@@ -2,11 +2,12 @@
  * carillon queue work: runs a command for each record. Only the command's own failure counts as an attempt: the record
  * is released if the command cannot be started, or is stopped together with the worker.
  */
-import type { Carillon, LeasedJob, Log } from "../../../services/api.ts";
+import type { Carillon, JobLog, Log, RunningJob } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { isTemporary, policies } from "../../../services/call/retry.ts";
 import { awaitsDeadLetterLog } from "../../../services/queue/job.ts";
 import { leaseMsDefault, msMax, triesDefault } from "../../../services/queue/times.ts";
+import { backoffDefault } from "../../../services/queue/work_options.ts";
 import {
   endByInterrupt,
   onStopSignals,
@@ -22,9 +23,6 @@ import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { word } from "../failure.ts";
 
-const retryMsDefault = 1_000;
-/** The retry delay doubles with each attempt, up to this limit. */
-const retryMsMax = 300_000;
 /** When a lease is lost, another worker may already have the record, so the usual grace time is too long. */
 const killAfterLossMs = 2_000;
 /** A terminal or supervisor also signals the command, whose exit may be seen this long before our own signal. */
@@ -57,7 +55,7 @@ export async function work(call: Call): Promise<number> {
     leaseMs: call.duration("lease", { minMs: 1, maxMs: msMax }) ?? leaseMsDefault,
     maxTries: call.number("max-tries", { max: 65_534 }) ?? triesDefault,
     parallel: call.number("parallel", { min: 1, max: 1_000 }) ?? 1,
-    retryMs: call.duration("retry-after", { maxMs: msMax }) ?? retryMsDefault,
+    retryMs: call.duration("retry-after", { maxMs: msMax }) ?? backoffDefault.firstMs,
     killAfterMs: call.duration("kill-after"),
     failures: call.text("failures"),
     count: call.number("count", { min: 1 }) ?? Infinity,
@@ -82,8 +80,8 @@ class Worker {
   /** Aborted when no more records are wanted. */
   readonly #stop: AbortController = new AbortController();
   readonly #running: Set<Program> = new Set();
-  /** How many more records may be requested. */
-  #left: number;
+  /** The first error for which a record could not be settled or renewed. */
+  #failure: Error | null = null;
   #stoppedBy: StopSignal | null = null;
   /** The exit status of a command that could not be started. */
   #startStatus: number | null = null;
@@ -96,29 +94,24 @@ class Worker {
     this.#call = call;
     this.#carillon = carillon;
     this.#settings = settings;
-    this.#left = settings.count;
   }
 
-  /** Resolves to the exit code. If one loop fails, the others finish what they have begun. */
+  /** Resolves to the exit code. After an error, the commands that have begun still finish. */
   async run(): Promise<number> {
-    const { consumer, leaseMs, maxTries, parallel, failures } = this.#settings;
-    const log = this.#carillon.log(this.#settings.log);
+    const { consumer, leaseMs, maxTries, parallel, failures, count } = this.#settings;
+    const log = this.#carillon.log(this.#settings.log) as JobLog;
     await this.#warnIfLate(log);
-    const jobs = log.consume(consumer, {
+    await log.work(consumer, (job) => this.#work(job), {
       leaseMs,
       maxTries,
-      batch: parallel,
+      concurrency: parallel,
+      limit: count,
+      abortOnOutage: false,
       signal: this.#stop.signal,
-      onError: (error) => {
-        if (awaitsDeadLetterLog(error)) this.#postponements++;
-        this.#reportOutage(error);
-      },
+      onError: (error, job) => this.#onError(error, job),
       ...(failures === undefined ? {} : { failures }),
-    });
-    const ends = await Promise.allSettled(Array.from({ length: parallel }, () => this.#loop(jobs)));
-    this.#cancelShutdown();
-    const failed = ends.find((end) => end.status === "rejected");
-    if (failed !== undefined) throw failed.reason;
+    }).stopped.finally(() => this.#cancelShutdown());
+    if (this.#failure !== null) throw this.#failure;
     // Supervisors request a graceful shutdown with SIGTERM, so it is not a failure.
     const isFine = this.#stoppedBy === null || this.#stoppedBy === "SIGTERM";
     return this.#startStatus ?? (isFine ? exits.fine : statusOf(this.#stoppedBy!));
@@ -142,38 +135,25 @@ class Worker {
     this.#cancelShutdown = later(shutdownMs, () => void this.#carillon.close());
   }
 
-  async #loop(jobs: AsyncIterator<LeasedJob>): Promise<void> {
-    try {
-      // Counted before the request, so that parallel loops together fetch no more than `--count`.
-      while (!this.#stop.signal.aborted && this.#left-- > 0) {
-        const next = await jobs.next().catch((error: unknown) => {
-          if (
-            this.#stop.signal.aborted && (hasCode(error, "cancelled") || isTemporary(error, policies.worker))
-          ) return null;
-          throw error;
-        });
-        if (next === null || next.done) return;
-        await this.#work(next.value).catch(async (error: unknown) => {
-          if (!hasCode(error, "check-failed")) throw error;
-          await this.#note(
-            next.value,
-            "the lease was lost, so another worker may get the record; continuing",
-          );
-        });
-      }
-    } catch (error) {
+  #onError(error: Error, job: RunningJob | undefined): void {
+    if (job === undefined) {
+      if (awaitsDeadLetterLog(error)) this.#postponements++;
+      if (isTemporary(error, policies.jobs)) this.#reportOutage(error);
+    } else if (hasCode(error, "check-failed")) {
+      void this.#note(job, "the lease was lost, so another worker may get the record; continuing");
+    } else {
+      this.#failure ??= error;
       this.#stop.abort();
-      throw error;
     }
   }
 
-  /** Throws `check-failed` if the lease is lost. */
-  async #work(job: LeasedJob): Promise<void> {
-    if (this.#stop.signal.aborted) return await job.release();
+  /** It settles failures itself, to report what has become of each. */
+  async #work(job: RunningJob): Promise<void> {
     const { maxTries, retryMs } = this.#settings;
     const end = await this.#execute(job);
+    if (job.signal.aborted) return;
     if (end.leftProcesses) await this.#note(job, "the command left processes running, which were stopped");
-    if (end.status === 0) return await job.done();
+    if (end.status === 0) return;
     if (end.startError !== null) {
       await this.#cannotStart(end);
       return await job.release();
@@ -194,14 +174,17 @@ class Worker {
         : "it stays in the queue until the dead-letter log exists";
       return await this.#note(job, `${trouble}; ${fate}`);
     }
-    const afterMs = Math.min(retryMs * 2 ** Math.min(job.tries - 1, 32), Math.max(retryMs, retryMsMax));
-    await job.retry(afterMs);
+    const afterMs = Math.min(
+      retryMs * 2 ** Math.min(job.tries - 1, 32),
+      Math.max(retryMs, backoffDefault.lastMs),
+    );
+    await job.retry(afterMs, trouble);
     await this.#note(job, `${trouble}; retrying in ${afterMs / 1_000} s`);
   }
 
-  /** Renews the lease while the command runs. If that is refused, stops the command and throws the reason. */
-  async #execute(job: LeasedJob): Promise<ProgramEnd> {
-    const { command, log, consumer, leaseMs, killAfterMs } = this.#settings;
+  /** Stops the command if the lease is lost. */
+  async #execute(job: RunningJob): Promise<ProgramEnd> {
+    const { command, log, consumer, killAfterMs } = this.#settings;
     const program = startProgram(command, {
       input: job.bytes(),
       killAfterMs,
@@ -214,25 +197,12 @@ class Worker {
       },
     });
     this.#running.add(program);
-    const ended = new AbortController();
-    const refusals: unknown[] = [];
-    const renew = async (): Promise<void> => {
-      for (;;) {
-        await sleep(later, leaseMs / 3, ended.signal);
-        if (ended.signal.aborted) return;
-        await job.extend();
-      }
-    };
-    // A refusal after the command has exited can be ignored here: settling the job fails for the same reason.
-    renew().catch((error: unknown) => {
-      refusals.push(error);
-      program.stop("SIGTERM", killAfterMs ?? killAfterLossMs);
-    });
+    const stop = (): void => program.stop("SIGTERM", killAfterMs ?? killAfterLossMs);
+    job.signal.addEventListener("abort", stop);
     const end = await program.ended;
-    ended.abort();
+    job.signal.removeEventListener("abort", stop);
     this.#running.delete(program);
     this.#limitShutdown();
-    if (refusals.length > 0) throw refusals[0];
     return end;
   }
 
@@ -271,7 +241,7 @@ class Worker {
     void this.#call.output.note(`${message}; retrying`);
   }
 
-  #note({ offset }: LeasedJob, text: string): Promise<void> {
+  #note({ offset }: RunningJob, text: string): Promise<void> {
     return this.#call.output.note(`record ${offset}: ${text}`);
   }
 }

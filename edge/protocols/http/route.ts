@@ -3,7 +3,8 @@
  * the headers of its responses and its part of /openapi.json. What all reads or all writes have follows from the record
  * of its operation (docs/design/calls.md).
  */
-import type { CallOptions, Consumer, IdempotentOptions, Log, ReadOptions } from "../../../services/api.ts";
+import type { CallOptions, Consumer, IdempotentOptions, ReadOptions } from "../../../services/api.ts";
+import type { ServedLog } from "../../../services/operations/log.ts";
 import type { Operation as Recorded } from "../../../services/operations/operation.ts";
 import { needsOf } from "../../access/intents.ts";
 import type { Service } from "../../access/service.ts";
@@ -129,7 +130,7 @@ export class RouteCall<G = unknown> {
   }
 
   /** The log that the path names. */
-  get log(): Log {
+  get log(): ServedLog {
     return this.service.log(nameOfPath(this.request.url));
   }
 

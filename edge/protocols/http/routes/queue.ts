@@ -74,6 +74,12 @@ export const queueRoutes: Routes = {
     },
     headers: {
       "carillon-generation": parameter.generation("Respond 404 unless the log is of this generation."),
+      "carillon-wait-only": parameter.filling(
+        "waitOnly",
+        parameter.flag(
+          "Lease nothing, and respond as soon as records may be available. Such a request can be aborted at no cost.",
+        ),
+      ),
     },
     refuses: refuses("if the response is lost, the records are redelivered"),
     answers: { 200: { description: "The oldest available records.", body: { json: "Jobs", cbor: "Jobs" } } },
